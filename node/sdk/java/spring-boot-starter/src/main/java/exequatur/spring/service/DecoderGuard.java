@@ -2,13 +2,16 @@ package exequatur.spring.service;
 
 import java.security.Principal;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ListableBeanFactory;
-import org.springframework.security.oauth2.server.resource.authentication.JwtAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.oauth2.jwt.Jwt;
 
-/** Tells the application if a decoder of its own has switched the checks off. */
+/** Keeps a decoder of the application's own from switching the checks off. */
 final class DecoderGuard {
   private static final Log LOG = LogFactory.getLog(DecoderGuard.class);
   private static final String REMEDY =
@@ -37,19 +40,31 @@ final class DecoderGuard {
   }
 
   /**
-   * Warns once of a request that the starter's decoder has not seen. A decoder inside a filter
-   * chain is no bean, so the start cannot find it.
+   * Returns the caller's token if the verifier must still check it, and warns of the first. A
+   * decoder inside a filter chain is no bean, so the start cannot find it.
+   *
+   * @param seen the request's attribute {@link Jwts#CHECKED}
    */
-  void checkUnseen(Principal caller) {
-    if (!allowsCustomDecoder
-        && caller instanceof JwtAuthenticationToken authentication
-        && issuer.equals(authentication.getToken().getClaimAsString("iss"))
-        && hasWarned.compareAndSet(false, true)) {
+  Optional<String> unchecked(Principal caller, Object seen) {
+    if (allowsCustomDecoder || !(caller instanceof Authentication authentication)) {
+      return Optional.empty();
+    }
+    // A converter of the application may keep the token in either place.
+    Optional<String> token =
+        Stream.of(authentication.getCredentials(), authentication.getPrincipal())
+            .filter(Jwt.class::isInstance)
+            .map(Jwt.class::cast)
+            .filter(jwt -> issuer.equals(jwt.getClaimAsString("iss")) || jwt.hasClaim("exq_home"))
+            .map(Jwt::getTokenValue)
+            .filter(value -> !value.equals(seen))
+            .findFirst();
+    if (token.isPresent() && hasWarned.compareAndSet(false, true)) {
       LOG.warn(
-          "A token of "
+          "A filter chain has accepted a token of "
               + issuer
-              + " was accepted without the starter's check of revocations. The usual cause is `decoder(...)` or `jwkSetUri(...)` in a filter chain."
+              + " or of a stand-in without the starter's decoder, so the starter verifies such tokens again. The usual cause is `decoder(...)`, `jwkSetUri(...)` or `authenticationManagerResolver(...)`."
               + REMEDY);
     }
+    return token;
   }
 }

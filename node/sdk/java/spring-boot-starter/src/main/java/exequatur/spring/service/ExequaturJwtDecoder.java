@@ -1,11 +1,9 @@
 package exequatur.spring.service;
 
+import exequatur.sdk.verify.Access;
 import exequatur.sdk.verify.RefusalException;
 import exequatur.sdk.verify.Request;
 import exequatur.sdk.verify.Verifier;
-import jakarta.servlet.http.HttpServletRequest;
-import java.security.cert.X509Certificate;
-import java.util.Collections;
 import java.util.List;
 import org.springframework.security.oauth2.core.OAuth2TokenValidator;
 import org.springframework.security.oauth2.jwt.BadJwtException;
@@ -38,19 +36,19 @@ public final class ExequaturJwtDecoder implements JwtDecoder {
    */
   @Override
   public Jwt decode(String token) {
+    ServletRequestAttributes current =
+        RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes attributes
+            ? attributes
+            : null;
     try {
-      return jwts.accept(token, verifier.verify(request(token)));
+      if (current == null) {
+        return jwts.accept(token, verifier.verify(Request.bearer(token)));
+      }
+      Access access = verifier.verify(ServletRequests.describe(token, current.getRequest()));
+      current.getRequest().setAttribute(Jwts.CHECKED, token);
+      return jwts.accept(token, access);
     } catch (RefusalException refusal) {
       throw Jwts.exception(refusal);
     }
-  }
-
-  private static Request request(String token) {
-    if (!(RequestContextHolder.getRequestAttributes()
-        instanceof ServletRequestAttributes attributes)) {
-      return Request.bearer(token);
-    }
-    attributes.getRequest().setAttribute(Jwts.CHECKED, token);
-    return ServletRequests.describe(token, attributes.getRequest());
   }
 }

@@ -35,24 +35,26 @@ public final class ExequaturReactiveJwtDecoder implements ReactiveJwtDecoder {
   @Override
   public Mono<Jwt> decode(String token) {
     return Mono.deferContextual(
-            context -> verify(request(token, context.getOrDefault(ServerWebExchange.class, null))))
+            context -> verify(verifier, token, context.getOrDefault(ServerWebExchange.class, null)))
         .onErrorMap(RefusalException.class, Jwts::exception)
         .map(access -> jwts.accept(token, access));
   }
 
-  private Mono<Access> verify(Request request) {
-    CompletableFuture<Access> access = verifier.verifyAsync(request);
+  /** Verifies a token of a request, which may be null. It fails with a RefusalException. */
+  static Mono<Access> verify(Verifier verifier, String token, ServerWebExchange exchange) {
+    CompletableFuture<Access> answer =
+        verifier.verifyAsync(exchange == null ? Request.bearer(token) : request(token, exchange));
     // After a wait, the application's code must not run on the verifier's threads.
-    return access.isDone()
-        ? Mono.fromFuture(access)
-        : Mono.fromFuture(access).publishOn(Schedulers.parallel());
+    Mono<Access> access =
+        answer.isDone()
+            ? Mono.fromFuture(answer)
+            : Mono.fromFuture(answer).publishOn(Schedulers.parallel());
+    return exchange == null
+        ? access
+        : access.doOnNext(accepted -> exchange.getAttributes().put(Jwts.CHECKED, token));
   }
 
   private static Request request(String token, ServerWebExchange exchange) {
-    if (exchange == null) {
-      return Request.bearer(token);
-    }
-    exchange.getAttributes().put(Jwts.CHECKED, true);
     ServerHttpRequest request = exchange.getRequest();
     SslInfo tls = request.getSslInfo();
     return Jwts.request(

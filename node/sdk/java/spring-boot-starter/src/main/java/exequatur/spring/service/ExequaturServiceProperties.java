@@ -22,7 +22,8 @@ import org.springframework.boot.convert.DurationUnit;
  *     of the audience.
  * @param maxWait Time for which one request waits for the region's documents.
  * @param customDecoder Whether the application checks revocations in a JWT decoder of its own.
- *     Without it, such a bean stops the start.
+ *     Without it, such a bean stops the start, and tokens that a decoder inside a filter chain has
+ *     accepted are verified again.
  */
 @ConfigurationProperties("exequatur")
 public record ExequaturServiceProperties(

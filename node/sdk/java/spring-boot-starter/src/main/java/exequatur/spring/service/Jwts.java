@@ -22,7 +22,7 @@ import org.springframework.security.oauth2.jwt.JwtValidationException;
 
 /** Translates between Spring Security and the verifier, for servlets and for WebFlux. */
 final class Jwts {
-  /** The attribute of a request whose token the verifier has seen. */
+  /** The attribute of a request that has the token which the verifier has accepted. */
   static final String CHECKED = Jwts.class.getName() + ".checked";
 
   private final OAuth2TokenValidator<Jwt> validator;

@@ -3,22 +3,12 @@ package exequatur.spring.service;
 import exequatur.sdk.verify.RefusalException;
 import exequatur.sdk.verify.Verifier;
 import java.util.Optional;
-import org.springframework.beans.factory.ListableBeanFactory;
-import org.springframework.beans.factory.ObjectProvider;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.Ordered;
-import org.springframework.core.env.Environment;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.server.reactive.ServerHttpResponse;
-import org.springframework.security.oauth2.core.OAuth2TokenValidator;
-import org.springframework.security.oauth2.jwt.Jwt;
-import org.springframework.security.oauth2.jwt.ReactiveJwtDecoder;
-import org.springframework.security.oauth2.server.resource.authentication.ReactiveJwtAuthenticationConverter;
-import org.springframework.security.oauth2.server.resource.authentication.ReactiveJwtGrantedAuthoritiesConverterAdapter;
 import org.springframework.web.server.ServerWebExchange;
 import org.springframework.web.server.WebFilter;
 import org.springframework.web.server.WebFilterChain;
@@ -34,8 +24,14 @@ class ReactiveConfiguration {
   }
 
   @Bean
-  GuardFilter exequaturGuardWebFilter(DecoderGuard guard) {
-    return new GuardFilter(guard);
+  GuardFilter exequaturGuardWebFilter(DecoderGuard guard, Verifier verifier) {
+    return new GuardFilter(guard, verifier);
+  }
+
+  private static Mono<Void> refuse(ServerHttpResponse answer, RefusalException refusal) {
+    answer.setStatusCode(HttpStatus.valueOf(refusal.status()));
+    refusal.headers().forEach(answer.getHeaders()::set);
+    return answer.setComplete();
   }
 
   static final class UnavailableFilter implements WebFilter, Ordered {
@@ -50,9 +46,7 @@ class ReactiveConfiguration {
                 if (refusal.isEmpty() || answer.isCommitted()) {
                   return Mono.error(error);
                 }
-                answer.setStatusCode(HttpStatus.valueOf(refusal.get().status()));
-                refusal.get().headers().forEach(answer.getHeaders()::set);
-                return answer.setComplete();
+                return refuse(answer, refusal.get());
               });
     }
 
@@ -62,16 +56,20 @@ class ReactiveConfiguration {
     }
   }
 
-  record GuardFilter(DecoderGuard guard) implements WebFilter, Ordered {
+  record GuardFilter(DecoderGuard guard, Verifier verifier) implements WebFilter, Ordered {
     @Override
     public Mono<Void> filter(ServerWebExchange exchange, WebFilterChain chain) {
-      if (exchange.getAttribute(Jwts.CHECKED) != null) {
-        return chain.filter(exchange);
-      }
       return exchange
           .getPrincipal()
-          .doOnNext(guard::checkUnseen)
-          .then(Mono.defer(() -> chain.filter(exchange)));
+          .flatMap(
+              caller ->
+                  Mono.justOrEmpty(guard.unchecked(caller, exchange.getAttribute(Jwts.CHECKED))))
+          .flatMap(token -> ExequaturReactiveJwtDecoder.verify(verifier, token, exchange))
+          .thenReturn(true)
+          .onErrorResume(
+              RefusalException.class,
+              refusal -> refuse(exchange.getResponse(), refusal).thenReturn(false))
+          .flatMap(mayPass -> mayPass ? chain.filter(exchange) : Mono.empty());
     }
 
     @Override

@@ -11,19 +11,11 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.util.Optional;
-import org.springframework.beans.factory.ListableBeanFactory;
-import org.springframework.beans.factory.ObjectProvider;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
-import org.springframework.security.oauth2.core.OAuth2TokenValidator;
-import org.springframework.security.oauth2.jwt.Jwt;
-import org.springframework.security.oauth2.jwt.JwtDecoder;
-import org.springframework.security.oauth2.server.resource.authentication.JwtAuthenticationConverter;
 
 /** The beans of a servlet application. */
 @Configuration(proxyBeanMethods = false)
@@ -40,8 +32,8 @@ class ServletConfiguration {
   }
 
   @Bean
-  GuardFilter exequaturGuardFilter(DecoderGuard guard, Environment environment) {
-    return new GuardFilter(guard, securityOrder(environment) + 1);
+  GuardFilter exequaturGuardFilter(DecoderGuard guard, Verifier verifier, Environment environment) {
+    return new GuardFilter(guard, verifier, securityOrder(environment) + 1);
   }
 
   private static int securityOrder(Environment environment) {
@@ -49,6 +41,12 @@ class ServletConfiguration {
         "spring.security.filter.order",
         Integer.class,
         ExequaturServiceAutoConfiguration.SECURITY_ORDER);
+  }
+
+  private static void refuse(HttpServletResponse answer, RefusalException refusal) {
+    // `sendError` would dispatch to the error page, for which Spring Security answers 401.
+    answer.setStatus(refusal.status());
+    refusal.headers().forEach(answer::setHeader);
   }
 
   /**
@@ -68,9 +66,7 @@ class ServletConfiguration {
             || !(response instanceof HttpServletResponse answer)) {
           throw e;
         }
-        // `sendError` would dispatch to the error page, for which Spring Security answers 401.
-        answer.setStatus(refusal.get().status());
-        refusal.get().headers().forEach(answer::setHeader);
+        refuse(answer, refusal.get());
       }
     }
 
@@ -80,14 +76,25 @@ class ServletConfiguration {
     }
   }
 
-  /** Follows Spring Security's filter, and so sees whom that has let in. */
-  record GuardFilter(DecoderGuard guard, int order) implements Filter, Ordered {
+  /** Follows Spring Security's filter, and verifies what another decoder has let in. */
+  record GuardFilter(DecoderGuard guard, Verifier verifier, int order) implements Filter, Ordered {
     @Override
     public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
         throws IOException, ServletException {
-      if (request.getAttribute(Jwts.CHECKED) == null
-          && request instanceof HttpServletRequest http) {
-        guard.checkUnseen(http.getUserPrincipal());
+      if (request instanceof HttpServletRequest http
+          && response instanceof HttpServletResponse answer) {
+        Optional<String> token =
+            guard.unchecked(http.getUserPrincipal(), http.getAttribute(Jwts.CHECKED));
+        if (token.isPresent()) {
+          try {
+            verifier.verify(ServletRequests.describe(token.get(), http));
+          } catch (RefusalException refusal) {
+            refuse(answer, refusal);
+            return;
+          }
+          // A proof counts once, also if the request is dispatched again.
+          http.setAttribute(Jwts.CHECKED, token.get());
+        }
       }
       chain.doFilter(request, response);
     }

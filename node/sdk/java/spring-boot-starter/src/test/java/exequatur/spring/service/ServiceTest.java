@@ -381,13 +381,22 @@ class ServiceTest {
 
   @ParameterizedTest
   @EnumSource
-  void aDecoderInsideAChainIsReportedOnce(Stack stack) throws Exception {
+  void aDecoderInsideAChainSwitchesNoCheckOff(Stack stack) throws Exception {
     start(
         stack,
         List.of(stack == Stack.SERVLET ? BypassingChain.class : BypassingReactiveChain.class));
-    assertThat(get("/", home.token("")).statusCode()).isEqualTo(200);
-    assertThat(get("/", home.token("")).statusCode()).isEqualTo(200);
-    assertThat(warnings).singleElement().asString().contains("without the starter's check");
+    assertThat(get("/", other.token("")).statusCode()).isEqualTo(200);
+    assertThat(warnings).isEmpty();
+    String token = home.token("");
+    assertThat(get("/", token).statusCode()).isEqualTo(200);
+    assertRefused(get("/", home.token("", Map.of("aud", "https://other.test"))), "another service");
+    assertRefused(get("/", home.token("", Map.of("cnf", Map.of("other", "abc")))), "cnf");
+    assertRefused(get("/", standInToken()), "the home region serves");
+    home.revoke(token);
+    assertRefused(get("/", token), "revoked");
+    home.cutOff(Duration.ofHours(1));
+    assertUnavailable(get("/", home.token("")));
+    assertThat(warnings).singleElement().asString().contains("without the starter's decoder");
   }
 
   @Test
