@@ -35,7 +35,7 @@ import org.springframework.util.StringUtils;
       "org.springframework.boot.security.oauth2.server.resource.autoconfigure.servlet.OAuth2ResourceServerAutoConfiguration",
       "org.springframework.boot.security.oauth2.server.resource.autoconfigure.reactive.ReactiveOAuth2ResourceServerAutoConfiguration"
     })
-@Conditional(JwtSettings.HasIssuer.class)
+@Conditional(JwtSettings.IsService.class)
 @ConditionalOnProperty(name = "exequatur.service.enabled", matchIfMissing = true)
 @EnableConfigurationProperties(ExequaturServiceProperties.class)
 @Import({DecoderConfiguration.class, ServletConfiguration.class, ReactiveConfiguration.class})
@@ -56,7 +56,7 @@ public final class ExequaturServiceAutoConfiguration {
       ObjectProvider<VerifierCustomizer> customizers) {
     JwtSettings settings = JwtSettings.read(environment);
     Verifier.Builder builder =
-        Verifier.builder(settings.issuerUri(), settings.audience())
+        Verifier.builder(settings.issuer(), settings.audience())
             .typ(properties.typ())
             .acceptUnknown(properties.acceptUnknown())
             .maxWait(properties.maxWait());
@@ -64,11 +64,11 @@ public final class ExequaturServiceAutoConfiguration {
       builder.discoverStandIns();
       LOG.info(
           "The stand-ins of "
-              + settings.issuerUri()
+              + settings.issuer()
               + " are learned from its metadata, with its first token. Until then their tokens get 503: set `exequatur.stand-ins` so that this service can start during an outage");
     } else {
       builder.standIns(properties.standIns());
-      LOG.info("The stand-ins of " + settings.issuerUri() + " are set to " + properties.standIns());
+      LOG.info("The stand-ins of " + settings.issuer() + " are set to " + properties.standIns());
     }
     ExequaturServiceProperties.Feed feed = properties.feed();
     if (feed != null) {
@@ -94,6 +94,6 @@ public final class ExequaturServiceAutoConfiguration {
   @Bean
   DecoderGuard exequaturDecoderGuard(
       Environment environment, ExequaturServiceProperties properties) {
-    return new DecoderGuard(JwtSettings.read(environment).issuerUri(), properties.customDecoder());
+    return new DecoderGuard(JwtSettings.read(environment).issuer(), properties.customDecoder());
   }
 }

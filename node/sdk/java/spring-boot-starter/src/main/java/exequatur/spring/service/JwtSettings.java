@@ -31,6 +31,17 @@ record JwtSettings(String issuerUri, List<String> audiences, String principalCla
         .toList();
   }
 
+  /** Without an issuer, Boot would verify signatures and nothing else. */
+  String issuer() {
+    if (!StringUtils.hasText(issuerUri)) {
+      throw new IllegalStateException(
+          "`"
+              + PREFIX
+              + ".issuer-uri` is not set, so revocations would not be checked: set it to the region's issuer. If the tokens are not those of an Exequatur region, set `exequatur.service.enabled=false`");
+    }
+    return issuerUri;
+  }
+
   /** Without an audience, a service would accept the tokens of the region's other services. */
   String audience() {
     List<String> named =
@@ -50,11 +61,16 @@ record JwtSettings(String issuerUri, List<String> audiences, String principalCla
     return Objects.requireNonNullElse(principalClaimName, "sub");
   }
 
-  /** Matches if {@code issuer-uri} is set. */
-  static final class HasIssuer implements Condition {
+  /** Matches if any property shows that the application verifies tokens. */
+  static final class IsService implements Condition {
     @Override
     public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
-      return read(context.getEnvironment()).issuerUri != null;
+      Environment environment = context.getEnvironment();
+      return !present(environment, "issuer-uri", "jwk-set-uri", "public-key-location", "audiences")
+              .isEmpty()
+          || Binder.get(environment)
+              .bind("exequatur.stand-ins", Bindable.listOf(String.class))
+              .isBound();
     }
   }
 

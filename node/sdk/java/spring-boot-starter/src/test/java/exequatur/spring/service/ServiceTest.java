@@ -1,10 +1,5 @@
 package exequatur.spring.service;
 
-import java.io.File;
-import java.net.URL;
-import java.net.URLClassLoader;
-import java.nio.file.Path;
-import java.util.ArrayList;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
@@ -28,17 +23,22 @@ import exequatur.sdk.internal.Json;
 import exequatur.sdk.verify.Transport;
 import exequatur.sdk.verify.Verifier;
 import exequatur.sdk.verify.testing.TestRegion;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URI;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
 import java.security.cert.X509Certificate;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -56,8 +56,10 @@ import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.slf4j.LoggerFactory;
 import org.springframework.boot.WebApplicationType;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.http.server.reactive.SslInfo;
@@ -310,6 +312,38 @@ class ServiceTest {
     assertThatThrownBy(() -> start(Stack.SERVLET, List.of(), JWT + "audiences=" + audiences))
         .rootCause()
         .hasMessageContaining("must name one audience");
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {JWT + "jwk-set-uri=" + HOME + "/jwks", "exequatur.stand-ins=" + STAND_IN})
+  void itDoesNotStartWithoutAnIssuer(String property) {
+    ApplicationContextRunner runner =
+        new ApplicationContextRunner()
+            .withConfiguration(AutoConfigurations.of(ExequaturServiceAutoConfiguration.class));
+    runner.run(started -> assertThat(started).hasNotFailed().doesNotHaveBean(Verifier.class));
+    runner
+        .withPropertyValues(property)
+        .run(
+            started ->
+                assertThat(started).getFailure().hasStackTraceContaining("issuer-uri` is not set"));
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void otherPropertiesOfBootSwitchNoCheckOff(Stack stack) throws Exception {
+    String opaque = "spring.security.oauth2.resourceserver.opaquetoken.";
+    start(
+        stack,
+        List.of(),
+        "spring.main.lazy-initialization=true",
+        JWT + "jwk-set-uri=https://other.test/jwks",
+        opaque + "introspection-uri=https://other.test/introspect",
+        opaque + "client-id=orders",
+        opaque + "client-secret=sesame");
+    String token = home.token("");
+    assertThat(get("/", token).statusCode()).isEqualTo(200);
+    home.revoke(token);
+    assertRefused(get("/", token), "revoked");
   }
 
   @ParameterizedTest
