@@ -1,0 +1,148 @@
+"""The Quarkus service of node/docs/java.md, with the files of `config export quarkus`."""
+
+import itertools
+import time
+
+import requests
+
+from component import PACKAGES
+from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER
+from maven_service import MavenService, replaced
+from process import answers, require, spawn, wait_for
+from region import CLIENT, ISSUER, SECRET, decoded
+
+PORTS = itertools.count(8100)
+
+
+class Orders:
+    """The example, while it runs with these properties."""
+
+    def __init__(self, trial, properties):
+        port = next(PORTS)
+        self.url = f"http://127.0.0.1:{port}/orders"
+        # Quarkus reads this file in its working directory.
+        directory = trial.write(f"{port}/config/application.properties", properties).parents[1]
+        jar = PACKAGES / trial.example / "target/quarkus-app/quarkus-run.jar"
+        environment = {"QUARKUS_HTTP_PORT": port, "EXEQUATUR_CLIENT_SECRET": SECRET}
+        self.process = spawn(directory, *trial.java, "-jar", jar, **environment)
+        wait_for("Quarkus", lambda: "Listening on" in self.process.log.read_text(), self.process, pause=0.5)
+        # Quarkus only warns of a misspelled property.
+        require("Unrecognized configuration key" not in self.process.log.read_text(), "Quarkus knows each property")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+
+    def get(self, token, path=""):
+        return requests.get(self.url + path, headers={"Authorization": f"Bearer {token}"}, timeout=60)
+
+    def accepts(self, token):
+        status = self.get(token).status_code
+        require(status in (200, 401), "the service decides about a token", status)
+        return status == 200
+
+
+class Quarkus(MavenService):
+    title = "Quarkus"
+    debian = [*MavenService.debian, *PROXY_PACKAGES]
+    example = "quarkus-service"
+    tables = '[[client]]\nid = "orders"\nauth = { private_key_jwt = "key.jwks" }\ngrants = []'
+
+    def start(self):
+        super().start()
+        self.federation.start_proxy()
+        self.settings = self.export("quarkus")
+        self.offline = Orders(self, self.settings)
+
+    def require_checks(self, service):
+        """Requires the checks of both levels: signature, audience, expiry, scope and role."""
+        token = self.token()
+        answer = service.get(token)
+        require(answer.text == f"orders of {decoded(token)[1]['sub']}", "the principal is `sub`", answer)
+        self.require_offline(service.accepts)
+        require(answers(service.url) == 401, "a request without a token is answered with 401")
+        other = self.token(scope="orders:write")
+        require(service.get(other).status_code == 403, "a token without the scope is answered with 403")
+        statuses = [service.get(one, "/report").status_code for one in (token, self.token(realm_access=None))]
+        require(statuses == [200, 403], "only a token with the role gets the report", statuses)
+
+    def try_offline(self):
+        """Tokens verified [offline](java.md#quarkus), with the file of `config export`."""
+        self.require_checks(self.offline)
+        self.require_missed_revocation(self.offline.accepts)
+        return "works; a revoked token is accepted"
+
+    def try_stand_in(self):
+        """Tokens of a stand-in, offline."""
+        with self.outage():
+            service = Orders(self, replaced(self.settings, ISSUER, STAND_IN_ISSUER))
+            self.require_checks(service)
+            token = self.token()
+            require(not self.offline.accepts(token), "the exported file refuses the stand-in's token")
+        with service:
+            require(service.accepts(token), "the stand-in's token is accepted after the return")
+        return "refused; accepted with the stand-in's issuer in the file, also after the home region's return"
+
+    def try_start(self):
+        """A start while the home region is lost, offline."""
+        token = self.token()
+        with self.outage():
+            require(self.offline.accepts(token), "a service that has the keys accepts the home region's token")
+            service = Orders(self, self.settings)
+            status = service.get(token).status_code
+            require(status != 200, "a service without keys accepts no token")
+        with service:
+            wait_for("an accepted token after the return", lambda: service.get(self.token()).ok, pause=1)
+        return f"starts, and answers {status} until the region returns"
+
+    def try_introspection(self):
+        """Tokens introspected through the failover proxy, at home and at a stand-in, also after a new start."""
+        settings = self.export("quarkus", "--level", "introspection", "--proxy", PROXY)
+        with Orders(self, settings) as service:
+            self.require_checks(service)
+            self.require_online(service.accepts)
+            with self.outage(), Orders(self, settings) as restarted:
+                for follower in (service, restarted):
+                    wait_for("the switch", lambda follower=follower: follower.get(self.token()).ok, pause=0.5)
+                    self.require_checks(follower)
+                token = self.token()
+                require(service.accepts(token), "the stand-in's token is accepted")
+            wait_for("the return", lambda: service.get(self.token()).ok, pause=0.5)
+            require(not service.accepts(token), "the stand-in's token is refused after the return")
+
+    def try_assertion(self):
+        """Introspection with `private_key_jwt`."""
+        file = self.directory / "region.toml"
+        file.write_text(replaced(file.read_text(), "introspect_as = [", 'introspect_as = ["orders", '))
+        self.federation.ask(self.directory, "apply", "--yes")
+        settings = self.export("quarkus", "--level", "introspection", "--client", CLIENT)
+        settings = replaced(settings, f"client-id={CLIENT}", "client-id=orders")
+        key = f"credentials.jwt.key-file={self.key_file}"
+        settings = replaced(settings, "credentials.secret=${EXEQUATUR_CLIENT_SECRET}", key)
+        # On a loaded machine, the first request can take longer than the 10 s for which an assertion is valid.
+        settings += "quarkus.oidc.credentials.jwt.lifespan=120\n"
+        with Orders(self, settings) as service:
+            require(not service.accepts(self.token()), "the region refuses Quarkus's default assertion")
+            require("client_assertion_audience" in service.process.log.read_text(), "the refusal names the audience")
+        with Orders(self, f"{settings}quarkus.oidc.credentials.jwt.audience={ISSUER}\n") as service:
+            self.require_online(service.accepts)
+        return "works with `credentials.jwt.audience`, and is refused without"
+
+    def try_revoked_key(self):
+        """A token of a revoked key, offline."""
+        token = self.token()
+        require(self.offline.accepts(token), "the key is accepted at first")
+        refetch = self.revoke_key(token)
+        require(self.offline.accepts(token), "Quarkus keeps the revoked key")
+
+        def is_refused():
+            require(not self.offline.accepts(refetch), "the token that `keys revoke` prints is refused")
+            require(self.offline.accepts(self.token()), "every new token is accepted")
+            return not self.offline.accepts(token)
+
+        # An earlier trial has caused a fetch. With Quarkus's default, the next would follow after ten minutes.
+        wait_for("the refusal of the revoked key", is_refused, pause=2)
+        require(time.time() < decoded(token)[1]["exp"], "the token of the revoked key has not expired")
+        return "refused after the token that `keys revoke` prints"
