@@ -89,6 +89,9 @@ class Federation:
         wait_for("the proposal of a stand-in", lambda: self.ask(abroad, "approve")["agreements"], pause=0.5)
         self.ask(abroad, "approve", "eu", "--yes")
         self.wait_until_ready()
+        # The home region can apply the federation document later. Until then, its exports lack the stand-in.
+        export = ["config", "export", "nginx", "--resolver", "127.0.0.53"]
+        wait_for("the stand-in in the home region's exports", lambda: self.ask(home, *export)["stand_ins"], pause=0.5)
 
     def wait_until_ready(self):
         def is_ready_to_serve():
