@@ -191,12 +191,17 @@ def holds(condition: Mapping[str, Any], claims: Mapping[str, Any]) -> bool:
         case {"same_as": pointer, "beginning": start}:
             rest = member(claims, pointer)
             is_begun = isinstance(value, str) and value.startswith(start)
-            return is_begun and isinstance(rest, str) and value[len(start) :].lower() == rest.lower()
+            return is_begun and isinstance(rest, str) and _lower_ascii(value[len(start) :]) == _lower_ascii(rest)
         case {"same_as": pointer}:
             return value is not _ABSENT and value == member(claims, pointer)
         case {"at": _, **others} if not others:
             return value is not _ABSENT
     raise ExequaturError("the global token is not sent, because `home_regions` has an unknown rule: update the library")
+
+
+def _lower_ascii(text: str) -> str:
+    """Ignores case as a region does. With `str.lower`, a name with the Kelvin sign would equal a service's with `k`."""
+    return "".join(letter.lower() if letter.isascii() else letter for letter in text)
 
 
 def _written(value: Any) -> Any:

@@ -228,7 +228,7 @@ function holds(condition: Condition, claims: Claims): boolean {
     if (ending !== undefined) return typeof other === 'string' && value === other + ending;
     if (beginning !== undefined) {
       if (typeof value !== 'string' || typeof other !== 'string' || !value.startsWith(beginning)) return false;
-      return value.slice(beginning.length).toLowerCase() === other.toLowerCase();
+      return lowerAscii(value.slice(beginning.length)) === lowerAscii(other);
     }
     return value !== undefined && JSON.stringify(value) === JSON.stringify(other);
   }
@@ -236,6 +236,11 @@ function holds(condition: Condition, claims: Claims): boolean {
   throw new ExequaturError(
     'the global token is not sent, because `home_regions` has an unknown rule: update the library',
   );
+}
+
+/** Ignores case as a region does. With `toLowerCase`, a name with the Kelvin sign would equal a service's with `k`. */
+function lowerAscii(text: string): string {
+  return text.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
 }
 
 /** Returns the value at a JSON Pointer (RFC 6901). */

@@ -4,7 +4,6 @@ import exequatur.sdk.internal.Json;
 import java.math.BigDecimal;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -100,11 +99,23 @@ final class Claims {
       return value instanceof String text
           && other instanceof String rest
           && text.startsWith(start)
-          && text.substring(start.length())
-              .toLowerCase(Locale.ROOT)
-              .equals(rest.toLowerCase(Locale.ROOT));
+          && lowerAscii(text.substring(start.length())).equals(lowerAscii(rest));
     }
     return value != ABSENT && Objects.equals(value, other);
+  }
+
+  /**
+   * Ignores case as a region does. With {@link String#toLowerCase}, a name with the Kelvin sign
+   * would equal a service's with {@code k}.
+   */
+  private static String lowerAscii(String text) {
+    char[] letters = text.toCharArray();
+    for (int i = 0; i < letters.length; i++) {
+      if (letters[i] >= 'A' && letters[i] <= 'Z') {
+        letters[i] = Character.toLowerCase(letters[i]);
+      }
+    }
+    return new String(letters);
   }
 
   /** Returns a Boolean or a number as a region's configuration writes it. */
