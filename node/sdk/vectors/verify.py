@@ -43,6 +43,9 @@ LIST_SIZE = 1 << 20
 LIST = "/statuslists/00000000000000ab"
 IN_SERVICE = f"{EU}/in-service"
 ALGORITHMS = "ES256 ES384 ES512 EdDSA PS256 PS384 PS512 RS256 RS384 RS512"
+HEADER_LENGTH_MAX = 2048
+# A member of a header that is written as `null`.
+NULL = object()
 # Two primes of 1024 bits.
 RSA_PRIMES = (
     0xDB2F99DA2E1A329CEEAA1B35BE63F9C4E2DF81E2396CB1F9942E921F66D19019F9F3AAF8A2E29D07B91A0B2A370D0A9EFDD75B4456715CE98CEE6AB445B766BB8FC745A5FB5250D22DEAD4D62B2CAAAD2619168F3A87A0FEA61D5D6819A87E5FFBFBD2B0C2A8851156D2FE0BC98A1214940405C441EECD14C9C984E53B12AF3F,
@@ -110,10 +113,28 @@ class Key:
 def sign(key, header, payload, algorithm=None):
     """`payload` is an object, or the text of one. Members of the header that are None are left out."""
     header = {"alg": algorithm or key.algorithm, "kid": key.kid} | header
-    header = compact({name: value for name, value in header.items() if value is not None})
+    header = compact({name: None if value is NULL else value for name, value in header.items() if value is not None})
     payload = payload if isinstance(payload, str) else compact(payload)
     signed = f"{base64url(header.encode())}.{base64url(payload.encode())}"
     return f"{signed}.{base64url(key.sign(signed.encode()))}"
+
+
+def respelled(text):
+    """Texts that a lenient decoder reads as this JWS. They would get past a list of used or blocked texts."""
+    # The last character of 64 bytes has four spare bits.
+    return {
+        "padding": f"{text}==",
+        "spare bits that are set": text[:-1] + chr(ord(text[-1]) + 1),
+        "a space in its signature": f"{text[:-4]} {text[-4:]}",
+    }
+
+
+def with_header_of(length, make):
+    """Returns the JWS whose encoded header has this length. `make` signs with further members of the header."""
+    shortest = len(make({"filler": ""}).partition(".")[0])
+    text = make({"filler": "x" * (length * 3 // 4 - shortest * 3 // 4)})
+    assert text.index(".") == length
+    return text
 
 
 REGION, LISTS, STRANGER, CLIENT = (Key("ES256", seed) for seed in range(4))
@@ -319,6 +340,13 @@ def requests_and_texts():
         text = f"{base64url(header.encode())}.{good.partition('.')[2]}"
         case(f"the header `{header}`", ask("malformed", text, said=MALFORMED))
     case("a critical extension", ask("malformed", token(header={"crit": ["exp"], "exp": 1}), said=MALFORMED))
+    for name, text in respelled(good).items():
+        case(f"a token with {name}", ask("valid", good), ask("malformed", text, said=MALFORMED))
+    for name in "crit", "b64":
+        case(f"`{name}` is null", ask("malformed", token(header={name: NULL}), said=MALFORMED))
+    case("the longest header", ask("valid", with_header_of(HEADER_LENGTH_MAX, lambda more: token(header=more))))
+    text = with_header_of(HEADER_LENGTH_MAX + 2, lambda more: token(header=more))
+    case("a header that is too long", ask("malformed", text, said=MALFORMED))
 
 
 def headers():
@@ -492,6 +520,17 @@ def bindings():
     bound("a proof with a symmetric algorithm", "proof_invalid", wrong("`signature`"), algorithm="HS256")
     private = {"jwk": CLIENT.jwk | {"d": number(1, 32)}}
     bound("a proof with a private key", "proof_invalid", unreadable, header=private)
+    for name in "d", "p", "q", "dp", "dq", "qi", "oth", "k":
+        private = {"jwk": CLIENT.jwk | {name: None}}
+        bound(f"a proof whose key has a null `{name}`", "proof_invalid", unreadable, header=private)
+    for name, other in respelled(made).items():
+        bound(f"a proof with {name}", "proof_invalid", unreadable, text=other)
+    for name in "crit", "b64":
+        bound(f"a proof whose `{name}` is null", "proof_invalid", unreadable, header={name: NULL})
+    longest = with_header_of(HEADER_LENGTH_MAX, lambda more: proof(text, header=more))
+    bound("a proof with the longest header", text=longest)
+    too_long = with_header_of(HEADER_LENGTH_MAX + 2, lambda more: proof(text, header=more))
+    bound("a proof whose header is too long", "proof_invalid", unreadable, text=too_long)
     bound("a proof without a key", "proof_invalid", unreadable, header={"jwk": None})
     bound("two proofs", "proof_invalid", unreadable, text=f"{made}, {made}")
     edwards = token(cnf={"jkt": EDWARDS.kid})
@@ -569,7 +608,10 @@ def statuses():
         case(name, ask("malformed", token(status=status(7, uri)), said=MALFORMED))
     case("an index beyond every list", ask("malformed", token(status=status(LIST_SIZE)), said=MALFORMED))
     case("a negative index", ask("malformed", token(status=status(-1)), said=MALFORMED))
-    for index in 7.5, True, "7":
+    text = sign(REGION, {"typ": "at+jwt"}, compact(claims()).replace('"idx":7', '"idx":7e0'))
+    case("the index 7e0", ask("malformed", text, said=MALFORMED))
+    case("a fraction in another claim", ask("valid", token(position={"idx": 7.0, "note": '"idx":7.0'})))
+    for index in 7.0, 7.5, True, "7":
         case(f"the index {json.dumps(index)}", ask("malformed", token(status=status(index)), said=MALFORMED))
     keys = {"keys": "region"}
 

@@ -62,7 +62,7 @@ func FuzzDocument(f *testing.F) {
 			list.isValid(len(text))
 		}
 		var standard map[string]any
-		if err := json.Unmarshal(text, &standard); err != nil || !reflect.DeepEqual(standard, map[string]any(members)) {
+		if err := json.Unmarshal(text, &standard); err != nil || !reflect.DeepEqual(standard, withFloats(map[string]any(members))) {
 			t.Fatalf("got %v, but encoding/json reads %v and %v", members, standard, err)
 		}
 	})

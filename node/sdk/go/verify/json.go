@@ -19,7 +19,8 @@ var errNotObject = errors.New("not a JSON object with unique names")
 // An object is a JSON object. Its methods return zero values for members that are missing or have another type.
 type object map[string]any
 
-// parseObject reads JSON that all programs read alike (RFC 7493 section 2), into the types of encoding/json.
+// parseObject reads JSON that all programs read alike (RFC 7493 section 2), into the types of encoding/json and
+// [decimal].
 //
 // That package checks only the syntax here. Its decoder takes "EXP" for "exp" in a struct, lets the last of two members
 // win, and turns every lone surrogate into U+FFFD, so that different subjects become one. The decoder of go-jose has
@@ -107,8 +108,14 @@ func (r *jsonReader) value(depth int) any {
 	digits := r.take(len(r.rest) - len(strings.TrimLeft(r.rest, "0123456789+-.eE")))
 	number, err := strconv.ParseFloat(digits, 64)
 	r.isAmbiguous = r.isAmbiguous || err != nil // It is not finite.
+	if strings.ContainsAny(digits, ".eE") {
+		return decimal(number)
+	}
 	return number
 }
+
+// A decimal is a number that is written with a fraction or an exponent. A region takes none for an index, not even 7.0.
+type decimal float64
 
 func (r *jsonReader) text() string {
 	end := 1
@@ -188,6 +195,8 @@ func (o object) number(name string) (float64, bool) {
 	switch number := o[name].(type) {
 	case float64:
 		return number, !math.IsNaN(number)
+	case decimal:
+		return float64(number), true
 	case int:
 		return float64(number), true
 	case int64:
@@ -209,7 +218,8 @@ func (o object) seconds(name string) (int64, bool) {
 // index returns a whole number below size that is not negative.
 func (o object) index(name string, size int) (int, bool) {
 	number, ok := o.number(name)
-	if !ok || number < 0 || number >= float64(size) || number != math.Trunc(number) {
+	_, isDecimal := o[name].(decimal)
+	if !ok || isDecimal || number < 0 || number >= float64(size) || number != math.Trunc(number) {
 		return 0, false
 	}
 	return int(number), true

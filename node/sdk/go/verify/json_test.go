@@ -30,10 +30,27 @@ func FuzzJSON(f *testing.F) {
 		var want map[string]any
 		isAcceptable := json.Unmarshal(text, &want) == nil && want != nil && isPortable(text)
 		got, err := parseObject(text)
-		if (err == nil) != isAcceptable || err == nil && !reflect.DeepEqual(map[string]any(got), want) {
+		if (err == nil) != isAcceptable || err == nil && !reflect.DeepEqual(withFloats(map[string]any(got)), want) {
 			t.Fatalf("got %v and %v, want %v if it is acceptable, which is %v", got, err, want, isAcceptable)
 		}
 	})
+}
+
+// withFloats replaces each decimal by the float64 that encoding/json reads.
+func withFloats(value any) any {
+	switch value := value.(type) {
+	case decimal:
+		return float64(value)
+	case []any:
+		for index, element := range value {
+			value[index] = withFloats(element)
+		}
+	case map[string]any:
+		for name, member := range value {
+			value[name] = withFloats(member)
+		}
+	}
+	return value
 }
 
 // escapes matches each escape of valid JSON. Its group is a lone surrogate.

@@ -26,6 +26,9 @@ use crate::{
 pub(crate) const CLOCKS_APART: Ttl = Ttl::from_seconds(60);
 /// The prefix of opaque tokens.
 const OPAQUE: &str = "exq_";
+/// The limit for the encoded header of a token or a proof, as in the other libraries. A region has
+/// none, because providers put certificates there.
+const HEADER_BYTES_MAX: usize = 2_048;
 /// The position of the home region among the issuers.
 const HOME: usize = 0;
 /// The question whether the home region serves.
@@ -225,6 +228,9 @@ impl Service {
         if text.starts_with(OPAQUE) {
             return Err(Reason::Opaque.into());
         }
+        if has_long_header(text) {
+            return Err(Reason::Malformed.into());
+        }
         let jws = UnverifiedJws::parse(text).map_err(|error| match error {
             JwsError::AlgorithmUnknown => Reason::Signature,
             JwsError::Critical
@@ -302,6 +308,9 @@ impl Service {
             Some(("jkt", thumbprint)) => {
                 if scheme == Scheme::Bearer || request.proof.is_empty() {
                     return Err(Reason::ProofMissing.into());
+                }
+                if has_long_header(request.proof) {
+                    return Err(Refusal::proof("it is not a JWS with a public key"));
                 }
                 let proof = Proof::read(request.proof)?;
                 if proof.key.as_str() != thumbprint {
@@ -416,6 +425,10 @@ impl Service {
         let reason = if due.is_some() { Reason::Unavailable } else { Reason::HomeServes };
         Err(Refusal::from(reason).until(due))
     }
+}
+
+fn has_long_header(jws: &str) -> bool {
+    jws.find('.').is_some_and(|end| end > HEADER_BYTES_MAX)
 }
 
 /// Returns name and value of the only member of `cnf`. A token with two bindings would need proof

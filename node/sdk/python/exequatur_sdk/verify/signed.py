@@ -11,6 +11,8 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import Key, RSAKey, import_key
 
+from .._jose import decode, encode
+
 _PUBLIC_MEMBERS = {"EC": ("crv", "x", "y"), "OKP": ("crv", "x"), "RSA": ("n", "e")}
 _PRIVATE_MEMBERS = {"d", "p", "q", "dp", "dq", "qi", "oth", "k"}
 _RSA_BITS_MIN = 2048
@@ -60,6 +62,10 @@ class Jws:
         """Raises ValueError if the text is not a compact JWS of a JSON object."""
         if len(text) > bytes_max:
             raise ValueError("a text that is too long")
+        # joserfc refuses other spellings too, but would report that of a signature as a wrong signature.
+        signature = text.rpartition(".")[2]
+        if encode(decode(signature)) != signature:
+            raise ValueError("a signature that is not canonical base64url")
         try:
             self._parts = jws.extract_compact(text.encode(), registry=_REGISTRY)
             self.header: dict[str, Any] = self._parts.protected

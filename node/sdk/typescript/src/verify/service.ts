@@ -299,7 +299,7 @@ function readToken(signed: Jws, issuer: Issuer, key: PublishedKey): Token {
     signed.payload,
   );
   const begins = Math.max(seconds(claims.iat), seconds(claims.nbf ?? 0));
-  const [list, index] = readReference(claims, issuer);
+  const [list, index] = readReference(signed.withoutDecimals(), issuer);
   return { access, issuer, key, begins, isBound: 'cnf' in claims, boundTo: claims.cnf, list, index };
 }
 

@@ -1,10 +1,13 @@
 // Signed texts and public keys, read with jose.
 
-import { type CryptoKey, type JWK, base64url, compactVerify } from 'jose';
+import { type CryptoKey, type JWK, compactVerify } from 'jose';
 import { type Claims, isObject } from '../claims.js';
 
 const PUBLIC_MEMBERS: Record<string, string[]> = { EC: ['crv', 'x', 'y'], OKP: ['crv', 'x'], RSA: ['n', 'e'] };
 const PRIVATE_MEMBERS = ['d', 'p', 'q', 'dp', 'dq', 'qi', 'oth', 'k'];
+/** The limit for the encoded header. That of a proof contains its key. */
+const HEADER_LENGTH_MAX = 2048;
+const STRING_OR_DECIMAL = /"(?:[^"\\]|\\.)*"|-?\d+[.eE][-+.\deE]*/g;
 
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
@@ -21,10 +24,13 @@ export class Jws {
   /** Throws Unreadable if the text is not a compact JWS of a JSON object. */
   constructor(text: string, bytesMax: number) {
     const parts = text.length > bytesMax ? [] : text.split('.');
-    if (parts.length !== 3) throw new Unreadable('not a compact JWS of acceptable length');
+    if (parts.length !== 3 || parts[0]!.length > HEADER_LENGTH_MAX) {
+      throw new Unreadable('not a compact JWS of acceptable length');
+    }
     try {
-      this.header = JSON.parse(utf8.decode(base64url.decode(parts[0]!)));
-      this.payload = utf8.decode(base64url.decode(parts[1]!));
+      this.header = JSON.parse(utf8.decode(decode(parts[0]!)));
+      this.payload = utf8.decode(decode(parts[1]!));
+      decode(parts[2]!);
       this.claims = JSON.parse(this.payload);
       requirePortable(this.claims);
     } catch (cause) {
@@ -33,6 +39,12 @@ export class Jws {
     if (!isObject(this.header) || !isObject(this.claims)) throw new Unreadable('not a JSON object');
     if ('crit' in this.header || 'b64' in this.header) throw new Unreadable('no critical extension is supported');
     this.#text = text;
+  }
+
+  /** Returns the claims with null for each number that has a fraction or an exponent. `JSON.parse` reads 7.0 as 7. */
+  withoutDecimals(): Claims {
+    const text = this.payload.replace(STRING_OR_DECIMAL, (found) => (found.startsWith('"') ? found : 'null'));
+    return text === this.payload ? this.claims : JSON.parse(text);
   }
 
   /** Returns a text of the header, or an empty one. */
@@ -60,6 +72,16 @@ export class Jws {
       return false;
     }
   }
+}
+
+/**
+ * Accepts only the one spelling of a part. jose skips padding, spaces and spare bits, so a text that nobody has signed
+ * would pass, and miss a list that a service keeps of texts.
+ */
+function decode(part: string): Uint8Array {
+  const bytes = Buffer.from(part, 'base64url');
+  if (bytes.toString('base64url') !== part) throw new Unreadable('not canonical base64url');
+  return bytes;
 }
 
 /** Throws for a number or a text that programs read differently (RFC 7493 section 2). */
