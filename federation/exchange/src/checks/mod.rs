@@ -11,4 +11,4 @@ pub(crate) mod scope;
 pub(crate) mod target;
 
 pub use crossing::Crossing;
-pub use target::TokenTarget;
+pub use target::{TokenTarget, inferred_resource};

@@ -123,18 +123,31 @@ fn only<'policy>(
     client: &Client,
     request: &ExchangeRequest,
 ) -> Result<&'policy Resource, Refusal> {
+    // A scope must not lead a refresh beyond the original request (RFC 6749 section 6). The stored
+    // login names the resource: see `resource_of_login`.
+    if request.grant_type == GRANT_REFRESH_TOKEN && client.resources.len() != 1 {
+        return Err(refusal::TARGET_MISSING.because(choices(client)));
+    }
+    inferred_resource(policy, client, request.scope.as_deref())
+}
+
+/// Returns the resource that a client gets if it names none: its only one, or its only one with the
+/// requested scopes. `scope` is the parameter of the request.
+///
+/// # Errors
+/// The scopes are malformed, or they fit none or several of the client's resources.
+pub fn inferred_resource<'policy>(
+    policy: &'policy RegionPolicy,
+    client: &Client,
+    scope: Option<&str>,
+) -> Result<&'policy Resource, Refusal> {
     match client.resources.as_slice() {
         [id] => Ok(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?),
-        // A scope must not lead a refresh beyond the original request (RFC 6749 section 6). The
-        // stored login names the resource: see `resource_of_login`.
-        _ if request.grant_type == GRANT_REFRESH_TOKEN => {
-            Err(refusal::TARGET_MISSING.because(choices(client)))
-        }
         ids => {
             let resources = ids.iter().filter_map(|id| policy.resources.get(id));
             let has =
                 |resource: &Resource, name: &str| resource.scopes.iter().any(|own| own == name);
-            infer(request, resources, has, || choices(client))
+            infer(scope, resources, has, || choices(client))
         }
     }
 }
@@ -146,13 +159,13 @@ fn only<'policy>(
 /// Only the request and the policy decide, and never the user's token. So the same request leads to
 /// the same service for every user.
 pub(crate) fn infer<'policy, T>(
-    request: &ExchangeRequest,
+    requested: Option<&str>,
     services: impl Iterator<Item = &'policy T>,
     has_scope: impl Fn(&T, &str) -> bool,
     choices: impl FnOnce() -> String,
 ) -> Result<&'policy T, Refusal> {
-    scope::check_grammar(request.scope.as_deref())?;
-    let requested = request.scope.iter().flat_map(|list| list.split(' '));
+    scope::check_grammar(requested)?;
+    let requested = requested.into_iter().flat_map(|list| list.split(' '));
     // Libraries add these scopes unasked, so they say nothing about the target.
     let requested: Vec<&str> = requested.filter(|name| !LOGIN_SCOPES.contains(name)).collect();
     let mut found =

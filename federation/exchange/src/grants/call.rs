@@ -216,7 +216,7 @@ fn find_call<'policy>(
                 let gives = |call: &Call, name: &str| {
                     call.scopes.values().flatten().any(|given| given == name)
                 };
-                infer(request, here, gives, choices)
+                infer(request.scope.as_deref(), here, gives, choices)
             }
         };
     };

@@ -1,6 +1,7 @@
 //! The properties of a listener of Apache Kafka with SASL/OAUTHBEARER, and those of its clients.
 
 use clap::Args;
+use exequatur_exchange::checks::inferred_resource;
 use exequatur_policy::client::{ClientId, Grant};
 
 use super::{Draft, SECRET_VARIABLE, ServiceArguments, has_secret};
@@ -164,23 +165,23 @@ fn client_scopes<'a>(draft: &mut Draft<'a>, id: &str) -> Vec<&'a str> {
         ));
     }
     let scopes = resource.scopes.iter().filter(|scope| client.scopes.contains(*scope));
-    let scopes: Vec<&String> = scopes.collect();
+    let scopes: Vec<&str> = scopes.map(String::as_str).collect();
     if scopes.is_empty() && !resource.scopes.is_empty() {
         draft.refuse(&format!("`{id}` has no scope of this resource: add one to its `scopes`"));
     }
-    let rival = policy.resources.values().find(|other| {
-        other.id != resource.id
-            && client.resources.contains(&other.id)
-            && scopes.iter().all(|scope| other.scopes.contains(*scope))
-    });
-    if let Some(rival) = rival {
+    let parameter = (!scopes.is_empty()).then(|| scopes.join(" "));
+    let inferred = inferred_resource(policy, client, parameter.as_deref());
+    if client.resources.contains(&resource.id) && inferred.is_err() {
+        let others = client.resources.iter().filter(|other| **other != resource.id);
+        let others: Vec<&str> = others.map(String::as_str).collect();
         draft.refuse(&format!(
             "Kafka cannot name the resource, and the scopes of `{id}` do not tell it from `{}`: give the \
-             resource and the client a scope that the other resource lacks",
-            rival.id
+             resource and the client a scope that the others lack. `openid` and `offline_access` do not \
+             count",
+            others.join("`, `")
         ));
     }
-    scopes.into_iter().map(String::as_str).collect()
+    scopes
 }
 
 fn describe_system_property(draft: &mut Draft<'_>, url: &str) {

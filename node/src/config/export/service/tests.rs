@@ -205,6 +205,11 @@ fn a_kafka_client_must_get_a_token_by_its_scopes_alone() {
     };
     assert_refused(for_client(&with_second("stock:read"), "job"), "from `urn:example:other`");
     assert!(for_client(&with_second("other:read"), "job").is_ok());
+    // The region ignores this scope when it infers the resource.
+    let with_openid = with_second("stock:read")
+        .replace("[\"stock:read\", \"stock:write\"]", "['stock:read', 'openid']")
+        .replace("[\"stock:read\"]", "['stock:read', 'openid']");
+    assert_refused(for_client(&with_openid, "job"), "from `urn:example:other`");
 }
 
 #[test]
