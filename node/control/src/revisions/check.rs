@@ -45,6 +45,8 @@ struct Checker {
     /// The configuration with the settings of this machine.
     machine: Arc<LoadedConfig>,
     served: Arc<dyn Prepared>,
+    /// False if `served` may be only this machine's files, which no revision has.
+    serves_a_revision: bool,
 }
 
 impl Checker {
@@ -83,7 +85,8 @@ impl Checker {
         // region has never had a machine of 0.2.0, and the copy for a stand-in lacks `[keys]`.
         let names_sets =
             |config: &CompiledConfig| config.policy.values.contains("keys.separate_sets");
-        let adds_sets = names_sets(compiled) && !names_sets(&self.served.configured().compiled);
+        let had_sets = self.serves_a_revision && names_sets(&self.served.configured().compiled);
+        let adds_sets = names_sets(compiled) && !had_sets;
         let lacking = [
             (has_key.then_some("`region.tiebreaker`"), Feature::Tiebreakers),
             (failover, Feature::AutomaticFailover),
@@ -118,6 +121,7 @@ impl Revisions {
             blocking: Arc::clone(&self.parts.seams.blocking),
             machine: Arc::clone(&self.started),
             served: Arc::clone(&self.served.prepared),
+            serves_a_revision: self.loaded.is_some() || self.began_with_copy,
         }
     }
 

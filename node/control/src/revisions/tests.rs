@@ -337,6 +337,20 @@ async fn a_region_that_began_with_separate_key_sets_can_apply_at_feature_level_1
 }
 
 #[tokio::test]
+async fn separate_key_sets_in_the_files_of_a_machine_without_a_revision_wait_too() {
+    let [region, _] = Box::pin(Region::pair(1)).await;
+    let first = region.start("").await;
+    until("the first revision in the ledger", || region.announced() == Some(1)).await;
+    drop(first);
+    let mut region = region.with_empty_database().await;
+    region.add_to_keys("separate_sets = true");
+    let machine = region.start("").await;
+    assert_eq!(machine.serves(), None);
+    let error = machine.plan(region.files("")).await.unwrap_err();
+    assert!(error.message.contains("`keys.separate_sets` needs feature level 2"), "{error}");
+}
+
+#[tokio::test]
 async fn a_plan_that_separates_the_key_sets_warns_of_old_libraries() {
     let [region, _] = Box::pin(Region::pair(2)).await;
     let machine = region.start("").await;
