@@ -5,7 +5,6 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 import com.nimbusds.jose.jwk.JWK;
 import exequatur.sdk.internal.Http;
 import java.net.http.HttpClient;
-import java.time.Duration;
 import java.time.Instant;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -59,7 +58,7 @@ public final class Client {
     keptMax = builder.keptMax;
     observer = builder.observer;
     homes = new HomeRegions(builder.federation.homeRegions, timing);
-    Http http = builder.http != null ? builder.http : defaultHttp();
+    Http http = builder.http != null ? builder.http : new Http();
     builder.credentials.forEach(
         (name, credentials) -> {
           Function<String, Endpoint> endpoint =
@@ -71,15 +70,6 @@ public final class Client {
           regions.put(
               name, new Region(name, credentials.clientId, own, standIns, mayUseStandIns, timing));
         });
-  }
-
-  private static Http defaultHttp() {
-    // With HTTP/2, all later requests would share a connection that has silently died.
-    return new Http(
-        HttpClient.newBuilder()
-            .version(HttpClient.Version.HTTP_1_1)
-            .connectTimeout(Duration.ofSeconds(3))
-            .build());
   }
 
   /** Returns a builder for a client of this federation. */

@@ -27,13 +27,18 @@ import java.util.concurrent.TimeoutException;
 /** Requests to a region: without redirects, and with bounds for time and size. */
 public final class Http {
   private static final Set<String> LOOPBACK = Set.of("localhost", "127.0.0.1", "[::1]");
+  private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
 
   private final HttpClient client;
 
   /** Uses a client with the platform's authorities and proxies. */
   public Http() {
     // With HTTP/2, all later requests would share a connection that has silently died.
-    this(HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build());
+    this(
+        HttpClient.newBuilder()
+            .version(HttpClient.Version.HTTP_1_1)
+            .connectTimeout(CONNECT_TIMEOUT)
+            .build());
   }
 
   /**
