@@ -18,7 +18,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
 /**
@@ -38,9 +38,9 @@ final class Fetcher implements AutoCloseable {
   private final InstantSource clock;
   private final LongSupplier nanoTime;
   private final String feedAuthorization;
-  private final ExecutorService threads = Executors.newCachedThreadPool(Fetcher::daemon);
+  private final ExecutorService threads;
   private final Map<Due, Attempt> attempts = new ConcurrentHashMap<>();
-  private final AtomicBoolean followsFeed = new AtomicBoolean();
+  private final AtomicReference<Attempt> feed = new AtomicReference<>();
   // Only the feed's thread uses these two.
   private String lastEventId = "";
   private long feedPauseSeconds = 1;
@@ -58,6 +58,7 @@ final class Fetcher implements AutoCloseable {
   Fetcher(Service service, Transport transport, Verifier.Builder options) {
     this.service = service;
     this.transport = transport;
+    threads = Executors.newCachedThreadPool(options.threads);
     clock = options.clock;
     nanoTime = options.nanoTime;
     feedAuthorization = options.feedAuthorization;
@@ -94,8 +95,14 @@ final class Fetcher implements AutoCloseable {
 
   /** Begins to follow the feed, if one is configured and that has not happened yet. */
   void followFeed() {
-    if (feedAuthorization != null && !followsFeed.get() && followsFeed.compareAndSet(false, true)) {
-      start(this::follow);
+    Attempt last = feed.get();
+    if (feedAuthorization == null || (last != null && !last.isOver(nanoTime.getAsLong()))) {
+      return;
+    }
+    // The attempt ends only if it gets no thread.
+    Attempt fresh = new Attempt();
+    if (feed.compareAndSet(last, fresh) && !start(this::follow)) {
+      end(fresh, FAILURE_PAUSE);
     }
   }
 
@@ -109,6 +116,10 @@ final class Fetcher implements AutoCloseable {
       threads.execute(task);
       return true;
     } catch (RejectedExecutionException closed) {
+      return false;
+    } catch (OutOfMemoryError e) {
+      // The system refuses a thread. An attempt that never ended would block all later ones.
+      warn("cannot start a thread that fetches from the region", e);
       return false;
     }
   }
@@ -244,7 +255,7 @@ final class Fetcher implements AutoCloseable {
         .orElseThrow(() -> new IOException(url + " answers with the status 404, not 200"));
   }
 
-  private void warn(String what, Exception cause) {
+  private void warn(String what, Throwable cause) {
     // Closing interrupts the requests that are in progress.
     if (!threads.isShutdown()) {
       LOG.log(Level.WARNING, what + ": " + cause);

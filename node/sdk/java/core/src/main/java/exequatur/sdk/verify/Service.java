@@ -374,6 +374,11 @@ final class Service {
     }
     if (issuer.home != null) {
       checkHomeIsAway(entry.begins, now).ifPresent(due::add);
+      // The stand-ins are read with these keys. Otherwise one that the home region has removed
+      // would stay trusted for as long as only its tokens arrive.
+      if (discoversStandIns && home.keys().areOld(now)) {
+        due.add(Due.keys(home));
+      }
     }
     StatusList list = known.lists().get(entry.list);
     if (list == null || list.expires <= now) {

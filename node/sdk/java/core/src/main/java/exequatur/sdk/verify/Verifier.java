@@ -14,6 +14,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
@@ -265,6 +266,7 @@ public final class Verifier implements AutoCloseable {
     Duration maxWait = Duration.ofSeconds(2);
     int tokensKept = 4096;
     int proofsKept = 65_536;
+    ThreadFactory threads = Fetcher::daemon;
     boolean warmUp = true;
     Transport transport;
     InstantSource clock = InstantSource.system();

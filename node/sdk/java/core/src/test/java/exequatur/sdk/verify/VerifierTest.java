@@ -392,6 +392,37 @@ class VerifierTest {
   }
 
   @Test
+  void aRemovedStandInEndsWhileOnlyItsTokensArrive() throws Exception {
+    metadata.put("stand_in_issuers", List.of(standIn));
+    setStatus("/eu/in-service", 503);
+    verifier = builder().discoverStandIns().build();
+    assertEquals("valid", outcome(home.token("")));
+    String token = standInToken();
+    assertEquals("valid", outcome(token));
+    metadata.remove("stand_in_issuers");
+    secondsPassed.set(120);
+    await(() -> outcome(token).equals("issuer"));
+  }
+
+  @Test
+  void documentsAndTheFeedAreFetchedAfterALackOfThreads() throws Exception {
+    Verifier.Builder options = builder().feed("orders", "secret");
+    options.threads =
+        task -> {
+          if (secondsPassed.get() == 0) {
+            throw new OutOfMemoryError("unable to create native thread");
+          }
+          return Fetcher.daemon(task);
+        };
+    hold("/eu/feed");
+    verifier = options.build();
+    assertEquals("unavailable", outcome(home.token("")));
+    secondsPassed.set(2);
+    assertEquals("valid", outcome(home.token("")));
+    await(() -> requests.contains("/eu/feed"));
+  }
+
+  @Test
   void theFeedRevokesAndResumesAtItsLastEvent() throws Exception {
     String token = home.token("");
     Map<String, Object> entry =
