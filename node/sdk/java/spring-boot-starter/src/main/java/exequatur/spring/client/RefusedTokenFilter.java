@@ -12,6 +12,9 @@ import org.springframework.web.filter.OncePerRequestFilter;
 /**
  * Drops the token of a request that Spring Cloud Gateway for MVC answers with 401. Its filter
  * {@code TokenRelay} does not look at the service's answer, and cannot be replaced.
+ *
+ * <p>No test of this module covers it. The trials of Spring Cloud Gateway in {@code make interop}
+ * do.
  */
 final class RefusedTokenFilter extends OncePerRequestFilter {
   @Override

@@ -18,6 +18,9 @@ import reactor.core.publisher.Mono;
  * <p>Gateway's filter forwards the request unchanged if it has no principal, or if the manager has
  * no token. The service then gets the caller's {@code Authorization}, which is the global token.
  * This filter forwards a request only after it has replaced that header.
+ *
+ * <p>No test of this module covers it. The trials of Spring Cloud Gateway in {@code make interop}
+ * do.
  */
 final class StrictTokenRelay extends TokenRelayGatewayFilterFactory {
   private final TokenRelayGatewayFilterFactory original;
