@@ -1,6 +1,6 @@
-//! Rules of the repository that the compiler cannot check: dependencies, layers, links, and a test
-//! for each refusal and each claim. Each checker is a function from text to violations. A planted
-//! violation next to it proves that the checker finds one.
+//! Rules of the repository that the compiler cannot check: dependencies, layers, links, quotes, and
+//! a test for each refusal and each claim. Each checker is a function from text to violations. A
+//! planted violation next to it proves that the checker finds one.
 
 #![expect(
     clippy::indexing_slicing,
@@ -15,6 +15,7 @@ mod tidy {
     mod layers;
     mod links;
     mod manifests;
+    mod quotes;
     mod refusals;
     mod region_configs;
     #[path = "../harness/repository.rs"]
