@@ -11,6 +11,7 @@ import network
 from process import require, run, spawn
 
 TOP = pathlib.Path(__file__).resolve().parents[3]
+EXAMPLES = TOP / "node/sdk/examples"
 # Packages of PyPI, npm and conda-forge are installed here. Only the sandbox has this directory.
 PACKAGES = pathlib.Path("/var/lib/interop")
 CONDA = PACKAGES / "conda/bin"

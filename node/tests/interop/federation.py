@@ -1,11 +1,13 @@
 """Two regions: the one at https://eu.id.example, and its stand-in at https://us.id.example."""
 
+import contextlib
 import json
 import subprocess
 
 import requests
 
 import network
+from component import Component
 from imitation import Imitation
 from process import answers, require, spawn, tail, wait_for
 from region import CLIENT, DEGRADED, ISSUER, RESOURCE, SECRET, TOKEN_EXCHANGE, TOKEN_TYPE, Region, is_ready
@@ -137,14 +139,14 @@ class Federation:
         wait_for("the return", lambda: is_ready() and answers(f"{ISSUER}/in-service") == 204)
         wait_for("the end of the stand-in's service", lambda: answers(f"{STAND_IN_ISSUER}/in-service") != 204)
 
-    def token(self, issuer, resource=RESOURCE, scope="orders:read", **claims):
+    def token(self, issuer, resource=RESOURCE, scope="orders:read", client=CLIENT, **claims):
         """Returns a token of a new user from `issuer`, which may also be `PROXY`."""
         subject = {"subject_token": self.provider.mint(scope=scope, **claims)}
         form = subject | {"subject_token_type": TOKEN_TYPE + "access_token", "resource": resource, "scope": scope}
 
         def attempt():
             data = form | {"grant_type": TOKEN_EXCHANGE}
-            answer = requests.post(f"{issuer}/token", data=data, auth=(CLIENT, SECRET), timeout=30)
+            answer = requests.post(f"{issuer}/token", data=data, auth=(client, SECRET), timeout=30)
             require(answer.status_code in (200, 503), f"{issuer} exchanges the token", answer.text)
             return answer.json().get("access_token")
 
@@ -163,3 +165,31 @@ class Federation:
         process = spawn(directory, "nginx", "-p", directory, "-c", directory / "nginx.conf")
         wait_for("the failover proxy", lambda: answers(PROXY), process)
         self.token(PROXY)
+
+
+class Federated(Component):
+    """Software beside a region that has a stand-in. Each trial leaves the home region in service."""
+
+    def start_regions(self, tables, tables_abroad=""):
+        """Starts both regions, with further tables in their files. `issuer` is then that of the region that serves."""
+        resource = 'scopes = ["orders:read", "orders:write"]'
+        self.federation = Federation(self.directory, self.program, resource=resource, more=tables)
+        with (self.federation.abroad / "region.toml").open("a") as file:
+            file.write(tables_abroad)
+        self.federation.start()
+        self.region, self.issuer = self.federation.home, ISSUER
+
+    def token(self, **options):
+        """Returns a token of a new user, from the region that serves."""
+        return self.federation.token(self.issuer, **options)
+
+    @contextlib.contextmanager
+    def outage(self):
+        """Kills the home region's node. Until its return, tokens are those of the stand-in."""
+        self.federation.lose_home()
+        self.issuer = STAND_IN_ISSUER
+        try:
+            yield
+        finally:
+            self.federation.bring_back()
+            self.issuer = ISSUER

@@ -1,9 +1,7 @@
 """The programs of node/docs/go.md, which are in node/sdk/examples."""
 
 import base64
-import contextlib
 import hashlib
-import itertools
 import os
 import re
 import time
@@ -13,17 +11,14 @@ import requests
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
-from component import TOP, Component
-from federation import STAND_IN_ISSUER, Federation
+from component import EXAMPLES, TOP, Component
+from federation import STAND_IN_ISSUER
 from process import answers, require, run, wait_for
 from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE
-from service import Service
+from service import PORTS, FederatedService, Orders
 
-EXAMPLES = TOP / "node/sdk/examples"
-PAGE = TOP / "node/docs/go.md"
 # All components share these, so that Go compiles its standard library once.
 CACHES = {"GOCACHE": TOP / "target/interop/go/build", "GOMODCACHE": TOP / "target/interop/go/modules"}
-PORTS = itertools.count(8100)
 # A resource whose tokens have another `typ`, and a client that gets them.
 UNTYPED = "https://api.eu.example/untyped"
 UNTYPED_TABLES = f"""[[resource]]
@@ -44,13 +39,6 @@ def go(module, *words, **environment):
     settings = CACHES | {"GOTOOLCHAIN": "local", "GOFLAGS": "-modcacherw -buildvcs=false", "GOWORK": "off"}
     settings = {name: str(value) for name, value in (settings | environment).items()}
     return run(TOP / "target/go/bin/go", "-C", EXAMPLES / module, *words, env=os.environ | settings)
-
-
-def require_quotes():
-    """Requires that each Go block of the page is the file that its first line names."""
-    for block in re.findall(r"^```go\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL):
-        name, text = block.removeprefix("// ").split("\n\n", 1)
-        require((EXAMPLES / name).read_text(encoding="utf-8") == text, f"{PAGE.name} quotes {name} as it is")
 
 
 class GoPrograms(Component):
@@ -77,7 +65,6 @@ class GoPrograms(Component):
         return re.search(rf"{re.escape(self.library)} v(\S+)", (EXAMPLES / self.modules[0] / "go.mod").read_text())[1]
 
     def build(self):
-        require_quotes()
         for module in self.modules:
             go(module, "build", "-o", f"{self.directory}/bin/", "./...", GOPROXY="off")
 
@@ -94,49 +81,14 @@ class GoPrograms(Component):
         return service
 
 
-class Orders:
-    """An example service that runs."""
-
-    def __init__(self, url, process):
-        self.url, self.process = url, process
-
-    def get(self, token, scheme="Bearer", **headers):
-        authorization = {"Authorization": f"{scheme} {token}"} if token else {}
-        # keyfunc lets a request with an unknown key wait for up to a minute.
-        return requests.get(self.url, headers=authorization | headers, timeout=90)
-
-    def accepts(self, token):
-        status = self.get(token).status_code
-        require(status in (200, 401), "the service decides about a token", status)
-        return status == 200
-
-
-class GoService(GoPrograms, Service):
-    """Services of a region that has a stand-in. Each trial leaves the home region in service."""
+class GoService(GoPrograms, FederatedService):
+    """Services of a region that has a stand-in, and a key to bind tokens to."""
 
     def start(self):
-        # `Service.start` would start a region without a stand-in.
-        Component.start(self)
+        super().start()
         self.build()
-        resource = 'scopes = ["orders:read", "orders:write"]'
-        self.federation = Federation(self.directory, self.program, resource=resource, more=UNTYPED_TABLES)
-        self.federation.start()
-        self.region, self.issuer = self.federation.home, ISSUER
+        self.start_regions(UNTYPED_TABLES)
         self.key = ECKey.generate_key("P-256")
-
-    def token(self, **options):
-        return self.federation.token(self.issuer, **options)
-
-    @contextlib.contextmanager
-    def outage(self):
-        """Kills the home region's node. Until its return, tokens are those of the stand-in."""
-        self.federation.lose_home()
-        self.issuer = STAND_IN_ISSUER
-        try:
-            yield
-        finally:
-            self.federation.bring_back()
-            self.issuer = ISSUER
 
     def proof(self, method, url, **claims):
         """Returns a proof of possession (RFC 9449)."""
@@ -161,7 +113,7 @@ class GoService(GoPrograms, Service):
         token = self.bound_token()
         digest = base64.urlsafe_b64encode(hashlib.sha256(token.encode()).digest()).rstrip(b"=").decode()
         proof = self.proof("GET", RESOURCE, ath=digest)
-        statuses = [service.get(token, "DPoP", DPoP=proof).status_code for _ in range(2)]
+        statuses = [service.get(token, scheme="DPoP", DPoP=proof).status_code for _ in range(2)]
         require(statuses == [200, 401], "a proof is accepted once", statuses)
 
     def require_checks(self, service):

@@ -4,25 +4,21 @@ import contextlib
 import datetime
 import hashlib
 import http.server
-import os
 import re
 import shutil
 import threading
 
 import requests
 
-import network
-from component import TOP, Component
-from federation import PROXY_PACKAGES, STAND_IN_HOST, STAND_IN_ISSUER, Federation
+from component import EXAMPLES, TOP
+from federation import PROXY_PACKAGES, STAND_IN_HOST, Federated
+from jvm import maven, prepare_java
 from process import answers, require, run, wait_for
-from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
+from region import CLIENT, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
 
-EXAMPLES, LIBRARY = TOP / "node/sdk/examples", TOP / "node/sdk/java"
-PAGE = TOP / "node/docs/java.md"
+LIBRARY = TOP / "node/sdk/java"
 # All components share this, so that Maven builds each program once.
 BUILD = TOP / "target/interop/java"
-# The programs are short-lived, so the optimising compiler would only take processor time from them.
-JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 # The name of an example with this suffix stands for its sources with Spring Boot 3.5, whose starters have other names.
 BOOT_3 = "-boot3"
 BOOT_3_CHANGES = {
@@ -119,19 +115,9 @@ def build(names, *options):
         shutil.copytree(sources(name), BUILD / name, ignore=shutil.ignore_patterns("target"))
         (BUILD / name / "pom.xml").write_text(project(name))
     (BUILD / "pom.xml").write_text(REACTOR.format(modules="".join(f"<module>{name}</module>" for name in modules)))
-    command = ["mvn", "--batch-mode", "--quiet", "-Dmaven.test.skip=true", *options, "package"]
-    run(*command, cwd=BUILD, env=os.environ | {"MAVEN_OPTS": " ".join(JVM_OPTIONS)})
+    maven(BUILD, "-Dmaven.test.skip=true", *options, "package")
     for name, text in digests.items():
         (BUILD / name / "digest").write_text(text)
-
-
-def require_quotes():
-    """Requires that each block of the page whose first line names a file of an example is that file."""
-    pattern = r"^```\w+\n(?://|#) (\S+/src/main/\S+)\n\n(.*?)^```"
-    quotes = re.findall(pattern, PAGE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    require(quotes, f"{PAGE.name} quotes files")
-    for name, text in quotes:
-        require((EXAMPLES / name).read_text(encoding="utf-8") == text, f"{PAGE.name} quotes {name} as it is")
 
 
 def origin(token):
@@ -140,8 +126,8 @@ def origin(token):
     return claims["iss"], claims["aud"]
 
 
-class JavaExamples(Component):
-    """Programs, a region with a stand-in, and its failover proxy. Each trial leaves the home region in service."""
+class JavaExamples(Federated):
+    """Programs that are built again at a start if they have changed, and the failover proxy."""
 
     debian = PROXY_PACKAGES
     # The names of the examples.
@@ -167,17 +153,10 @@ class JavaExamples(Component):
 
     def start(self):
         super().start()
-        require_quotes()
         build(self.examples, "--offline")
-        store = ["-keystore", self.directory / "trust.p12", "-storepass", "public"]
-        run("keytool", "-J" + JVM_OPTIONS[0], "-importcert", "-noprompt", "-file", network.AUTHORITY, *store)
-        resource = 'scopes = ["orders:read", "orders:write"]'
-        self.federation = Federation(self.directory, self.program, resource=resource, more=TABLES + self.tables())
-        with (self.federation.abroad / "region.toml").open("a") as file:
-            file.write(TABLES_ABROAD)
-        self.federation.start()
+        self.jvm = prepare_java(self.directory)
+        self.start_regions(TABLES + self.tables(), TABLES_ABROAD)
         self.federation.start_proxy()
-        self.region, self.issuer = self.federation.home, ISSUER
 
     def open_border(self):
         """Lets `SHOP` take the home region's users to `CATALOGUE`."""
@@ -187,12 +166,11 @@ class JavaExamples(Component):
         federation.ask(self.directory, "apply", "--yes")
         wait_for("the proposal of a border", lambda: federation.ask(federation.abroad, "approve")["agreements"])
         federation.ask(federation.abroad, "approve", "eu", "--yes")
-        wait_for("an open border", lambda: self.exchange("catalogue:read", audience=ABROAD).ok, pause=0.5)
+        wait_for("an open border", lambda: self.ask_for_grant().ok, pause=0.5)
 
     def java(self, example):
         """Returns the command that runs an example."""
-        trust = [f"-Djavax.net.ssl.trustStore={self.directory}/trust.p12", "-Djavax.net.ssl.trustStorePassword=public"]
-        return ["java", *JVM_OPTIONS, *trust, "-jar", BUILD / example / f"target/{example}.jar"]
+        return [*self.jvm, "-jar", BUILD / example / f"target/{example}.jar"]
 
     @contextlib.contextmanager
     def serving(self, example, url, *arguments, **environment):
@@ -207,34 +185,23 @@ class JavaExamples(Component):
 
     @contextlib.contextmanager
     def outage(self):
-        """Kills the home region's node. Until its return, tokens are those of the stand-in."""
-        self.federation.lose_home()
-        self.issuer = STAND_IN_ISSUER
-        try:
+        """Also waits for the stand-in's first token, because a program may ask for one only once."""
+        with super().outage():
             self.token()
             yield
-        finally:
-            self.federation.bring_back()
-            self.issuer = ISSUER
 
     def global_token(self, scope="orders:read", **claims):
         return self.federation.provider.mint(**{"scope": scope, "azp": SHOP} | claims)
 
-    def exchange(self, scope, client=SHOP, **target):
-        subject = {"subject_token": self.global_token(scope, azp=client)}
-        form = subject | {"subject_token_type": TOKEN_TYPE + "access_token", "grant_type": TOKEN_EXCHANGE}
-        form |= target | {"scope": scope}
-        return requests.post(f"{self.issuer}/token", form, auth=(client, SECRET), timeout=30)
+    def ask_for_grant(self):
+        """Returns the home region's answer to `SHOP`'s request for a border grant."""
+        scope = "catalogue:read"
+        form = {"subject_token": self.global_token(scope), "subject_token_type": TOKEN_TYPE + "access_token"}
+        form |= {"grant_type": TOKEN_EXCHANGE, "audience": ABROAD, "scope": scope}
+        return requests.post(f"{self.issuer}/token", form, auth=(SHOP, SECRET), timeout=30)
 
     def token(self, resource=RESOURCE, scope="orders:read", client=SHOP):
-        """Returns a token of a new user, from the region that serves."""
-
-        def attempt():
-            answer = self.exchange(scope, client, resource=resource)
-            require(answer.status_code in (200, 503), f"{self.issuer} exchanges the token", answer.text)
-            return answer.json().get("access_token")
-
-        return wait_for(f"a token of {self.issuer}", attempt, pause=0.5)
+        return super().token(resource=resource, scope=scope, client=client, azp=client)
 
     def revoke(self, token, client=SHOP):
         answer = requests.post(f"{self.issuer}/revoke", {"token": token}, auth=(client, SECRET), timeout=30)

@@ -1,30 +1,24 @@
 """Services on a JVM, which Maven builds from node/sdk/examples, and which get their settings from `config export`."""
 
-import contextlib
 import json
 import re
 import shutil
 
 from joserfc.jwk import RSAKey
 
-from component import PACKAGES, TOP, Component
-from federation import STAND_IN_ISSUER, Federation
-from process import require, run
-from region import ISSUER, RESOURCE, decoded
-from service import Service
+import jvm
+from component import EXAMPLES, PACKAGES, TOP
+from process import require
+from region import RESOURCE, decoded
+from service import FederatedService
 
-EXAMPLES = TOP / "node/sdk/examples"
 # Maven's downloads outlive a changed example.
 REPOSITORY = TOP / "target/interop/maven"
 COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
-# These programs live too briefly to gain from the optimizing compiler or a parallel collector.
-QUICK_START = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
-SCOPES = 'scopes = ["orders:read", "orders:write"]'
 
 
 def maven(project, *goals):
-    options = ["--batch-mode", "--quiet", f"-Dmaven.repo.local={REPOSITORY}"]
-    run("env", f"MAVEN_OPTS={' '.join(QUICK_START)}", "mvn", *options, *goals, cwd=project)
+    jvm.maven(project, f"-Dmaven.repo.local={REPOSITORY}", *goals)
 
 
 def replaced(text, old, new):
@@ -32,8 +26,8 @@ def replaced(text, old, new):
     return text.replace(old, new)
 
 
-class MavenService(Service):
-    """Software beside a region that has a stand-in. Each trial leaves the home region in service."""
+class MavenService(FederatedService):
+    """A program that is built once, when it is installed."""
 
     debian = ["default-jdk-headless", "maven"]
     # The folder of the example, and the goals that build it.
@@ -55,39 +49,18 @@ class MavenService(Service):
         return re.search(r"<\w+\.version>(.+?)<", (EXAMPLES / self.example / "pom.xml").read_text())[1]
 
     def start(self):
-        # `Service.start` would start a region without a stand-in.
-        Component.start(self)
-        store, password = self.directory / "authorities.p12", "only for this trial"
-        authority = ["-file", self.directory / "ca.pem", "-keystore", store, "-storepass", password]
-        run("keytool", *(f"-J{option}" for option in QUICK_START), "-importcert", "-noprompt", *authority)
-        trust = [f"-Djavax.net.ssl.trustStore={store}", f"-Djavax.net.ssl.trustStorePassword={password}"]
-        self.java = ["java", *QUICK_START, *trust]
+        super().start()
+        self.java = jvm.prepare_java(self.directory)
         key = RSAKey.generate_key(2048, {"alg": "RS256"}, auto_kid=True)
         self.key_file = self.write("key.pem", key.as_pem(private=True).decode())
         self.write("key.jwks", json.dumps({"keys": [key.as_dict(private=False)]}))
-        self.federation = Federation(self.directory, self.program, resource=SCOPES, more=self.tables)
-        self.federation.start()
-        self.region, self.issuer = self.federation.home, ISSUER
+        self.start_regions(self.tables)
 
     def export(self, kind, *options):
         """Returns the file that `config export` writes for the service."""
         file = self.directory / "exported.properties"
         self.region.run("config", "export", kind, RESOURCE, *options, "--write", file)
         return file.read_text()
-
-    def token(self, **options):
-        return self.federation.token(self.issuer, **options)
-
-    @contextlib.contextmanager
-    def outage(self):
-        """Kills the home region's node. Until its return, tokens are those of the stand-in."""
-        self.federation.lose_home()
-        self.issuer = STAND_IN_ISSUER
-        try:
-            yield
-        finally:
-            self.federation.bring_back()
-            self.issuer = ISSUER
 
     def require_missed_revocation(self, accepts):
         token = self.token()

@@ -1,6 +1,7 @@
 """What services and gateways that accept regional tokens have in common."""
 
 import http.server
+import itertools
 import json
 import threading
 import time
@@ -8,8 +9,35 @@ import time
 import requests
 
 from component import Component
+from federation import Federated
 from process import Failed, answers, require, wait_for
 from region import OTHER_RESOURCE, Region
+
+# Ports for examples that run side by side.
+PORTS = itertools.count(8100)
+
+
+def forged(token):
+    """Returns the token with another signature."""
+    start, signature = token.rsplit(".", 1)
+    return f"{start}.{'B' if signature[0] == 'A' else 'A'}{signature[1:]}"
+
+
+class Orders:
+    """An example service that runs."""
+
+    def __init__(self, url, process):
+        self.url, self.process = url, process
+
+    def get(self, token, path="", scheme="Bearer", **headers):
+        authorization = {"Authorization": f"{scheme} {token}"} if token else {}
+        # keyfunc lets a request with an unknown key wait for up to a minute.
+        return requests.get(self.url + path, headers=authorization | headers, timeout=90)
+
+    def accepts(self, token):
+        status = self.get(token).status_code
+        require(status in (200, 401), "the service decides about a token", status)
+        return status == 200
 
 
 class Service(Component):
@@ -41,9 +69,7 @@ class Service(Component):
         expiring = self.expiring_token()
         valid = self.token()
         require(accepts(valid), "a valid token is accepted")
-        start, signature = valid.rsplit(".", 1)
-        forged = f"{start}.{'B' if signature[0] == 'A' else 'A'}{signature[1:]}"
-        require(not accepts(forged), "a token with another signature is refused")
+        require(not accepts(forged(valid)), "a token with another signature is refused")
         foreign = self.token(resource=OTHER_RESOURCE, scope="orders:read")
         require(not accepts(foreign), "a token for another service is refused")
         wait_for("the refusal of an expired token", lambda: not accepts(expiring))
@@ -54,6 +80,14 @@ class Service(Component):
         require(accepts(token), "a valid token is accepted")
         require(self.region.post("revoke", token=token).ok, "the region revokes the token")
         require(not accepts(token), "a revoked token is refused")
+
+
+class FederatedService(Federated, Service):
+    """A service of a region that has a stand-in. A subclass calls `start_regions`."""
+
+    def start(self):
+        # `Service.start` would start a region without a stand-in.
+        Component.start(self)
 
 
 class Verifier(Service):

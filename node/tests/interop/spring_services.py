@@ -10,6 +10,7 @@ from federation import PROXY, STAND_IN_ISSUER
 from java_examples import BILLING, SERVICE, JavaExamples
 from process import Failed, require, wait_for
 from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, decoded
+from service import forged
 
 LEVELS = ["offline", "introspection", "library"]
 JWT = "--spring.security.oauth2.resourceserver.jwt"
@@ -74,8 +75,7 @@ class SpringServices(JavaExamples):
         """Requires the checks of every level. `token` returns tokens, and `foreign` is one of another service."""
         # A first request also waits for keys, or for the news of a switch.
         wait_until_accepted(token)
-        start, signature = token().rsplit(".", 1)
-        expect(401, f"{start}.{'B' if signature[0] == 'A' else 'A'}{signature[1:]}", "a forged token")
+        expect(401, forged(token()), "a forged token")
         # A token that only lacks the scope gets 403, so 401 shows that the audience was checked.
         expect(401, foreign, "a token for another service")
         expect(403, token(scope="orders:write"), "a token without the scope")

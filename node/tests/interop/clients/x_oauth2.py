@@ -1,10 +1,9 @@
 """golang.org/x/oauth2 with its defaults, which leave `AuthStyle` unset."""
 
-import json
 import os
 import subprocess
 
-from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER, Federation
+from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER, Federated
 from golang import GoPrograms
 from process import require, run, wait_for
 from region import CLIENT, ISSUER, RESOURCE, SECRET, job
@@ -14,7 +13,7 @@ JOB_SECRET = "q3-Vx_8LkT0mZr7uWc1Hn_Ye5Ja-Gd9sBf2Pi6oNtK4"
 BOTH_SCOPES = "orders:read orders:write"
 
 
-class XOauth2(GoPrograms):
+class XOauth2(GoPrograms, Federated):
     title = "golang.org/x/oauth2"
     library = "golang.org/x/oauth2"
     debian = PROXY_PACKAGES
@@ -25,9 +24,7 @@ class XOauth2(GoPrograms):
         self.build()
         said = run(self.program, "config", "hash-secret", "--from", self.write("job.secret", JOB_SECRET))
         digest = next(word for word in said.split() if word.startswith("sha256:"))
-        tables = {"resource": f"scopes = {json.dumps(BOTH_SCOPES.split())}"}
-        self.federation = Federation(self.directory, self.program, more=job(f'secret_sha256 = ["{digest}"]'), **tables)
-        self.federation.start()
+        self.start_regions(job(f'secret_sha256 = ["{digest}"]'))
         self.federation.start_proxy()
         self.service = self.serve("go-forward-auth", "-client-id", CLIENT)
 
@@ -84,12 +81,9 @@ class XOauth2(GoPrograms):
             expect(self.as_job("-scope", "orders:write", issuer=issuer), "no token: 400 invalid_scope")
 
         require_grants(PROXY)
-        self.federation.lose_home()
-        try:
+        with self.outage():
             require_grants(PROXY)
             require_grants(STAND_IN_ISSUER)
-        finally:
-            self.federation.bring_back()
         require_grants(PROXY)
 
     def try_token_source(self):
@@ -100,12 +94,9 @@ class XOauth2(GoPrograms):
             subprocess.run(export, cwd=self.directory, stdout=output, check=True)
         flags = ["go-client", "-federation", file, "-region", "eu", "-resource", RESOURCE]
         expect(self.as_person(*flags), '"subject"')
-        self.federation.lose_home()
-        try:
+        with self.outage():
             wait_for("the switch", lambda: '"subject"' in self.as_person(*flags, "-secret-to-stand-ins"), pause=0.5)
             require('"subject"' not in self.as_person(*flags), "a stand-in gets no secret by default")
-        finally:
-            self.federation.bring_back()
         return "works with `SecretToStandIns`"
 
 

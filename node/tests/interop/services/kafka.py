@@ -7,9 +7,9 @@ import subprocess
 import time
 
 import network
-from component import PACKAGES
+from component import EXAMPLES, PACKAGES
 from federation import STAND_IN_ISSUER
-from maven_service import COPY_DEPENDENCIES, EXAMPLES, MavenService, maven, replaced
+from maven_service import COPY_DEPENDENCIES, MavenService, maven, replaced
 from process import require, run, spawn, tail, wait_for
 from region import ISSUER, RESOURCE, SECRET, SECRET_HASH, decoded, job
 

@@ -5,6 +5,7 @@ import os
 from java_examples import BILLING, JavaExamples, origin
 from process import require, run
 from region import CLIENT, RESOURCE, SECRET, decoded
+from service import forged
 
 
 class Nimbus(JavaExamples):
@@ -16,15 +17,13 @@ class Nimbus(JavaExamples):
         """Runs the program once, with the issuer of the region that serves."""
         valid, foreign, revoked = self.token(), self.token(BILLING, "billing:read"), self.token()
         self.revoke(revoked)
-        start, signature = valid.rsplit(".", 1)
-        forged = f"{start}.{'B' if signature[0] == 'A' else 'A'}{signature[1:]}"
         accepted = f"accepted: {decoded(valid)[1]['sub']}"
         # Each command with its token, and the start of its answer.
         steps = [
             ("exchange", self.global_token(azp=CLIENT), "ey"),
             ("exchange", self.global_token("billing:read", azp=CLIENT), "refused: invalid_scope"),
             ("verify", valid, accepted),
-            ("verify", forged, "refused"),
+            ("verify", forged(valid), "refused"),
             ("verify", foreign, "refused: JWT aud"),
             ("introspect", valid, accepted),
             ("introspect", foreign, "refused"),

@@ -1,30 +1,25 @@
 """The Quarkus service of node/docs/java.md, with the files of `config export quarkus`."""
 
-import itertools
 import time
-
-import requests
 
 from component import PACKAGES
 from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER
 from maven_service import MavenService, replaced
 from process import answers, require, spawn, wait_for
 from region import CLIENT, ISSUER, SECRET, decoded
+from service import PORTS, Orders
 
-PORTS = itertools.count(8100)
 
-
-class Orders:
+class Example(Orders):
     """The example, while it runs with these properties."""
 
     def __init__(self, trial, properties):
         port = next(PORTS)
-        self.url = f"http://127.0.0.1:{port}/orders"
         # Quarkus reads this file in its working directory.
         directory = trial.write(f"{port}/config/application.properties", properties).parents[1]
         jar = PACKAGES / trial.example / "target/quarkus-app/quarkus-run.jar"
         environment = {"QUARKUS_HTTP_PORT": port, "EXEQUATUR_CLIENT_SECRET": SECRET}
-        self.process = spawn(directory, *trial.java, "-jar", jar, **environment)
+        super().__init__(f"http://127.0.0.1:{port}/orders", spawn(directory, *trial.java, "-jar", jar, **environment))
         wait_for("Quarkus", lambda: "Listening on" in self.process.log.read_text(), self.process, pause=0.5)
         # Quarkus only warns of a misspelled property.
         require("Unrecognized configuration key" not in self.process.log.read_text(), "Quarkus knows each property")
@@ -34,14 +29,6 @@ class Orders:
 
     def __exit__(self, *_):
         self.process.kill()
-
-    def get(self, token, path=""):
-        return requests.get(self.url + path, headers={"Authorization": f"Bearer {token}"}, timeout=60)
-
-    def accepts(self, token):
-        status = self.get(token).status_code
-        require(status in (200, 401), "the service decides about a token", status)
-        return status == 200
 
 
 class Quarkus(MavenService):
@@ -54,7 +41,7 @@ class Quarkus(MavenService):
         super().start()
         self.federation.start_proxy()
         self.settings = self.export("quarkus")
-        self.offline = Orders(self, self.settings)
+        self.offline = Example(self, self.settings)
 
     def require_checks(self, service):
         """Requires the checks of both levels: signature, audience, expiry, scope and role."""
@@ -77,7 +64,7 @@ class Quarkus(MavenService):
     def try_stand_in(self):
         """Tokens of a stand-in, offline."""
         with self.outage():
-            service = Orders(self, replaced(self.settings, ISSUER, STAND_IN_ISSUER))
+            service = Example(self, replaced(self.settings, ISSUER, STAND_IN_ISSUER))
             self.require_checks(service)
             token = self.token()
             require(not self.offline.accepts(token), "the exported file refuses the stand-in's token")
@@ -90,7 +77,7 @@ class Quarkus(MavenService):
         token = self.token()
         with self.outage():
             require(self.offline.accepts(token), "a service that has the keys accepts the home region's token")
-            service = Orders(self, self.settings)
+            service = Example(self, self.settings)
             status = service.get(token).status_code
             require(status != 200, "a service without keys accepts no token")
         with service:
@@ -100,10 +87,10 @@ class Quarkus(MavenService):
     def try_introspection(self):
         """Tokens introspected through the failover proxy, at home and at a stand-in, also after a new start."""
         settings = self.export("quarkus", "--level", "introspection", "--proxy", PROXY)
-        with Orders(self, settings) as service:
+        with Example(self, settings) as service:
             self.require_checks(service)
             self.require_online(service.accepts)
-            with self.outage(), Orders(self, settings) as restarted:
+            with self.outage(), Example(self, settings) as restarted:
                 for follower in (service, restarted):
                     wait_for("the switch", lambda follower=follower: follower.get(self.token()).ok, pause=0.5)
                     self.require_checks(follower)
@@ -123,10 +110,10 @@ class Quarkus(MavenService):
         settings = replaced(settings, "credentials.secret=${EXEQUATUR_CLIENT_SECRET}", key)
         # On a loaded machine, the first request can take longer than the 10 s for which an assertion is valid.
         settings += "quarkus.oidc.credentials.jwt.lifespan=120\n"
-        with Orders(self, settings) as service:
+        with Example(self, settings) as service:
             require(not service.accepts(self.token()), "the region refuses Quarkus's default assertion")
             require("client_assertion_audience" in service.process.log.read_text(), "the refusal names the audience")
-        with Orders(self, f"{settings}quarkus.oidc.credentials.jwt.audience={ISSUER}\n") as service:
+        with Example(self, f"{settings}quarkus.oidc.credentials.jwt.audience={ISSUER}\n") as service:
             self.require_online(service.accepts)
         return "works with `credentials.jwt.audience`, and is refused without"
 
