@@ -61,6 +61,14 @@ impl Lab {
         lab
     }
 
+    /// A lab whose node runs, and accepts `plan` and `apply`.
+    pub fn start_with_revisions() -> Self {
+        let mut lab = Self::prepare(Variation::default());
+        lab.initialise();
+        lab.node = Some(RunningNode::start_with_revisions(lab.directory(), &lab.seams()).unwrap());
+        lab
+    }
+
     /// A lab whose files are written, for a node in this process.
     pub fn prepare(variation: Variation) -> Self {
         Self::prepare_at(LabClock::frozen(), variation)

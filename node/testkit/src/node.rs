@@ -9,7 +9,9 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_membership::{LoadedConfig, Sources, initialise_node, location, saved_document};
+use exequatur_membership::{
+    LoadedConfig, RegionSource, Sources, initialise_node, location, saved_document,
+};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::{
     config::{SourceFile, cluster_settings},
@@ -71,7 +73,19 @@ impl RunningNode {
     /// Starts a node and returns when it may issue tokens. At the first start, the ledger gets the
     /// region's keys.
     pub fn start(directory: &Path, seams: &Seams) -> Result<Self, StartError> {
-        let configured = configuration(directory);
+        Self::start_configured(configuration(directory), seams)
+    }
+
+    /// Does the same for a node that follows its region's revisions, as `plan` and `apply` need. It
+    /// then ignores later changes of the files.
+    pub fn start_with_revisions(directory: &Path, seams: &Seams) -> Result<Self, StartError> {
+        let source =
+            RegionSource { path: directory.join("region.toml"), ..RegionSource::default() };
+        let configured = LoadedConfig { source: Some(source), ..configuration(directory) };
+        Self::start_configured(configured, seams)
+    }
+
+    fn start_configured(configured: LoadedConfig, seams: &Seams) -> Result<Self, StartError> {
         let seams = seams.clone();
         let (report, started) = mpsc::channel();
         let (stop, stopped) = oneshot::channel();

@@ -323,7 +323,7 @@ mod long {
 
     /// Starts a region, and does the first step of each order for RS256: `init` with a resource that names it.
     fn with_published_rsa_keys() -> Lab {
-        let lab = Lab::start();
+        let lab = Lab::start_with_revisions();
         edit(&lab, WRAPPED, WITH_RS256);
         run(&lab, "init", &[]);
         await_keys(&lab, KeyPurpose::AccessTokenRs256, 1 + SPARE);
