@@ -110,7 +110,10 @@ pub(super) fn fill_client(draft: &mut Draft<'_>, id: &str) {
     draft.file.comment("Not the failover proxy: the broker refuses the tokens of a stand-in.");
     draft.set_literal("sasl.oauthbearer.token.endpoint.url", &endpoint);
     if !scope.is_empty() {
-        draft.file.comment("Kafka cannot name the resource, so the region finds it by the scopes.");
+        draft.file.comment(
+            "Kafka cannot name the resource, so the region finds it by the scopes. A node of 0.2.0 \
+             does that only for a client with one resource.",
+        );
         draft.set_literal("sasl.oauthbearer.scope", &scope);
     }
     draft.file.comment("The region decodes the id and the secret (RFC 6749 section 2.3.1).");
@@ -168,6 +171,7 @@ fn client_scopes<'a>(draft: &mut Draft<'a>, id: &str) -> Vec<&'a str> {
     let scopes: Vec<&str> = scopes.map(String::as_str).collect();
     if scopes.is_empty() && !resource.scopes.is_empty() {
         draft.refuse(&format!("`{id}` has no scope of this resource: add one to its `scopes`"));
+        return scopes;
     }
     let parameter = (!scopes.is_empty()).then(|| scopes.join(" "));
     let inferred = inferred_resource(policy, client, parameter.as_deref());

@@ -205,6 +205,10 @@ fn a_kafka_client_must_get_a_token_by_its_scopes_alone() {
     };
     assert_refused(for_client(&with_second("stock:read"), "job"), "from `urn:example:other`");
     assert!(for_client(&with_second("other:read"), "job").is_ok());
+    // A client without a scope of the resource has one fault, not also scopes that are ambiguous.
+    let narrow = with_second("other:read").replace("[\"stock:read\"]", "['other:read']");
+    let refusal = format!("{:?}", for_client(&narrow, "job").unwrap_err());
+    assert!(refusal.contains("its `scopes`") && !refusal.contains("do not tell"), "{refusal}");
     // The region ignores this scope when it infers the resource.
     let with_openid = with_second("stock:read")
         .replace("[\"stock:read\", \"stock:write\"]", "['stock:read', 'openid']")
