@@ -135,6 +135,21 @@ impl KeyPurpose {
         }
     }
 
+    /// Returns whether the JWK set at `jwks_uri` has the keys of this purpose. `separate_sets` is the
+    /// region's `keys.separate_sets`.
+    #[must_use]
+    pub const fn is_at_jwks_uri(self, separate_sets: bool) -> bool {
+        match self {
+            Self::AccessToken
+            | Self::AccessTokenDelegated
+            | Self::AccessTokenPs256
+            | Self::AccessTokenRs256
+            | Self::Response => true,
+            Self::BorderGrant | Self::StatusList => !separate_sets,
+            Self::Audit | Self::Witness => false,
+        }
+    }
+
     /// Returns whether keys of this purpose sign heads of audit logs. Auditors verify these
     /// signatures, so a JWK set does not contain the keys, and a replaced key is kept for longer.
     #[must_use]

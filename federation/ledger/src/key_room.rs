@@ -5,7 +5,7 @@
 //! nodes keep this reserve, and not the rules of the ledger: it then exists at every feature level, and a
 //! region that ignores it harms only itself.
 
-use exequatur_core::region::RegionNumber;
+use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::JWK_SET_KEYS_MAX;
 
 use crate::{Feature, KeyPurpose, Ledger, rules::keys_max};
@@ -17,6 +17,10 @@ const RESERVED_ONE_IN: usize = 16;
 /// The size of the JWK set from which on an operator cannot add a key. The rest is for the keys that
 /// the nodes create by themselves.
 const PUBLISHED_MAX: usize = JWK_SET_KEYS_MAX - 10;
+
+/// The size of the JWK set from which on a revocation starts no rotation. The keys that a rotation
+/// replaces stay in the set for `overlap`, which may be weeks.
+const FOLLOWED_MAX: usize = JWK_SET_KEYS_MAX / 2;
 
 /// The rows of a region in the table of keys. Delegated keys have a limit of their own, and do not
 /// count.
@@ -74,6 +78,24 @@ impl Ledger {
              `exequatur node raise-level 2`, which makes the table four times as large"
         };
         KeyRoom { rows: counted.count(), limit: keys_max(self.level()), remedy }
+    }
+
+    /// Returns the time of the last revocation in a region's JWK set at `jwks_uri`, if there is room for
+    /// the rotation that makes services drop the key.
+    ///
+    /// A token with any unknown `kid` has the same effect. So that rotation takes neither the reserve
+    /// of rows nor the second half of the JWK set. A revoked key itself is always replaced.
+    #[must_use]
+    pub fn revocation_to_follow(
+        &self,
+        region: RegionNumber,
+        separate_sets: bool,
+    ) -> Option<UnixTime> {
+        let revoked_at = self.key_revoked_at(region, separate_sets)?;
+        let verifying = self.verifying_keys(region, self.time());
+        let published = verifying.filter(|(_, row)| row.purpose.is_at_jwks_uri(separate_sets));
+        let has_room = published.count() < FOLLOWED_MAX && self.key_room(region).allows_rotation();
+        has_room.then_some(revoked_at)
     }
 
     /// Checks that a region has room for a key that an operator asks for. The reserve counts only if

@@ -28,6 +28,13 @@ pub const PUBLISHED_BEFORE: Ttl = Ttl::from_seconds(17 * 60);
 /// keys in a row, and each revocation would otherwise cost two new keys.
 const REVOCATIONS_END_WITHIN: Ttl = Ttl::from_seconds(60);
 
+/// The number of waiting keys of one purpose and key store from which on a revocation adds none: the
+/// spare, a key from after a revocation, and the spare of that one.
+///
+/// A key waits for [`PUBLISHED_BEFORE`], and revocations may come much faster. The key for a further one
+/// is created when one of these signs.
+pub const WAITING_MAX: usize = 3;
+
 /// The age at which a delegated key is replaced in a region of up to three nodes. Such a key exists
 /// only in memory, and signs instead of the key store's key.
 pub const DELEGATED_FOR: Ttl = Ttl::from_seconds(4 * 3_600);
@@ -201,7 +208,8 @@ pub struct Schedule {
     pub now: UnixTime,
     /// Replicated time.
     pub common: UnixTime,
-    /// The time at which a key of the region's JWK set was last revoked.
+    /// The time of the revocation that a later key must follow. See
+    /// [`Ledger::revocation_to_follow`](crate::Ledger::revocation_to_follow).
     pub revoked_at: Option<UnixTime>,
 }
 
@@ -263,7 +271,11 @@ fn need_for_key(
 ) -> Option<Need> {
     let Schedule { periods, common, .. } = *schedule;
     let signs = keys.iter().rfind(|key| key.state == Some(KeyState::Active))?;
+    let current = keys.iter().rev().filter(|key| is_current(key.state));
+    let waiting = current.take_while(|key| key.state != Some(KeyState::Active)).count();
+    let waiting_max = if purpose.has_spare() { WAITING_MAX } else { 1 };
     if let Some(revoked_at) = schedule.revoked_at
+        && waiting < waiting_max
         && newest.state.is_some()
         && KeyPurpose::OF_TOKENS.contains(&purpose)
     {
@@ -282,8 +294,6 @@ fn need_for_key(
             return Some(Need::Urgent);
         }
     }
-    let current = keys.iter().rev().filter(|key| is_current(key.state));
-    let waiting = current.take_while(|key| key.state != Some(KeyState::Active)).count();
     match waiting.cmp(&usize::from(purpose.has_spare())) {
         // The spare is missing.
         Ordering::Less => return Some(Need::Urgent),

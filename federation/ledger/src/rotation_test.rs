@@ -187,6 +187,9 @@ fn after_a_revocation_tokens_need_a_key_that_no_service_has_cached() {
     assert!(!is_due(KeyPurpose::AccessTokenDelegated, &[signs(0), waits(100)]));
     assert!(!is_due(SPARED, &[signs(0), waits(99), kept(None, 99)]), "it is being published");
     assert!(!is_due(PLAIN, &[signs(0)]));
+    assert!(is_due(SPARED, &[signs(0), waits(1), waits(99)]));
+    assert!(!is_due(SPARED, &[signs(0), waits(1), waits(2), waits(99)]), "enough keys wait");
+    assert!(!is_due(KeyPurpose::AccessTokenDelegated, &[signs(0), waits(99)]), "one waits");
 }
 
 #[test]

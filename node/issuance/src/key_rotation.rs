@@ -380,7 +380,8 @@ impl KeyRotator {
 
     fn rotation_plan(&self) -> RotationPlan {
         let (rotate_every, overlap) = self.periods();
-        self.keys.rotation_plan(&self.plan(), rotate_every, overlap)
+        let separate_sets = self.settings.borrow().keys.separate_sets;
+        self.keys.rotation_plan(&self.plan(), rotate_every, overlap, separate_sets)
     }
 
     /// Creates those of the keys that no other node creates in the same key store.

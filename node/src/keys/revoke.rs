@@ -32,7 +32,8 @@ the last 17 minutes. The command then warns, and says until when they may refuse
 Services that verify tokens offline reject the key when they fetch the JWK set again, by its HTTP
 headers within five minutes. Some, such as Kubernetes and Vault, fetch it only for a token of an
 unknown key. The command prints a harmless token of that kind to send to them, as `exequatur keys
-advice` does. Without it they keep the revoked key until a new key signs, after about 18 minutes.
+advice` does. Without it they keep the revoked key until a new key signs, after about 18 minutes,
+or later if you revoke several keys.
 
 The command asks the running node, which records the revocation in the ledger. For a key of the
 node's region, it then checks that the node no longer publishes the key, and exits with code 4 if it

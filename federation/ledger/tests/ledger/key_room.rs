@@ -1,9 +1,9 @@
 //! Tests that rotation does not fill the table of keys, and what happens if it is full.
 
-use exequatur_core::time::Ttl;
+use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{
-    Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyPurpose, NoRoomForKey, Objection, Outcome,
-    OwnKey, OwnState, RaiseLevel,
+    Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyPurpose, KeyState, KeyThumbprint, NoRoomForKey,
+    Objection, Outcome, OwnKey, OwnState, RaiseLevel, RevokeKey,
     membership::{LevelRange, NodeDescription},
     rotation::{KeyFacts, Schedule, next_steps},
 };
@@ -77,6 +77,49 @@ fn operators_cannot_overfill_the_jwk_set() {
     assert_eq!(check(&world), Err(NoRoomForKey::JwkSet(90)));
 }
 
+fn revoke(world: &mut World, kid: KeyThumbprint) {
+    let command = Command::RevokeKey(RevokeKey { region: region(1), kid });
+    assert_eq!(world.propose(1, command), Outcome::Applied);
+}
+
+/// Returns a region whose only key is revoked.
+fn with_revoked_key(purpose: KeyPurpose) -> World {
+    let mut world = World::new(1, 1);
+    world.activate(1, "stolen", purpose);
+    revoke(&mut world, kid(&ledger_key("stolen")));
+    world
+}
+
+#[test]
+fn only_a_revocation_in_the_set_for_tokens_starts_a_rotation() {
+    for (purpose, expected) in [
+        (KeyPurpose::AccessToken, [true, true]),
+        (KeyPurpose::Response, [true, true]),
+        (KeyPurpose::StatusList, [true, false]),
+        (KeyPurpose::BorderGrant, [true, false]),
+        (KeyPurpose::Audit, [false, false]),
+    ] {
+        let world = with_revoked_key(purpose);
+        let found = [false, true]
+            .map(|separate| world.ledger.revocation_to_follow(region(1), separate).is_some());
+        assert_eq!(found, expected, "{purpose:?}");
+    }
+}
+
+#[test]
+fn a_revocation_starts_no_rotation_without_room() {
+    // The revoked key has a row, and is not in the JWK set.
+    for (purpose, rows) in
+        [(KeyPurpose::Response, 50), (KeyPurpose::Audit, KEYS_PER_REGION_MAX - 17)]
+    {
+        let mut world = with_revoked_key(KeyPurpose::AccessToken);
+        fill(&mut world, purpose, rows);
+        assert!(world.ledger.revocation_to_follow(region(1), false).is_some(), "{purpose:?}");
+        fill(&mut world, purpose, rows + 1);
+        assert_eq!(world.ledger.revocation_to_follow(region(1), false), None, "{purpose:?}");
+    }
+}
+
 /// A region of one node that replaces its keys every hour.
 struct HourlyRegion {
     world: World,
@@ -102,7 +145,8 @@ impl HourlyRegion {
         });
         let facts: Vec<_> = facts.collect();
         let periods = ledger.key_periods(region(1), Self::ROTATE_EVERY, self.overlap);
-        let schedule = Schedule { periods, now, common: now, revoked_at: None };
+        let revoked_at = ledger.revocation_to_follow(region(1), false);
+        let schedule = Schedule { periods, now, common: now, revoked_at };
         let steps = next_steps(purpose, &facts, &[], &schedule);
         self.keys.retain(|key| steps.over.iter().all(|position| held[*position] != key.kid));
         if steps.due || held.is_empty() {
@@ -130,6 +174,78 @@ impl HourlyRegion {
                 assert_eq!(self.world.propose(1, command), Outcome::Applied);
             }
         }
+    }
+}
+
+const SPARED: [KeyPurpose; 2] = [KeyPurpose::AccessToken, KeyPurpose::AccessTokenRs256];
+
+impl HourlyRegion {
+    /// Returns the keys in a state with the times of their publication, from the oldest to the newest.
+    fn keys_in(&self, purpose: KeyPurpose, state: KeyState) -> Vec<(KeyThumbprint, UnixTime)> {
+        let held = self.keys.iter().filter(|key| key.purpose == purpose);
+        let found = held.filter_map(|key| {
+            let row = self.world.ledger.key(region(1), key.kid)?;
+            (row.state == state).then_some((key.kid, row.published_at))
+        });
+        found.collect()
+    }
+
+    /// Works for a minute. A key of the `promised` purposes must be 15 minutes old when it signs.
+    fn work_for_a_minute(&mut self, promised: &[KeyPurpose]) {
+        for _ in 0..3 {
+            for purpose in SPARED.into_iter().chain([KeyPurpose::StatusList]) {
+                self.rotate(purpose);
+            }
+            self.propose();
+            for purpose in SPARED {
+                let waiting = self.keys_in(purpose, KeyState::Published).len();
+                assert!(waiting <= 3, "{waiting} keys wait for {purpose:?}");
+                let active = self.keys_in(purpose, KeyState::Active);
+                let (_, since) = active.last().expect("a key signs");
+                let age = self.world.ledger.time().since(*since);
+                assert!(age >= 900 || !promised.contains(&purpose), "{purpose:?} after {age} s");
+            }
+            self.world.pass(20, 1);
+        }
+    }
+}
+
+#[test]
+fn twenty_revocations_in_a_row_leave_at_most_three_keys_waiting() {
+    for (stolen, state, promised) in [
+        (KeyPurpose::StatusList, KeyState::Active, SPARED.as_slice()),
+        (KeyPurpose::AccessToken, KeyState::Published, SPARED.as_slice()),
+        // No key lives for long enough to reach the services.
+        (KeyPurpose::AccessToken, KeyState::Active, [KeyPurpose::AccessTokenRs256].as_slice()),
+    ] {
+        let mut hourly = HourlyRegion {
+            world: World::new(1, 1),
+            overlap: Ttl::from_seconds(7_200),
+            keys: Vec::new(),
+            made: Vec::new(),
+        };
+        for _ in 0..20 {
+            hourly.work_for_a_minute(&[]);
+        }
+        for _ in 0..20 {
+            let (kid, _) = hourly.keys_in(stolen, state).pop().expect("the last one was replaced");
+            revoke(&mut hourly.world, kid);
+            hourly.work_for_a_minute(promised);
+        }
+        for _ in 0..36 {
+            hourly.work_for_a_minute(promised);
+        }
+        let last = hourly.world.ledger.key_revoked_at(region(1), false).unwrap();
+        for purpose in SPARED {
+            let (_, since) = hourly.keys_in(purpose, KeyState::Active).pop().unwrap();
+            assert!(
+                last <= since,
+                "no later key signs for {purpose:?} after {stolen:?}, {state:?}"
+            );
+            assert_eq!(hourly.keys_in(purpose, KeyState::Published).len(), 1, "{purpose:?}");
+        }
+        let made = hourly.made.iter().filter(|purpose| **purpose == KeyPurpose::AccessTokenRs256);
+        assert!(made.count() <= 8, "{:?}", hourly.made);
     }
 }
 

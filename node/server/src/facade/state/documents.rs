@@ -69,8 +69,8 @@ impl KeySet {
 
     /// Returns whether the set has the keys of a purpose.
     fn has(self, purpose: KeyPurpose, separate_sets: bool) -> bool {
-        let has_all = self == Self::Tokens && !separate_sets;
-        Self::for_purpose(purpose).is_some_and(|own| own == self || has_all)
+        Self::for_purpose(purpose) == Some(self)
+            || (self == Self::Tokens && purpose.is_at_jwks_uri(separate_sets))
     }
 }
 
