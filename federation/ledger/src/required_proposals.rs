@@ -173,6 +173,29 @@ impl Ledger {
         is_known(row) && (!row.purpose.has_spare() || newer.any(|(_, spare)| is_known(spare)))
     }
 
+    /// Returns the time from which services have each key that a machine of the region would sign with
+    /// for a purpose, or `None` if there is no such key. Each key store has keys of its own.
+    ///
+    /// The spares count too, unless the purpose `is_in_use`: its rotation then waits for them by itself.
+    #[must_use]
+    pub fn signers_known_from(
+        &self,
+        region: RegionNumber,
+        purpose: KeyPurpose,
+        is_in_use: bool,
+    ) -> Option<UnixTime> {
+        let rows = || {
+            self.keys()
+                .filter(move |(of, _, row)| {
+                    *of == region && row.purpose == purpose && row.is_current()
+                })
+                .map(|(_, _, row)| row)
+        };
+        let signing = rows().filter(|row| is_in_use && row.state == KeyState::Active);
+        let youngest = signing.map(|row| row.published_at).max();
+        youngest.or_else(|| rows().map(|row| row.published_at).max()).map(known_from)
+    }
+
     /// Returns the periods of a region's keys, given its settings.
     #[must_use]
     pub fn key_periods(&self, region: RegionNumber, rotate_every: Ttl, overlap: Ttl) -> Periods {

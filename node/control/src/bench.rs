@@ -35,8 +35,8 @@ use exequatur_keystore::{
     software::{SoftwareConfig, SoftwareKeyStore},
 };
 use exequatur_ledger::{
-    AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Join, Ledger,
-    LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
+    AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Join, KeyPurpose,
+    Ledger, LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
     membership::{LevelRange, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
 };
 use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
@@ -183,6 +183,8 @@ pub(crate) struct Machine {
 pub(crate) struct Node {
     /// The node can serve no revision with this word.
     pub(crate) lacks: Mutex<Option<&'static str>>,
+    /// The purposes of the keys in its key store.
+    pub(crate) key_purposes: Mutex<Vec<KeyPurpose>>,
     /// The number of checks that have come to the gate.
     pub(crate) at_gate: AtomicUsize,
     /// While this is true, the node reaches no node of the other region.
@@ -414,6 +416,7 @@ impl Region {
         let id = node_id(self.number, self.machines.fetch_add(1, Ordering::SeqCst));
         let node = Arc::new(Node {
             lacks: Mutex::default(),
+            key_purposes: Mutex::default(),
             at_gate: AtomicUsize::new(0),
             is_cut_off: AtomicBool::new(false),
             second_node_answers: Mutex::default(),
@@ -708,6 +711,10 @@ impl Installer for Node {
     fn installed(&self) -> BoxFuture<'_, (Arc<FederationDocument>, Arc<dyn Prepared>)> {
         let prepared = Arc::clone(&lock(&self.prepared));
         Box::pin(async { (Arc::new(self.region.document.clone()), prepared) })
+    }
+
+    fn key_purposes(&self) -> Vec<KeyPurpose> {
+        lock(&self.key_purposes).clone()
     }
 
     fn current_approvals(&self) -> Arc<Approvals> {

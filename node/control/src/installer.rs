@@ -2,6 +2,7 @@
 
 use std::{any::Any, collections::BTreeSet, sync::Arc};
 
+use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, OwnConfiguration};
 use exequatur_policy::{federation::FederationDocument, region_policy::RegionPolicy};
 use futures_util::future::BoxFuture;
@@ -49,6 +50,9 @@ pub trait Installer: Send + Sync {
     /// Returns the federation document that the node applies, and the revision that it serves. The node
     /// prepares that revision again when the document or an approval changes.
     fn installed(&self) -> BoxFuture<'_, (Arc<FederationDocument>, Arc<dyn Prepared>)>;
+
+    /// Returns the purposes for which the node has found keys in its key store.
+    fn key_purposes(&self) -> Vec<KeyPurpose>;
 
     /// Returns the approvals that limit each revision now.
     fn current_approvals(&self) -> Arc<Approvals>;

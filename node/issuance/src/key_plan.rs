@@ -12,6 +12,15 @@ use crate::keyring::HeldKeys;
 pub enum RegionKeysError {
     #[error("the key store has no {algorithm} key for `{purpose}`: run `exequatur init`")]
     KeyMissing { purpose: Purpose, algorithm: &'static str },
+    // `init` reads the machine's own file, but the algorithm may come from another machine's file, or
+    // from an approval.
+    #[error(
+        "the key store has no {algorithm} key for `{purpose}`: run `exequatur init` on every machine, with \
+         the new file. It creates the key only if the machine's own file has `algorithm = \"{algorithm}\"` \
+         in a `[[resource]]`, or `algorithms = [\"{algorithm}\"]` in a `[[stand_in]]`. To stand in for a \
+         region, add the latter, run `exequatur init` and `exequatur apply`, and then approve"
+    )]
+    KeyOfServicesMissing { purpose: Purpose, algorithm: &'static str },
     #[error(transparent)]
     KeyStore(#[from] KeyStoreError),
     #[error(transparent)]
@@ -28,7 +37,9 @@ impl RegionKeysError {
         match self {
             Self::KeyStore(error) => error.is_transient(),
             Self::Pkcs11(error) => error.is_transient(),
-            Self::KeyMissing { .. } | Self::SecretMissing { .. } => false,
+            Self::KeyMissing { .. }
+            | Self::KeyOfServicesMissing { .. }
+            | Self::SecretMissing { .. } => false,
         }
     }
 
@@ -93,6 +104,10 @@ pub fn held_keys(
         purpose.in_ledger().is_some_and(|published| !held.has(published))
     };
     match plan.iter().find(missing) {
+        Some((purpose, algorithm)) if Purpose::OF_SERVICES.contains(purpose) => {
+            let algorithm = algorithm.as_str();
+            Err(RegionKeysError::KeyOfServicesMissing { purpose: *purpose, algorithm })
+        }
         Some((purpose, algorithm)) => {
             Err(RegionKeysError::KeyMissing { purpose: *purpose, algorithm: algorithm.as_str() })
         }

@@ -275,9 +275,11 @@ fn plan_refuses_what_a_start_would_and_names_what_needs_a_restart() {
     let stream =
         |to: &str| format!("{REGION}\n[[audit.stream]]\nname = \"siem\"\nto = \"file:{to}\"\n");
     let rsa = REGION.replace("[[resource]]", "[[resource]]\nalgorithm = \"RS256\"");
-    for (text, cause) in
-        [(stream("region.db"), "data of the node itself"), (rsa.clone(), "run `exequatur init`")]
-    {
+    for (text, cause) in [
+        (stream("region.db"), "data of the node itself"),
+        (rsa.clone(), "only if the machine's own file has `algorithm = \"RS256\"`"),
+        (rsa.clone(), "get keys for RS256. Their services fail"),
+    ] {
         lab.write(&text);
         for command in [&["plan"][..], &["apply", "--yes"]] {
             let refused = lab.run(command);

@@ -133,6 +133,28 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     world.lab.finish();
 }
 
+#[test]
+fn a_stand_in_gets_the_keys_of_another_algorithm_as_its_refusal_says() {
+    let world = World::form_with(Plan::PRODUCT, |_| ());
+    let (lab, home) = (&world.lab, REGIONS[HOME].name);
+    prepare(lab);
+    lab.edit(HOME, |text| text.replacen("[[resource]]", "[[resource]]\nalgorithm = 'RS256'", 1));
+    lab.sites[HOME].exequatur(&["init"]).done();
+    let applied = lab.sites[HOME].node.apply().unwrap();
+    let line = "algorithms = [\"RS256\"]";
+    assert!(applied.contains(&format!("the operators of us-east add `{line}`")), "{applied}");
+    let (id, _) = world.proposal("RS256");
+    let refused = lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &id]).refused(3);
+    assert!(refused.contains(&format!("`{line}` in a `[[stand_in]]`")), "{refused}");
+
+    lab.edit(OTHER, |text| format!("{text}\n[[stand_in]]\nregion = '{home}'\n{line}\n"));
+    assert!(lab.sites[OTHER].exequatur(&["init"]).done().contains("access_token_rs256"));
+    lab.sites[OTHER].node.apply().unwrap();
+    world.approve(&id);
+    world.wait_for_status("us-east is ready to stand in");
+    world.lab.finish();
+}
+
 /// Runs statements in the SQLite database of a stopped node.
 fn sql(site: &Site, statements: &str) {
     let script = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";

@@ -230,6 +230,25 @@ fn the_spare_signs_at_once_when_the_signing_key_was_revoked() {
     assert_eq!(next, KeyState::Published);
 }
 
+#[test]
+fn the_wait_for_an_algorithm_counts_from_the_youngest_key_store() {
+    let mut world = World::new(1, 1);
+    let purpose = KeyPurpose::AccessToken;
+    let wait = |world: &World, is_in_use| {
+        let known = world.ledger.signers_known_from(region(1), purpose, is_in_use);
+        known.map(|known| known.since(world.ledger.time()))
+    };
+    let whole = Some(u64::from(PUBLISHED_BEFORE.seconds()));
+    assert_eq!(wait(&world, false), None);
+    activated(&mut world, "first machine", purpose);
+    world.pass(DAY, 1);
+    let second = activated(&mut world, "second machine", purpose);
+    assert_eq!([wait(&world, false), wait(&world, true)], [whole; 2]);
+    world.pass(DAY, 1);
+    settle(&mut world, &[second, own_key(1, purpose)]);
+    assert_eq!([wait(&world, false), wait(&world, true)], [whole, Some(0)], "a spare is young");
+}
+
 /// The time after which jwx 3.4 with its defaults has fetched a JWK set again, in seconds.
 const JWX_FETCHES_AFTER: u64 = 922;
 

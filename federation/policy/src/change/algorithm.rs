@@ -19,6 +19,8 @@ pub struct AlgorithmChange {
     pub is_default: bool,
     /// The ids of the resources.
     pub resources: Vec<String>,
+    /// The regions that stand in for this one, if they need keys for the algorithm from now on.
+    pub stand_ins: Vec<String>,
 }
 
 impl AlgorithmChange {
@@ -45,10 +47,18 @@ impl AlgorithmChange {
                 changed.entry(group).or_default().push(resource.id.clone());
             }
         }
-        let changes = changed.into_iter();
-        changes
-            .map(|((algorithm, is_default), resources)| Self { algorithm, is_default, resources })
-            .collect()
+        let needs_rsa_keys = |config: &CompiledConfig, algorithm: Algorithm| {
+            let default = config.settings.keys.algorithm;
+            let mut resources = config.policy.resources.values();
+            resources.any(|resource| resource.rsa_algorithm(default) == Some(algorithm))
+        };
+        let changes = changed.into_iter().map(|((algorithm, is_default), resources)| {
+            let is_new = needs_rsa_keys(new, algorithm) && !needs_rsa_keys(old, algorithm);
+            let stand_ins = new.policy.stand_ins.iter().filter(|_| is_new);
+            let stand_ins = stand_ins.map(ToString::to_string).collect();
+            Self { algorithm, is_default, resources, stand_ins }
+        });
+        changes.collect()
     }
 
     /// Says which services will fail, and the order of steps that avoids it.
@@ -73,9 +83,10 @@ impl AlgorithmChange {
                  accept {name} too (Spring: `jws-algorithms`), restart them, and then apply"
             ),
             (Algorithm::Ps256 | Algorithm::Rs256, false) => format!(
-                "{spring}, and jwx fails until it has the key. To avoid that: 1. run `exequatur init` with \
-                 this file, which publishes the keys; 2. wait {minutes} minutes; 3. let the services accept \
-                 {name} too, and restart those that use Spring; 4. apply"
+                "{spring}, and jwx fails until it has the key. To avoid that: 1. run `exequatur init` on \
+                 every machine, with the new file, which publishes the keys; 2. wait {minutes} minutes after \
+                 the last one; 3. let the services accept {name} too, and restart those that use \
+                 Spring; 4. apply"
             ),
             (Algorithm::Ps256 | Algorithm::Rs256, true) => format!(
                 "{spring}. To avoid that, keep `keys.access_token.algorithm` for now, and: 1. give one \
@@ -86,9 +97,20 @@ impl AlgorithmChange {
                  cannot accept both, give each resource an `algorithm` instead"
             ),
         };
+        let abroad = if self.stand_ins.is_empty() {
+            String::new()
+        } else {
+            format!(
+                ". A stand-in needs keys too. Before you apply, the operators of {} add `algorithms = \
+                 [\"{name}\"]` to their `[[stand_in]]` for this region, run `exequatur init` on every \
+                 machine with that file, and apply it; wait {minutes} minutes for those keys too. After your \
+                 apply they run `exequatur approve` for this region, and cannot stand in until then",
+                self.stand_ins.join(", ")
+            )
+        };
         format!(
             "the tokens for {resources} get keys for {name}. Their services fail if they verify offline and \
-             accept only other algorithms. {advice}"
+             accept only other algorithms. {advice}{abroad}"
         )
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct MachineState {
     pub(super) settings: Option<MachineSettings>,
     /// True if these include a key of `[limits]`.
     pub(super) sets_limits: bool,
+    /// The purposes of the keys in its key store. A node of 0.2.0 names none.
+    pub(super) key_purposes: Option<BTreeSet<String>>,
     /// The number of a request to check a content, and the digest of that content.
     pub(super) asks: Option<(u64, Fingerprint)>,
     /// The outcomes of other machines' requests, by their numbers: warnings, or a fault.
@@ -127,6 +129,22 @@ impl Machines {
         let runs = |known: &SeenNote| known.seen.is_some_and(|at| at.elapsed() < STOPPED_AFTER);
         let others = self.notes.iter().filter(move |(node, it)| **node != self.own && runs(it));
         others.map(|(node, known)| (node, &known.note.state))
+    }
+
+    /// Returns the machines that have noted that they lack a key of this purpose: those that run, and
+    /// stopped members. `own` is the state of this one.
+    pub(super) fn without_key<'a>(
+        &'a self,
+        purpose: &str,
+        own: &'a MachineState,
+    ) -> BTreeSet<&'a String> {
+        let members = own.members.iter().flatten().filter(|node| **node != self.own);
+        let members = members.filter_map(|node| Some((node, &self.notes.get(node)?.note.state)));
+        let all = self.running().chain(members).chain([(&self.own, own)]);
+        let lacking = all.filter(|(_, state)| {
+            state.key_purposes.as_ref().is_some_and(|held| !held.contains(purpose))
+        });
+        lacking.map(|(node, _)| node).collect()
     }
 
     /// Returns what the notes say of the region's `members`, by node id.

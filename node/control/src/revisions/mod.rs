@@ -588,8 +588,8 @@ impl Revisions {
         self.restored_at = Some(Instant::now());
     }
 
-    /// Updates what this machine notes of the region's members and of its drill, and what the notes say of
-    /// the others.
+    /// Updates what this machine notes of the region's members, its keys and its drill, and what the notes
+    /// say of the others.
     fn follow_members(&mut self) {
         let region = self.parts.ledger.own().region;
         let ledger = self.parts.ledger.ledger();
@@ -597,6 +597,9 @@ impl Revisions {
         let members: BTreeSet<String> = members.map(|(node, _)| node.to_string()).collect();
         self.noted.send_replace(self.machines.noted(&members));
         self.state.members = members.contains(&self.machines.own).then_some(members);
+        let purposes = self.parts.installer.key_purposes().into_iter();
+        self.state.key_purposes =
+            Some(purposes.map(|purpose| purpose.as_str().to_owned()).collect());
         let drill = self.parts.observations.drills.current();
         let stopping = drill.filter(|running| running.plan.drill == Drill::LeaderLoss);
         // The node stops a second after the beginning.

@@ -10,7 +10,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
-use exequatur_ledger::{CutRow, Feature, KeyPurpose, Ledger, PolicyVersion, rotation::known_from};
+use exequatur_ledger::{CutRow, Feature, KeyPurpose, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
@@ -81,6 +81,20 @@ pub(super) struct ComparedPlan {
     pub(super) is_own_file: bool,
     /// The machine settings of that file, if they open the peer port.
     pub(super) with_port: Option<LoadedConfig>,
+    /// The resources whose tokens get another algorithm.
+    algorithm_changes: Vec<AlgorithmChange>,
+}
+
+impl ComparedPlan {
+    /// Adds the order for another algorithm to the refusal of a check. The check fails until the first
+    /// step of that order is done, and the operator then gets no plan.
+    fn with_algorithm_order(&self, mut refusal: AdminError) -> AdminError {
+        for change in &self.algorithm_changes {
+            refusal.message.push_str("\nwarning: ");
+            refusal.message.push_str(&change.warning());
+        }
+        refusal
+    }
 }
 
 /// Returns the error for a request that the rules do not permit.
@@ -132,7 +146,8 @@ impl Revisions {
     ) -> Result<Plan, AdminError> {
         let mut compared = unless(self.overtaken(), self.compare(source)).await??;
         self.record_check(action, compared.digest, &compared.configured.compiled).await?;
-        let warnings = Box::pin(self.check_here(&compared)).await?;
+        let checked = Box::pin(self.check_here(&compared)).await;
+        let warnings = checked.map_err(|refusal| compared.with_algorithm_order(refusal))?;
         compared.plan.warnings.extend(warnings);
         Ok(compared.plan)
     }
@@ -146,7 +161,8 @@ impl Revisions {
         if !self.has_recorded_check(action.operator().name(), compared.digest) {
             self.record_check(action, compared.digest, &compared.configured.compiled).await?;
         }
-        Box::pin(self.check_here(compared)).await.map(drop)
+        let checked = Box::pin(self.check_here(compared)).await;
+        checked.map(drop).map_err(|refusal| compared.with_algorithm_order(refusal))
     }
 
     /// Returns whether the last check in the audit log is that of this operator and content.
@@ -250,22 +266,28 @@ impl Revisions {
 
     /// Returns a warning if services may lack the key of resources that name an algorithm. That key signs as
     /// soon as the revision is in force, whereas a new default algorithm comes with a rotation.
-    fn young_key_warning(&self, change: &AlgorithmChange) -> Option<String> {
+    fn young_key_warning(&self, change: &AlgorithmChange, old: &CompiledConfig) -> Option<String> {
         if change.is_default {
             return None;
         }
-        let ledger = self.parts.ledger.ledger();
-        let own = self.parts.ledger.own().region;
         let purpose = KeyPurpose::for_tokens(Some(change.algorithm));
-        let keys = ledger.keys().filter(|(region, _, row)| {
-            *region == own && row.purpose == purpose && row.is_current()
-        });
-        let first = keys.map(|(_, _, row)| row.published_at).min();
         let name = change.algorithm.as_str();
-        let Some(since) = first else {
-            return Some(format!("do not apply yet: the ledger has no key for {name}"));
+        let init = "Run `exequatur init` on every machine, with the new file";
+        let lacking = self.machines.without_key(purpose.as_str(), &self.state);
+        if !lacking.is_empty() {
+            let labels: Vec<_> = lacking.into_iter().map(|node| self.label(node)).collect();
+            let labels = labels.join(", ");
+            return Some(format!(
+                "do not apply yet: there is no key for {name} on {labels}. {init}"
+            ));
+        }
+        let ledger = self.parts.ledger.ledger();
+        let is_in_use = old.settings.keys.of_resources.contains(&change.algorithm);
+        let known = ledger.signers_known_from(self.parts.ledger.own().region, purpose, is_in_use);
+        let Some(known) = known else {
+            return Some(format!("do not apply yet: the ledger has no key for {name}. {init}"));
         };
-        let seconds = known_from(since).since(ledger.time());
+        let seconds = known.since(ledger.time());
         (seconds > 0).then(|| {
             format!(
                 "do not apply yet: services may lack the key for {name} for another {seconds} s"
@@ -414,9 +436,10 @@ impl Revisions {
         plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, &revisions, new));
         plan.warnings.extend(gap.as_deref().map(gap_warning));
         plan.warnings.extend(self.outlook_warnings(&new.policy));
-        for change in AlgorithmChange::between(&old.compiled, new) {
+        let algorithm_changes = AlgorithmChange::between(&old.compiled, new);
+        for change in &algorithm_changes {
             plan.warnings.push(change.warning());
-            plan.warnings.extend(self.young_key_warning(&change));
+            plan.warnings.extend(self.young_key_warning(change, &old.compiled));
         }
         let approvals = self.parts.installer.current_approvals();
         plan.warnings.extend(new.awaited_approvals(&approvals.hosted));
@@ -477,6 +500,7 @@ impl Revisions {
             last_withdrawal,
             is_own_file,
             with_port,
+            algorithm_changes,
         })
     }
 }

@@ -1,6 +1,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::Action;
+use exequatur_ledger::KeyPurpose;
 use exequatur_operator::{
     Cause,
     model::{ApplyRequest, Source},
@@ -302,6 +303,47 @@ async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
     let setting = "[audit]\nheartbeat = \"30s\"\n";
     let error = region.start("").await.apply(&socket(), setting).await.unwrap_err();
     assert!(error.message.contains("`audit.heartbeat` needs feature level 2"), "{error}");
+}
+
+fn service_with_rsa() -> String {
+    format!("{}algorithm = 'RS256'\n", service("mail"))
+}
+
+#[tokio::test]
+async fn a_plan_for_another_algorithm_names_the_machines_without_a_key() {
+    let region = Region::new().await;
+    let first = region.start("").await;
+    let second = region.start("").await;
+    // An apply waits until the first machine has the second one's notes, and these answer a check.
+    let warnings = async |name: &str| {
+        first.apply(&socket(), &service(name)).await.unwrap();
+        first.plan(region.files(&service_with_rsa())).await.unwrap().warnings.concat()
+    };
+    lock(&first.node.key_purposes).push(KeyPurpose::AccessTokenRs256);
+    let early = warnings("one").await;
+    assert!(early.contains("do not apply yet: there is no key for RS256 on "), "{early}");
+    lock(&second.node.key_purposes).push(KeyPurpose::AccessTokenRs256);
+    let later = warnings("two").await;
+    assert!(later.contains("do not apply yet: the ledger has no key for RS256"), "{later}");
+}
+
+#[tokio::test]
+async fn a_refusal_for_another_algorithm_names_the_services_and_the_order() {
+    let [region, _] = Box::pin(Region::with_stand_in::<2>(2)).await;
+    let machine = region.start("").await;
+    *lock(&machine.node.lacks) = Some("api.example/mail");
+    let planned = machine.plan(region.files(&service_with_rsa())).await.unwrap_err();
+    let applied = machine.apply(&socket(), &service_with_rsa()).await.unwrap_err();
+    for error in [planned, applied] {
+        for part in [
+            "is missing",
+            "the tokens for https://api.example/mail get keys for RS256",
+            "`exequatur init` on every machine, with the new file",
+            "Before you apply, the operators of us-east add `algorithms = [\"RS256\"]`",
+        ] {
+            assert!(error.message.contains(part), "{part}: {error}");
+        }
+    }
 }
 
 /// Returns the region's files with a value of `keys.separate_sets`.

@@ -9,6 +9,7 @@ use std::{
 use exequatur_cluster::consensus::Consensus;
 use exequatur_control::{Approvals, Installer, Prepared, ServedRevision, Standing, Trial};
 use exequatur_core::region::RegionId;
+use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, OwnConfiguration, PeerPort};
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{
@@ -137,6 +138,11 @@ impl Installer for NodeInstaller {
             let prepared: Arc<dyn Prepared> = self.active.prepared().await;
             (document, prepared)
         })
+    }
+
+    fn key_purposes(&self) -> Vec<KeyPurpose> {
+        let keys = self.active.facade.load().issuer().keys().list();
+        keys.into_iter().map(|(purpose, _, _)| purpose).collect()
     }
 
     fn current_approvals(&self) -> Arc<Approvals> {
