@@ -58,12 +58,20 @@ pub(super) fn write(advice: &KeyAdvice, out: &mut dyn Write) -> io::Result<()> {
     if advice.refetch_tokens.is_empty() {
         return writeln!(out, "no resource gets tokens that a service could verify offline");
     }
-    writeln!(
-        out,
-        "services that fetch keys only for an unknown `kid`, such as go-oidc, Kubernetes and Vault, keep a \
-         revoked key. Send each instance its token now, and again in five minutes. It refuses the token, \
-         which no key has signed. `exequatur keys advice` prints such tokens again"
-    )?;
+    if advice.revoked_keys.is_empty() {
+        writeln!(
+            out,
+            "the ledger has no revoked key of this region's JWK sets. These tokens, which no key has signed, \
+             make services such as go-oidc, Kubernetes and Vault fetch the keys again"
+        )?;
+    } else {
+        writeln!(
+            out,
+            "services that fetch keys only for an unknown `kid`, such as go-oidc, Kubernetes and Vault, may \
+             keep a revoked key. Send each instance its token now, and again in five minutes. It refuses the \
+             token, which no key has signed. `exequatur keys advice` prints such tokens again"
+        )?;
+    }
     for RefetchToken { issuer, resources, token } in &advice.refetch_tokens {
         writeln!(out, "\nfor {} (issuer {issuer}):\n{token}", resources.join(", "))?;
     }

@@ -57,7 +57,11 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
     let message = region.run(&["keys", "rotate", "access_token"]).done();
     assert!(message.ends_with("the previous one signs within 17 minutes\n"), "{message}");
     let kid = message.lines().next().unwrap().rsplit(' ').next().unwrap();
+    let claims_revocation =
+        || region.run(&["keys", "advice"]).done().contains("keep a revoked key");
+    assert!(!claims_revocation());
     let message = region.run(&["keys", "revoke", kid]).done();
+    assert!(claims_revocation());
     assert!(
         message.starts_with("it is in force in every region that is not cut off\n"),
         "{message}"
