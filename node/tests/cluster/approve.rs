@@ -149,7 +149,7 @@ fn a_stand_in_gets_the_keys_of_another_algorithm_as_its_refusal_says() {
 
     lab.edit(OTHER, |text| format!("{text}\n[[stand_in]]\nregion = '{home}'\n{line}\n"));
     assert!(lab.sites[OTHER].exequatur(&["init"]).done().contains("access_token_rs256"));
-    lab.sites[OTHER].node.apply().unwrap();
+    lab.apply(OTHER);
     world.approve(&id);
     world.wait_for_status("us-east is ready to stand in");
     world.lab.finish();

@@ -131,8 +131,8 @@ impl Machines {
         others.map(|(node, known)| (node, &known.note.state))
     }
 
-    /// Returns the machines that have noted that they lack a key of this purpose: those that run, and
-    /// stopped members. `own` is the state of this one.
+    /// Returns the other machines that have noted that they lack a key of this purpose: those that run,
+    /// and stopped members. `own` is the state of this one.
     pub(super) fn without_key<'a>(
         &'a self,
         purpose: &str,
@@ -140,7 +140,7 @@ impl Machines {
     ) -> BTreeSet<&'a String> {
         let members = own.members.iter().flatten().filter(|node| **node != self.own);
         let members = members.filter_map(|node| Some((node, &self.notes.get(node)?.note.state)));
-        let all = self.running().chain(members).chain([(&self.own, own)]);
+        let all = self.running().chain(members);
         let lacking = all.filter(|(_, state)| {
             state.key_purposes.as_ref().is_some_and(|held| !held.contains(purpose))
         });

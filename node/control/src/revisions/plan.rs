@@ -272,8 +272,12 @@ impl Revisions {
         }
         let purpose = KeyPurpose::for_tokens(Some(change.algorithm));
         let name = change.algorithm.as_str();
-        let init = "Run `exequatur init` on every machine, with the new file";
-        let lacking = self.machines.without_key(purpose.as_str(), &self.state);
+        let init = "Run `exequatur init` on every machine, with the new file. A running node finds the keys \
+                    within seconds";
+        let mut lacking = self.machines.without_key(purpose.as_str(), &self.state);
+        if !self.parts.installer.key_purposes().contains(&purpose) {
+            lacking.insert(&self.machines.own);
+        }
         if !lacking.is_empty() {
             let labels: Vec<_> = lacking.into_iter().map(|node| self.label(node)).collect();
             let labels = labels.join(", ");
