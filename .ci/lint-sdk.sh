@@ -13,9 +13,18 @@ unset GOROOT
 # These runs are too short for the optimising compiler to pay off.
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 
+# Runs a goal of Spotless on the examples and the benchmark. Their modules are not loaded, so none of their
+# dependencies is fetched.
+spotless_programs() {
+    for folder in node/sdk/examples sim/verifiers; do
+        mvn --batch-mode --quiet --non-recursive --file "$folder/pom.xml" "spotless:$1"
+    done
+}
+
 if [[ ${1:-} == --fix ]]; then
     gofmt -w node/sdk sim/verifiers
     (cd node/sdk/java && mvn --batch-mode --quiet spotless:apply)
+    spotless_programs apply
     exit
 fi
 
@@ -31,5 +40,6 @@ for module in node/sdk/go node/sdk/go/grpcverify; do
     go -C "$module" run "$STATICCHECK" ./...
 done
 
+spotless_programs check
 cd node/sdk/java
 mvn --batch-mode --quiet --activate-profiles lint spotless:check test-compile

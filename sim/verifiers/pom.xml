@@ -13,4 +13,25 @@
     <module>../../node/sdk/java</module>
     <module>java</module>
   </modules>
+
+  <build>
+    <plugins>
+      <!-- For .ci/lint-sdk.sh, with the versions of node/sdk/java/pom.xml. It reads only this folder's own files. -->
+      <plugin>
+        <groupId>com.diffplug.spotless</groupId>
+        <artifactId>spotless-maven-plugin</artifactId>
+        <version>2.46.1</version>
+        <configuration>
+          <java>
+            <includes>
+              <include>*/src/**/*.java</include>
+            </includes>
+            <googleJavaFormat>
+              <version>1.28.0</version>
+            </googleJavaFormat>
+          </java>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
 </project>

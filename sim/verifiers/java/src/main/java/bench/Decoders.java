@@ -41,8 +41,10 @@ public final class Decoders {
     try (Verifier verifier = Verifier.builder(issuer, audience).discoverStandIns().build()) {
       Map<String, JwtDecoder> decoders =
           Map.of(
-              "ours", new ExequaturJwtDecoder(verifier, List.of()),
-              "theirs", springDecoder(issuer, audience));
+              "ours",
+              new ExequaturJwtDecoder(verifier, List.of()),
+              "theirs",
+              springDecoder(issuer, audience));
       System.out.println(JSONObjectUtils.toJSONString(versions()));
       var input = new BufferedReader(new InputStreamReader(System.in, US_ASCII));
       for (String line = input.readLine(); line != null; line = input.readLine()) {

@@ -24,11 +24,16 @@ public class Border {
     // The global token goes only to the home region.
     Map<String, String> exchange =
         Map.of(
-            "grant_type", "urn:ietf:params:oauth:grant-type:token-exchange",
-            "subject_token", System.getenv("GLOBAL_TOKEN"),
-            "subject_token_type", "urn:ietf:params:oauth:token-type:access_token",
-            "audience", abroad,
-            "scope", scope);
+            "grant_type",
+            "urn:ietf:params:oauth:grant-type:token-exchange",
+            "subject_token",
+            System.getenv("GLOBAL_TOKEN"),
+            "subject_token_type",
+            "urn:ietf:params:oauth:token-type:access_token",
+            "audience",
+            abroad,
+            "scope",
+            scope);
     String grant = post(home, client, System.getenv("SECRET_AT_HOME"), exchange);
 
     // A grant is valid once. To repeat this request, get a new grant.
