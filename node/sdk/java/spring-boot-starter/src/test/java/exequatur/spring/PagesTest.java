@@ -21,6 +21,7 @@ class PagesTest {
   private static final String BEGINNING =
       """
       import static org.springframework.security.oauth2.client.web.client.RequestAttributeClientRegistrationIdResolver.clientRegistrationId;
+      import static org.springframework.security.config.Customizer.withDefaults;
       import com.nimbusds.jose.jwk.JWK;
       import com.sun.net.httpserver.HttpHandler;
       import exequatur.sdk.client.*;
@@ -30,7 +31,10 @@ class PagesTest {
       import java.net.http.HttpResponse.BodyHandlers;
       import java.nio.file.Path;
       import java.util.*;
+      import org.springframework.context.annotation.*;
+      import org.springframework.security.config.annotation.web.builders.HttpSecurity;
       import org.springframework.security.oauth2.client.web.client.*;
+      import org.springframework.security.web.SecurityFilterChain;
       import org.springframework.web.client.RestClient;
 
       class Pages {
