@@ -216,7 +216,7 @@ func (c *Client) addRegion(name string, file *federationFile, config *Config) er
 	}
 	var all []*region
 	for index, issuer := range slices.Concat([]string{file.Regions[name].Issuer}, file.Regions[name].StandIns) {
-		if err := fetch.RequireSecure(issuer); err != nil {
+		if err := fetch.CheckIssuer(issuer); err != nil {
 			return err
 		}
 		getsSecret := index == 0 || config.SecretToStandIns

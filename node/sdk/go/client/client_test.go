@@ -110,6 +110,8 @@ func TestNewRefusesAWrongConfiguration(t *testing.T) {
 		{"JSON Pointer", replace("{}", `{"https://login.example": {"from": "region"}}`)},
 		{"not an HTTPS URL", replace("https://", "http://127.0.0.1.")},
 		{"not an HTTPS URL", replace("[]", `["http://us.example/for/eu"]`)},
+		{`write "https://eu.example"`, replace("eu.example", "eu.example/")},
+		{`write "https://us.example/for/eu"`, replace("[]", `["https://us.example/for/eu/"]`)},
 		{"is empty", func(c *Config) { c.Credentials = nil }},
 		{`"uk" is not a region`, func(c *Config) { c.Credentials["uk"] = c.Credentials["eu"] }},
 		{`"uk" is not a region`, func(c *Config) { c.Services = map[string]string{"https://uk.example": "uk"} }},

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strings"
 	"time"
 
 	"exequatur.example/sdk/internal/fetch"
@@ -28,8 +27,9 @@ type Config struct {
 	// process that starts during an outage cannot learn them, and knows only StandIns. At most 16 are learned.
 	DiscoverStandIns bool
 
-	// Feed lets the service learn of a revocation within milliseconds, while [Verifier.Run] runs. Without it, the
-	// service learns from status lists, by default within 70 s.
+	// Feed lets the service learn of a revocation within milliseconds, while [Verifier.Run] runs and the home region
+	// serves. Without it, and for a stand-in's tokens, the service learns from status lists, by default within 70 s. A
+	// lost region reports nothing, so its tokens are accepted until MaxStaleness is over.
 	Feed *Feed
 
 	// Type is the typ of tokens. It is "at+jwt" by default, and "JWT" if the [[resource]] says so.
@@ -58,8 +58,8 @@ type Config struct {
 	// other fields are not used: the verifier sets its own time limits, and follows no redirects.
 	HTTPClient *http.Client
 
-	// Logger gets a warning when a document cannot be renewed or the feed is interrupted. By default, it is
-	// [slog.Default].
+	// Logger gets a warning when a document cannot be renewed, the feed is interrupted, or a token does not fit Issuer,
+	// Audience or Type. By default, it is [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -77,7 +77,7 @@ func (Feed) LogValue() slog.Value { return slog.StringValue("Feed(redacted)") }
 
 func (c *Config) check() error {
 	for _, issuer := range append([]string{c.Issuer}, c.StandIns...) {
-		if err := checkIssuer(issuer); err != nil {
+		if err := fetch.CheckIssuer(issuer); err != nil {
 			return err
 		}
 	}
@@ -90,16 +90,6 @@ func (c *Config) check() error {
 		return fmt.Errorf("Config.MaxStaleness is %v: expected a second or more, such as 150 * time.Second", c.MaxStaleness)
 	case c.Feed != nil && (c.Feed.ClientID == "" || c.Feed.ClientSecret == ""):
 		return errors.New("Config.Feed lacks ClientID or ClientSecret: set both, or leave Feed nil")
-	}
-	return nil
-}
-
-func checkIssuer(issuer string) error {
-	if err := fetch.RequireSecure(issuer); err != nil {
-		return err
-	}
-	if strings.HasSuffix(issuer, "/") || strings.ContainsAny(issuer, "?#") {
-		return fmt.Errorf("the issuer %q ends with a slash, or has a query or a fragment: write it as in `iss`", issuer)
 	}
 	return nil
 }

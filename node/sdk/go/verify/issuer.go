@@ -6,6 +6,8 @@ import (
 	"maps"
 	"strings"
 	"sync"
+
+	"exequatur.example/sdk/internal/fetch"
 )
 
 const (
@@ -95,7 +97,7 @@ func newStandIn(url string) (*issuer, error) {
 
 // newLearnedStandIn takes an issuer from the metadata of the home region.
 func newLearnedStandIn(url string, home *issuer) (*issuer, error) {
-	if err := checkIssuer(url); err != nil {
+	if err := fetch.CheckIssuer(url); err != nil {
 		return nil, err
 	}
 	// The loopback of a region elsewhere is not that of this machine, where any process could answer with its keys.

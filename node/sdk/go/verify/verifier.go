@@ -30,6 +30,8 @@ type Verifier struct {
 
 	mu       sync.Mutex
 	renewals map[document]*renewal
+	// hinted has the time of the last hint for each reason.
+	hinted map[Reason]time.Time
 }
 
 // limits are the times for which a verifier waits.
@@ -77,6 +79,7 @@ func New(config Config) (*Verifier, error) {
 		now:               time.Now,
 		limits:            defaultLimits,
 		renewals:          map[document]*renewal{},
+		hinted:            map[Reason]time.Time{},
 	}
 	if config.Feed != nil {
 		feed := *config.Feed
@@ -191,6 +194,7 @@ func (v *Verifier) decide(ctx context.Context, decision func(moment) ([]document
 			v.renew(wanted)
 		}
 		if refusal.due == (document{}) || slices.Contains(tried, refusal.due) {
+			v.hint(refusal.Reason)
 			return refusal
 		}
 		if patience == nil {
@@ -209,6 +213,37 @@ func (v *Verifier) decide(ctx context.Context, decision func(moment) ([]document
 		if resets == v.service.home.resetCount() || patience.Err() != nil {
 			tried = append(tried, refusal.due)
 		}
+	}
+}
+
+// hintPause is the least time between two hints for one reason, because anybody can cause a refusal.
+const hintPause = 10 * time.Minute
+
+// hint logs a refusal that a wrong setting would cause for every token. It logs nothing of the token.
+func (v *Verifier) hint(reason Reason) {
+	var check, expected string
+	switch reason {
+	case ReasonIssuer:
+		check = "Config.Issuer and Config.StandIns with the region's metadata"
+		expected = v.service.home.url
+	case ReasonAudience:
+		check = "Config.Audience with the `id` of the service's [[resource]]"
+		expected = v.service.audience
+	case ReasonWrongType:
+		check = "Config.Type with `typ` of the service's [[resource]]"
+		expected = v.service.typ
+	default:
+		return
+	}
+	now := v.now()
+	v.mu.Lock()
+	isDue := now.Sub(v.hinted[reason]) >= hintPause
+	if isDue {
+		v.hinted[reason] = now
+	}
+	v.mu.Unlock()
+	if isDue {
+		v.warn("a token was refused: if it should be valid, compare "+check, "reason", reason, "expected", expected)
 	}
 }
 

@@ -22,20 +22,41 @@ import (
 
 func TestNewRefusesAnInvalidConfig(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		`"" is not an HTTPS URL`:  func(c *Config) { c.Issuer = "" },
-		"eu.example\" is not an":  func(c *Config) { c.Issuer = "http://eu.example" },
-		"ends with a slash":       func(c *Config) { c.Issuer += "/" },
-		"Config.Audience":         func(c *Config) { c.Audience = "" },
-		"for/eu\" is not an HTTP": func(c *Config) { c.StandIns = []string{"http://us.example/for/eu"} },
-		"ends with /for/REGION":   func(c *Config) { c.StandIns = []string{"https://us.example"} },
-		"Config.BaseURL":          func(c *Config) { c.BaseURL = "api.example" },
-		"Config.MaxStaleness":     func(c *Config) { c.MaxStaleness = 150 },
-		"Config.Feed":             func(c *Config) { c.Feed = &Feed{ClientID: "orders"} },
+		`"" is not an HTTPS URL`:     func(c *Config) { c.Issuer = "" },
+		"eu.example\" is not an":     func(c *Config) { c.Issuer = "http://eu.example" },
+		`write "https://eu.example"`: func(c *Config) { c.Issuer += "/" },
+		"Config.Audience":            func(c *Config) { c.Audience = "" },
+		"for/eu\" is not an HTTP":    func(c *Config) { c.StandIns = []string{"http://us.example/for/eu"} },
+		"ends with /for/REGION":      func(c *Config) { c.StandIns = []string{"https://us.example"} },
+		"Config.BaseURL":             func(c *Config) { c.BaseURL = "api.example" },
+		"Config.MaxStaleness":        func(c *Config) { c.MaxStaleness = 150 },
+		"Config.Feed":                func(c *Config) { c.Feed = &Feed{ClientID: "orders"} },
 	} {
 		config := Config{Issuer: "https://eu.example", Audience: testAudience}
 		change(&config)
 		if _, err := New(config); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %s", err, want)
+		}
+	}
+}
+
+func TestARefusalThatASettingMayCauseIsLoggedRarely(t *testing.T) {
+	home := newRegion(t, &clock{})
+	v, log := home.verifier(Config{})
+	for round, seconds := range []int64{0, 599, 1} {
+		home.clock.seconds.Add(seconds)
+		wantReason(t, v, home.token(map[string]any{"iss": "https://foreign.example"}), ReasonIssuer)
+		wantReason(t, v, home.token(map[string]any{"aud": "foreign"}), ReasonAudience)
+		wantReason(t, v, sign(home.tokenKey, "foreign", []byte("{}")), ReasonWrongType)
+		wantReason(t, v, home.token(map[string]any{"exp": 1}), ReasonExpired)
+		settle(t, v)
+		if got, want := strings.Count(log.text.String(), "was refused"), []int{3, 3, 6}[round]; got != want {
+			t.Errorf("round %d: got %d hints, want %d", round, got, want)
+		}
+	}
+	for _, want := range []string{"issuer expected=" + home.url, "audience expected=" + testAudience, "wrong_type expected=at+jwt"} {
+		if !log.has(want) || log.has("foreign") {
+			t.Errorf("got %s, want %s and nothing of a token", log.text.String(), want)
 		}
 	}
 }

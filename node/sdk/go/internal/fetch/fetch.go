@@ -15,8 +15,24 @@ import (
 // ErrTooLarge is the cause of the error of [Client.Do] if a body exceeds its limit.
 var ErrTooLarge = errors.New("the answer is too large")
 
-// RequireSecure returns an error unless the issuer is an HTTPS URL, or an HTTP URL on loopback.
-func RequireSecure(issuer string) error {
+// CheckIssuer returns an error unless a region or a stand-in can have this issuer. Issuers are compared as text, so
+// another spelling would match no token.
+func CheckIssuer(issuer string) error {
+	if err := requireSecure(issuer); err != nil {
+		return err
+	}
+	plain := issuer
+	if at := strings.IndexAny(plain, "?#"); at >= 0 {
+		plain = plain[:at]
+	}
+	if plain = strings.TrimRight(plain, "/"); plain != issuer {
+		return fmt.Errorf("the issuer %q ends with a slash, a query or a fragment, as no region's does: write %q", issuer, plain)
+	}
+	return nil
+}
+
+// requireSecure returns an error unless the issuer is an HTTPS URL, or an HTTP URL on loopback.
+func requireSecure(issuer string) error {
 	address, err := url.Parse(issuer)
 	// A password can be what makes the text no URL.
 	if err == nil && address.User != nil || err != nil && strings.Contains(issuer, "@") {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestRequireSecure(t *testing.T) {
+func TestCheckIssuer(t *testing.T) {
 	for issuer, want := range map[string]bool{
 		"https://eu.example/path":      true,
 		"http://localhost:8500":        true,
@@ -21,9 +21,12 @@ func TestRequireSecure(t *testing.T) {
 		"https://a:secret@eu.example":  false,
 		"https://a:secret/@eu.example": false,
 		"https://":                     false,
+		"https://eu.example/":          false,
+		"https://eu.example?a":         false,
+		"https://eu.example#":          false,
 		"eu.example":                   false,
 	} {
-		err := RequireSecure(issuer)
+		err := CheckIssuer(issuer)
 		if (err == nil) != want || err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v", issuer, err)
 		}
