@@ -309,7 +309,8 @@ public final class Client {
     /**
      * Returns the client.
      *
-     * @throws IllegalArgumentException if an issuer is neither an HTTPS URL nor on loopback
+     * @throws IllegalArgumentException if an issuer is neither an HTTPS URL nor on loopback, or
+     *     ends with a slash
      */
     public Client build() {
       return new Client(this);

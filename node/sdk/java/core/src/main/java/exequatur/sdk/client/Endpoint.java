@@ -40,7 +40,7 @@ final class Endpoint {
       SigningKey proofKey,
       Http http,
       Timing timing) {
-    Http.requireSecure(issuer);
+    Http.requireIssuer(issuer);
     this.region = region;
     this.issuer = issuer;
     this.credentials = credentials;

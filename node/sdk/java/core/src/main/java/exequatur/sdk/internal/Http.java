@@ -102,11 +102,12 @@ public final class Http {
   }
 
   /**
-   * Checks that an issuer is an HTTPS URL, or an HTTP URL on loopback.
+   * Checks that an issuer is an HTTPS URL, or an HTTP URL on loopback, and is spelt as a region's
+   * is. Issuers are compared as text, so another spelling would match no token.
    *
    * @throws IllegalArgumentException if it is not
    */
-  public static void requireSecure(String issuer) {
+  public static void requireIssuer(String issuer) {
     URI uri = URI.create(issuer);
     String host = uri.getHost();
     boolean isLoopback = host != null && LOOPBACK.contains(host.toLowerCase(Locale.ROOT));
@@ -116,6 +117,12 @@ public final class Http {
           "the issuer `"
               + issuer
               + "` is not an HTTPS URL: only a region on this machine may use `http://`");
+    }
+    String plain = issuer.replaceFirst("/*([?#].*)?$", "");
+    if (!plain.equals(issuer)) {
+      throw new IllegalArgumentException(
+          "the issuer `%s` ends with a slash, a query or a fragment, as no region's does: write `%s`"
+              .formatted(issuer, plain));
     }
   }
 

@@ -170,7 +170,7 @@ final class Fetcher implements AutoCloseable {
     List<String> standIns = new ArrayList<>();
     for (String url : Claims.strings(metadata.get("stand_in_issuers"))) {
       try {
-        Http.requireSecure(url);
+        Http.requireIssuer(url);
         standIns.add(Issuer.standIn(url).url);
       } catch (IllegalArgumentException e) {
         // One bad entry must not stop the renewal of the home region's keys.

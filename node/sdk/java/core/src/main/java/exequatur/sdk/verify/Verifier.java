@@ -36,11 +36,13 @@ import java.util.function.LongSupplier;
  *
  * <p>It fetches nothing until a request needs a document, and then renews documents in the
  * background. Keys are used for five minutes at most, and status lists until their {@code exp}.
- * Failures are logged with {@link System.Logger}, under the name of this class.
+ * Failures are logged with {@link System.Logger}, under the name of this class. So are tokens of
+ * another issuer, audience or type, each kind once in ten minutes.
  */
 public final class Verifier implements AutoCloseable {
   private final Service service;
   private final Fetcher fetcher;
+  private final Hints hints;
   private final Duration maxWait;
 
   /**
@@ -59,6 +61,7 @@ public final class Verifier implements AutoCloseable {
       WarmUp.once();
     }
     fetcher = new Fetcher(service, transport, options);
+    hints = new Hints(options);
     maxWait = options.maxWait;
     int processors = Runtime.getRuntime().availableProcessors();
     resumer =
@@ -80,7 +83,7 @@ public final class Verifier implements AutoCloseable {
    * @param issuer the region, exactly as in the claim {@code iss}
    * @param audience the {@code id} of the service's {@code [[resource]]}
    * @throws IllegalArgumentException if the audience is empty, or the issuer is neither an HTTPS
-   *     URL nor on loopback
+   *     URL nor on loopback, or ends with a slash
    */
   public static Builder builder(String issuer, String audience) {
     return new Builder(issuer, audience);
@@ -233,6 +236,7 @@ public final class Verifier implements AutoCloseable {
     /** Returns what to wait for before the next decision, or nothing if the refusal is final. */
     private Optional<CompletableFuture<Void>> fetchFor(RefusalException refusal) {
       if (refusal.due == null || tried.contains(refusal.due)) {
+        hints.refused(refusal.reason());
         return Optional.empty();
       }
       if (tried.isEmpty()) {
@@ -273,7 +277,7 @@ public final class Verifier implements AutoCloseable {
     LongSupplier nanoTime = System::nanoTime;
 
     private Builder(String issuer, String audience) {
-      Http.requireSecure(issuer);
+      Http.requireIssuer(issuer);
       require(
           !audience.isBlank(),
           "the audience is empty: use the `id` of the service's `[[resource]]`");
@@ -288,7 +292,7 @@ public final class Verifier implements AutoCloseable {
      */
     public Builder standIns(Collection<String> issuers) {
       for (String url : issuers) {
-        Http.requireSecure(Issuer.standIn(url).url);
+        Http.requireIssuer(Issuer.standIn(url).url);
       }
       standIns = List.copyOf(issuers);
       return this;
@@ -309,7 +313,7 @@ public final class Verifier implements AutoCloseable {
 
     /**
      * Follows the region's feed from the first request on, and so learns of a revocation within
-     * milliseconds.
+     * milliseconds while the region serves. It does not report a stand-in's tokens.
      *
      * @param clientId a client that {@code introspect_as} of the resource names
      */

@@ -325,6 +325,15 @@ class ClientTest {
             "`uk` is not a region", () -> regions.client().credentials("uk", secret),
             "is not an HTTPS URL", () -> Client.builder(plain).credentials("uk", secret).build(),
             "no valid `regions`", () -> Federation.parse("{}"),
+            "write `https://eu.example`",
+                () ->
+                    Client.builder(
+                            Federation.parse(
+                                """
+                {"regions": {"eu": {"issuer": "https://eu.example/", "stand_ins": []}}, "home_regions": {}}
+                """))
+                        .credentials("eu", Credentials.secret("shop", "s"))
+                        .build(),
             "follows redirects", () -> regions.client().httpClient(redirected),
             "must be a private JWK", () -> Credentials.key("shop", key.toPublicJWK()),
             "cannot sign with `RS256`", () -> Credentials.key("shop", misfit));

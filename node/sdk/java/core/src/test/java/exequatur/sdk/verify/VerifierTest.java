@@ -39,11 +39,13 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BooleanSupplier;
+import java.util.logging.Logger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /** Fetches from a server on loopback. The tests move the verifier's clocks themselves. */
@@ -515,6 +517,46 @@ class VerifierTest {
     assertEquals(
         document(home, "/eu/jwks"),
         document(new TestRegion(home.issuer(), AUDIENCE, 1), "/eu/jwks"));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"/", "//", "/?a", "#"})
+  void anIssuerThatNoTokenCanHaveIsCorrected(String end) {
+    String message =
+        assertThrows(
+                IllegalArgumentException.class,
+                () -> Verifier.builder(home.issuer() + end, AUDIENCE))
+            .getMessage();
+    assertTrue(message.endsWith("write `" + home.issuer() + "`"), message);
+    message =
+        assertThrows(
+                IllegalArgumentException.class, () -> builder().standIns(List.of(standIn + end)))
+            .getMessage();
+    assertTrue(message.endsWith("write `" + standIn + "`"), message);
+  }
+
+  @ParameterizedTest
+  @CsvSource({"iss, at+jwt, /eu`", "aud, at+jwt, `" + AUDIENCE + "`", "sub, JWT, `JWT`"})
+  void aRefusalThatASettingMayCauseIsLoggedRarely(String claim, String typ, String expected) {
+    verifier = builder().typ(typ).build();
+    Request request = Request.bearer(home.token("", Map.of(claim, "https://foreign.test")));
+    List<String> hints = new CopyOnWriteArrayList<>();
+    Logger log = Logger.getLogger(Verifier.class.getName());
+    log.setFilter(
+        entry -> !entry.getMessage().contains("was refused") || hints.add(entry.getMessage()));
+    try {
+      assertThrows(RefusalException.class, () -> verifier.verify(Request.bearer("malformed")));
+      assertThrows(RefusalException.class, () -> verifier.verify(request));
+      secondsPassed.addAndGet(599);
+      assertThrows(RefusalException.class, () -> verifier.verify(request));
+      assertEquals(1, hints.size());
+      secondsPassed.addAndGet(1);
+      assertThrows(ExecutionException.class, () -> verifier.verifyAsync(request).get());
+      assertEquals(2, hints.size());
+    } finally {
+      log.setFilter(null);
+    }
+    assertTrue(hints.get(0).contains(expected) && !hints.get(0).contains("foreign"), hints.get(0));
   }
 
   @Test
