@@ -98,7 +98,7 @@
           <version>3.11.2</version>
           <configuration>
             <doclint>all,-missing</doclint>
-            <excludePackageNames>exequatur.sdk.internal</excludePackageNames>
+            <excludePackageNames>exequatur.sdk.internal,exequatur.spring.internal</excludePackageNames>
             <notimestamp>true</notimestamp>
             <quiet>true</quiet>
           </configuration>

@@ -1,5 +1,6 @@
 package exequatur.spring.client;
 
+import exequatur.spring.internal.SettingsException;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -61,10 +62,11 @@ public final class ExequaturClientAutoConfiguration {
     String issuer = binder.bind(ISSUER_URI, String.class).orElse("");
     if (registrations.isIdentityProvider(issuer)
         && binder.bind("exequatur.service.enabled", Boolean.class).orElse(true)) {
-      throw new IllegalStateException(
+      throw new SettingsException(
           ("`%s` is the identity provider `%s`, but the starter would verify its "
-                  + "tokens as those of a region: set `exequatur.service.enabled=false`")
-              .formatted(ISSUER_URI, issuer));
+                  + "tokens as those of a region")
+              .formatted(ISSUER_URI, issuer),
+          "Set `exequatur.service.enabled=false`");
     }
     return registrations;
   }

@@ -13,8 +13,8 @@ import exequatur.sdk.client.Service;
 import exequatur.sdk.client.Token;
 import exequatur.spring.client.ExequaturClientProperties.Region;
 import exequatur.spring.client.ExequaturClientProperties.Registration;
+import exequatur.spring.internal.SettingsException;
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.text.ParseException;
 import java.util.HashMap;
 import java.util.List;
@@ -34,6 +34,9 @@ import org.springframework.util.StringUtils;
 
 /** Decides which of Spring's registrations belong to regions, and has the clients for them. */
 final class Registrations {
+  private static final String EXPORT_AGAIN =
+      "Write the file of `exequatur.client.federation` with `exequatur config export`";
+
   /** What a registration says about the client in its provider's region. */
   private record Account(String region, String clientId, String secret) {
     @Override
@@ -81,28 +84,32 @@ final class Registrations {
 
   Registrations(ExequaturClientProperties properties, List<ExequaturClientCustomizer> customizers) {
     if (properties.federation() == null) {
-      throw new IllegalStateException(
-          "`exequatur.client.federation` is not set: write the file with `exequatur "
-              + "config export`, and name it as in `file:federation.json`");
+      throw new SettingsException(
+          "`exequatur.client.federation` is not set",
+          "Write the file with `exequatur config export`, and name it as in `file:federation.json`");
     }
     this.properties = properties;
     this.customizers = customizers;
     globalTokens = new GlobalTokens(properties.loginToken());
-    federation = Federation.parse(read(properties.federation()));
+    federation =
+        SettingsException.explain(
+            () -> Federation.parse(read(properties.federation())), EXPORT_AGAIN);
     commonKey = properties.key() == null ? null : readKey(properties.key());
     properties.regions().forEach(this::addRegion);
   }
 
   private void addRegion(String name, Region region) {
     if (!federation.issuers().containsKey(name)) {
-      throw new IllegalStateException(
+      throw new SettingsException(
           "`exequatur.client.regions` has `%s`, but the regions of the federation are %s"
-              .formatted(name, federation.issuers().keySet()));
+              .formatted(name, federation.issuers().keySet()),
+          "Correct the name, or export the federation's file again");
     }
     boolean hasSecret = StringUtils.hasText(region.clientSecret());
     if (region.key() != null ? hasSecret : (!hasSecret && commonKey == null)) {
-      throw new IllegalStateException(
-          "`exequatur.client.regions.%s` needs either `client-secret` or `key`".formatted(name));
+      throw new SettingsException(
+          "`exequatur.client.regions.%s` needs either `client-secret` or `key`".formatted(name),
+          "Set one of them, and not both");
     }
     if (region.key() != null) {
       keys.put(name, readKey(region.key()));
@@ -113,8 +120,9 @@ final class Registrations {
     try {
       return file.getContentAsString(UTF_8);
     } catch (IOException e) {
-      throw new UncheckedIOException(
-          "cannot read " + file.getDescription() + ": begin its name with `file:` or `classpath:`",
+      throw new SettingsException(
+          "Cannot read " + file.getDescription(),
+          "Check that it exists, and begin its name with `file:` or `classpath:`",
           e);
     }
   }
@@ -124,7 +132,9 @@ final class Registrations {
       return JWK.parse(read(file));
     } catch (ParseException ignored) {
       // The parser's message may quote the key.
-      throw new IllegalStateException(file.getDescription() + " is not a JWK (RFC 7517)");
+      throw new SettingsException(
+          file.getDescription() + " is not a JWK (RFC 7517)",
+          "Name a file with one private JWK that has `alg` and `kid`");
     }
   }
 
@@ -185,14 +195,13 @@ final class Registrations {
       if (credentials != null) {
         builder.credentials(region, credentials);
       } else if (region.equals(account.region())) {
-        throw new IllegalStateException(
-            ("the client `%s` has no credentials in `%s`: set the registration's "
-                    + "`client-secret`, or `exequatur.client.key`")
-                .formatted(account.clientId(), region));
+        throw new SettingsException(
+            "The client `%s` has no credentials in `%s`".formatted(account.clientId(), region),
+            "Set the registration's `client-secret`, or `exequatur.client.key`");
       }
     }
     customizers.forEach(customizer -> customizer.customize(builder));
-    return builder.build();
+    return SettingsException.explain(builder::build, EXPORT_AGAIN);
   }
 
   private Credentials credentials(String name, Account account) {
@@ -208,7 +217,12 @@ final class Registrations {
       return Credentials.secret(clientId, region.clientSecret());
     }
     JWK key = keys.getOrDefault(name, commonKey);
-    return key == null ? null : Credentials.key(clientId, key);
+    return key == null
+        ? null
+        : SettingsException.explain(
+            () -> Credentials.key(clientId, key),
+            "Correct the file of `exequatur.client.regions.%s.key`, or else of `exequatur.client.key`"
+                .formatted(name));
   }
 
   /**
@@ -227,11 +241,11 @@ final class Registrations {
       }
     }
     if (!unused.isEmpty()) {
-      throw new IllegalStateException(
-          ("`exequatur.client.registrations` has %s, but no such registration belongs "
-                  + "to a region: it needs the token exchange or client credentials grant, and "
-                  + "a provider whose `token-uri` is `/token` below one of %s")
-              .formatted(unused, federation.issuers().values()));
+      throw new SettingsException(
+          "`exequatur.client.registrations` has %s, but no such registration belongs to a region"
+              .formatted(unused),
+          "Give it the token exchange or client credentials grant, and a provider whose `token-uri` is `/token` below one of "
+              + federation.issuers().values());
     }
   }
 }

@@ -1,5 +1,6 @@
 package exequatur.spring.client;
 
+import exequatur.spring.internal.SettingsException;
 import java.util.Map;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
@@ -20,12 +21,29 @@ record WithoutDiscovery(ObjectProvider<Registrations> registrations) implements 
     if (type.startsWith("org.springframework.boot.")
         && type.endsWith(".OAuth2ClientProperties")
         && new BeanWrapperImpl(bean).getPropertyValue("provider") instanceof Map<?, ?> providers) {
-      providers.values().forEach(provider -> rewrite(new BeanWrapperImpl(provider)));
+      providers.forEach((id, provider) -> rewrite(id, new BeanWrapperImpl(provider)));
     }
     return bean;
   }
 
-  private void rewrite(BeanWrapper provider) {
+  /** With a slash too many, a region's registrations would be left to Spring. */
+  private void checkSlashes(String property, Object value, String path) {
+    if (value instanceof String uri) {
+      String issuer = uri.replaceFirst("/*" + path + "/*$", "");
+      if (!uri.equals(issuer)
+          && !uri.equals(issuer + path)
+          && registrations.getObject().isIssuer(issuer)) {
+        throw new SettingsException(
+            "`%s` is `%s`, which has a slash too many".formatted(property, uri),
+            "Write `" + issuer + path + "`");
+      }
+    }
+  }
+
+  private void rewrite(Object id, BeanWrapper provider) {
+    String prefix = "spring.security.oauth2.client.provider." + id;
+    checkSlashes(prefix + ".issuer-uri", provider.getPropertyValue("issuerUri"), "");
+    checkSlashes(prefix + ".token-uri", provider.getPropertyValue("tokenUri"), "/token");
     if (provider.getPropertyValue("issuerUri") instanceof String issuer
         && registrations.getObject().isIssuer(issuer)) {
       provider.setPropertyValue("issuerUri", null);

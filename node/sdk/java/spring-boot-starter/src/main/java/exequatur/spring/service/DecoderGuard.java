@@ -1,5 +1,6 @@
 package exequatur.spring.service;
 
+import exequatur.spring.internal.SettingsException;
 import java.security.Principal;
 import java.util.List;
 import java.util.Optional;
@@ -15,7 +16,7 @@ import org.springframework.security.oauth2.jwt.Jwt;
 final class DecoderGuard {
   private static final Log LOG = LogFactory.getLog(DecoderGuard.class);
   private static final String REMEDY =
-      " Remove that decoder, and declare further checks as beans of `OAuth2TokenValidator<Jwt>`. Or let it call `ExequaturJwtDecoder`, `ExequaturReactiveJwtDecoder` or the bean `RevocationValidator`, and set `exequatur.custom-decoder=true`";
+      "Remove that decoder, and declare further checks as beans of `OAuth2TokenValidator<Jwt>`. Or let it call `ExequaturJwtDecoder`, `ExequaturReactiveJwtDecoder` or the bean `RevocationValidator`, and set `exequatur.custom-decoder=true`";
 
   private final String issuer;
   private final boolean allowsCustomDecoder;
@@ -29,13 +30,13 @@ final class DecoderGuard {
   /** Stops the start if another bean has taken the place of the starter's decoder. */
   void checkBeans(ListableBeanFactory beans, Class<?> type, String ownName) {
     if (!allowsCustomDecoder && !beans.containsBean(ownName)) {
-      throw new IllegalStateException(
-          "the application's "
+      throw new SettingsException(
+          "The application's "
               + type.getSimpleName()
               + " "
               + List.of(beans.getBeanNamesForType(type))
-              + " replaces the one that checks audience, revocations and stand-ins."
-              + REMEDY);
+              + " replaces the one that checks audience, revocations and stand-ins",
+          REMEDY);
     }
   }
 
@@ -62,7 +63,7 @@ final class DecoderGuard {
       LOG.warn(
           "A filter chain has accepted a token of "
               + issuer
-              + " or of a stand-in without the starter's decoder, so the starter verifies such tokens again. The usual cause is `decoder(...)`, `jwkSetUri(...)` or `authenticationManagerResolver(...)`."
+              + " or of a stand-in without the starter's decoder, so the starter verifies such tokens again. The usual cause is `decoder(...)`, `jwkSetUri(...)` or `authenticationManagerResolver(...)`. "
               + REMEDY);
     }
     return token;

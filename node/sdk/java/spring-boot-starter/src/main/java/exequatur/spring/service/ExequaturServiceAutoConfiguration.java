@@ -1,6 +1,7 @@
 package exequatur.spring.service;
 
 import exequatur.sdk.verify.Verifier;
+import exequatur.spring.internal.SettingsException;
 import java.util.List;
 import java.util.Optional;
 import org.apache.commons.logging.Log;
@@ -56,10 +57,15 @@ public final class ExequaturServiceAutoConfiguration {
       ObjectProvider<VerifierCustomizer> customizers) {
     JwtSettings settings = JwtSettings.read(environment);
     Verifier.Builder builder =
-        Verifier.builder(settings.issuer(), settings.audience())
-            .typ(properties.typ())
-            .acceptUnknown(properties.acceptUnknown())
-            .maxWait(properties.maxWait());
+        SettingsException.explain(
+            () -> Verifier.builder(settings.issuer(), settings.audience()),
+            "Correct `"
+                + JwtSettings.PREFIX
+                + ".issuer-uri`. If it is not an Exequatur region, set `exequatur.service.enabled=false`");
+    SettingsException.explain(() -> builder.typ(properties.typ()), "Correct `exequatur.typ`");
+    SettingsException.explain(
+        () -> builder.maxWait(properties.maxWait()), "Correct `exequatur.max-wait`");
+    builder.acceptUnknown(properties.acceptUnknown());
     if (properties.standIns() == null) {
       builder.discoverStandIns();
       LOG.info(
@@ -67,19 +73,24 @@ public final class ExequaturServiceAutoConfiguration {
               + settings.issuer()
               + " are learned from its metadata, with its first token. Until then their tokens get 503: set `exequatur.stand-ins` so that this service can start during an outage");
     } else {
-      builder.standIns(properties.standIns());
+      SettingsException.explain(
+          () -> builder.standIns(properties.standIns()), "Correct `exequatur.stand-ins`");
       LOG.info("The stand-ins of " + settings.issuer() + " are set to " + properties.standIns());
     }
     ExequaturServiceProperties.Feed feed = properties.feed();
     if (feed != null) {
       if (!StringUtils.hasText(feed.clientId()) || !StringUtils.hasText(feed.clientSecret())) {
-        throw new IllegalStateException(
-            "`exequatur.feed` lacks `client-id` or `client-secret`: set both, or neither");
+        throw new SettingsException(
+            "`exequatur.feed` lacks `client-id` or `client-secret`", "Set both, or neither");
       }
       builder.feed(feed.clientId(), feed.clientSecret());
     }
     Optional.ofNullable(properties.baseUrl()).ifPresent(builder::baseUrl);
-    Optional.ofNullable(properties.maxStaleness()).ifPresent(builder::maxStaleness);
+    if (properties.maxStaleness() != null) {
+      SettingsException.explain(
+          () -> builder.maxStaleness(properties.maxStaleness()),
+          "Correct `exequatur.max-staleness`");
+    }
     List<String> unused =
         JwtSettings.present(environment, "jwk-set-uri", "jws-algorithms", "public-key-location");
     if (!unused.isEmpty()) {

@@ -1,5 +1,6 @@
 package exequatur.spring.service;
 
+import exequatur.spring.internal.SettingsException;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
@@ -34,10 +35,9 @@ record JwtSettings(String issuerUri, List<String> audiences, String principalCla
   /** Without an issuer, Boot would verify signatures and nothing else. */
   String issuer() {
     if (!StringUtils.hasText(issuerUri)) {
-      throw new IllegalStateException(
-          "`"
-              + PREFIX
-              + ".issuer-uri` is not set, so revocations would not be checked: set it to the region's issuer. If the tokens are not those of an Exequatur region, set `exequatur.service.enabled=false`");
+      throw new SettingsException(
+          "`" + PREFIX + ".issuer-uri` is not set, so revocations would not be checked",
+          "Set it to the region's issuer. If the tokens are not those of an Exequatur region, set `exequatur.service.enabled=false`");
     }
     return issuerUri;
   }
@@ -47,12 +47,9 @@ record JwtSettings(String issuerUri, List<String> audiences, String principalCla
     List<String> named =
         audiences == null ? List.of() : audiences.stream().filter(StringUtils::hasText).toList();
     if (named.size() != 1) {
-      throw new IllegalStateException(
-          "`"
-              + PREFIX
-              + ".audiences` is "
-              + named
-              + ", but must name one audience: set it to the `id` of this service's `[[resource]]`. If `issuer-uri` is not an Exequatur region, set `exequatur.service.enabled=false`");
+      throw new SettingsException(
+          "`" + PREFIX + ".audiences` is " + named + ", but must name one audience",
+          "Set it to the `id` of this service's `[[resource]]`. If `issuer-uri` is not an Exequatur region, set `exequatur.service.enabled=false`");
     }
     return named.get(0);
   }
