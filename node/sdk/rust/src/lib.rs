@@ -98,6 +98,14 @@ pub enum ConfigError {
         /// The issuer.
         issuer: String,
     },
+    /// An issuer has a spelling that no region uses, so it would match no token.
+    #[error("the issuer `{issuer}` ends with a slash, a query or a fragment: write `{plain}`")]
+    Spelling {
+        /// The issuer.
+        issuer: String,
+        /// The issuer without that end.
+        plain: String,
+    },
     /// A stand-in has another form than `https://region/for/other`.
     #[error("`{issuer}` is not the issuer of a stand-in: it has no `/for/`")]
     StandIn {
@@ -127,10 +135,19 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        let insecure =
-            self.stand_ins.iter().chain([&self.issuer]).find(|issuer| !is_secure(issuer));
-        insecure.map_or(Ok(()), |issuer| Err(ConfigError::Insecure { issuer: issuer.clone() }))
+        self.stand_ins.iter().chain([&self.issuer]).try_for_each(|issuer| check_issuer(issuer))
     }
+}
+
+fn check_issuer(issuer: &str) -> Result<(), ConfigError> {
+    if !is_secure(issuer) {
+        return Err(ConfigError::Insecure { issuer: issuer.to_owned() });
+    }
+    let plain = issuer.split(['?', '#']).next().unwrap_or_default().trim_end_matches('/');
+    if plain != issuer {
+        return Err(ConfigError::Spelling { issuer: issuer.to_owned(), plain: plain.to_owned() });
+    }
+    Ok(())
 }
 
 fn is_secure(issuer: &str) -> bool {
@@ -162,6 +179,16 @@ mod tests {
         }
         for issuer in ["https://eu.id.example", "http://127.0.0.1:8443", "http://[::1]:8443"] {
             assert_eq!(Config::new(issuer, "https://api.eu.example").check(), Ok(()), "{issuer}");
+        }
+    }
+
+    #[test]
+    fn an_issuer_that_no_token_can_name_is_refused() {
+        let plain = "https://eu.id.example";
+        for end in ["/", "/?a=1", "#a"] {
+            let issuer = format!("{plain}{end}");
+            let refused = Config::new(&issuer, "https://api.eu.example").check();
+            assert_eq!(refused, Err(ConfigError::Spelling { issuer, plain: plain.to_owned() }));
         }
     }
 }

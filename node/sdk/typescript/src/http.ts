@@ -3,13 +3,18 @@
 export type Fetch = typeof globalThis.fetch;
 
 /** Throws unless the issuer is an HTTPS URL, or an HTTP URL on loopback. */
-export function requireSecure(issuer: string): void {
+export function checkIssuer(issuer: string): void {
   const { protocol, hostname } = URL.canParse(issuer) ? new URL(issuer) : { protocol: '', hostname: '' };
   const isLoopback = ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
   if (protocol !== 'https:' && !(protocol === 'http:' && isLoopback)) {
     throw new TypeError(
       `the issuer \`${issuer}\` is not an HTTPS URL: only a region on this machine may use \`http://\``,
     );
+  }
+  // Issuers are compared as text, so another spelling would match no token.
+  const plain = issuer.replace(/[?#].*/s, '').replace(/\/+$/, '');
+  if (plain !== issuer) {
+    throw new TypeError(`the issuer \`${issuer}\` ends with a slash, a query or a fragment: write \`${plain}\``);
   }
 }
 

@@ -14,7 +14,7 @@ from joserfc import jwt
 from joserfc.jwk import import_key
 from requests.auth import AuthBase
 
-from .._http import basic_authorization, require_secure
+from .._http import basic_authorization, check_issuer
 from .._jose import hash_sha256
 
 ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
@@ -99,7 +99,7 @@ class Region:
     def __init__(
         self, name: str, issuer: str, credentials: tuple[str, Any], key: Key | None, gets_secret: bool = True
     ) -> None:
-        require_secure(issuer)
+        check_issuer(issuer)
         self.name, self.issuer, self._key = name, issuer, key
         self.client_id, secret = credentials
         self._secret = secret if isinstance(secret, str) else Key(secret)

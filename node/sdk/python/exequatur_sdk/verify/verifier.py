@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 from urllib.error import HTTPError
 
-from .._http import require_secure
+from .._http import check_issuer
 from .answers import Access, Refusal
 from .documents import LIST_BYTES_MAX, Issuer, KeyUnknown
 from .http import Http
@@ -70,7 +70,7 @@ class Verifier:
     ):
         stand_ins = tuple(stand_ins)
         for url in (issuer, *stand_ins):
-            require_secure(url)
+            check_issuer(url)
         self._service = Service(
             issuer,
             audience,

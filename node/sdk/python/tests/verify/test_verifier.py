@@ -213,6 +213,11 @@ class Verifying(unittest.TestCase):
                 Verifier(issuer, "https://service.test")
         Verifier("http://127.0.0.1:8443", "https://service.test")
 
+    def test_an_issuer_that_no_token_can_name_is_refused(self):
+        for end in "/", "/?a=1", "#a":
+            with self.assertRaisesRegex(ValueError, "write `https://eu.id.example`"):
+                Verifier(f"https://eu.id.example{end}", "https://service.test")
+
     def test_the_status_of_claims_that_another_library_has_verified(self):
         region = TestRegion()
         verifying = region.verifier()

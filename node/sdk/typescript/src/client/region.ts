@@ -1,7 +1,7 @@
 /** Requests to one region, and its errors. */
 
 import * as oauth from 'oauth4webapi';
-import { fetchStatus, readParts, requireSecure } from '../http.js';
+import { checkIssuer, fetchStatus, readParts } from '../http.js';
 
 /** The time that a region has to answer. */
 const TIMEOUT_MS = 10_000;
@@ -65,7 +65,7 @@ export class Region {
     readonly dpop: oauth.DPoPHandle | undefined,
     readonly getsSecret = true,
   ) {
-    requireSecure(issuer);
+    checkIssuer(issuer);
   }
 
   /** Sends a token request to this region. A redirect is an error, because it could lead to another region. */

@@ -1,7 +1,7 @@
 // Verifies requests, and keeps the documents up to date that this needs.
 
 import type { Claims } from '../claims.js';
-import { type Fetch, requireSecure } from '../http.js';
+import { type Fetch, checkIssuer } from '../http.js';
 import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
 import { type Credentials, NotFound, events, get, isInService } from './http.js';
@@ -48,7 +48,7 @@ export class Verifier {
   #isFollowing = false;
 
   constructor(issuer: string, audience: string, options: VerifierOptions = {}) {
-    for (const url of [issuer, ...(options.standIns ?? [])]) requireSecure(url);
+    for (const url of [issuer, ...(options.standIns ?? [])]) checkIssuer(url);
     this.#service = new Service(issuer, audience, options);
     this.#home = this.#service.issuers.get(issuer)!;
     this.#fetch = options.fetch ?? globalThis.fetch;

@@ -326,6 +326,13 @@ test('an issuer without TLS is refused, except on loopback', () => {
   new Verifier('http://127.0.0.1:8443', 'https://service.test');
 });
 
+test('an issuer that no token can name is refused', () => {
+  for (const end of ['/', '/?a=1', '#a']) {
+    const issuer = `https://eu.id.example${end}`;
+    assert.throws(() => new Verifier(issuer, 'https://service.test'), /write `https:..eu.id.example`/);
+  }
+});
+
 test('a service follows the feed, and continues where it ended', async (context) => {
   const asked = [];
   const streams = [];
