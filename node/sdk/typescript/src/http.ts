@@ -2,7 +2,7 @@
 
 export type Fetch = typeof globalThis.fetch;
 
-/** Throws unless the issuer is an HTTPS URL, or an HTTP URL on loopback. */
+/** Throws unless the issuer is an HTTPS URL, or an HTTP URL on loopback, in a region's spelling. */
 export function checkIssuer(issuer: string): void {
   const { protocol, hostname } = URL.canParse(issuer) ? new URL(issuer) : { protocol: '', hostname: '' };
   const isLoopback = ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
