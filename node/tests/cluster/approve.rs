@@ -136,7 +136,8 @@ fn a_border_carries_only_what_both_regions_have_approved() {
 #[test]
 fn a_stand_in_gets_the_keys_of_another_algorithm_as_its_refusal_says() {
     let world = World::form_with(Plan::PRODUCT, |_| ());
-    let (lab, home) = (&world.lab, REGIONS[HOME].name);
+    let lab = &world.lab;
+    let home = REGIONS[HOME].name;
     prepare(lab);
     lab.edit(HOME, |text| text.replacen("[[resource]]", "[[resource]]\nalgorithm = 'RS256'", 1));
     lab.sites[HOME].exequatur(&["init"]).done();

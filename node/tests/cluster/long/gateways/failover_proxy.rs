@@ -36,7 +36,7 @@ fn commands(title: &str) -> String {
 fn decided(send: impl Fn() -> Answer) -> Answer {
     retry("a decision", || {
         let answer = send();
-        if answer.status == 503 { Err(answer) } else { Ok(answer) }
+        if answer.status == 503 { Err(Box::new(answer)) } else { Ok(answer) }
     })
 }
 
@@ -62,7 +62,8 @@ fn verdicts(proxy: SocketAddr, token: &str) -> (Option<bool>, u16) {
 
 #[test]
 fn exported_file_follows_a_lost_region_and_returns() {
-    let (accepted, refused) = ((Some(true), 200), (Some(false), 401));
+    let accepted = (Some(true), 200);
+    let refused = (Some(false), 401);
     let mut world = World::form_with(Plan::TLS, |lab| {
         prepare(lab);
         lab.edit(HOME, |text| text.replacen("[[resource]]\n", "[[resource]]\nttl = \"1h\"\n", 1));
