@@ -62,8 +62,8 @@ pub enum KeySource<'policy> {
     Provider(&'policy str),
 }
 
-/// How a request presents a signed credential. Its claims must not decide this, because whoever
-/// signs it chooses them.
+/// How a request presents a signed credential. Its claims must not decide this, because its signer
+/// chooses them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialKind {
     /// `client_assertion`, which the client or its platform has signed.

@@ -113,7 +113,7 @@ func (c *cache) renew(ctx context.Context, entry *entry, issue issueFunc) {
 		token, err := issue(ctx, &entry.login)
 		wait := details(err).RetryAfter
 		if wait != nil {
-			// A region that always says "0" must not be asked for ever.
+			// A region that always says "0" must not be asked endlessly.
 			waited += max(*wait, time.Second)
 		}
 		if c.settle(entry, token, err, wait != nil && waited <= patience) {

@@ -73,8 +73,8 @@ func parseSigned(text string, bytesMax int) (*signedText, error) {
 	return signed, nil
 }
 
-// decodeParts accepts only the one spelling of each part. go-jose skips line breaks and unused bits, and verifies what
-// it has encoded again. So a text that nobody has signed would pass, and miss a list that a service keeps of texts.
+// decodeParts accepts only the one spelling of each part (RFC 7515 section 2), so that a token has one text. Services
+// may keep or compare tokens by that text.
 func decodeParts(text string) (parts [3][]byte, ok bool) {
 	encoded := strings.SplitN(text, ".", len(parts))
 	if len(encoded) != len(parts) || strings.ContainsAny(text, "\r\n") {

@@ -61,7 +61,7 @@ pub(crate) struct Issuer {
 #[derive(Default)]
 struct PublishedDocuments {
     keys: JwkSet,
-    /// Only these verify lists, so that whoever has stolen a key for tokens cannot undo
+    /// Only these verify lists, so that the thief of a key for access tokens cannot undo
     /// revocations. `None` for a node of 0.2.0, which has one set for both.
     list_keys: Option<JwkSet>,
     keys_fetched: UnixTime,

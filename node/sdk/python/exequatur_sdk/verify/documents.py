@@ -103,7 +103,7 @@ class Issuer:
                 raise ValueError(f"`{issuer}` is not the issuer of a stand-in: it has no `/for/`")
         self.in_service = InServiceAnswers()
         self.keys: dict[str, PublishedKey] = {}
-        # Only these verify lists, so that whoever has stolen a key for tokens cannot undo revocations.
+        # Only these verify lists, so that the thief of a key for access tokens cannot undo revocations.
         self.list_keys: dict[str, PublishedKey] = {}
         self.keys_fetched = 0
         self.lists: dict[str, StatusList] = {}

@@ -111,7 +111,7 @@ export class Issuer {
   readonly publisher: string;
   readonly home?: string | undefined;
   keys: Keys = new Map();
-  // Only these verify lists, so that whoever has stolen a key for tokens cannot undo revocations.
+  // Only these verify lists, so that the thief of a key for access tokens cannot undo revocations.
   #listKeys: Keys = new Map();
   keysFetched = 0;
   lists = new Map<string, StatusList>();

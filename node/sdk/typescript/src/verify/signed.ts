@@ -75,8 +75,8 @@ export class Jws {
 }
 
 /**
- * Accepts only the one spelling of a part. jose skips padding, spaces and spare bits, so a text that nobody has signed
- * would pass, and miss a list that a service keeps of texts.
+ * Accepts only the one spelling of a part (RFC 7515 section 2), so that a token has one text. Services may keep or
+ * compare tokens by that text.
  */
 function decode(part: string): Uint8Array {
   const bytes = Buffer.from(part, 'base64url');

@@ -46,7 +46,7 @@ class Introspection {
     Assert.isTrue(
         uri.contains("?resource="),
         "introspection-uri lacks ?resource=: take it from `exequatur config export spring`");
-    // Spring would wait for ever, and a silent region would occupy all threads. The limit leaves
+    // Spring has no time limit, and a silent region would occupy all threads. The limit leaves
     // the failover proxy enough time to give up the region, and to ask the stand-in.
     var connections = new SimpleClientHttpRequestFactory();
     connections.setConnectTimeout(Duration.ofSeconds(3));

@@ -69,7 +69,7 @@ public final class Http {
    */
   public HttpResponse<byte[]> send(HttpRequest.Builder request, Duration timeout, int bytesMax)
       throws IOException {
-    // The request's own timeout ends with the headers, so a server could send its body for ever.
+    // The request's own timeout ends with the headers, so a server could send an endless body.
     CompletableFuture<HttpResponse<byte[]>> answer =
         client.sendAsync(request.timeout(timeout).build(), info -> new BoundedBody(bytesMax));
     try {

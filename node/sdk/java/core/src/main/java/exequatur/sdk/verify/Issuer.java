@@ -34,7 +34,7 @@ final class Issuer {
   private volatile Revocations revocations = new Revocations(Map.of(), Map.of(), Map.of(), 0, 0);
 
   /**
-   * Only {@code ofLists} verify lists, so that whoever has stolen a key for tokens cannot undo
+   * Only {@code ofLists} verify lists, so that the thief of a key for access tokens cannot undo
    * revocations.
    */
   record Keys(Map<String, PublishedKey> ofTokens, Map<String, PublishedKey> ofLists, long fetched) {

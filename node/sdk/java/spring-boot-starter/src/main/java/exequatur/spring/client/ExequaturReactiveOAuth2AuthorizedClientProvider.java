@@ -88,7 +88,7 @@ public final class ExequaturReactiveOAuth2AuthorizedClientProvider
                     .doOnNext(
                         person ->
                             regional.client().refused(regional.service(), person.orElse(null))))
-        // The login has ended meanwhile, so nobody can ask for its token again.
+        // The login has ended meanwhile, so no caller can ask for its token again.
         .onErrorComplete(RegionalTokenException.class)
         .then();
   }
