@@ -201,7 +201,7 @@ impl HourlyRegion {
                 let waiting = self.keys_in(purpose, KeyState::Published).len();
                 assert!(waiting <= 3, "{waiting} keys wait for {purpose:?}");
                 let active = self.keys_in(purpose, KeyState::Active);
-                let (_, since) = active.last().expect("a key signs");
+                let (_, since) = active.last().unwrap();
                 let age = self.world.ledger.time().since(*since);
                 assert!(age >= 900 || !promised.contains(&purpose), "{purpose:?} after {age} s");
             }
