@@ -194,7 +194,7 @@ fn a_kafka_client_must_get_a_token_by_its_scopes_alone() {
         |files: &RegionFiles, id: &str| export(files, |draft| kafka::fill_client(draft, id));
     let files = region("");
     assert_sets(&for_client(&files, "job").unwrap(), "sasl.oauthbearer.scope", "stock:read");
-    assert_refused(for_client(&files, "nobody"), "is not a client");
+    assert_refused(for_client(&files, "unknown"), "is not a client");
     for advice in ["has no secret", "its `grants`", "its `resources`", "its `scopes`"] {
         assert_refused(for_client(&files, "orders-api"), advice);
     }
