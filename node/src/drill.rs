@@ -290,7 +290,8 @@ impl Start {
     }
 
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (plan, node) = (self.plan()?, self.change.connection());
+        let plan = self.plan()?;
+        let node = self.change.connection();
         let is_text = output.format() == Format::Text;
         let mut probe = None;
         if let Some(stand_in) = plan.stand_in.as_ref().filter(|_| is_text || self.probe.is_given())
@@ -313,7 +314,8 @@ impl Start {
             }
             CliError::new(error.exit, RegionDrills::name_leader(node, error.to_string()))
         })?;
-        let (seconds, stop) = (plan.length.seconds(), "`exequatur drill stop` ends the drill");
+        let seconds = plan.length.seconds();
+        let stop = "`exequatur drill stop` ends the drill";
         let text = match plan.drill {
             Kind::LeaderLoss => {
                 format!("this node stops for {seconds} s: ask another node for the leader")

@@ -151,7 +151,8 @@ impl<'a> Editor<'a> {
         if self.lock.is_none() {
             return self.apply_without_files(edit, edited);
         }
-        let (files, content) = (self.connection.files(), &self.configured.content);
+        let files = self.connection.files();
+        let content = &self.configured.content;
         let (path, before): (PathBuf, _) = match &edit.file {
             Some(file) => (resolve(&edited.directory, file), content.files.get(file)),
             None => (files.config.clone(), Some(&content.region)),

@@ -136,7 +136,8 @@ impl Init {
             check_authorities(&configured)?;
         }
         let seams = system_seams();
-        let (host, runtime) = (Host::new(seams.clone()), runtime()?);
+        let host = Host::new(seams.clone());
+        let runtime = runtime()?;
         check_file_access(&configured)?;
         check_no_unfinished_recovery(&configured.state)
             .map_err(|text| CliError::new(Exit::Local, text))?;

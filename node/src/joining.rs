@@ -91,12 +91,14 @@ async fn ask_until_admitted(
     if !Joining::is_pending(&configured)? {
         return Ok(configured);
     }
-    let (keys, machine) = (open_key_store(&configured, seams)?, Host::new(seams.clone()));
+    let keys = open_key_store(&configured, seams)?;
+    let machine = Host::new(seams.clone());
     let in_force = recovered_revision(&configured);
     let joining =
         Joining::open(in_force.as_ref().unwrap_or(&configured), keys.as_ref(), &machine).await?;
-    let ((host, _), region, mut logged) =
-        (joining.host(), &configured.compiled.policy.region, None);
+    let (host, _) = joining.host();
+    let region = &configured.compiled.policy.region;
+    let mut logged = None;
     loop {
         let state = match joining.send().await? {
             JoinAnswer::Admitted { document, nodes } => {

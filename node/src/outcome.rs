@@ -26,7 +26,8 @@ pub(crate) fn done(
     text: &str,
 ) -> Result<(), CliError> {
     let node = node.map(|node| node.to_string());
-    let (node, repeated) = (node.as_deref(), done.repeated);
+    let node = node.as_deref();
+    let repeated = done.repeated;
     output.result(&ChangeOutput { action, node, repeated }, |out| {
         writeln!(out, "{text}")?;
         if repeated {

@@ -170,7 +170,8 @@ fn check_without_node(
 
 /// Compiles the region file with the federation document that the node applies.
 pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, CliError> {
-    let (files, region) = (connection.files(), read(&connection.files().config)?);
+    let files = connection.files();
+    let region = read(&connection.files().config)?;
     compile(files.sources(region, Some(connection.send(&GetFederationDocument {})?)))
 }
 

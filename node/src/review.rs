@@ -52,7 +52,8 @@ impl Test {
                 if found.is_empty() {
                     tested.passed += 1;
                 } else {
-                    let (file, case) = (file.clone(), case.name.clone());
+                    let file = file.clone();
+                    let case = case.name.clone();
                     tested.failed.push(FailedCase { file, case, found });
                 }
             }

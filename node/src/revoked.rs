@@ -259,8 +259,8 @@ mod tests {
         known: bool,
         elsewhere: &[&str],
     ) -> Option<RevocationEffect> {
-        let (region, elsewhere) =
-            ("us-east".to_owned(), elsewhere.iter().map(ToString::to_string).collect());
+        let region = "us-east".to_owned();
+        let elsewhere = elsewhere.iter().map(ToString::to_string).collect();
         Some(RevocationEffect {
             region,
             ended: ended.into(),

@@ -91,7 +91,8 @@ impl Run {
         if let Some(fault) = fault {
             tracing::warn!("the node starts with its last working configuration, because {fault}");
         }
-        let (path, is_watched) = (self.files.config.clone(), self.watch);
+        let path = self.files.config.clone();
+        let is_watched = self.watch;
         configured.source = Some(RegionSource { path, is_watched, reload });
         for warning in &configured.compiled.warnings {
             tracing::warn!("{warning}");
@@ -291,8 +292,8 @@ pub(super) fn stop_signal(
             CliError::new(Exit::Local, format_args!("signal handlers cannot be installed: {e}"))
         })
     };
-    let (mut terminate, mut interrupt) =
-        (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
     let mut hangup = listen(SignalKind::hangup())?;
     Ok(async move {
         loop {

@@ -99,14 +99,16 @@ pub(crate) fn service_tables(
     readers: &[&str],
     borders: Option<Borders<'_>>,
 ) -> String {
-    let (id, secret) = (client.id(), secret_hash_text(client.hash()));
+    let id = client.id();
+    let secret = secret_hash_text(client.hash());
     // `refresh_for` requires a federation too.
     let (grants, logins) = match borders {
         Some(_) => (r#", "jwt-bearer""#, "refresh_for  = \"1h\"\n"),
         None => ("", ""),
     };
     let calls = |next| borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
-    let [of_orders, of_billing] = [calls(BILLING), calls(RESOURCE)];
+    let of_orders = calls(BILLING);
+    let of_billing = calls(RESOURCE);
     let borders = borders.map(|borders| borders.to_toml(id)).unwrap_or_default();
     let readers = readers.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
     format!(

@@ -20,8 +20,8 @@ fn run(kind: &str, seeds: &str, seconds: u32) -> Value {
     let option = if seeds.contains("..") { "--seeds" } else { "--seed" };
     let worlds = ["run", "--world", kind, option, seeds, "--seconds", &length];
     let output = simulator(&[&worlds[..], &["--jobs", "1", "--output", "json"]].concat());
-    let (said, errors) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}\n{errors}");
     serde_json::from_str(said.lines().last().unwrap()).unwrap()
 }

@@ -137,7 +137,8 @@ impl Tile {
     /// Returns the numbers of the records below the tile.
     #[must_use]
     pub fn records(self) -> Range<u64> {
-        let (first, shift) = (self.index * TILE_WIDTH, self.level.unwrap_or(0) * HEIGHT);
+        let first = self.index * TILE_WIDTH;
+        let shift = self.level.unwrap_or(0) * HEIGHT;
         first << shift..(first + self.width) << shift
     }
 

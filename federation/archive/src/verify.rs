@@ -330,7 +330,8 @@ impl Verifier<'_> {
         scope: &Scope,
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<(Findings, Option<VerifyError>), VerifyError> {
-        let (mut findings, mut logs) = (Findings::default(), BTreeMap::<_, Vec<&str>>::new());
+        let mut findings = Findings::default();
+        let mut logs = BTreeMap::<_, Vec<&str>>::new();
         let is_evidence = |path: &&str| *path != README && !is_period_file(path) && !is_probe(path);
         for path in files.paths().filter(is_evidence) {
             match LogPath::split(path) {
@@ -589,7 +590,8 @@ pub(crate) fn read_file(
     log: &LogPath,
     file: &str,
 ) -> Result<Vec<u8>, Fault> {
-    let (read, file) = (files.read(&format!("{log}/{file}"), FILE_BYTES_MAX + 1), file.to_owned());
+    let read = files.read(&format!("{log}/{file}"), FILE_BYTES_MAX + 1);
+    let file = file.to_owned();
     match read {
         Ok(Some(bytes)) if bytes.len() as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(Some(_)) => Err(Fault::Malformed { file }),

@@ -33,7 +33,8 @@ static SHORT: LazyLock<Log> = LazyLock::new(|| Log::new(1_000));
 
 impl Log {
     fn new(size: u64) -> Self {
-        let (mut tree, mut log) = (Frontier::empty(), Self { records: vec![], bases: vec![] });
+        let mut tree = Frontier::empty();
+        let mut log = Self { records: vec![], bases: vec![] };
         for at in 0..size {
             log.bases.extend(at.is_multiple_of(256).then(|| tree.clone()));
             let json = match at {
@@ -260,7 +261,8 @@ fn an_archive_may_have_an_unfinished_log_but_no_hole_in_its_hashes() {
 #[test]
 fn a_record_that_is_left_out_is_a_gap_unless_a_proven_one_names_it() {
     for (left_out, has_gaps) in [(270..280, false), (270..281, true), (256..512, true)] {
-        let (mut files, (base, records)) = (SHORT.bundle(0..600, 600), SHORT.source(1));
+        let mut files = SHORT.bundle(0..600, 600);
+        let (base, records) = SHORT.source(1);
         let entries = (256..).zip(records).map(|(seq, record)| match left_out.contains(&seq) {
             true => Entry::Deleted(record.leaf),
             false => Entry::Record(record.clone()),
@@ -299,7 +301,8 @@ proptest! {
         static TRUE: LazyLock<Files> = LazyLock::new(|| SHORT.bundle(256..300, 600));
         let mut files = TRUE.clone();
         let (path, bytes) = files.iter_mut().nth(file.index(TRUE.len())).unwrap();
-        let (path, at) = (path.clone(), at.index(bytes.len()));
+        let path = path.clone();
+        let at = at.index(bytes.len());
         if bit < 8 { bytes[at] ^= 1 << bit } else { bytes.truncate(at) }
         if let Ok(found) = verify(&files) {
             // The header of gzip has bytes that mean nothing.

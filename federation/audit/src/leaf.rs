@@ -94,7 +94,8 @@ impl SealedRecord {
     pub fn from_entry(entry: &[u8]) -> Option<Self> {
         let (&salt, rest) = entry.split_first_chunk()?;
         let (&personal_digest, record) = rest.split_first_chunk()?;
-        let (record, leaf) = (record.to_vec(), record_hash(entry).0);
+        let record = record.to_vec();
+        let leaf = record_hash(entry).0;
         Some(Self { record, personal: None, salt, personal_digest, leaf })
     }
 

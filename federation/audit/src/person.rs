@@ -247,7 +247,8 @@ pub struct Crossing {
 impl PersonalData {
     /// Returns every name by which the record is found.
     pub fn names(&self) -> impl Iterator<Item = (PersonName, PersonRole)> {
-        let (guest, actor) = (self.guest.as_ref(), self.actor.as_ref());
+        let guest = self.guest.as_ref();
+        let actor = self.actor.as_ref();
         let subject = [
             Some(PersonName::at_provider(&self.issuer, &self.subject)),
             guest.map(|it| PersonName::of_guest(&it.home, &it.subject)),

@@ -166,7 +166,8 @@ mod tests {
     }
 
     fn assert_agrees_with_the_library(records: &[Vec<u8>]) {
-        let (mut frontier, mut nodes) = (Frontier::empty(), Nodes::default());
+        let mut frontier = Frontier::empty();
+        let mut nodes = Nodes::default();
         for (n, record) in (0_u64..).zip(records) {
             assert_eq!(frontier.root(), tree_hash(n, &nodes).unwrap().0, "size {n}");
             let added = stored_hashes(n, record, &nodes).unwrap();
@@ -217,7 +218,8 @@ mod tests {
         #[test]
         fn first_difference_range_contains_the_changed_leaf(size in 1_u64..200, at in 0_u64..200) {
             let at = at % size;
-            let (mut ours, mut theirs) = (Frontier::empty(), Frontier::empty());
+            let mut ours = Frontier::empty();
+            let mut theirs = Frontier::empty();
             for n in 0..size {
                 ours.push([u8::try_from(n).unwrap(); 32]);
                 theirs.push([if n == at { 255 } else { u8::try_from(n).unwrap() }; 32]);

@@ -37,9 +37,11 @@ fn event_name_matches_its_kind() {
 fn an_event_has_a_unique_id_and_no_free_text() {
     let mut ids = BTreeSet::new();
     for event in exported() {
-        let [json, ocsf] = [event.to_json(), event.to_ocsf()];
+        let json = event.to_json();
+        let ocsf = event.to_ocsf();
         assert!(!json.contains(REASON) && !ocsf.contains(REASON), "{json}\n{ocsf}");
-        let [json, ocsf] = [read(&json), read(&ocsf)];
+        let json = read(&json);
+        let ocsf = read(&ocsf);
         assert_eq!(json["uid"], ocsf["metadata"]["uid"]);
         assert_eq!(json["event"], ocsf["metadata"]["event_code"]);
         assert!(ids.insert(json["uid"].as_str().unwrap().to_owned()), "{json}");

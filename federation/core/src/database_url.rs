@@ -172,7 +172,8 @@ fn read_parameters(
 ) -> Result<BTreeMap<&'static str, String>, DatabaseUrlError> {
     let (authority, database) = base.split_once('/').unwrap_or((base, ""));
     let (user, servers) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let (mut names, mut ports) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut ports = Vec::new();
     for server in servers.split(',') {
         let (name, port) = match server.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((address, "")) => (address, ""),
@@ -226,7 +227,8 @@ fn read_hosts(
             Ok(port @ 1..) => Ok(port),
             _ => Err(wrong("port", text, "a number from 1 to 65535, and IPv6 addresses as [::1]")),
         });
-        let (address, port) = (address.transpose()?, port.transpose()?);
+        let address = address.transpose()?;
+        let port = port.transpose()?;
         Ok(DatabaseHost { name: name.to_owned(), address, port })
     };
     (0..hosts).map(host).collect()
@@ -234,7 +236,8 @@ fn read_hosts(
 
 /// Decodes percent-encoding (RFC 3986 section 2.1). As in libpq, `+` is not a space.
 fn decode(text: &str) -> Result<String, DatabaseUrlError> {
-    let (mut bytes, mut decoded) = (text.bytes(), Vec::new());
+    let mut bytes = text.bytes();
+    let mut decoded = Vec::new();
     while let Some(byte) = bytes.next() {
         let mut digit = || char::from(bytes.next()?).to_digit(16);
         let byte = match byte {

@@ -309,7 +309,8 @@ pub fn authenticate<'policy>(
         ClientCredentials::Assertion { kind, assertion, client_id, published } => {
             let jws = UnverifiedJws::parse(assertion)
                 .map_err(|fault| authentication_failure(fault.to_string()))?;
-            let (client_id, keys) = (client_id.as_deref(), published.as_deref());
+            let client_id = client_id.as_deref();
+            let keys = published.as_deref();
             // A client that signs its own assertions is both issuer and subject.
             let is_own = jws.payload().get("iss") == jws.payload().get("sub");
             match kind.as_str() {

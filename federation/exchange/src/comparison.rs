@@ -109,7 +109,8 @@ fn reason(refusal: &Refusal) -> String {
 }
 
 fn token_changes(old: &UnsignedToken, new: &UnsignedToken) -> Vec<Change> {
-    let (had, has) = (old.claims.members(), new.claims.members());
+    let had = old.claims.members();
+    let has = new.claims.members();
     let mut changes = names_beyond(has, had, Change::Released);
     changes.extend(names_beyond(had, has, Change::Withheld));
     let is_altered = |name: &str, value: &Value| has.get(name).is_some_and(|now| now != value);

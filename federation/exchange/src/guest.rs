@@ -37,7 +37,8 @@ pub(crate) fn guest(context: &IssueContext<'_>, origin: &Origin) -> Option<Guest
     };
     let at_provider = |token: &VerifiedToken, party: &Party, host| {
         let upstream = policy.upstreams.get(token.issuer())?;
-        let (issuer, tenant) = (upstream.issuer.as_str(), upstream.tenant.as_deref());
+        let issuer = upstream.issuer.as_str();
+        let tenant = upstream.tenant.as_deref();
         Some(pseudonym(pairwise, host, &Subject { issuer, tenant, value: party.value() }))
     };
     let stand_in = policy.home_elsewhere().and_then(|home| {

@@ -39,7 +39,8 @@ impl<'a> Pseudonyms<'a> {
         match &admitted.party {
             Party::Person(_) => self.person(&token_subject(admitted)),
             Party::Service(id) => {
-                let (upstream, subject) = (&admitted.upstream.name, token_subject(admitted));
+                let upstream = &admitted.upstream.name;
+                let subject = token_subject(admitted);
                 self.name(service_subject(upstream, subject.tenant, id))
             }
         }
@@ -138,7 +139,8 @@ impl KnownParty {
     /// Returns the subject of a global token.
     pub(crate) fn from_token(admitted: &AdmittedToken<'_>) -> Self {
         let Subject { issuer, tenant, value } = token_subject(admitted);
-        let (issuer, tenant) = (issuer.to_owned(), tenant.map(str::to_owned));
+        let issuer = issuer.to_owned();
+        let tenant = tenant.map(str::to_owned);
         let value = value.to_owned();
         match admitted.party {
             Party::Person(_) => Self::Person { issuer, tenant, value },
@@ -186,7 +188,9 @@ impl KnownParty {
         if let Some(client) = text("client") {
             return Some(Self::Client(ClientId::new(&client)));
         }
-        let (issuer, tenant, value) = (text("issuer")?, text("tenant"), text("value")?);
+        let issuer = text("issuer")?;
+        let tenant = text("tenant");
+        let value = text("value")?;
         Some(match text("upstream") {
             Some(upstream) => Self::Service { upstream, issuer, tenant, value },
             None => Self::Person { issuer, tenant, value },

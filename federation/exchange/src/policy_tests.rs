@@ -233,7 +233,8 @@ mod tests {
     }
 
     fn judged(cases: &str) -> Vec<Vec<String>> {
-        let (cases, policy) = (PolicyTests::parse(cases).unwrap(), policy());
+        let cases = PolicyTests::parse(cases).unwrap();
+        let policy = policy();
         cases.cases.iter().map(|case| cases.judge(case, &policy, UnixTime::default())).collect()
     }
 

@@ -98,7 +98,8 @@ pub fn refusal_record(
         Some((TokenId::parse(token.token_id())?.to_string(), txn.to_string()))
     });
     let (parent_token_id, txn) = link.unzip();
-    let (client, error_id) = (client.clone().into(), id.as_str());
+    let client = client.clone().into();
+    let error_id = id.as_str();
     let event = Event::Refused { client, endpoint, error_id, parent_token_id, txn };
     AuditRecord::new(at, Some(request_id.to_owned()), event)
 }
@@ -141,7 +142,8 @@ struct Source {
 impl Source {
     fn new(policy: &RegionPolicy, authorization: &Authorization) -> Self {
         let token = &authorization.token;
-        let (regional_subject, guest) = (token.subject.clone(), authorization.guest.clone());
+        let regional_subject = token.subject.clone();
+        let guest = authorization.guest.clone();
         let began = began(authorization);
         let exchanged = match &authorization.origin {
             Origin::Exchange(exchanged) => exchanged,
@@ -167,7 +169,8 @@ impl Source {
                 };
             }
             Origin::Grant(RedemptionOrigin { digest, region, issuer, subject, .. }) => {
-                let (issuer, subject) = (issuer.clone(), subject.clone());
+                let issuer = issuer.clone();
+                let subject = subject.clone();
                 return Self {
                     parent: Some(*digest),
                     from: Some(region.clone()),

@@ -128,8 +128,9 @@ pub fn rehearse(
     request: &ExchangeRequest,
     facts: RehearsalFacts<'_>,
 ) -> Rehearsal {
-    let (seal, key, revocations) =
-        (placeholder_keys(policy), KeyId::new("rehearsal"), RevocationView::default());
+    let seal = placeholder_keys(policy);
+    let key = KeyId::new("rehearsal");
+    let revocations = RevocationView::default();
     let context = IssueContext {
         policy,
         client: &AuthenticatedClient::rehearsed(client),
@@ -178,7 +179,8 @@ fn rehearse_own(
     request: &ExchangeRequest,
     RehearsalFacts { subject, keys, now, .. }: RehearsalFacts<'_>,
 ) -> Result<Authorization, Refusal> {
-    let (policy, client) = (context.policy, context.client.client());
+    let policy = context.policy;
+    let client = context.client.client();
     let token =
         subject.map_err(|it| refusal::CLIENT_AUTHENTICATION_FAILED.because(it.to_string()))?;
     let client = workload::rehearse(policy, token, client, keys.as_deref(), now)?;
@@ -191,7 +193,8 @@ fn rehearse_exchange(
     request: &ExchangeRequest,
     RehearsalFacts { now, subject, keys, via, .. }: RehearsalFacts<'_>,
 ) -> (Result<Authorization, Refusal>, Option<AdmittedSubject>) {
-    let (policy, client) = (context.policy, context.client);
+    let policy = context.policy;
+    let client = context.client;
     let chain = chain(policy, client.client(), request, via);
     let asked = chain.and_then(|(request, calls)| {
         let asked = precheck(policy, client, &request, None).and_then(without_actor)?;
@@ -234,7 +237,8 @@ fn request_context<'a>(
     context: &IssueContext<'a>,
     request: &'a ExchangeRequest,
 ) -> IssueContext<'a> {
-    let (scope, details) = (request.scope.as_deref(), request.authorization_details.as_deref());
+    let scope = request.scope.as_deref();
+    let details = request.authorization_details.as_deref();
     IssueContext { scope, details, ..*context }
 }
 
@@ -314,7 +318,8 @@ fn call(
     let token = RegionalToken::from_stored(&received.token.to_payload(), &policy.issuer);
     let unreadable = || refusal::INTERNAL_FAULT.because("the received token cannot be read back");
     let token = token.ok_or_else(unreadable)?.open(context.sealing.keys);
-    let (token, client) = (Arc::new(token), AuthenticatedClient::rehearsed(client));
+    let token = Arc::new(token);
+    let client = AuthenticatedClient::rehearsed(client);
     let subject = RegionalSubject::Own(Some(Arc::clone(&token)));
     let asked = precheck(policy, &client, request, Some(&subject))?;
     let grant_input = GrantInput::Call { token, subject: received.stored, has_actor: false };

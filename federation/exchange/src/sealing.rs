@@ -71,7 +71,8 @@ pub(crate) fn seal_for_call(
     match target {
         TokenTarget::Resource(_) if trailer.rule.is_some() => {
             // Only the home region can compute digests for other regions.
-            let (position, client) = (context.sealing.position, client_reference(context));
+            let position = context.sealing.position;
+            let client = client_reference(context);
             let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
             let own = Trailer { position, client, ancestors, ..trailer.clone() };
             seal_trailers(context, own, &BTreeMap::new())
@@ -108,7 +109,8 @@ fn seal_for_resident(
     others: impl IntoIterator<Item = RegionNumber>,
 ) -> Result<SealedData, Refusal> {
     let SealingContext { keys, position } = context.sealing;
-    let (home, client) = (context.policy.region_number, client_reference(context));
+    let home = context.policy.region_number;
+    let client = client_reference(context);
     let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
     let (_, key) = keys.digest.newest();
     let trailer = |reader: RegionNumber| {
@@ -143,7 +145,8 @@ pub(crate) fn seal_for_grant(
 ) -> Result<SealedData, Refusal> {
     let ancestors = std::iter::once(grant).chain(trailer.ancestors.items().iter().copied());
     let ancestors = List::new(ancestors.collect()).map_err(|_| refusal::CHAIN_TOO_LONG)?;
-    let (position, client) = (context.sealing.position, client_reference(context));
+    let position = context.sealing.position;
+    let client = client_reference(context);
     seal_trailers(
         context,
         Trailer { position, client, ancestors, ..trailer.clone() },

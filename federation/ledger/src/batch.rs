@@ -74,7 +74,8 @@ impl Batch {
         if bytes.is_empty() {
             return Err(EnvelopeError::Truncated);
         }
-        let (mut rest, mut proposals) = (bytes, 0);
+        let mut rest = bytes;
+        let mut proposals = 0;
         while !rest.is_empty() {
             (_, rest) = Proposal::open(rest)?;
             proposals += 1;

@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn leadership_moves_only_to_a_majority_that_agrees_with_the_database() {
         let [leader, second, third, learner] = [1, 2, 3, 4].map(|id| NodeId::new(id).unwrap());
-        let (voters, database) = (BTreeSet::from([leader, second, third]), at(10_000));
+        let voters = BTreeSet::from([leader, second, third]);
+        let database = at(10_000);
         let mut clocks = AgreeingClocks::default();
         for node in [leader, second, third] {
             clocks.note(node, at(9_955), database);

@@ -336,7 +336,8 @@ pub fn with_low_s(signature: &Signature) -> Signature {
     for (byte, order) in s.iter_mut().zip(P256_ORDER).rev() {
         let (difference, under) = order.overflowing_sub(*byte);
         let (difference, under_again) = difference.overflowing_sub(u8::from(borrow));
-        (*byte, borrow) = (difference, under || under_again);
+        *byte = difference;
+        borrow = under || under_again;
     }
     low
 }
@@ -435,7 +436,8 @@ mod tests {
         let point = pair.public_key().as_ref();
         let key = IdentityKey::P256(compressed(point));
         let other = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point);
-        let (mut highs, mut lows) = (0, 0);
+        let mut highs = 0;
+        let mut lows = 0;
         for n in 0_u32..64 {
             let message = n.to_be_bytes();
             let made: [u8; 64] = pair.sign(&random, &message).unwrap().as_ref().try_into().unwrap();

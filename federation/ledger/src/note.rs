@@ -356,7 +356,8 @@ impl Ledger {
             let name = witness_name(&cluster, *region);
             note.push_str(&signature(&name, Role::Witness, &signer, &timed));
         }
-        let (size, anchored_at) = (anchor.head.size, anchor.anchored_at);
+        let size = anchor.head.size;
+        let anchored_at = anchor.anchored_at;
         Some(FinalHead { size, anchored_at, note })
     }
 }

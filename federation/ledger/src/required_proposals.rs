@@ -303,7 +303,8 @@ impl Ledger {
         levels: LevelRange,
         build: Build,
     ) -> Option<NodeDescription> {
-        let (federation, row) = (self.name()?, self.member(node)?);
+        let federation = self.name()?;
+        let row = self.member(node)?;
         let is_known = (row.levels, row.build) == (levels, build);
         let MemberRow { region, key, .. } = *row;
         (!is_known).then_some(NodeDescription { federation, region, node, key, levels, build })

@@ -157,7 +157,9 @@ pub fn signing_position(
     purpose: KeyPurpose,
     states: impl IntoIterator<Item = Option<KeyState>>,
 ) -> Option<usize> {
-    let (mut active, mut newest, mut before) = (None, None, None);
+    let mut active = None;
+    let mut newest = None;
+    let mut before = None;
     let mut first_published = None;
     for (position, state) in states.into_iter().enumerate() {
         match state {

@@ -17,8 +17,10 @@ fn at(seconds: u64) -> UnixTime {
 
 #[test]
 fn newest_eligible_key_signs() {
-    let (waits, signs) = (Some(KeyState::Published), Some(KeyState::Active));
-    let (retired, revoked) = (Some(KeyState::Retired(at(9))), Some(KeyState::Revoked(at(9))));
+    let waits = Some(KeyState::Published);
+    let signs = Some(KeyState::Active);
+    let retired = Some(KeyState::Retired(at(9)));
+    let revoked = Some(KeyState::Revoked(at(9)));
     for purpose in [PLAIN, SPARED] {
         assert_eq!(signing_position(purpose, [signs, signs, waits, None]), Some(1));
         assert_eq!(signing_position(purpose, [retired, waits]), Some(1));

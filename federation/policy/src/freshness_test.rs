@@ -121,7 +121,8 @@ fn probe_from_the_future_is_ignored() {
 
 #[test]
 fn delivery_needs_a_view_that_allows_the_lifetime() {
-    let (fresh, stale) = (Freshness::Fresh, Freshness::Stale);
+    let fresh = Freshness::Fresh;
+    let stale = Freshness::Stale;
     let local = local(seconds(1));
     for (decided, now, leaves) in [
         (fresh, fresh, true),
@@ -209,8 +210,8 @@ proptest! {
 
     #[test]
     fn border_freshness_is_never_looser_than_local(bounds in bounds(), view in views()) {
-        let (resident, border) =
-            (judge(&bounds, DataScope::Resident, &view), judge(&bounds, DataScope::Border, &view));
+        let resident = judge(&bounds, DataScope::Resident, &view);
+        let border = judge(&bounds, DataScope::Border, &view);
         prop_assert!(width(border) <= width(resident));
     }
 

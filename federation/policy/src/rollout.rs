@@ -87,7 +87,8 @@ mod tests {
             };
             (0..10_000).filter(is_in).collect()
         };
-        let (first, second) = (in_share("a"), in_share("b"));
+        let first = in_share("a");
+        let second = in_share("b");
         assert!((400..600).contains(&first.len()), "{}", first.len());
         assert!(first.iter().filter(|number| second.contains(number)).count() < 60);
     }

@@ -57,7 +57,8 @@ impl ConfigValues {
     pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let change = |key: &String| {
-            let (old, new) = (self.0.get(key), new.0.get(key));
+            let old = self.0.get(key);
+            let new = new.0.get(key);
             (old != new).then(|| ChangedValue {
                 key: key.clone(),
                 old: old.cloned(),

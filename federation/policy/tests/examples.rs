@@ -74,8 +74,8 @@ fn the_digest_of_the_policy_covers_file_document_and_the_keys_of_clients() {
     let text = include_str!("../../../region-configs/ap-southeast.toml");
     let digest = |region: &str, federation: &str, jwks: &'static str| {
         let read = move |_: &str| Ok(jwks.as_bytes().to_vec());
-        let (region, federation) =
-            (source("r", region), FederationDocument::parse(federation).unwrap());
+        let region = source("r", region);
+        let federation = FederationDocument::parse(federation).unwrap();
         compile(&region, Some(&federation), &read).unwrap().policy.digest
     };
     let one = include_str!("../../../region-configs/clients/orders-api.jwks");

@@ -251,7 +251,8 @@ impl Archiver {
     }
 
     fn open(&self, archive: &AuditArchive) -> Result<Destination, DestinationError> {
-        let (directory, proxy) = (&*self.directory, self.proxy.as_ref());
+        let directory = &*self.directory;
+        let proxy = self.proxy.as_ref();
         let egress = Egress { directory, proxy, ca_file: None, ca_pem: None, bearer_token: None };
         Destination::open(&archive.to, egress)
     }

@@ -98,13 +98,15 @@ impl Trial {
     }
 
     fn count(&self, request: &ComparedRequest) {
-        let ((in_force, old), (candidate, new)) = (&request.in_force, &request.candidate);
+        let (in_force, old) = &request.in_force;
+        let (candidate, new) = &request.candidate;
         let [before, after] = [in_force, candidate].map(|it| it.as_ref().map(|it| &it.token));
         let found = differences(&request.client, before, after);
         let (tally, window) = &mut *lock(&self.measurement);
         tally.add(&request.request_id, found);
         if before.is_ok() {
-            let (subject, refusal) = (request.subject, after.err());
+            let subject = request.subject;
+            let refusal = after.err();
             window.add(&self.limits, &ComparedDecisions { subject, refusal, old: *old, new: *new });
         }
     }

@@ -26,7 +26,8 @@ impl Arguments {
     pub(crate) async fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let mut signals = Signals::listen()?;
         let provider = GlobalIssuer::start_at(self.listen, None)?;
-        let (issuer, mint) = (provider.issuer(), provider.mint_url());
+        let issuer = provider.issuer();
+        let mint = provider.mint_url();
         output.write(&json!({ "issuer": issuer, "mint": mint }), |out| {
             writeln!(out, "The provider {issuer} runs until you press Ctrl-C.")?;
             writeln!(out, "curl {mint} --data region=eu")

@@ -125,10 +125,12 @@ impl Charts<'_> {
         for (place, Traffic { region, slowest_ms, .. }) in self.traffic.iter().enumerate() {
             let mut points = String::new();
             for (second, millis) in slowest_ms.iter().enumerate() {
-                let (x, y) = (self.x_coordinate(second as f64 + 0.5), up(*millis));
+                let x = self.x_coordinate(second as f64 + 0.5);
+                let y = up(*millis);
                 let _written = write!(points, "{x:.1},{y:.1} ");
             }
-            let (y, region) = (HIGH / 2.0 + place as f64 * 16.0, escape_markup(region));
+            let y = HIGH / 2.0 + place as f64 * 16.0;
+            let region = escape_markup(region);
             let _written = writeln!(
                 svg,
                 "<polyline class=\"line r{place}\" points=\"{points}\"/><text class=\"soft\" x=\"0\" \
@@ -157,7 +159,8 @@ impl Charts<'_> {
     fn close(&self, svg: &mut String, high: f64) {
         for part in 0..=5 {
             let at = self.seconds * f64::from(part) / 5.0;
-            let (x, y) = (self.x_coordinate(at), high + 15.0);
+            let x = self.x_coordinate(at);
+            let y = high + 15.0;
             let anchor = if part == 5 { "end" } else { "start" };
             let _written = writeln!(
                 svg,
@@ -173,10 +176,11 @@ impl Timeline {
     fn draw(&self, seconds: f64, svg: &mut String) {
         const HATCH: &str = "<defs><pattern id=\"hatch\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" \
             patternTransform=\"rotate(45)\"><line class=\"hatch\" x1=\"1\" x2=\"1\" y2=\"5\"/></pattern></defs>";
-        let (every, periods) =
-            (f64::from(self.every_s), self.requests.len().max(self.calls.len()) as f64);
+        let every = f64::from(self.every_s);
+        let periods = self.requests.len().max(self.calls.len()) as f64;
         let axis = Charts { seconds: (periods * every).max(seconds), ..Charts::default() };
-        let (floor, wide) = (ROW + HIGH * 0.75, axis.x_coordinate(every) - LEFT);
+        let floor = ROW + HIGH * 0.75;
+        let wide = axis.x_coordinate(every) - LEFT;
         let high = if self.calls.is_empty() { floor } else { floor + ROW };
         open(svg, "Timeline", high + ROW);
         svg.push_str(HATCH);
@@ -195,7 +199,8 @@ impl Timeline {
         );
         let column = |place: usize| (LEFT + wide * place as f64, wide * 0.85);
         for (place, period) in self.requests.iter().enumerate() {
-            let ((x, wide), mut top) = (column(place), floor);
+            let (x, wide) = column(place);
+            let mut top = floor;
             for (class, count) in
                 ["home", "stand-in", "refused"].into_iter().zip(period).filter(|(_, it)| **it > 0)
             {

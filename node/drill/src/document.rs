@@ -62,7 +62,8 @@ impl Block {
             Self::Table(head, rows) => {
                 let rows =
                     rows.iter().map(|cells| cells.iter().map(|it| cell(it)).collect::<String>());
-                let (head, rows) = (head.join("<th>"), Vec::from_iter(rows).join("\n<tr>"));
+                let head = head.join("<th>");
+                let rows = Vec::from_iter(rows).join("\n<tr>");
                 writeln!(html, "<table><thead><tr><th>{head}<tbody>\n<tr>{rows}</table>")
             }
             Self::Charts(markup) => writeln!(html, "{markup}"),

@@ -211,7 +211,8 @@ impl Criterion {
     /// Creates a criterion that was judged already.
     #[must_use]
     pub fn number(name: &'static str, value: f64, limit: f64, ok: bool) -> Self {
-        let (requirement, finding) = (format!("`{name}`"), format!("{value} (limit: {limit})"));
+        let requirement = format!("`{name}`");
+        let finding = format!("{value} (limit: {limit})");
         Self { name, limit, value: Some(value), ok, tested: true, requirement, finding }
     }
 
@@ -261,7 +262,8 @@ impl Availability {
         // Rounded down, so that only a drill without a failure has 1.
         let per_mille =
             requests.saturating_sub(failed).saturating_mul(1_000).checked_div(requests)?;
-        let (region, served) = (region.to_owned(), per_mille as f64 / 1_000.0);
+        let region = region.to_owned();
+        let served = per_mille as f64 / 1_000.0;
         let error_budget_used = Objective::MONTHLY.used(served, took);
         Some(Self { region, class, requests, failed, served, error_budget_used })
     }

@@ -291,7 +291,8 @@ impl Report {
 
     pub(super) fn junit(&self) -> String {
         let failures = self.criteria.iter().filter(|criterion| !criterion.ok).count();
-        let (name, tests) = (&self.drill, self.criteria.len());
+        let name = &self.drill;
+        let tests = self.criteria.len();
         let errors = self.invalid_because.len();
         let mut xml = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"{name}\" tests=\"{}\" \

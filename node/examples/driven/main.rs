@@ -101,8 +101,10 @@ async fn serve_requests(consensus: Arc<Consensus>) {
     let mut tasks = JoinSet::new();
     while let Some(line) = asked.recv().await {
         let Some((number, question)) = line.split_once(' ') else { continue };
-        let (number, question) = (number.to_owned(), question.to_owned());
-        let (consensus, answers) = (Arc::clone(&consensus), answers.clone());
+        let number = number.to_owned();
+        let question = question.to_owned();
+        let consensus = Arc::clone(&consensus);
+        let answers = answers.clone();
         tasks.spawn(async move {
             let answer = question::answer(&consensus, &question).await;
             // Sending fails only if the receiver of the responses was dropped.

@@ -85,7 +85,8 @@ fn status(region: &str, list: &str, index: &str) -> Option<(RegionNumber, Status
 
 fn tokens(list: &str, first: &str, count: &str) -> Option<Vec<Target>> {
     let list = ListId::from_hex(list)?;
-    let (first, count): (u32, u32) = (first.parse().ok()?, count.parse().ok()?);
+    let first: u32 = first.parse().ok()?;
+    let count: u32 = count.parse().ok()?;
     let end = first.checked_add(count).filter(|end| *end <= LIST_SIZE)?;
     Some((first..end).map(|index| Target::Status(StatusTarget { list, index })).collect())
 }

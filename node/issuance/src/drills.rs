@@ -146,7 +146,8 @@ impl Drills {
         let began = self.clock.monotonic();
         let until = began + Duration::from_secs(plan.length.seconds().into());
         let stage = SilenceStage::Speaking;
-        let (plan, began_by) = (Arc::new(plan), Arc::from(began_by));
+        let plan = Arc::new(plan);
+        let began_by = Arc::from(began_by);
         let (operator, departure) = oneshot::channel();
         let operator = Arc::new(Mutex::new(Some(operator)));
         let begun = self.current.send_if_modified(|current| {

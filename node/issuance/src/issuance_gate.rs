@@ -93,7 +93,8 @@ impl IssuanceGate {
         clock: Arc<dyn Clock>,
         drills: Arc<Drills>,
     ) -> Self {
-        let (policies, instead_of) = (watch::Sender::new((policy, None)), None);
+        let policies = watch::Sender::new((policy, None));
+        let instead_of = None;
         let clock_history = Arc::default();
         Self(Some(Member {
             shared,
@@ -182,7 +183,8 @@ impl IssuanceGate {
             return Err(IssuanceBlock::Drill);
         }
         let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlock::KeyEnded)?;
-        let (view, (applied, next)) = (shared.load(), *policies.borrow());
+        let view = shared.load();
+        let (applied, next) = *policies.borrow();
         let policy = next.filter(|next| *next == view.ledger.policy().digest).unwrap_or(applied);
         let clock = member.check_clock(&view.ledger);
         let checked = view.ledger.check_issuance(*region, kid, &policy, clock);
@@ -251,8 +253,10 @@ impl IssuanceGate {
         let Some(member @ Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
             return condition.ready();
         };
-        let (mut applied, mut drill) = (shared.applied(), drills.changes());
-        let (mut has_started, mut policies) = (false, policies.subscribe());
+        let mut applied = shared.applied();
+        let mut drill = drills.changes();
+        let mut has_started = false;
+        let mut policies = policies.subscribe();
         let is_in_drill = || {
             let ledger = &shared.load().ledger;
             ledger.drill(*region).is_some() || ledger.is_moved_by_drill(*region, clock.now())

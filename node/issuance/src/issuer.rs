@@ -188,7 +188,8 @@ impl Issuer {
     ) -> Result<SignedToken, IssueError> {
         let payload = answer.to_signed_payload(policy, caller, now, as_of);
         let signer = self.signers.for_purpose(KeyPurpose::Response).ok_or(IssueError::KeyEnded)?;
-        let (algorithm, key) = (signer.algorithm(), signer.key_id());
+        let algorithm = signer.algorithm();
+        let key = signer.key_id();
         let input = SigningInput::new(algorithm, TYP_INTROSPECTION, key, &payload)
             .map_err(|_| IssueError::Payload)?;
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
@@ -211,7 +212,8 @@ impl Issuer {
         content: &T,
     ) -> Result<SignedToken, IssueError> {
         let signer = self.signers.for_purpose(KeyPurpose::Audit).ok_or(IssueError::KeyEnded)?;
-        let (algorithm, key) = (signer.algorithm(), signer.key_id());
+        let algorithm = signer.algorithm();
+        let key = signer.key_id();
         let statement = Statement::new(content, signer.as_ref());
         let input =
             SigningInput::new(algorithm, typ, key, &statement).map_err(|_| IssueError::Payload)?;

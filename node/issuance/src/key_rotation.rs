@@ -234,8 +234,10 @@ impl KeyRotator {
 
     async fn rotate(&self) -> Infallible {
         let mut ticks = every(GLANCE_INTERVAL);
-        let (mut logged, mut glances) = (false, GLANCES);
-        let (mut looked_for, mut settings) = (BTreeMap::new(), self.settings.clone());
+        let mut logged = false;
+        let mut glances = GLANCES;
+        let mut looked_for = BTreeMap::new();
+        let mut settings = self.settings.clone();
         let mut schedule = LookSchedule::new(self.store.intervals().look);
         let mut replacements = self.replacements.1.lock().await;
         loop {
@@ -260,7 +262,8 @@ impl KeyRotator {
             if glances < GLANCES && !is_new {
                 continue;
             }
-            (glances, looked_for) = (0, missing);
+            glances = 0;
+            looked_for = missing;
             let now = self.seams.clock.monotonic();
             if is_new {
                 schedule.expect_key(now);
@@ -498,7 +501,8 @@ impl KeyRotator {
     /// not this node made it.
     async fn read(&self) -> Result<(), KeyRotationError> {
         let mut known = self.known.lock().await;
-        let (store, before) = (Arc::clone(&self.store), known.clone());
+        let store = Arc::clone(&self.store);
+        let before = known.clone();
         let purposes: Vec<_> = self.plan().into_iter().map(|(purpose, _)| purpose).collect();
         let read = self.blocking(ANSWER_MAX, move || {
             // A change after this line has another revision, so the next look finds it.
@@ -527,7 +531,8 @@ impl KeyRotator {
     }
 
     async fn make(&self, purpose: KeyPurpose) -> Result<(), KeyRotationError> {
-        let (store, now) = (Arc::clone(&self.store), self.seams.clock.now());
+        let store = Arc::clone(&self.store);
+        let now = self.seams.clock.now();
         let wanted = self.plan().into_iter().find(|(of, _)| of.in_ledger() == Some(purpose));
         let (stored, algorithm) = wanted.ok_or_else(|| key_absent_error(purpose))?;
         failpoint!("key-make");
@@ -569,7 +574,8 @@ impl KeyRotator {
 }
 
 fn key_absent_error(purpose: KeyPurpose) -> KeyStoreError {
-    let (key, place) = (purpose.as_str().to_owned(), "the key store".to_owned());
+    let key = purpose.as_str().to_owned();
+    let place = "the key store".to_owned();
     KeyStoreError::KeyAbsent { key, place }
 }
 

@@ -267,7 +267,9 @@ impl KeyRing {
         purposes: &[KeyPurpose],
         kid: &str,
     ) -> Option<(Algorithm, PublicKey)> {
-        let (held, view, kid) = (self.held.load(), self.ledger.load(), thumbprint(kid)?);
+        let held = self.held.load();
+        let view = self.ledger.load();
+        let kid = thumbprint(kid)?;
         let own = purposes.iter().find_map(|purpose| {
             held.for_purpose(*purpose).find(|key| key.kid == kid)?;
             self.alive(&held, *purpose).find(|key| key.kid == kid).map(RingKey::public)
@@ -293,7 +295,8 @@ impl KeyRing {
     /// use no other one.
     #[must_use]
     pub fn published(&self, has: impl Fn(KeyPurpose) -> bool) -> Vec<(Algorithm, PublicKey)> {
-        let (held, view) = (self.held.load(), self.ledger.load());
+        let held = self.held.load();
+        let view = self.ledger.load();
         let first = self.signs(&held, KeyPurpose::AccessToken).map(RingKey::public);
         let mut published = Vec::new();
         for purpose in
@@ -329,7 +332,8 @@ impl KeyRing {
         let held = self.held.load();
         let all =
             held.0.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
-        let (view, revoked) = (self.ledger.load(), self.revoked.load());
+        let view = self.ledger.load();
+        let revoked = self.revoked.load();
         // What an earlier ledger has revoked must not be published in this one.
         all.filter(|(_, key)| {
             !revoked.contains(&key.kid) || view.ledger.key(self.region, key.kid).is_some()
@@ -354,7 +358,8 @@ impl KeyRing {
     /// publication. Another node created them.
     #[must_use]
     pub fn missing(&self) -> BTreeMap<KeyThumbprint, (KeyPurpose, UnixTime)> {
-        let (held, view) = (self.held.load(), self.ledger.load());
+        let held = self.held.load();
+        let view = self.ledger.load();
         let own = view.ledger.keys().filter(|(of, _, row)| *of == self.region && row.is_current());
         let missing =
             own.filter(|(_, kid, row)| held.for_purpose(row.purpose).all(|key| key.kid != *kid));
@@ -406,7 +411,9 @@ impl KeyRing {
         overlap: Ttl,
         separate_sets: bool,
     ) -> RotationPlan {
-        let (held, missing, now) = (self.held.load(), self.missing(), self.clock.now());
+        let held = self.held.load();
+        let missing = self.missing();
+        let now = self.clock.now();
         let common = self.ledger.load().ledger.time();
         let revoked_at = self.ledger.load().ledger.revocation_to_follow(self.region, separate_sets);
         let periods = self.ledger.load().ledger.key_periods(self.region, rotate_every, overlap);
@@ -449,9 +456,12 @@ impl KeyRing {
         held: &'a HeldKeys,
         purpose: KeyPurpose,
     ) -> impl DoubleEndedIterator<Item = (KeyFacts, &'a RingKey)> + use<'a> {
-        let (view, region, revoked) = (self.ledger.load(), self.region, self.revoked.load());
+        let view = self.ledger.load();
+        let region = self.region;
+        let revoked = self.revoked.load();
         held.for_purpose(purpose).map(move |key| {
-            let (row, made_at) = (view.ledger.key(region, key.kid), key.held.made_at);
+            let row = view.ledger.key(region, key.kid);
+            let made_at = key.held.made_at;
             let since = row.map_or(made_at, |row| row.published_at);
             let earlier = || revoked.contains(&key.kid).then_some(KeyState::Revoked(made_at));
             (

@@ -14,7 +14,8 @@ const PURPOSE: KeyPurpose = KeyPurpose::AccessToken;
 
 /// Returns an empty key ring.
 fn signers(clock: &Arc<HandClock>) -> Signers {
-    let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
+    let ledger = SharedLedger::empty();
+    let region = RegionNumber::FIRST;
     let clock = Arc::<HandClock>::clone(clock);
     Signers::new(HeldKeys::default(), ledger, region, clock)
 }
@@ -112,7 +113,8 @@ fn successor_is_the_longest_published_key() {
 #[test]
 fn unused_key_verifies_until_it_is_ended() {
     let lab = Lab::new();
-    let (purpose, now) = (KeyPurpose::AccessTokenRs256, lab.clock.now());
+    let purpose = KeyPurpose::AccessTokenRs256;
+    let now = lab.clock.now();
     let key = lab.store.create(Purpose::AccessTokenRs256, Algorithm::Rs256, now).unwrap();
     let kid = key.key_id().clone();
     assert_eq!(lab.poll(), [KeyChange::Made(purpose, kid.clone())]);

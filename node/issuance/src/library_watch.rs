@@ -77,14 +77,17 @@ impl LibraryWatch {
         self.probe.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut signatures = 0;
         // The probes in a row that have signed, and the last logged reason why one has not.
-        let (mut signed, mut logged) = (0, None);
+        let mut signed = 0;
+        let mut logged = None;
         loop {
             if !self.stays_silent(signatures).await {
                 if self.health.restart_reason().is_some() {
                     tracing::info!("the PKCS#11 library answers again: no restart is needed");
                 }
                 self.health.set_restart_reason(None);
-                (signatures, signed, logged) = (self.keys.health().signatures_made, 0, None);
+                signatures = self.keys.health().signatures_made;
+                signed = 0;
+                logged = None;
                 continue;
             }
             if signed >= PROBES_UNTIL_RESTART {
@@ -104,7 +107,8 @@ impl LibraryWatch {
                              either: a restart does not help. Repair the HSM or the way to it"
                         );
                     }
-                    (signed, logged) = (0, Some(cause));
+                    signed = 0;
+                    logged = Some(cause);
                 }
                 ProbeOutcome::PinUnconfirmed(cause) => {
                     self.retries.mark_unchanged();

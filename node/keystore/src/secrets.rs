@@ -177,7 +177,8 @@ impl Secrets {
     /// because nothing authenticates `sealed`. A damaged value has no differences.
     #[must_use]
     pub fn compare(&self, sealed: &[u8]) -> Differences {
-        let (own, mut differences) = (self.fingerprints(), Differences::default());
+        let own = self.fingerprints();
+        let mut differences = Differences::default();
         let theirs = serde_json::from_slice(sealed).map(|it: Envelope| it.fingerprints);
         for (name, fingerprint) in theirs.unwrap_or_default() {
             match own.get(&name) {

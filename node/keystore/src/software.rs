@@ -186,7 +186,8 @@ impl KeyStore for SoftwareKeyStore {
 
 impl SecretWrapper for SoftwareKeyStore {
     fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
-        let (iv, mut body) = (draw(&*self.entropy)?, Zeroizing::new(*secret.expose()));
+        let iv = draw(&*self.entropy)?;
+        let mut body = Zeroizing::new(*secret.expose());
         let tag = self
             .wrapping_key()?
             .seal_in_place_separate_tag(Nonce::assume_unique_for_key(iv), Aad::empty(), &mut *body)
@@ -196,7 +197,8 @@ impl SecretWrapper for SoftwareKeyStore {
 
     fn unwrap_secret(&self, wrapped: &[u8]) -> Result<Option<Secret32>, KeyStoreError> {
         let Some((iv, body)) = wrapped.split_first_chunk::<NONCE_LEN>() else { return Ok(None) };
-        let (nonce, mut body) = (Nonce::assume_unique_for_key(*iv), Zeroizing::new(body.to_vec()));
+        let nonce = Nonce::assume_unique_for_key(*iv);
+        let mut body = Zeroizing::new(body.to_vec());
         let opened = self.wrapping_key()?.open_in_place(nonce, Aad::empty(), &mut body);
         Ok(opened.ok().and_then(|bytes| Secret32::from_slice(bytes)))
     }

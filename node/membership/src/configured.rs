@@ -139,7 +139,8 @@ impl LoadedConfig {
         sources.region.text = with_machine_settings(&content.region, &self.content.region)
             .map_err(|error| error.to_string())?;
         let merged = sources.compile().map_err(|findings| first_error(&findings))?;
-        let (ours, theirs) = (&self.compiled.policy.region, &merged.compiled.policy.region);
+        let ours = &self.compiled.policy.region;
+        let theirs = &merged.compiled.policy.region;
         if ours != theirs {
             return Err(format!("the files are for the region `{theirs}`, but this is `{ours}`"));
         }

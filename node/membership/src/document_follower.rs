@@ -134,8 +134,8 @@ impl DocumentFollower {
         store: &dyn Store,
         document: &FederationDocument,
     ) -> Result<(), String> {
-        let (policy, regions) =
-            (document.policy(), document.regions_table().map_err(|it| it.to_string())?);
+        let policy = document.policy();
+        let regions = document.regions_table().map_err(|it| it.to_string())?;
         let kept = within(
             DATABASE_MAX,
             store.keep_object(policy.digest.0, document.canonical().into_bytes()),
@@ -151,7 +151,8 @@ impl DocumentFollower {
     /// Follows the ledger. Never returns.
     pub async fn run(self: Arc<Self>, store: Arc<dyn Store>) {
         let mut published = self.consensus.published();
-        let (mut saved, mut activation) = (None, None);
+        let mut saved = None;
+        let mut activation = None;
         self.share();
         loop {
             let ledger = self.consensus.ledger();
@@ -175,7 +176,8 @@ impl DocumentFollower {
             let found = self.find(store, policy).await;
             found.ok_or_else(|| format!("neither the database nor another node has sent version {version} of the federation document: this node tries again"))
         };
-        let (in_force, applied) = (ledger.policy(), self.known.borrow().applied.policy);
+        let in_force = ledger.policy();
+        let applied = self.known.borrow().applied.policy;
         // The ledger of a node that has just joined is older than its document.
         if ledger.id().is_some() && in_force != applied && in_force.version >= applied.version {
             let applied = find(in_force).await?;

@@ -257,7 +257,8 @@ impl FoundingGuard {
             log_binding(&configured.compiled.policy.region, identity.ticket.description.node);
         let place = location(&configured.compiled.settings, &configured.directory);
         let log = machine.create_log(&place, &binding).await?;
-        let (joins, founds) = (matches!(step, Step::Join(_)), matches!(step, Step::Found));
+        let joins = matches!(step, Step::Join(_));
+        let founds = matches!(step, Step::Found);
         // The request of an invited region registers the node.
         let registers = invitation.is_none() && matches!(step, Step::Register);
         match step {
@@ -312,7 +313,8 @@ impl FoundingGuard {
         keys: &dyn KeyStore,
         known: &KnownNodes,
     ) -> Result<(LoadedConfig, Option<RegionInvite>), InitialiseError> {
-        let (ours, own) = (own_identity(keys)?, &configured.compiled);
+        let ours = own_identity(keys)?;
+        let own = &configured.compiled;
         let is_ours = own.description.identity == ours;
         let has_run = is_ours && Membership::from_config(configured)?.has_started()?;
         let nodes = known.nodes.iter().filter(|it| ours.is_some_and(|key| it.verify(&key)));
@@ -320,7 +322,8 @@ impl FoundingGuard {
         let invite =
             self.invite.take().map_or_else(|| saved_invite(configured), |it| Ok(Some(it)))?;
         if let Some(invite) = invite {
-            let (ledger, id) = (invited_ledger(&invite.invitation), node_id(configured).ok());
+            let ledger = invited_ledger(&invite.invitation);
+            let id = node_id(configured).ok();
             let mut joined = nodes.iter().filter(|it| Some(it.node.ledger()) == ledger);
             if has_run && joined.clone().next().is_none() {
                 return Err(NewRegionFault::HasRun.into());
@@ -393,10 +396,8 @@ async fn stored_document(
     nodes: &[&Registration],
     identity: Option<IdentityKey>,
 ) -> Result<Option<FederationDocument>, InitialiseError> {
-    let (place, region) = (
-        location(&configured.compiled.settings, &configured.directory),
-        &configured.compiled.policy.region,
-    );
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let region = &configured.compiled.policy.region;
     let mut found = Vec::new();
     for Registration { node, .. } in nodes {
         let text =
@@ -469,7 +470,8 @@ async fn found_alone(
     let membership = Membership::from_config(configured)?;
     let open = open_identity_with(&membership, keys)?;
     let ledger = LedgerId { cluster: FixedBytes(draw(seams.entropy.as_ref())?), epoch };
-    let (settings, now) = (membership.federation(), seams.clock.now());
+    let settings = membership.federation();
+    let now = seams.clock.now();
     let genesis =
         make_genesis(open.region.as_ref(), settings, open.node.ticket, ledger, now).await?;
     open.pin_federation(|directory| directory.pin_genesis(&genesis.seal()))?;

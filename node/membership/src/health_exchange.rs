@@ -46,7 +46,8 @@ impl HealthExchange {
     pub async fn run(self) -> Infallible {
         let Self { consensus, health, age, .. } = &self;
         self.answer_others();
-        let (mut due, mut rotation) = (every(ASK_EVERY), RotationState::default());
+        let mut due = every(ASK_EVERY);
+        let mut rotation = RotationState::default();
         loop {
             due.tick().await;
             if age.needs_witness() {
@@ -66,8 +67,10 @@ impl HealthExchange {
     }
 
     fn answer_others(&self) {
-        let (health, age) = (Arc::clone(&self.health), Arc::clone(&self.age));
-        let (asked, own) = (Arc::clone(&self.asked), self.consensus.own().region);
+        let health = Arc::clone(&self.health);
+        let age = Arc::clone(&self.age);
+        let asked = Arc::clone(&self.asked);
+        let own = self.consensus.own().region;
         self.consensus.set_health_source(Box::new(move |region| {
             if region == own {
                 asked.notify_one();
@@ -78,7 +81,8 @@ impl HealthExchange {
 
     /// Asks the other nodes of the region, or of the federation, and returns the timely answers.
     async fn ask(&self, is_regional: bool) -> Vec<(NodeId, PeerHealth)> {
-        let (own, ledger) = (self.consensus.own(), self.consensus.ledger());
+        let own = self.consensus.own();
+        let ledger = self.consensus.ledger();
         let members = ledger.members().filter(|(_, row)| !is_regional || row.region == own.region);
         let others: Vec<_> = members.map(|(node, _)| node).filter(|it| *it != own.node).collect();
         let answers = others.into_iter().map(|node| async move {

@@ -262,7 +262,8 @@ impl<'c> Membership<'c> {
         keys: &dyn KeyStore,
     ) -> Result<(Arc<dyn Signer>, IdentityKey), IdentityError> {
         let algorithm: Algorithm = IDENTITY_ALGORITHM;
-        let (purpose, missing) = (Purpose::Identity, algorithm.as_str());
+        let purpose = Purpose::Identity;
+        let missing = algorithm.as_str();
         let found = keys.find(purpose, algorithm).map_err(RegionKeysError::from);
         let missing = RegionKeysError::KeyMissing { purpose, algorithm: missing };
         let signer = found.and_then(|signer| signer.ok_or(missing));
@@ -321,7 +322,8 @@ pub async fn initialise_identity(
         return Err(IdentityError::OtherMembership);
     }
     let anchors = membership.anchors(&directory, &node, keys)?;
-    let (missing, pinned) = (anchors.missing()?, directory.pin()?.is_some());
+    let missing = anchors.missing()?;
+    let pinned = directory.pin()?.is_some();
     if !missing.is_empty() {
         // A node that has pinned a federation needs its anchor. Without a pinned federation, there
         // is nothing that a rollback could undo.
@@ -440,7 +442,8 @@ fn refuse_wiped(
     match anchor.read()? {
         None => Ok(()),
         Some(remembered) => {
-            let (place, node) = (anchor.place(), remembered.node);
+            let place = anchor.place();
+            let node = remembered.node;
             Err(StartRefusal::Rejoin { place, rejoin: Rejoin::DirectoryMissing { node } }.into())
         }
     }

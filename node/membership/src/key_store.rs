@@ -29,7 +29,8 @@ pub enum KeyStoreConfig {
 
 impl From<&LoadedConfig> for KeyStoreConfig {
     fn from(configured: &LoadedConfig) -> Self {
-        let (region, directory) = (&configured.compiled.policy.region, &configured.directory);
+        let region = &configured.compiled.policy.region;
+        let directory = &configured.directory;
         match &configured.compiled.settings.keys.provider {
             KeyProvider::Software { file, passphrase_file } => Self::Software(SoftwareConfig {
                 region: region.clone(),

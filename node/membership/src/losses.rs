@@ -24,7 +24,8 @@ struct NodeFederation {
 
 impl Federation for NodeFederation {
     fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
-        let (ledger, region) = (self.consensus.ledger(), self.consensus.own().region);
+        let ledger = self.consensus.ledger();
+        let region = self.consensus.own().region;
         let logs = ledger.logs().filter(|(name, _)| name.region == region);
         logs.map(|(name, row)| {
             let head = Head::from(row.anchor.head);
@@ -35,7 +36,8 @@ impl Federation for NodeFederation {
 
     fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
         failpoint!("loss-ends-nothing", Ok(Vec::new()));
-        let (owner, mode) = (self.consensus.own().region, Mode::Cutoff);
+        let owner = self.consensus.own().region;
+        let mode = Mode::Cutoff;
         let revoke = |(target, expires_at)| Revoke { owner, target, mode, expires_at };
         Ok(self.outbox.draft(targets.into_iter().map(revoke).collect())?.rows())
     }
@@ -60,7 +62,8 @@ pub fn loss_parts(
             refreshing_clients: refreshing.map(|client| client.id.number()).collect(),
         }
     };
-    let (consensus, outbox) = (Arc::clone(consensus), outbox.clone());
+    let consensus = Arc::clone(consensus);
+    let outbox = outbox.clone();
     LossParts {
         federation: Box::new(NodeFederation { consensus, outbox }),
         clock: Arc::clone(&seams.clock),

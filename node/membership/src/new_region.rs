@@ -130,7 +130,8 @@ pub(crate) async fn with_invitation(
     invitation: &RegionInvitation,
     identity: Option<IdentityKey>,
 ) -> Result<LoadedConfig, NewRegionFault> {
-    let (invited, here) = (&invitation.region, &configured.compiled.policy.region);
+    let invited = &invitation.region;
+    let here = &configured.compiled.policy.region;
     if invited.name != here.as_str() {
         return Err(NewRegionFault::OtherRegion {
             invited: invited.name.clone(),
@@ -163,10 +164,8 @@ async fn keep_nodes(
     configured: &LoadedConfig,
     nodes: &[Registration],
 ) -> Result<(), StoreError> {
-    let (regions, own) = (
-        KnownRegions::new(&configured.compiled.federation),
-        configured.compiled.description.number,
-    );
+    let regions = KnownRegions::new(&configured.compiled.federation);
+    let own = configured.compiled.description.number;
     for known in nodes.iter().filter(|known| known.node.region() != own && regions.verify(known)) {
         store
             .register(StoredRegistration { node: known.node.id().bits(), document: known.seal() })
@@ -190,12 +189,12 @@ impl Joining {
         let RegionInvite { invitation, .. } =
             saved_invite(configured)?.ok_or(NewRegionFault::NotPinned)?;
         let membership = Membership::from_config(configured)?;
-        let (open, (signer, identity)) =
-            (open_identity_with(&membership, keys)?, membership.region_key(keys)?);
-        let (pin, clock) =
-            (open.pin.ok_or(NewRegionFault::NotPinned)?, Arc::clone(&machine.seams().clock));
-        let (registry, address) =
-            (Registry::new(configured, &open, &pin, &clock), own_address(configured).await?);
+        let open = open_identity_with(&membership, keys)?;
+        let (signer, identity) = membership.region_key(keys)?;
+        let pin = open.pin.ok_or(NewRegionFault::NotPinned)?;
+        let clock = Arc::clone(&machine.seams().clock);
+        let registry = Registry::new(configured, &open, &pin, &clock);
+        let address = own_address(configured).await?;
         let binding =
             log_binding(&configured.compiled.policy.region, open.node.ticket.description.node);
         let place = location(&configured.compiled.settings, &configured.directory);
@@ -250,10 +249,8 @@ impl Joining {
             &self.configured,
             addresses(&self.configured.compiled.federation, &nodes).into(),
         );
-        let (own, certificate) = (
-            self.request.applicant.node.node.id(),
-            CertificateSource::Identity(Arc::clone(&self.signer)),
-        );
+        let own = self.request.applicant.node.node.id();
+        let certificate = CertificateSource::Identity(Arc::clone(&self.signer));
         let files = credential_files_with(&self.configured, &directory.regions, own, certificate);
         let credentials =
             CredentialWatch::open(files, Arc::clone(&self.clock), Arc::new(Metrics::new())).await?;
@@ -283,7 +280,8 @@ impl Joining {
         document: &str,
         nodes: &[Registration],
     ) -> Result<LoadedConfig, NewRegionFault> {
-        let (document, applicant) = (FederationDocument::parse(document)?, &self.request.applicant);
+        let document = FederationDocument::parse(document)?;
+        let applicant = &self.request.applicant;
         let own = document.regions.get(&self.configured.compiled.policy.region);
         if own.is_none_or(|own| {
             (own.number, own.identity) != (applicant.region.number, Some(applicant.identity))

@@ -122,16 +122,17 @@ impl RequiredProposals {
     /// Proposes required commands until the node stops.
     pub async fn run(self) {
         let mut announced = false;
-        let (mut renewed, mut changes) = (None, self.configuration.clone());
+        let mut renewed = None;
+        let mut changes = self.configuration.clone();
         let mut left_alone = RefusedCommands::default();
         let mut witness = DrillWitness::default();
         let mut confirmed_at = self.clock.monotonic();
         loop {
             let next = next_tick(LOOK_INTERVAL);
-            let (keys, (rotate_every, overlap)) =
-                (self.rotator.keys.own_keys(), self.rotator.periods());
-            let (region, configuration) =
-                (self.consensus.own().region, *changes.borrow_and_update());
+            let keys = self.rotator.keys.own_keys();
+            let (rotate_every, overlap) = self.rotator.periods();
+            let region = self.consensus.own().region;
+            let configuration = *changes.borrow_and_update();
             let ledger = self.consensus.ledger();
             // Two machines without revisions would overwrite each other again and again. Such a machine
             // cannot tell whether it is behind either, so it must not devalue a copy that is being served.
@@ -181,7 +182,8 @@ impl RequiredProposals {
     /// the drill, and whether this node could issue tokens. `confirmed_at` is the monotonic time at
     /// which the first was last true.
     async fn hold(&self, hold: ReturnDelay, confirmed_at: &mut Duration) -> ReturnDelay {
-        let (region, question) = (self.consensus.own().region, StandInQuestion::default());
+        let region = self.consensus.own().region;
+        let question = StandInQuestion::default();
         if hold != ReturnDelay::Elsewhere
             || self.consensus.ask_region(region, question).await.is_ok()
         {

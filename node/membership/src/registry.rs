@@ -296,7 +296,8 @@ impl Registry {
         age: Option<&ViewAge>,
         seen: &mut Vec<StoredRegistration>,
     ) -> Result<bool, RegisterError> {
-        let (asked, moment) = (self.clock.monotonic(), age.map(ViewAge::now));
+        let asked = self.clock.monotonic();
+        let moment = age.map(ViewAge::now);
         let (mut stored, unsigned) = self.regions().read(store, seen).await?;
         let successor = self.successor(&stored);
         if !self.belongs(&stored, successor) {
@@ -332,7 +333,8 @@ impl Registry {
         let region_of = |node| view.ledger.member(node).map(|row| row.region);
         for received in self.gossip.received() {
             if self.is_new_registration(&received, &stored, region_of) {
-                let (node, document) = (received.node.id().bits(), received.seal());
+                let node = received.node.id().bits();
+                let document = received.seal();
                 let news = StoredRegistration { node, document };
                 // The node may have begun to apply another document since the call above.
                 self.identities.keep(store, &self.regions()).await;
@@ -404,7 +406,8 @@ fn is_accepted(
     stored: &[StoredRegistration],
     region_of: impl Fn(NodeId) -> Option<RegionNumber>,
 ) -> bool {
-    let (id, region) = (received.id(), received.region());
+    let id = received.id();
+    let region = received.region();
     let member = region_of(id);
     if received.address.len() > ADDRESS_BYTES_MAX || member.is_some_and(|of| of != region) {
         return false;
@@ -531,7 +534,8 @@ mod tests {
     }
 
     fn stored(node: RegisteredNode) -> StoredRegistration {
-        let (id, registration) = (node.id(), Registration { node, signature: FixedBytes([0; 64]) });
+        let id = node.id();
+        let registration = Registration { node, signature: FixedBytes([0; 64]) };
         StoredRegistration { node: id.bits(), document: registration.seal() }
     }
 
@@ -601,7 +605,8 @@ mod tests {
 
     #[test]
     fn a_registration_of_another_ledger_or_of_the_future_is_refused() {
-        let (own, right) = (registered(1, 1, 0), registered(2, 2, 67));
+        let own = registered(1, 1, 0);
+        let right = registered(2, 2, 67);
         let is_right = |node: &RegisteredNode| is_plausible(node, &own, UnixTime::from_seconds(7));
         assert!(is_right(&right));
         for wrong in [
@@ -634,7 +639,8 @@ mod tests {
 
     #[test]
     fn a_region_registers_no_node_of_another_region() {
-        let (own, foreign) = (stored(registered(1, 2, 6)), stored(registered(1, 3, 9)));
+        let own = stored(registered(1, 2, 6));
+        let foreign = stored(registered(1, 3, 9));
         let received = |region| registered(1, region, 8);
         // The ledger does not have the node yet.
         assert!(!is_accepted(&received(3), std::slice::from_ref(&own), |_| None));

@@ -202,7 +202,8 @@ impl<'c> StoredSecrets<'c> {
     /// It cannot be written.
     pub async fn synchronise(&self) -> Result<(), SecretsError> {
         let Some(newest) = &self.newest else { return Ok(()) };
-        let (generation, directory) = (newest.generation, self.configured.node_directory());
+        let generation = newest.generation;
+        let directory = self.configured.node_directory();
         if self.is_only_here {
             add_secrets(&self.database, newest).await?;
             tracing::warn!(generation, "the database lacked the newest secrets: saved them again");

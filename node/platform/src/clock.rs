@@ -169,7 +169,8 @@ mod tests {
         let clock = SystemClock::start();
         let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
         let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
-        let (first, second) = (clock.moment(), clock.moment());
+        let first = clock.moment();
+        let second = clock.moment();
         assert!(first.boottime.as_secs_f64() >= uptime.floor(), "{first:?}, up for {uptime}");
         assert!(second.boottime >= first.boottime, "it never steps back");
         assert!(clock.now().seconds() >= first.wall.as_secs());

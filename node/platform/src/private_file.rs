@@ -338,7 +338,8 @@ mod tests {
     fn a_file_of_another_user_names_both_users_and_the_command() {
         let found =
             Ownership { owner: 0, mode: 0o600, read_only: false, user: 998, in_group: false };
-        let (path, place) = (PathBuf::from("/var/lib/x/pin"), PathBuf::from("/var/lib/x"));
+        let path = PathBuf::from("/var/lib/x/pin");
+        let place = PathBuf::from("/var/lib/x");
         let error = PrivateFileError::Denied { path, verb: "read", place, found };
         assert_eq!(
             error.to_string(),

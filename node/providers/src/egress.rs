@@ -67,7 +67,8 @@ impl<'a> Egress<'a> {
     pub fn fetcher(&self, system: &TrustRoots) -> Result<HttpFetcher, EgressError> {
         let fetcher = self.fetcher_within(system, FetchLimits::STANDARD)?;
         let Some((file, server)) = self.bearer_token else { return Ok(fetcher) };
-        let (file, server) = (self.directory.join(file), RemoteUrl::configured(server)?);
+        let file = self.directory.join(file);
+        let server = RemoteUrl::configured(server)?;
         Ok(fetcher.with_token(BearerToken { file, server }))
     }
 

@@ -211,7 +211,8 @@ impl HttpFetcher {
                 .build()
                 .map_err(|error| RootsError::Tls(with_causes(&error)))
         };
-        let (get, post) = (client(|_| true)?, client(|to| matches!(to.as_u16(), 307 | 308))?);
+        let get = client(|_| true)?;
+        let post = client(|to| matches!(to.as_u16(), 307 | 308))?;
         Ok(Self { get, post, proxy, token: None, limits })
     }
 
@@ -509,7 +510,8 @@ fn refuses_credentials(status: u16, said: &ServerReason) -> bool {
 }
 
 fn check_redirect(response: &Response) -> Result<(), FetchError> {
-    let (status, location) = (response.status(), text(response.headers(), header::LOCATION));
+    let status = response.status();
+    let location = text(response.headers(), header::LOCATION);
     if status.is_redirection()
         && !location.is_empty()
         && let Ok(target) = response.url().join(location)

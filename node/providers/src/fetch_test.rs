@@ -219,8 +219,10 @@ async fn a_redirect_within_the_server_is_followed_if_it_keeps_the_method() {
 #[tokio::test]
 async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
     let directory = tempfile::tempdir().unwrap();
-    let (server, other) = (Server::start().await, Server::start().await);
-    let (url, directory) = (server.url("/keys"), directory.path());
+    let server = Server::start().await;
+    let other = Server::start().await;
+    let url = server.url("/keys");
+    let directory = directory.path();
     let bearer_token = Some((Path::new("token"), url.as_str()));
     let egress = Egress { ca_pem: None, directory, proxy: None, ca_file: None, bearer_token };
     let fetcher = egress.fetcher(&TrustRoots::none()).unwrap();
@@ -253,7 +255,8 @@ async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
 async fn a_fault_of_the_proxy_is_named_and_nothing_is_fetched_without_it() {
     let directory = tempfile::tempdir().unwrap();
     let (pem, config) = authority("localhost");
-    let (server, roots) = (Server::start_tls(config).await, trusting(&pem, directory.path()));
+    let server = Server::start_tls(config).await;
+    let roots = trusting(&pem, directory.path());
     server.answer("/doc", Answer::json("{}"));
     let url = RemoteUrl::configured(&format!("https://localhost:{}/doc", server.port())).unwrap();
     let through = async |port: u16, no_proxy, limits| {
@@ -269,7 +272,8 @@ async fn a_fault_of_the_proxy_is_named_and_nothing_is_fetched_without_it() {
         (refuses.port(), PATIENT, FetchError::ProxyRefused),
         (hangs.local_addr().unwrap().port(), IMPATIENT, late),
     ] {
-        let (proxy, cause) = (format!("127.0.0.1:{port}"), Box::new(cause));
+        let proxy = format!("127.0.0.1:{port}");
+        let cause = Box::new(cause);
         assert_eq!(through(port, "", limits).await, Err(FetchError::Proxied { proxy, cause }));
     }
     assert!(server.requests().is_empty());

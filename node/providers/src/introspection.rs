@@ -177,7 +177,8 @@ impl Introspector {
         };
         let questions = if is_proven { &self.proven } else { &self.unproven };
         let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
-        let (asked_at, now) = (self.clock.monotonic(), self.clock.now());
+        let asked_at = self.clock.monotonic();
+        let now = self.clock.now();
         lock(&self.endpoint_state).begin_request(asked_at)?;
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };

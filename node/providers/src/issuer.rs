@@ -122,7 +122,8 @@ impl Issuer {
         clock: Arc<dyn Clock>,
         begun: Arc<Notify>,
     ) -> Self {
-        let (schedule, first_seen) = (Schedule::default(), LruCache::sparse(UNKNOWN_KIDS_MAX));
+        let schedule = Schedule::default();
+        let first_seen = LruCache::sparse(UNKNOWN_KIDS_MAX);
         let fetching = Mutex::new(FetchState { flight: None, schedule, first_seen });
         let cached = ArcSwapOption::empty();
         Self { source, freshness, clock, begun, cached, fetching }
@@ -266,7 +267,8 @@ impl Issuer {
     fn start(self: &Arc<Self>, fetching: &mut FetchState) -> Flight {
         let location = fetching.schedule.location(self.clock.monotonic()).cloned();
         // The issuer owns the fetch, so the fetch must not own the issuer.
-        let (source, issuer) = (self.source.clone(), Arc::downgrade(self));
+        let source = self.source.clone();
+        let issuer = Arc::downgrade(self);
         let flight = async move {
             let loaded = source.load(location).await;
             match issuer.upgrade() {

@@ -127,7 +127,8 @@ impl KeySets {
         freshness: KeyAges,
         is_unchanged: impl Fn(&str) -> bool,
     ) -> Result<Self, DuplicateIssuer> {
-        let (clock, begun) = (Arc::clone(&self.clock), Arc::clone(&self.begun));
+        let clock = Arc::clone(&self.clock);
+        let begun = Arc::clone(&self.begun);
         let mut next = Self::with_signal(sources, freshness, clock, begun)?;
         for (name, issuer) in next.issuers.iter_mut().filter(|(name, _)| is_unchanged(name)) {
             if let Some(known) = self.issuers.get(name) {
@@ -146,7 +147,8 @@ impl KeySets {
         let mut issuers = BTreeMap::new();
         for source in sources {
             let name = source.issuer().to_owned();
-            let (clock, begun) = (Arc::clone(&clock), Arc::clone(&begun));
+            let clock = Arc::clone(&clock);
+            let begun = Arc::clone(&begun);
             let issuer = Arc::new(Issuer::new(source, freshness, clock, begun));
             if issuers.insert(name.clone(), issuer).is_some() {
                 return Err(DuplicateIssuer { issuer: name });

@@ -130,7 +130,8 @@ async fn fifty_first_callers_share_one_fetch() {
 async fn a_fetch_belongs_to_the_trace_of_the_request_that_began_it() {
     let server = Server::start().await;
     server.answer("/jwks", Answer::json(jwks(&["a"])));
-    let (issuer, jwks_uri) = (server.url("").to_string(), server.url("/jwks"));
+    let issuer = server.url("").to_string();
+    let jwks_uri = server.url("/jwks");
     let limits = FetchLimits { deadline: Duration::from_secs(30), ..FetchLimits::STANDARD };
     let fetch = HttpFetcher::new(&TrustRoots::none(), None, limits).unwrap();
     let source = source_of(&issuer, Some(jwks_uri.as_str()), Arc::new(fetch)).unwrap();

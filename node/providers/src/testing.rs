@@ -61,7 +61,8 @@ impl Pages {
     }
 
     fn with_permits(permits: usize) -> Arc<Self> {
-        let (pages, asked) = (Mutex::default(), Mutex::default());
+        let pages = Mutex::default();
+        let asked = Mutex::default();
         Arc::new(Self { pages, asked, gate: Semaphore::new(permits) })
     }
 

@@ -58,7 +58,8 @@ impl Custodian {
         check(&holds, name, hold.as_ref())?;
         holds.by_name.remove(name);
         holds.by_name.extend(hold.map(|hold| (name.to_owned(), hold)));
-        let (revision, value) = (holds.revision + 1, json!(holds.by_name).to_string().into_bytes());
+        let revision = holds.revision + 1;
+        let value = json!(holds.by_name).to_string().into_bytes();
         let is_saved =
             self.store.write_note(Note { name: HOLDS_NOTE.into(), revision, value }).await?;
         Ok(is_saved.then_some(()).ok_or(StoreError::HoldsChanged)?)

@@ -40,7 +40,8 @@ impl Custodian {
     /// The first fault. A log that fails holds back no other.
     pub async fn prune(&self, archives: &Archiver) -> Result<u64, RetentionError> {
         let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
-        let (mut deleted, mut fault) = (0, None);
+        let mut deleted = 0;
+        let mut fault = None;
         for stored in self.store.audit_logs().await? {
             let is_abandoned = stored.last_recorded_at < rules.now.minus(ABANDONED_AFTER);
             if stored.log == self.store.log() || is_abandoned {

@@ -70,7 +70,9 @@ impl Lab {
         for n in 0..520 {
             audit.record_only(&record(n)).await.unwrap();
         }
-        let (streams, archives, on_loss) = (Vec::new(), Vec::new(), OnLoss::Continue);
+        let streams = Vec::new();
+        let archives = Vec::new();
+        let on_loss = OnLoss::Continue;
         let settings = Audit {
             keep: DAY,
             requests: DAY,
@@ -82,7 +84,8 @@ impl Lab {
             archives,
             guests: BTreeMap::new(),
         };
-        let (persons, past) = (PersonalReader::new(keys), Some(at(600).plus(DAY)));
+        let persons = PersonalReader::new(keys);
+        let past = Some(at(600).plus(DAY));
         assert_eq!(store.retention().pack(at(9_000)).await, Ok(2));
         let anchors = Arc::new(Anchors::default());
         let heads = Arc::clone(&anchors) as Arc<dyn TrustedHeads>;
@@ -171,8 +174,8 @@ impl Lab {
     }
 
     async fn serve(&self, name: PersonName, erases: bool) -> Result<SubjectPage, RetentionError> {
-        let (mut all, mut query) =
-            (SubjectPage::default(), SubjectQuery { erases, ..SubjectQuery::default() });
+        let mut all = SubjectPage::default();
+        let mut query = SubjectQuery { erases, ..SubjectQuery::default() };
         loop {
             all.extend(self.0.serve_subject(&self.action().await, &name, &query).await?);
             query.after = all.next;
@@ -243,8 +246,9 @@ fn hold(from: u64, to: u64, client: Option<&str>) -> Hold {
 #[tokio::test]
 async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     let mut lab = Lab::new().await;
-    let (name, to, format) =
-        ("soc".to_owned(), StreamTarget::File("soc".to_owned()), StreamFormat::Json);
+    let name = "soc".to_owned();
+    let to = StreamTarget::File("soc".to_owned());
+    let format = StreamFormat::Json;
     lab.0.settings.streams.push(AuditStream {
         name,
         to,
@@ -253,7 +257,8 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
         jurisdiction: None,
         withheld: [].into(),
     });
-    let (store, log) = (Arc::clone(&lab.0.store), lab.0.store.log());
+    let store = Arc::clone(&lab.0.store);
+    let log = lab.0.store.log();
     store.move_stream("soc", None, StreamPosition::new(log, 511)).await.unwrap();
     lab.0.set_hold(&lab.action().await, "case", Some(hold(90, 110, Some("later")))).await.unwrap();
     assert_eq!(lab.prune().await.unwrap(), 245);

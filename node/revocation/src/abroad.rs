@@ -41,7 +41,8 @@ pub async fn entries_abroad(
     let named: PendingRevocations = revocations.iter().copied().collect();
     let keys = named.delta().keys.into_iter().collect();
     let ended = |token: &IssuedToken| {
-        let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer)?);
+        let status = token.status();
+        let trailer = Trailer::from_bytes(&token.trailer)?;
         let is_over = named.cover(&RevocableToken::from_trailer(status, &trailer), None);
         (token.abroad && is_over).then_some(Revocation { status, expires: token.expires_at })
     };
@@ -103,7 +104,8 @@ mod tests {
         let mut batch = [of(1, 11), of(1, 11), of(1, 12), of(2, 13)].map(|of| issued(0, &of));
         for (index, item) in (0..).zip(&mut batch) {
             let token = item.issued.as_mut().unwrap();
-            (token.index, token.abroad) = (index, index != 0);
+            token.index = index;
+            token.abroad = index != 0;
         }
         let store = FaultyStore::new().await;
         store.append(&Frontier::empty(), batch.into()).await.unwrap();

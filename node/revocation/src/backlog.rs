@@ -94,7 +94,8 @@ impl Backlog {
     /// Takes over a record that its request could not save.
     pub(super) fn take_over(&mut self, number: u64, committed: Option<Notice>) {
         if let Some(entry) = self.entries.get_mut(&number) {
-            (entry.due, entry.committed) = (Instant::now(), committed);
+            entry.due = Instant::now();
+            entry.committed = committed;
         }
     }
 

@@ -234,7 +234,8 @@ impl Cascade {
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
         let history = self.log.as_ref().map(AuditLog::history);
-        let (view, keys) = (self.view.current(), self.view.revoked_keys());
+        let view = self.view.current();
+        let keys = self.view.revoked_keys();
         let known = KnownRevocations { view, keys, history, clients: self.client_numbers() };
         let fresh = self
             .known
@@ -265,7 +266,8 @@ impl Cascade {
     }
 
     async fn check_all(&mut self, ended: &BTreeSet<KeyThumbprint>) -> Result<(), StoreError> {
-        let (mut last, past) = (None, self.view.past(self.clock.now()));
+        let mut last = None;
+        let past = self.view.past(self.clock.now());
         loop {
             let page = self.store.issued(last, past).await?;
             last = page.last().copied();
@@ -282,7 +284,8 @@ impl Cascade {
         ended: &BTreeSet<KeyThumbprint>,
         keys: &[u64],
     ) -> Result<(), StoreError> {
-        let (mut last, past) = (None, self.view.past(self.clock.now()));
+        let mut last = None;
+        let past = self.view.past(self.clock.now());
         loop {
             let page = self.store.issued_with(keys.to_vec(), last, past).await?;
             last = page.last().copied();
@@ -294,10 +297,13 @@ impl Cascade {
     }
 
     async fn check(&mut self, page: &[IssuedToken], ended: &BTreeSet<KeyThumbprint>) {
-        let (view, now) = (self.view.current(), self.clock.now());
-        let (mut dead, clients) = (Vec::new(), self.client_numbers());
+        let view = self.view.current();
+        let now = self.clock.now();
+        let mut dead = Vec::new();
+        let clients = self.client_numbers();
         for token in page {
-            let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer));
+            let status = token.status();
+            let trailer = Trailer::from_bytes(&token.trailer);
             let revocable =
                 trailer.as_ref().map(|trailer| RevocableToken::from_trailer(status, trailer));
             // Treat a token with unreadable metadata as revoked.
@@ -489,7 +495,8 @@ pub(super) mod tests {
             if !is_first_check {
                 cascade.poll().await.unwrap();
             }
-            let (target, expires_at) = (Target::Client(5), UnixTime::from_seconds(4_000_000_000));
+            let target = Target::Client(5);
+            let expires_at = UnixTime::from_seconds(4_000_000_000);
             ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
             cascade.poll().await.unwrap();
             assert!((0..=ISSUED_PAGE).all(|index| view.current().is_marked(reference(index))));
@@ -508,7 +515,8 @@ pub(super) mod tests {
         let batch = (1..).zip(&batch).map(|(index, trailer)| issued(index, trailer)).collect();
         let store = FaultyStore::new().await;
         store.append(&Frontier::empty(), batch).await.unwrap();
-        let (view, clock) = (view_of(&SharedLedger::empty()), Arc::new(HandClock::default()));
+        let view = view_of(&SharedLedger::empty());
+        let clock = Arc::new(HandClock::default());
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let tokens = Arc::<FaultyStore>::clone(&store);
         let cascade = Cascade::new(tokens, view, age, clock, None);
@@ -540,15 +548,18 @@ pub(super) mod tests {
     #[tokio::test]
     async fn the_tokens_of_a_revocation_are_looked_up_again() {
         let region = RegionNumber::new(1).unwrap();
-        let (store, ledger) = (FaultyStore::new().await, SharedLedger::empty());
+        let store = FaultyStore::new().await;
+        let ledger = SharedLedger::empty();
         let view = view_of(&ledger);
         let clock = Arc::new(HandClock::default());
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
-        let (of_cascade, tokens) = (Arc::clone(&view), Arc::<FaultyStore>::clone(&store));
+        let of_cascade = Arc::clone(&view);
+        let tokens = Arc::<FaultyStore>::clone(&store);
         let mut cascade = Cascade::new(tokens, of_cascade, age, clock, None);
         cascade.poll().await.unwrap();
         cascade.again.clear();
-        let (target, expires_at) = (Target::Subject(PERSON), UnixTime::from_seconds(4_000_000_000));
+        let target = Target::Subject(PERSON);
+        let expires_at = UnixTime::from_seconds(4_000_000_000);
         ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
         // From here on, only the tokens of revocations are read.
         cascade.all_at = Instant::now() + Duration::from_secs(3_600);

@@ -38,7 +38,8 @@ impl RevocationTally<'_> {
         let named: PendingRevocations = self.revocations.iter().copied().collect();
         let news = named.delta();
         let keys: Vec<u64> = news.keys.into_iter().collect();
-        let (mut ended, mut last) = (RevocationImpact::default(), None);
+        let mut ended = RevocationImpact::default();
+        let mut last = None;
         let mut counted = None;
         loop {
             let page = if news.everything {

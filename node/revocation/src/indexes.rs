@@ -214,7 +214,8 @@ mod tests {
 
     fn created_list(id: u64, at: u64) -> CreatedList {
         let seed = [u8::try_from(id).unwrap(); 32];
-        let (id, decoys) = (ListId::new(id), DecoySeed::new(&seed));
+        let id = ListId::new(id);
+        let decoys = DecoySeed::new(&seed);
         CreatedList { id, drawn_at: UnixTime::from_seconds(at), decoys }
     }
 

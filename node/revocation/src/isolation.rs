@@ -27,7 +27,8 @@ impl Isolation {
     /// Isolates the region, as if the last contact with the others had been `since` ago. Returns
     /// the time of that contact. When this returns, the status lists show it too.
     pub async fn begin(&self, since: Ttl) -> UnixTime {
-        let (now, since) = (self.age.now(), Duration::from_secs(since.seconds().into()));
+        let now = self.age.now();
+        let since = Duration::from_secs(since.seconds().into());
         let last = Moment {
             boottime: now.boottime.saturating_sub(since),
             wall: now.wall.saturating_sub(since),

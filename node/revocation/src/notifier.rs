@@ -82,7 +82,8 @@ impl FeedNotifier {
                     self.feed.revoked(StatusReference { list: list.list(), index });
                 }
             }
-            (known.stamp, known.cut) = (stamp, cut);
+            known.stamp = stamp;
+            known.cut = cut;
         }
         self.notified.retain(|list, _| view.own_list(*list).stamp() != ListStamp::NOTHING);
         self.feed.complete(as_of);
@@ -143,7 +144,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn partitioned_region_sends_own_revocations_and_staleness() {
         let view = view_of(&SharedLedger::empty());
-        let ((clock, age), feed) = (age(), feed());
+        let (clock, age) = age();
+        let feed = feed();
         let mut notifier =
             FeedNotifier::new(Arc::clone(&view), Arc::clone(&age), Arc::clone(&feed));
         let mut pieces = Box::pin(feed.follow(&ClientId::new("api"), None).unwrap());
@@ -179,7 +181,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_revocation_that_only_the_ledger_contains_is_sent() {
-        let (region, ledger, feed) = (RegionNumber::FIRST, SharedLedger::empty(), feed());
+        let region = RegionNumber::FIRST;
+        let ledger = SharedLedger::empty();
+        let feed = feed();
         let notifier = FeedNotifier::new(view_of(&ledger), age().1, Arc::clone(&feed));
         let target = Target::Status(StatusTarget { list: ListId::new(1), index: 7 });
         let expires_at = UnixTime::from_seconds(100);

@@ -321,7 +321,8 @@ impl Delivery {
 
     /// Ends a request whose rows are not saved, and leaves its record to the backlog.
     fn end_unrecorded(mut self, age: &ViewAge) -> SendOutcome {
-        let (sent, view) = (self.sent(), &self.outbox.view);
+        let sent = self.sent();
+        let view = &self.outbox.view;
         let decided = self.decided.take().filter(|_| sent != SendOutcome::Unknown);
         let rows = std::mem::take(&mut self.rows);
         if let Some(number) = self.record {

@@ -122,7 +122,8 @@ mod tests {
     use super::*;
 
     fn watched() -> (HandClock, Pauses) {
-        let (clock, pauses) = (HandClock::default(), Pauses::default());
+        let clock = HandClock::default();
+        let pauses = Pauses::default();
         pauses.begin(clock.moment());
         (clock, pauses)
     }

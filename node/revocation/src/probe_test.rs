@@ -45,7 +45,8 @@ impl World {
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let (applied, published) = watch::channel(Some(entry(10)));
         let (diverged_sender, diverged) = watch::channel(None);
-        let (leader, metrics) = (Arc::new(Leader::default()), Arc::new(Metrics::new()));
+        let leader = Arc::new(Leader::default());
+        let metrics = Arc::new(Metrics::new());
         let prober = Prober {
             leader: Arc::<Leader>::clone(&leader),
             published,

@@ -154,7 +154,8 @@ impl Publisher {
         let mut settings = self.parts.settings.clone();
         let timer =
             |of: &StatusLists| every(Duration::from_secs(of.publish_every.seconds().into()));
-        let (mut ticks, mut look) = (timer(&settings.borrow_and_update()), every(LOOK_EVERY));
+        let mut ticks = timer(&settings.borrow_and_update());
+        let mut look = every(LOOK_EVERY);
         ticks.tick().await;
         let is_shared = self.parts.store.is_shared();
         loop {
@@ -291,11 +292,13 @@ impl PublisherParts {
         let ttl = self.settings.borrow().ttl;
         let lifetime = Ttl::from_seconds(ttl.seconds().saturating_mul(EXPIRY_TTLS));
         let issuer = self.issuer.clone();
-        let (algorithm, key) = (signer.algorithm(), signer.key_id().clone());
+        let algorithm = signer.algorithm();
+        let key = signer.key_id().clone();
         // Compressing a list takes milliseconds, so it must not run on a thread that serves
         // requests.
         let packing = blocking::run(Arc::clone(&self.blocking), move || {
-            let (issued, expires) = (now, now.plus(lifetime));
+            let issued = now;
+            let expires = now.plus(lifetime);
             let publication = Publication { issuer: &issuer, list, issued, expires, ttl, as_of };
             let payload = publication.payload(&StatusArray::from_marks(&marks))?;
             Ok(SigningInput::new(algorithm, TYP_STATUS_LIST, &key, &payload)?)

@@ -137,8 +137,10 @@ mod tests {
     fn readiness_and_metrics_follow_the_view() {
         let clock = Arc::new(HandClock::default());
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
-        let (health, metrics) = (Health::new(), Metrics::new());
-        let (stale_ttl, local_max) = (Ttl::from_seconds(60), Ttl::from_seconds(3_600));
+        let health = Health::new();
+        let metrics = Metrics::new();
+        let stale_ttl = Ttl::from_seconds(60);
+        let local_max = Ttl::from_seconds(3_600);
         let report = ViewReport {
             age: Arc::clone(&age),
             bounds: Bounds {

@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn lifts_are_sent_after_their_blocks_and_apart_from_other_revocations() {
         let mut waiting = RetryQueue::default();
-        let (block, lift) = (Mode::Block(BlockId::default()), Mode::Lift(BlockId::default()));
+        let block = Mode::Block(BlockId::default());
+        let lift = Mode::Lift(BlockId::default());
         let modes = [lift, lift, block, Mode::Cutoff, lift, block];
         waiting.extend((0..).zip(modes).map(|(number, mode)| {
             let (key, revoke) = row(number);

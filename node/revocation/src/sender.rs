@@ -324,7 +324,8 @@ impl OutboxSender {
             return Ok(());
         }
         failpoint!("outbox-claim");
-        let (now, holder) = (self.outbox.clock.now(), consensus.own().node.bits());
+        let now = self.outbox.clock.now();
+        let holder = consensus.own().node.bits();
         let lease = Lease { holder, until: now.plus(LEASE) };
         let claim = Claim { lease, now, limit: OUTBOX_PAGE };
         let claimed = self.store.claim_outbox(claim).await?;
@@ -339,7 +340,8 @@ impl OutboxSender {
     /// Adds revocations that other nodes of the region have received, and removes those that were
     /// decided.
     async fn follow(&mut self, age: &ViewAge) -> Result<(), StoreError> {
-        let (asked, since) = (age.now(), Some(self.seen.clone()));
+        let asked = age.now();
+        let since = Some(self.seen.clone());
         let OutboxChanges { rows, until } = self.store.outbox_changes(since).await?;
         if until.has_same_server(&self.seen) {
             self.add_to_view(rows);

@@ -41,7 +41,8 @@ impl SharedView {
     /// Creates the view of a node of region `own`, without local revocations.
     #[must_use]
     pub fn new(own: RegionNumber, ledger: SharedLedger) -> Self {
-        let (local, tracked) = (ArcSwap::default(), Mutex::default());
+        let local = ArcSwap::default();
+        let tracked = Mutex::default();
         Self { own, ledger, local, tracked, changed: watch::Sender::default() }
     }
 

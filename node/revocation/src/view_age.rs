@@ -159,7 +159,8 @@ impl ViewAge {
             "always-fresh",
             ViewFacts { now: self.clock.moment(), as_of: ViewCompleteness::Alone }
         );
-        let (now, known) = (self.now(), **self.as_of.load());
+        let now = self.now();
+        let known = **self.as_of.load();
         let is_behind = self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now));
         let as_of = match known {
             _ if self.is_withheld() => ViewCompleteness::Unheld,
@@ -210,7 +211,8 @@ impl ViewAge {
     /// returns.
     pub async fn watch_pauses(self: Arc<Self>) -> Infallible {
         self.pauses.begin(self.clock.moment());
-        let (mut pulse, mut handled) = (every(PULSE), None);
+        let mut pulse = every(PULSE);
+        let mut handled = None;
         loop {
             pulse.tick().await;
             let woke = self.pauses.observe(self.now()).map(|waking| waking.at);
@@ -236,7 +238,8 @@ impl ViewAge {
     }
 
     fn is_behind(&self) -> bool {
-        let (now, has_revisions) = (self.now(), self.has_revisions.load(Ordering::Relaxed));
+        let now = self.now();
+        let has_revisions = self.has_revisions.load(Ordering::Relaxed);
         let waking = self.pauses.observe(now);
         waking.is_some_and(|it| it.is_behind(now) || has_revisions && !it.has_revision)
     }
@@ -244,7 +247,8 @@ impl ViewAge {
     /// Returns a function to call once the node has loaded the revision that is in force now.
     pub fn begin_revision_read(self: &Arc<Self>) -> impl FnOnce() + use<> {
         self.has_revisions.store(true, Ordering::Relaxed);
-        let (age, asked) = (Arc::clone(self), self.now());
+        let age = Arc::clone(self);
+        let asked = self.now();
         self.pauses.observe(asked);
         move || age.pauses.note_read(Source::Revision, asked)
     }
@@ -271,7 +275,8 @@ impl ViewAge {
     /// Returns the time for which the leader has confirmed the view without a long gap.
     #[must_use]
     pub fn confirmed_for(&self) -> Duration {
-        let (now, since) = (self.now(), self.confirmed_since.load_full());
+        let now = self.now();
+        let since = self.confirmed_since.load_full();
         match (**self.as_of.load(), since) {
             (ViewCompleteness::Probe(at), Some(since)) if !is_old(at, &now, HELD_MAX) => {
                 now.boottime.saturating_sub(since.boottime)
@@ -554,7 +559,8 @@ mod tests {
 
     #[test]
     fn only_a_node_that_was_confirmed_throughout_an_absence_is_a_witness() {
-        let ((clock, age), second) = (member(), Duration::from_secs(1));
+        let (clock, age) = member();
+        let second = Duration::from_secs(1);
         let [awake, paused] =
             [(); 2].map(|()| ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         for node in [&age, &awake, &paused] {

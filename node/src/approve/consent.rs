@@ -13,7 +13,8 @@ use crate::editor::Edit;
 /// Returns the change that lets a region file consent to terms from `home`, or `None` if it does.
 /// It only adds.
 pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<Edit>, TomlError> {
-    let (mut document, mut lines) = (text.parse::<DocumentMut>()?, String::new());
+    let mut document = text.parse::<DocumentMut>()?;
+    let mut lines = String::new();
     let transfers = || terms.transfers.values();
     if terms.has_border() {
         let scopes =
@@ -114,8 +115,8 @@ mod tests {
         });
         let stand_in = json!({"algorithms": ["RS256"]});
         let terms = json!({"transfers": {"t": transfer}, "introspection": {"r": ["read"]}, "stand_in": stand_in});
-        let (terms, home): (Terms, _) =
-            (serde_json::from_value(terms).unwrap(), RegionId::new("eu").unwrap());
+        let terms: Terms = serde_json::from_value(terms).unwrap();
+        let home = RegionId::new("eu").unwrap();
         let client = "[[client]] # kept\nid = \"ours\"\ngrants = [\"token-exchange\"]\n";
         for before in
             ["", "import = [{ from = \"eu\", purposes = [\"audit\"] }]\n", "import = []\n"]

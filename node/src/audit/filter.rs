@@ -54,7 +54,8 @@ impl Filter {
         source: &Log,
         count: usize,
     ) -> Result<(Vec<(LogId, LogRecord)>, bool), CliError> {
-        let (period, mut found) = (period(self.since, self.until)?, Vec::new());
+        let period = period(self.since, self.until)?;
+        let mut found = Vec::new();
         source.read_each(async |logs, log| {
             let records = self.search(logs, log, &period, count + 1).await?;
             found.extend(records.into_iter().map(|record| (log, record)));

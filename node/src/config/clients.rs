@@ -324,8 +324,8 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
     }
     let list = auth.get_mut(HASHES).and_then(Item::as_array_mut).ok_or_else(missing)?;
     let new = Array::from_iter(hashes.iter().copied());
-    let (lines, decor) =
-        (format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n"), list.decor().clone());
+    let lines = format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n");
+    let decor = list.decor().clone();
     *list = new;
     *list.decor_mut() = decor;
     Ok(Edit { file: None, text: document.to_string(), lines, new_file: None })

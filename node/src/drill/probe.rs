@@ -192,7 +192,8 @@ impl Probe<'_> {
         };
         let options = [("resource", resource), ("scope", scope)];
         form.extend_pairs(options.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
-        let (authorization, body) = (Some(self.credentials.clone()), form.finish().into());
+        let authorization = Some(self.credentials.clone());
+        let body = form.finish().into();
         let sent =
             self.fetcher.post(&issuer.token, PostForm { authorization, body, is_question: true });
         let (status, body) = sent.await.map_err(|error| error.to_string())?;
@@ -225,10 +226,14 @@ impl Probe<'_> {
         node: &Connection,
         output: &mut Output<'_>,
     ) -> Result<(), CliError> {
-        let (began, runtime) = (Instant::now(), runtime()?);
-        let (mut counts, mut last, mut unreported) = (CallCounts::default(), None, 0);
+        let began = Instant::now();
+        let runtime = runtime()?;
+        let mut counts = CallCounts::default();
+        let mut last = None;
+        let mut unreported = 0;
         loop {
-            let (started, call) = (Instant::now(), runtime.block_on(self.call_serving()));
+            let started = Instant::now();
+            let call = runtime.block_on(self.call_serving());
             match node.send(&ReportProbeCall(call.clone())) {
                 Ok(ProbeReceipt { is_counted: false, verdict }) => {
                     counts.verdict = verdict;
@@ -249,8 +254,8 @@ impl Probe<'_> {
                 let region =
                     if call.is_by_stand_in { &self.stand_in.region } else { &self.home.region };
                 let served = || format!("the service accepts a token of {region}");
-                let (at, text) =
-                    (began.elapsed().as_secs(), call.fault.clone().unwrap_or_else(served));
+                let at = began.elapsed().as_secs();
+                let text = call.fault.clone().unwrap_or_else(served);
                 output.text(|out| writeln!(out, "{at:>5} s  {text}").and_then(|()| out.flush()))?;
             }
             last = Some(call);

@@ -197,7 +197,9 @@ impl Report {
         let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
         let failed = failed.map(|it| format!("{} Found: {}", it.requirement, it.finding));
         let faults = report.invalid_because.iter().cloned().chain(failed).collect();
-        let (drill, verdict, not_tested) = (report.drill, report.verdict, report.not_tested);
+        let drill = report.drill;
+        let verdict = report.verdict;
+        let not_tested = report.not_tested;
         let written =
             ReportOutput { drill, began_at, verdict, faults, not_tested, folder, signed_by };
         let shown = output.result(&written, |out| {

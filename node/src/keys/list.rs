@@ -61,7 +61,8 @@ impl ListedKey {
             KeyState::Retired(until) => ("retired", Some(until.seconds())),
             KeyState::Revoked(since) => ("revoked", Some(since.seconds())),
         };
-        let (purpose, kid) = (key.purpose.as_str(), base64url(key.kid.bytes()));
+        let purpose = key.purpose.as_str();
+        let kid = base64url(key.kid.bytes());
         Self { region: key.region, purpose, kid, state, at }
     }
 }

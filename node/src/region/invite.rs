@@ -127,7 +127,8 @@ impl Invite {
             && own.is_some_and(|(_, region)| {
                 region.profile.users.values().any(|users| *users != Users::All)
             });
-        let (to, fingerprint) = (to.display().to_string(), fingerprint(&invitation.identity));
+        let to = to.display().to_string();
+        let fingerprint = fingerprint(&invitation.identity);
         let written = json!({
             "region": name,
             "number": invitation.region.number.number(),

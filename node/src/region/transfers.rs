@@ -347,7 +347,8 @@ impl<'a> Borders<'a> {
         }
         writeln!(out, "| from | purposes | claims | scopes |\n|---|---|---|---|")?;
         for import in &self.imports {
-            let (purposes, claims) = (format_list(&import.purposes), format_list(&import.claims));
+            let purposes = format_list(&import.purposes);
+            let claims = format_list(&import.claims);
             let from = import.from;
             writeln!(out, "| {from} | {purposes} | {claims} | {} |", format_list(&import.scopes))?;
         }

@@ -153,7 +153,9 @@ fn write_configuration(
     names: &MachineNames,
 ) -> io::Result<()> {
     if let Some(header) = &configuration.revision {
-        let (number, at, operator) = (header.number, rfc3339(header.at), &header.operator);
+        let number = header.number;
+        let at = rfc3339(header.at);
+        let operator = &header.operator;
         writeln!(out, "revision {number} of {at}, by {operator}")?;
     }
     for (node, how) in &configuration.other_files {

@@ -53,7 +53,8 @@ pub(super) fn write_ledger(
         index(status.snapshot_index),
         index(status.purged_index),
     )?;
-    let (time, ago) = (status.replicated_time, now.since(status.replicated_time));
+    let time = status.replicated_time;
+    let ago = now.since(status.replicated_time);
     writeln!(out, "ledger time  {time} ({ago} s ago)")?;
     writeln!(out, "state        {}", status.state_digest)?;
     writeln!(out, "policy       {}, version {}", status.policy, status.policy_version)?;
@@ -65,7 +66,8 @@ pub(super) fn write_ledger(
     rows(out, status, names)?;
     writeln!(out)?;
     for log in &status.audit_logs {
-        let (region, ago) = (printable(&log.region), now.since(log.anchored_at));
+        let region = printable(&log.region);
+        let ago = now.since(log.anchored_at);
         let AuditLogStatus { anchored, witnessed, log, .. } = log;
         let anchored = count_with_noun(*anchored, "record");
         writeln!(
@@ -113,7 +115,8 @@ pub(super) fn write_verdict(
     let names = &overview.names();
     for NodeStatus { node, region, problem, .. } in &status.nodes {
         if let Some(problem) = problem {
-            let (region, problem) = (printable(region), printable(problem));
+            let region = printable(region);
+            let problem = printable(problem);
             let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
             let machine = names.label(&node.to_string());
             let region = if machine.contains('/') { String::new() } else { format!(" ({region})") };
@@ -155,7 +158,8 @@ fn place(node: NodeId, region: &str, names: &MachineNames) -> String {
 fn tables(status: &ClusterStatus) -> String {
     let shown = |table: &TableStatus| {
         let region = table.region.as_deref().map(|region| format!(" ({})", printable(region)));
-        let (name, region) = (printable(&table.table), region.unwrap_or_default());
+        let name = printable(&table.table);
+        let region = region.unwrap_or_default();
         format!("{name} {} % full{region}", table.percent())
     };
     let full = status.tables.iter().filter(|table| table.percent() >= PERCENT_LISTED);

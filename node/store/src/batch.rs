@@ -28,7 +28,8 @@ pub fn admit<'a>(
     batch: &'a [AppendItem],
     known: &BTreeSet<[u8; 32]>,
 ) -> AdmittedBatch<'a> {
-    let (mut admitted, mut used) = (AdmittedBatch::new(base, batch), BTreeSet::new());
+    let mut admitted = AdmittedBatch::new(base, batch);
+    let mut used = BTreeSet::new();
     for item in batch {
         let is_used = |it: &&ReplayEntry| known.contains(&it.key) || used.contains(&it.key);
         if let Some(ReplayEntry { key, .. }) = item.replays.iter().find(is_used) {

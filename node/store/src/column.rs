@@ -89,7 +89,8 @@ pub(super) fn to_outbox(row: OutboxColumns) -> Result<StoredRow, StoreError> {
     };
     let read = Revoke::from_bytes(&revocation).zip(state);
     let (revoke, state) = read.unwrap_or((UNREADABLE_REVOCATION, OutboxState::Pending));
-    let (mac, holder) = (RowMac::from_column(&mac), holder.cast_unsigned());
+    let mac = RowMac::from_column(&mac);
+    let holder = holder.cast_unsigned();
     Ok(StoredRow { key: OutboxKey { receipt, position }, revoke, mac, state, holder })
 }
 

@@ -238,7 +238,8 @@ impl ClaimStage {
 
 impl OwnLog {
     pub(super) const fn new(log: LogId, epoch: i64, started: i64, claims: i64) -> Self {
-        let (started, claims) = (AtomicI64::new(started), AtomicI64::new(claims));
+        let started = AtomicI64::new(started);
+        let claims = AtomicI64::new(claims);
         Self { log: AtomicU64::new(log.0), epoch, started, claims, end_key: Mutex::new(None) }
     }
 
@@ -278,7 +279,8 @@ impl<B: Backend> AuditLogStore for B {
 
     fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
         Box::pin(async move {
-            let (own, server) = (self.own(), self.server().await?);
+            let own = self.own();
+            let server = self.server().await?;
             let text = AssertSqlSafe(format!("{LOGS} WHERE log = $1"));
             let row = self.rows(OpenMode::Write, text, vec![log(own.id())]).await?.pop();
             let (stored, epoch) = row.map(column::to_log).transpose()?.unzip();
@@ -301,7 +303,8 @@ impl<B: Backend> AuditLogStore for B {
                  WHERE audit_log.writer_epoch <= $2 RETURNING size, frontier, claims",
                 B::STARTED
             );
-            let (own, LogClaim { server, .. }) = (self.own(), claim);
+            let own = self.own();
+            let LogClaim { server, .. } = claim;
             let values = vec![
                 log(claim.log),
                 Number(own.epoch),

@@ -253,7 +253,8 @@ impl<B: Backend> Store for B {
             let moment: Vec<(String,)> = self.rows(OpenMode::Read, B::MOMENT, Vec::new()).await?;
             let moment = moment.into_iter().next();
             let (until,) = moment.ok_or(StoreError::damaged("a row is missing"))?;
-            let (mut rows, until) = (Vec::new(), OutboxMoment(until));
+            let mut rows = Vec::new();
+            let until = OutboxMoment(until);
             let Some(since) = since.filter(|since| since.has_same_server(&until)) else {
                 return Ok(OutboxChanges { rows, until });
             };

@@ -139,7 +139,8 @@ impl<B: Backend> StreamStore for B {
 }
 
 fn to_position((log, next, mac): (i64, i64, Vec<u8>)) -> Result<StreamPosition, StoreError> {
-    let (log, mac) = (LogId(log.cast_unsigned()), RowMac::from_column(&mac));
+    let log = LogId(log.cast_unsigned());
+    let mac = RowMac::from_column(&mac);
     Ok(StreamPosition { log, next: column::to_seq(next)?, mac })
 }
 

@@ -52,7 +52,8 @@ pub async fn advance(
             edge.push_subtree(root.ok_or(altered)?, height);
             continue;
         }
-        let (tile, records) = (logs.tile(log, start / TILE_WIDTH).await?, start..size);
+        let tile = logs.tile(log, start / TILE_WIDTH).await?;
+        let records = start..size;
         let Some(entries) = tile.content.entries() else {
             return Err(StoreError::Deleted { records });
         };

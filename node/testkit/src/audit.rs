@@ -30,7 +30,8 @@ impl Log {
         runtime().block_on(async {
             let store = open(location, &binding, OpenMode::Read).await.unwrap();
             verify(store.as_ref(), None).await.unwrap();
-            let (mut records, mut personal) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut personal = 0;
             loop {
                 let from = u64::try_from(records.len()).unwrap();
                 let page = store.audit_page(from, PAGE_RECORDS_MAX).await.unwrap();

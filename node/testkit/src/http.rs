@@ -35,7 +35,8 @@ pub struct Answer {
 
 impl HttpRequest {
     pub fn new(method: &str, target: &str) -> Self {
-        let (headers, body) = (Vec::new(), Vec::new());
+        let headers = Vec::new();
+        let body = Vec::new();
         Self { method: method.to_owned(), target: target.to_owned(), headers, body }
     }
 

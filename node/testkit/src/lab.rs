@@ -76,7 +76,9 @@ impl Lab {
 
     /// A lab whose files are written.
     pub fn prepare_at(clock: LabClock, variation: Variation) -> Self {
-        let (clock, pages, trap) = (Arc::new(clock), Pages::start(), Pages::start());
+        let clock = Arc::new(clock);
+        let pages = Pages::start();
+        let trap = Pages::start();
         let time = Arc::clone(&clock);
         let parties = Parties::new(pages.url(""), trap.url("/keys"), move || time.seconds());
         for (path, keys) in parties.keys.issuer_key_sets() {
@@ -197,7 +199,8 @@ impl Lab {
         let answers: Vec<Answer> = cases.iter().map(|case| self.send(case.request())).collect();
         let log = self.stop();
         let mut failures: Vec<String> = Vec::new();
-        let (mut ids, mut counted) = (BTreeSet::new(), BTreeMap::<&str, u64>::new());
+        let mut ids = BTreeSet::new();
+        let mut counted = BTreeMap::<&str, u64>::new();
         let mut recorded = u64::try_from(others).unwrap();
         for (case, answer) in cases.iter().zip(&answers) {
             failures.extend(case.judge(answer));

@@ -52,7 +52,8 @@ pub fn configuration(directory: &Path) -> LoadedConfig {
             saved_document(&directory.join(cluster_settings(&region).unwrap().directory)).unwrap()
         }
     };
-    let (directory, state) = (directory.to_owned(), directory.join("state"));
+    let state = directory.join("state");
+    let directory = directory.to_owned();
     let sources = Sources { region, federation, directory, state, files: None };
     LoadedConfig { source: None, ..sources.compile().unwrap_or_else(|e| panic!("{e:#?}")) }
 }

@@ -92,7 +92,8 @@ impl Pages {
 }
 
 fn serve(mut stream: TcpStream, shelf: &Mutex<PageStore>) -> std::io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(stream.try_clone()?), String::new());
+    let mut reader = BufReader::new(stream.try_clone()?);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
     let length = head.to_lowercase().split_once("content-length: ").map_or(0, |(_, rest)| {
         rest.split("\r\n").next().and_then(|length| length.parse().ok()).unwrap_or_default()

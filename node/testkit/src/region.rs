@@ -133,7 +133,8 @@ pub fn write(directory: &Path, files: &RegionFiles) {
 
 impl Variation {
     pub(crate) fn files(&self, parties: &Parties) -> RegionFiles {
-        let (mut files, providers) = (RegionFiles::lab(parties), parties.provider(""));
+        let mut files = RegionFiles::lab(parties);
+        let providers = parties.provider("");
         let global = format!("issuer = \"{providers}/global\"\n");
         if let Some(keys) = &self.keys {
             let software =

@@ -32,7 +32,8 @@ fn unknown_error_id_is_reported() {
 #[test]
 fn new_secret_matches_its_printed_hash() {
     let made = exequatur(["config", "add-client", "gateway", "--print", "--output", "json"]).json();
-    let (secret, hash) = (made["client_secret"].as_str().unwrap(), &made["secret_sha256"]);
+    let secret = made["client_secret"].as_str().unwrap();
+    let hash = &made["secret_sha256"];
     assert_eq!(secret.len(), 43);
     let old = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
     let region = Region::with(&REGION.replace(old, hash.as_str().unwrap()));

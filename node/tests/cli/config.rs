@@ -229,7 +229,8 @@ fn large_conditions_are_accepted_up_to_limits_that_the_check_names() {
     // These are 64,980 bytes. Each alternative is one level deeper than the next one.
     let text = check(&policy(50).repeat(45)).done();
     assert!(text.contains("ok: region `eu-central`"), "{text}");
-    let (open, close) = ("(".repeat(10_000), ")".repeat(10_000));
+    let open = "(".repeat(10_000);
+    let close = ")".repeat(10_000);
     let nested = format!("forbid (principal, action, resource) when {{ {open}true{close} }};\n");
     for (policies, message) in [
         (policy(50).repeat(46), "the text is longer than 65536 bytes"),

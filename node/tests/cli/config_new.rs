@@ -23,7 +23,8 @@ fn key_set() -> Value {
 fn issuer(path: &str, metadata: impl Fn(&str) -> Value) -> String {
     let pages = Pages::start();
     let url = pages.url(path);
-    let (base, metadata) = (path.trim_end_matches('/'), metadata(&url));
+    let base = path.trim_end_matches('/');
+    let metadata = metadata(&url);
     pages.put(&format!("{base}/.well-known/openid-configuration"), &metadata);
     if let Some(keys) = metadata["jwks_uri"].as_str().and_then(|it| it.strip_prefix(&pages.url("")))
     {
@@ -102,7 +103,8 @@ impl Desk {
     }
 
     fn generate(&self, more: &[&str]) -> Answer {
-        let (token, to) = (self.path("token"), self.path("eu"));
+        let token = self.path("token");
+        let to = self.path("eu");
         exequatur(
             [&["config", "new", "--token", &token, "--to", &to, "--output", "json"], more].concat(),
         )
@@ -115,8 +117,9 @@ impl Desk {
     /// Requires that the written files pass the check and accept the token. Returns the region file.
     fn require_accepted(&self, answer: &Answer, name: &str) -> String {
         assert_eq!(answer.code, Some(0), "{name}: {}", answer.err);
-        let (config, token, keys) =
-            (self.path("eu/region.toml"), self.path("token"), self.path("keys"));
+        let config = self.path("eu/region.toml");
+        let token = self.path("token");
+        let keys = self.path("keys");
         let checked = exequatur(["config", "check", "--config", &config]).done();
         let placeholders = checked.matches("warning: this value is a placeholder").count();
         assert_eq!(checked.matches("warning: ").count(), placeholders, "{name}: {checked}");
@@ -142,7 +145,8 @@ impl Desk {
 #[test]
 fn for_every_example_of_every_preset_the_files_accept_the_token() {
     for (preset, case, _) in examples::EXAMPLES {
-        let (example, name) = (example(preset, case), format!("{preset} {case}"));
+        let example = example(preset, case);
+        let name = format!("{preset} {case}");
         let desk = Desk::new(&example, &json!({}));
         let answer = desk.generate_offline();
         desk.require_accepted(&answer, &name);
@@ -250,7 +254,8 @@ fn check_reads_the_files_of_keys_and_tokens() {
 fn an_assertion_for_a_service_behind_a_server_can_be_tried() {
     let desk = Desk::new(&example("keycloak", "access_person"), &json!({}));
     let written = desk.require_accepted(&desk.generate_offline(), "keycloak");
-    let (config, token) = (desk.path("eu/region.toml"), desk.path("token"));
+    let config = desk.path("eu/region.toml");
+    let token = desk.path("token");
     let transfer = "[[transfer]]\nid = 'p'\nto = 'https://login.partner.example'\n\
                     clients = { gateway = 'g' }\npurposes = ['travel']\nowner = 'office'\n\
                     legal_basis = { code = 'contract' }\nlimits = { expires = 2027-12-31 }\n\

@@ -39,7 +39,8 @@ fn a_second_node_waits_until_the_first_has_ended() {
 
 #[test]
 fn a_region_moves_from_sqlite_to_postgresql() {
-    let (region, url) = (Region::new(), database("moved"));
+    let region = Region::new();
+    let url = database("moved");
     region.run(&["init"]).done();
     let copy = ["node", "copy-store", "--to", &url];
     let mut node = region.serve();
@@ -69,7 +70,8 @@ fn a_region_moves_from_sqlite_to_postgresql() {
 #[test]
 fn another_key_store_does_not_take_the_secrets_from_running_nodes() {
     let url = database("resealed");
-    let (region, other) = (region(&url), files(&url));
+    let region = region(&url);
+    let other = files(&url);
     let [copy, first, second] =
         ["copy", "first", "second"].map(|it| region.path(it).display().to_string());
     region.run(&["backup", &copy, "--shares", &first, &second]).done();
@@ -86,7 +88,8 @@ fn a_node_whose_log_was_taken_over_ends_by_itself() {
     let region = region(&url);
     let mut node = region.serve();
     execute(&url, "UPDATE audit_log SET writer_epoch = writer_epoch + 1");
-    let (code, said) = (node.ended().code(), node.log());
+    let code = node.ended().code();
+    let said = node.log();
     assert_eq!(code, Some(1), "{said}");
     // The writer notices it first if it has a record to write.
     let causes = ["another node has taken over `postgres://", "took over this audit log"];
@@ -116,7 +119,8 @@ fn a_region_begins_only_while_its_database_answers() {
 
 #[test]
 fn a_region_stays_on_sqlite_if_the_server_is_away() {
-    let (region, (url, mut relay)) = (Region::new(), relayed_database("target"));
+    let region = Region::new();
+    let (url, mut relay) = relayed_database("target");
     region.run(&["init"]).done();
     relay.close();
     let copy = ["node", "copy-store", "--to", &url];

@@ -45,7 +45,8 @@ fn a_changed_key_of_the_region_is_named_with_both_values() {
 
 #[test]
 fn a_change_of_what_other_regions_approve_is_named() {
-    let (old, new) = (Region::new(), Region::new());
+    let old = Region::new();
+    let new = Region::new();
     for (text, expected) in [
         (REGION.replace("[\"eu\"]", "[\"eu\", \"uk\"]"), "whose /region is \"eu\" or \"uk\""),
         (REGION.replace("127.0.0.1:8443", "127.0.0.1:8444"), "region.issuer"),
@@ -88,7 +89,8 @@ fn another_content_of_a_named_file_is_named() {
         (at_provider("ca_file = \"named\""), ["a", "b"].map(|name| Authority::new(name).pem)),
         (format!("{REGION}\n[[condition]]\nid = \"x\"\nfile = \"named\"\n"), policies),
     ] {
-        let (old, new) = (Region::with(&text), Region::with(&text));
+        let old = Region::with(&text);
+        let new = Region::with(&text);
         old.file("named", &contents[0]);
         new.file("named", &contents[0]);
         assert_eq!(diff(&old, &new), EQUAL);
@@ -101,7 +103,8 @@ fn another_content_of_a_named_file_is_named() {
 #[test]
 fn unreadable_ca_files_never_compare_equal() {
     let text = at_provider("ca_file = \"named\"");
-    let (old, new) = (Region::with(&text), Region::with(&text));
+    let old = Region::with(&text);
+    let new = Region::with(&text);
     fs::write(new.path("named"), "1234").unwrap();
     let said = diff(&old, &new);
     assert!(said.starts_with("not compared") && !said.contains("fingerprint"), "{said}");
@@ -110,7 +113,8 @@ fn unreadable_ca_files_never_compare_equal() {
 
 #[test]
 fn no_control_character_of_a_file_reaches_the_terminal() {
-    let (old, new) = (Region::new(), Region::new());
+    let old = Region::new();
+    let new = Region::new();
     for (escape, raw) in
         [("\\u001b[2K", "\u{1b}"), ("\\r", "\r"), ("\\u202e", "\u{202e}"), ("\\n", "\nx")]
     {

@@ -184,7 +184,8 @@ mod long {
 
     #[test]
     fn a_node_that_still_publishes_a_revoked_key_must_be_restarted() {
-        let (pages, operations) = (Pages::start(), free_port().unwrap());
+        let pages = Pages::start();
+        let operations = free_port().unwrap();
         let region = region(operations);
         let _node = region.serve();
         // With this file the node records the revocation, and `pages` shows its JWK set.

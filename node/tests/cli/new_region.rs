@@ -50,7 +50,8 @@ fn invite(from: &Region, name: &str, issuer: &str, more: &[&str]) -> Answer {
 fn invited(invite: &Path, change: impl Fn(String) -> String) -> Region {
     let region = Region::new();
     fs::remove_file(region.path("region.toml")).unwrap();
-    let (invite, to) = (invite.to_str().unwrap(), region.path(""));
+    let invite = invite.to_str().unwrap();
+    let to = region.path("");
     crate::exequatur(["config", "new", "--invite", invite, "--to", to.to_str().unwrap()]).done();
     let is_port =
         |line: &&str| ["public", "operations", "peer"].iter().any(|it| line.starts_with(it));
@@ -152,7 +153,8 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
         assert!(!host.path(&format!("{name}.invite")).exists());
     }
     invite(&host, "us-east", ISSUER, &[]).done();
-    let (file, forged) = (host.path("us-east.invite"), host.path("forged.invite"));
+    let file = host.path("us-east.invite");
+    let forged = host.path("forged.invite");
     let mut changed = RegionInvite::open(&fs::read(&file).unwrap()).unwrap();
     changed.invitation.expires_at =
         changed.invitation.expires_at.plus(exequatur_core::time::Ttl::from_seconds(1));
@@ -228,7 +230,8 @@ fn a_region_file_joins_only_the_region_from_whose_invite_it_was_written() {
     });
     for (file, fingerprint) in [&genuine, &forged] {
         let directory = tempfile::tempdir().unwrap();
-        let (file, to) = (file.to_str().unwrap(), directory.path().to_str().unwrap());
+        let file = file.to_str().unwrap();
+        let to = directory.path().to_str().unwrap();
         let said = crate::exequatur(["config", "new", "--invite", file, "--to", to]).done();
         assert!(said.contains(fingerprint), "{said}");
     }

@@ -96,9 +96,11 @@ impl Running {
 
 #[test]
 fn the_commands_of_the_guide_work_in_their_order() {
-    let (lab, page) = (Running::start(), include_str!("../../docs/changes.md"));
+    let lab = Running::start();
+    let page = include_str!("../../docs/changes.md");
     let add_rule = |id: &str| lab.write(&(lab.text() + &CLOSED.replace("closed", id)));
-    let (mut said, mut commands) = (String::new(), 0);
+    let mut said = String::new();
+    let mut commands = 0;
     for line in page.lines() {
         if line.starts_with("revision ") && line.contains(" is in force on ") {
             let expected = line.replace("3 of 3 running machines", "1 of 1 running machine");
@@ -125,7 +127,8 @@ fn the_commands_of_the_guide_work_in_their_order() {
         let answer = lab.run(&words);
         // The region's provider cannot be reached from here.
         assert_eq!(answer.code, Some(if command == "status" { 4 } else { 0 }), "{}", answer.err);
-        (said, commands) = (answer.out, commands + 1);
+        said = answer.out;
+        commands = commands + 1;
     }
     assert_eq!((commands, lab.revision()), (14, 9));
 }
@@ -231,7 +234,8 @@ fn a_broken_rule_is_rolled_back_and_then_repaired() {
 #[test]
 fn the_tokens_of_a_removed_client_end() {
     let lab = Running::start();
-    let (before, secret) = (lab.text(), lab.add_client("billing"));
+    let before = lab.text();
+    let secret = lab.add_client("billing");
     assert_eq!(lab.token("billing", &secret).status, 200);
     lab.write(&before);
     assert!(lab.run(&["apply", "--yes"]).done().contains("the tokens of `billing` end"));
@@ -343,7 +347,8 @@ fn a_candidate_is_compared_shared_and_withdrawn() {
 #[test]
 fn a_watch_applies_changes_but_undoes_no_rollback_and_restores_no_secret() {
     let mut lab = Running::start();
-    let (first, secret) = (lab.text(), lab.add_client("billing"));
+    let first = lab.text();
+    let secret = lab.add_client("billing");
     let good = lab.text();
     lab.write(&format!("{good}{CLOSED}"));
     lab.node.signal(Signal::HUP);

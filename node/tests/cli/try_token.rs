@@ -281,7 +281,8 @@ fn output_shows_exported_and_imported_claims() {
     (claims["home_region"], claims["acr"]) = (json!("eu"), json!("urn:example:mfa"));
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &claims));
     let file = |name: &str| format!("{}/../region-configs/{name}.toml", env!("CARGO_MANIFEST_DIR"));
-    let (here, there) = (file("eu-central"), file("us-east"));
+    let here = file("eu-central");
+    let there = file("us-east");
     let try_to = |more: &[&str]| {
         let document = here.replace("eu-central.toml", "federation.json");
         let words =

@@ -49,8 +49,10 @@ impl World {
 fn a_border_carries_only_what_both_regions_have_approved() {
     let mut world = World::form_with(Plan::PRODUCT, |_| ());
     world.lab.sites[HOME].node.environment.push(("EXEQUATUR_OPERATOR".into(), OPERATOR.into()));
-    let (lab, home) = (&world.lab, REGIONS[HOME].name);
-    let (with, without) = ("claims      = [\"email_domain\"]", "claims      = []");
+    let lab = &world.lab;
+    let home = REGIONS[HOME].name;
+    let with = "claims      = [\"email_domain\"]";
+    let without = "claims      = []";
     add_transfer_rule(lab, HOME, "support", OTHER);
     lab.edit(HOME, |text| format!("{}# {COMMENT}\n", text.replace(with, without)));
     prepare(lab);

@@ -33,7 +33,8 @@ pub(super) fn assert_saved(answer: &Answer) {
 /// Has the first region pass logouts on to the second, and the second back to the first.
 pub(super) fn forward(lab: &Lab) {
     for (from, to) in [(0, 1), (1, 0)] {
-        let (name, address) = (REGIONS[to].name, lab.sites[to].public());
+        let name = REGIONS[to].name;
+        let address = lab.sites[to].public();
         let line = format!("forward_logouts = {{ {name} = \"http://{address}/logout\" }}\n");
         lab.edit(from, |text| text.replacen("\n[[claim]]", &format!("{line}\n[[claim]]"), 1));
     }

@@ -206,8 +206,10 @@ impl World {
         let answer = self.get_public(node, &format!("/statuslists/{}", status.list));
         let answer = answer.ok().filter(|answer| answer.status == 200)?;
         let claims = payload_of(&answer.body);
-        let (bits, lst) = (&claims["status_list"]["bits"], &claims["status_list"]["lst"]);
-        let (bits, lst) = (bits.as_u64().unwrap(), lst.as_str().unwrap());
+        let bits = &claims["status_list"]["bits"];
+        let lst = &claims["status_list"]["lst"];
+        let bits = bits.as_u64().unwrap();
+        let lst = lst.as_str().unwrap();
         let array = StatusArray::decode(bits, lst, ARRAY_BYTES_MAX).unwrap();
         let marked = array.status(status.index.into()) == Some(1);
         Some((claims, marked))
@@ -386,7 +388,8 @@ mod long {
     #[test]
     fn operator_logs_out_blocks_and_unblocks_a_person() {
         let world = World::form();
-        let (barbara, grace) = (world.exchange(0, "barbara"), world.exchange(0, "grace"));
+        let barbara = world.exchange(0, "barbara");
+        let grace = world.exchange(0, "grace");
         // Only the home region can, and only by the value that its provider names.
         for (node, value, why) in [
             (1, "barbara", "belongs to `ap-southeast` or `eu-central`"),
@@ -441,7 +444,8 @@ mod long {
     #[test]
     fn operator_revokes_tokens_lists_and_clients() {
         let world = World::form();
-        let (first, second) = (world.exchange(1, "ada"), world.exchange(1, "grace"));
+        let first = world.exchange(1, "ada");
+        let second = world.exchange(1, "grace");
         world.operate(1, &first.token, &["token", "--from", "value"]).done();
         assert!(!world.is_active(1, &first) && world.is_active(1, &second));
         let list = second.status.list.to_string();

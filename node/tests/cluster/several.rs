@@ -12,7 +12,8 @@ use crate::harness::postgres::database;
 #[test]
 fn peer_node_delivers_revocations_of_a_dead_node() {
     let (mut world, second) = World::form_with_second_machine(Plan::DRIVEN, &database("several"));
-    let (ada, grace) = (world.exchange(0, "ada"), world.exchange(second, "grace"));
+    let ada = world.exchange(0, "ada");
+    let grace = world.exchange(second, "grace");
     assert!(world.is_active(second, &ada) && world.is_active(0, &grace));
     for node in [0, second] {
         let site = &world.lab.sites[node];

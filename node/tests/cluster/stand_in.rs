@@ -495,7 +495,8 @@ mod long {
             let at = began + after;
             json!({"client": CLIENT, "at": at, "served": served})
         };
-        let (observed, out) = (file("observed.jsonl"), file("confirmed"));
+        let observed = file("observed.jsonl");
+        let out = file("confirmed");
         let confirm = ["report", "--out", &out, "--clients", &observed];
         std::fs::write(&observed, format!("{}\n{{}}\n", seen(0.5, false))).unwrap();
         assert!(drill(&confirm).refused(1).contains("observed.jsonl`, line 2: "));

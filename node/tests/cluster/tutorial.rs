@@ -126,7 +126,8 @@ pub(super) fn exchange(host: Ipv4Addr) -> Result<String, String> {
 impl Tutorial {
     /// Follows the page until the drill. Returns the requests that have failed.
     pub(super) fn set_up() -> (Self, Vec<String>) {
-        let (host, page) = (loopback_host(0), root().join("node/docs/tutorial.md"));
+        let host = loopback_host(0);
+        let page = root().join("node/docs/tutorial.md");
         let mut tutorial = Self {
             jobs: BTreeMap::new(),
             started: Vec::new(),
@@ -188,7 +189,8 @@ impl Tutorial {
     fn shell(&self, line: &str) -> Command {
         let programs = [Path::new(env!("CARGO_BIN_EXE_exequatur")), &exequatur_dev()]
             .map(|program| program.parent().unwrap().display().to_string());
-        let (file, mut shell) = (self.path("shell"), Command::new("bash"));
+        let file = self.path("shell");
+        let mut shell = Command::new("bash");
         let state = fs::read_to_string(&file).unwrap_or_default();
         let keep = format!("{{ export -p; echo \"cd $PWD\"; }} > {}", file.display());
         shell.args(["-c", &format!("{state}set -a; {line}; code=$?; {keep}; exit $code")]);
@@ -216,7 +218,8 @@ impl Tutorial {
     }
 
     fn enter(&mut self, line: &str, shown: &[&str]) {
-        let (line, is_counted) = (self.complete(line), line.starts_with("exequatur "));
+        let is_counted = line.starts_with("exequatur ");
+        let line = self.complete(line);
         self.effort.commands += usize::from(is_counted);
         self.effort.copied_files += usize::from(line.starts_with("cp "));
         if let Some(number) = line.strip_prefix("kill -KILL %") {

@@ -22,7 +22,8 @@ pub(crate) fn paths(extensions: &[&str]) -> Vec<PathBuf> {
 fn collect(directory: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         if entry.file_type().unwrap().is_dir() {
             if !NOT_OURS.iter().any(|skipped| name == *skipped) {
                 collect(&path, extensions, found);

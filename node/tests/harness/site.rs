@@ -105,7 +105,8 @@ impl Site {
 
     /// Puts the database elsewhere, from the next start on.
     pub(crate) fn set_store(&self, url: &str) {
-        let (file, before) = (self.path("region.toml"), self.store().unwrap());
+        let file = self.path("region.toml");
+        let before = self.store().unwrap();
         let text = fs::read_to_string(&file).unwrap();
         fs::write(file, text.replacen(&before, url, 1)).unwrap();
     }
@@ -157,7 +158,8 @@ impl Site {
 
     /// What a certificate calls the node, once `init` has run.
     pub(crate) fn uri(&self) -> String {
-        let (federation, id) = (&self.node.file.federation, self.id().unwrap());
+        let federation = &self.node.file.federation;
+        let id = self.id().unwrap();
         format!("spiffe://{federation}/region/{}/node/{id}", self.region().name)
     }
 

@@ -208,7 +208,8 @@ softhsm_test!(
         ));
         assert!(made.unwrap().iter().any(|key| key.starts_with("identity ES256 ")));
         let membership = Membership::from_config(&configured).unwrap();
-        let (keys, entropy) = (open_key_store(&configured, &seams()).unwrap(), seams().entropy);
+        let keys = open_key_store(&configured, &seams()).unwrap();
+        let entropy = seams().entropy;
         let made = initialise_identity(&membership, keys.as_ref(), entropy.as_ref());
         let made = runtime.block_on(made).unwrap();
         assert!(made.made && made.ticket.verify(&made.region));

@@ -63,7 +63,8 @@ fn searching_makes_nothing(open: KeyStoreOpener<'_>) {
 fn the_oldest_key_is_replaced(open: KeyStoreOpener<'_>) {
     let store = open();
     let make = || store.create(Purpose::Response, Algorithm::Es256, MADE_AT).unwrap();
-    let [oldest, spare] = [make(), make()];
+    let oldest = make();
+    let spare = make();
     store.destroy(oldest.key_id()).unwrap();
     let newest = make();
     for store in [&*store, &*open()] {
@@ -98,7 +99,8 @@ fn key_is_found_after_reopening(open: KeyStoreOpener<'_>, algorithm: Algorithm) 
 
 /// A new key is newer than all, whatever the clocks of their makers say.
 fn keys_follow_each_other(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
-    let (store, purpose) = (open(), Purpose::StatusList);
+    let store = open();
+    let purpose = Purpose::StatusList;
     let times = [3_000, 1_000, 2_000].map(UnixTime::from_seconds);
     let made = times.map(|at| store.create(purpose, algorithm, at).unwrap().key_id().clone());
     let held = |store: &dyn KeyStore| {
@@ -106,7 +108,9 @@ fn keys_follow_each_other(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
         held.map(|key| (key.made_at.seconds(), key.signer.key_id().clone())).collect::<Vec<_>>()
     };
     let [first, second, third] = made;
-    let (oldest, middle, newest) = ((3_000, first), (3_001, second), (3_002, third));
+    let oldest = (3_000, first);
+    let middle = (3_001, second);
+    let newest = (3_002, third);
     for store in [&*store, &*open()] {
         assert_eq!(held(store), [oldest.clone(), middle.clone(), newest.clone()]);
         assert_eq!(*store.find(purpose, algorithm).unwrap().unwrap().key_id(), newest.1);
@@ -188,7 +192,8 @@ fn many_signatures_are_made_at_once(open: KeyStoreOpener<'_>) {
 
 fn sealed_secrets_open_only_unchanged(open: KeyStoreOpener<'_>) {
     let [region, other] = ["eu-central", "us-east"].map(|name| RegionId::new(name).unwrap());
-    let (mut secrets, entropy) = (Secrets::default(), SystemEntropy::default());
+    let mut secrets = Secrets::default();
+    let entropy = SystemEntropy::default();
     secrets.add("pairwise", SECRET);
     let [sealed, again] =
         [(); 2].map(|()| secrets.seal(open().wrapper(), &region, 7, &entropy).unwrap());

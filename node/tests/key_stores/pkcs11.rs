@@ -218,7 +218,8 @@ softhsm_test!(recreated_key_with_same_label_is_not_used, |lab| {
 });
 
 softhsm_test!(a_lost_wrapping_key_is_reported_and_not_replaced, |lab| {
-    let (store, region) = (lab.open(), lab.config().region);
+    let store = lab.open();
+    let region = lab.config().region;
     let sealed = Secrets::default().seal(store.wrapper(), &region, 1, &*Lab::entropy()).unwrap();
     let open = || Secrets::open(store.wrapper(), &region, 1, &sealed).unwrap();
     let secrets = open().unwrap();

@@ -107,7 +107,8 @@ fn each_alert_names_real_metrics_and_a_runbook_step() {
             assert!(RefusalId::find(outcome).is_some(), "{name}: no refusal is `{outcome}`");
         }
         // Another test checks that the links of the page lead to headings.
-        let (alert, step) = (format!("`{name}`"), format!("({runbook})"));
+        let alert = format!("`{name}`");
+        let step = format!("({runbook})");
         let is_listed = page.lines().any(|line| line.contains(&alert) && line.contains(&step));
         assert!(is_listed, "production.md does not list {alert} with {step}");
     }

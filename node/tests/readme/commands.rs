@@ -11,7 +11,8 @@ use super::harness::repository::{paths, root};
 #[test]
 fn the_program_knows_every_command_of_the_documentation() {
     let program = program();
-    let (mut commands, mut unknown) = (0, Vec::new());
+    let mut commands = 0;
+    let mut unknown = Vec::new();
     for path in paths(&["md"]) {
         let text = fs::read_to_string(&path).unwrap();
         let page = path.strip_prefix(root()).unwrap().display();
@@ -55,7 +56,9 @@ fn program() -> Command {
 /// Returns the commands of the program in the blocks and sentences of a page.
 fn shown(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
-    let (mut found, mut sentences, mut is_block) = (Vec::new(), String::new(), false);
+    let mut found = Vec::new();
+    let mut sentences = String::new();
+    let mut is_block = false;
     for line in text.lines() {
         if line.trim_start().starts_with("```") {
             is_block = !is_block;

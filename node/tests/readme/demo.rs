@@ -56,7 +56,8 @@ fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
     drop(command);
     let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
     let story: Vec<String> = lines.by_ref().take_while(|it| !it.starts_with("Next: ")).collect();
-    let (text, next) = (story.join("\n"), lines.next().unwrap_or_else(|| panic!("{story:#?}")));
+    let text = story.join("\n");
+    let next = lines.next().unwrap_or_else(|| panic!("{story:#?}"));
     assert!(story.len() + 2 <= 70, "{text}");
     let mut rest = text.as_str();
     let parts = ["see of one user", "refuses the", "no command", ", as at home", "login_revoked"];

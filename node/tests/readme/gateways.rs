@@ -25,7 +25,8 @@ use super::{
 
 #[test]
 fn the_steps_on_the_page_protect_a_service_behind_nginx() {
-    let (region, gateway) = (free_port().unwrap(), free_port().unwrap());
+    let region = free_port().unwrap();
+    let gateway = free_port().unwrap();
     let service = Pages::start();
     service.put("/", &json!({ "orders": [] }));
     let scratch = install(region, gateway);
@@ -76,7 +77,8 @@ fn the_steps_on_the_page_protect_a_service_behind_nginx() {
 #[test]
 fn the_region_on_the_page_has_other_keys_in_each_run() {
     let [first, second] = [(); 2].map(|()| {
-        let (region, unused) = (free_port().unwrap(), free_port().unwrap());
+        let region = free_port().unwrap();
+        let unused = free_port().unwrap();
         let scratch = install(region, unused);
         let mut shell = command(scratch.path());
         shell.args(["sh", "-c", ". ./region.sh; wait"]);

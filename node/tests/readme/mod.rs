@@ -195,7 +195,8 @@ fn run(
     let mut wrong = Vec::new();
     let code = ended.status.code().unwrap_or(-1);
     if code != shown.exit {
-        let (words, exit) = (shown.words, shown.exit);
+        let words = shown.words;
+        let exit = shown.exit;
         wrong.push(format!("`{words}` exits with {code} and not {exit}:\n{written}"));
     }
     for pattern in &shown.output {

@@ -22,8 +22,8 @@ fn clients_get_tokens_and_the_feed_through_nginx() {
     let directory = directory.path();
     let authority = certify(directory);
     let (_node, [public, _]) = node(directory, false);
-    let (listen, file) =
-        (free_port().unwrap(), |name: &str| directory.join(name).display().to_string());
+    let listen = free_port().unwrap();
+    let file = |name: &str| directory.join(name).display().to_string();
     let site = configured(
         "nginx",
         &[
@@ -82,8 +82,8 @@ mod long {
 
 /// Starts a node with TLS or plain HTTP. Returns its public and its operations address.
 fn node(directory: &Path, tls: bool) -> (Process, [SocketAddr; 2]) {
-    let (file, tables) =
-        (require(RegionFile::new(REGIONS[0], NO_ISSUER)), files::tables(REGIONS[0]));
+    let file = require(RegionFile::new(REGIONS[0], NO_ISSUER));
+    let tables = files::tables(REGIONS[0]);
     let addresses = [file.public, file.operations];
     let mut sites = [Site::new(directory, RegionFile { peer: None, tls, tables, ..file })];
     site::form(&mut sites);

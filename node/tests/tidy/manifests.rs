@@ -162,7 +162,8 @@ fn federation_crates_have_no_io_dependencies() {
 fn crates_below(name: &str) -> Vec<String> {
     let workspace: Table = file("Cargo.toml").text.parse().unwrap();
     let path = |name: &str| workspace["workspace"]["dependencies"][name].get("path")?.as_str();
-    let (mut found, mut open) = (Vec::new(), vec![name.to_owned()]);
+    let mut found = Vec::new();
+    let mut open = vec![name.to_owned()];
     while let Some(name) = open.pop() {
         let manifest = file(&format!("{}/Cargo.toml", path(&name).unwrap()));
         for Dependency { name, .. } in dependencies(&manifest) {
@@ -208,8 +209,8 @@ fn members_take_dependencies_and_lints_from_the_workspace() {
 #[test]
 fn unsafe_crate_keeps_all_other_lints() {
     let manifest = |path: &str| -> Table { file(path).text.parse().unwrap() };
-    let (workspace, own) =
-        (manifest("Cargo.toml"), manifest(&format!("{UNSAFE_CALLS}/Cargo.toml")));
+    let workspace = manifest("Cargo.toml");
+    let own = manifest(&format!("{UNSAFE_CALLS}/Cargo.toml"));
     for (tool, lints) in workspace["workspace"]["lints"].as_table().unwrap() {
         for (name, level) in lints.as_table().unwrap() {
             let is_kept = own["lints"][tool].get(name) == Some(level);

@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn the_flag_of_the_caller_decides_only_for_a_parent_based_sampler() {
-        let [low, high] = [1, u128::MAX];
+        let low = 1;
+        let high = u128::MAX;
         for (follows_parent, ratio, trace, flags, expected) in [
             (true, 0.01, low, None, true),
             (true, 0.01, high, None, false),

@@ -148,7 +148,9 @@ fn rule(line: &str) -> Option<Rule> {
         Some(("delay_ms", time)) => Fault::Delay(Duration::from_millis(time.parse().ok()?)),
         _ => return None,
     };
-    let (every, times, until) = (1, u64::MAX, None);
+    let every = 1;
+    let times = u64::MAX;
+    let until = None;
     let mut rule = Rule { function, fault, every, times, until, seen: 0, broken: 0 };
     for word in words {
         match word.split_once('=')? {
@@ -172,7 +174,8 @@ mod tests {
 
     #[test]
     fn fault_line_breaks_the_named_calls() {
-        let (gone, none) = (Some(Fault::Return(0x30)), None);
+        let gone = Some(Fault::Return(0x30));
+        let none = None;
         assert_eq!(faults("C_Sign return=0x30", 3), [gone, gone, gone]);
         assert_eq!(faults("C_Sign return=0x30 times=1", 3), [gone, none, none]);
         assert_eq!(faults("C_Sign return=0x30 every=2", 4), [none, gone, none, gone]);

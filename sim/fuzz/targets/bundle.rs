@@ -11,7 +11,8 @@ use libfuzzer_sys::fuzz_target;
 const SEPARATOR: &[u8] = b"=====";
 
 fuzz_target!(|input: &[u8]| {
-    let (mut parts, mut rest) = (Vec::new(), input);
+    let mut parts = Vec::new();
+    let mut rest = input;
     while let Some(at) = rest.windows(SEPARATOR.len()).position(|it| it == SEPARATOR) {
         parts.push(&rest[..at]);
         rest = &rest[at + SEPARATOR.len()..];

@@ -127,7 +127,9 @@ impl Size {
 }
 
 fn colons_outside_strings(json: &[u8]) -> usize {
-    let (mut colons, mut inside, mut escaped) = (0, false, false);
+    let mut colons = 0;
+    let mut inside = false;
+    let mut escaped = false;
     for byte in json {
         match (inside, escaped, byte) {
             (true, true, _) => escaped = false,

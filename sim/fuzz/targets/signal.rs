@@ -35,7 +35,8 @@ static POLICY: LazyLock<RegionPolicy> =
 
 fuzz_target!(|text: &str| {
     let Ok(payload) = parse_object(text.as_bytes()) else { return };
-    let (stream, input) = (all_streams(&POLICY).next().unwrap(), json!(payload).to_string());
+    let stream = all_streams(&POLICY).next().unwrap();
+    let input = json!(payload).to_string();
     for protocol in [Protocol::SecurityEvent, Protocol::GlobalRevocation(text)] {
         let Ok(signal) = stream.read(protocol, &payload, NOW.into()) else { continue };
         let acting = EVENT_TYPES.iter().filter(|(.., effect)| *effect != EventEffect::None);

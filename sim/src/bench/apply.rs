@@ -58,7 +58,8 @@ impl Arguments {
         let mut outcomes = Vec::new();
         for program in &run.programs {
             let server = PostgresServer::start_primary()?;
-            let (database, keep_files) = (Some(server.url()), run.keep_files);
+            let database = Some(server.url());
+            let keep_files = run.keep_files;
             let setup = Setup { database, grows: true, keep_files, ..Setup::default() };
             let mut lab = Lab::form(program, &setup, &run.parties)?;
             lab.start_all().await?;
@@ -79,7 +80,8 @@ impl Arguments {
 
     async fn measure_lab(&self, run: &Run, lab: &Lab) -> Result<Outcome, LabError> {
         let places: Vec<Place> = (0..lab.len()).map(|node| lab.public(node)).collect();
-        let (tally, is_over) = (Cell::new(Tally::default()), Cell::new(false));
+        let tally = Cell::new(Tally::default());
+        let is_over = Cell::new(false);
         let load = try_join_all(places.iter().map(|place| send(run, place, &tally, &is_over)));
         let changes = async {
             let mut new_clients = Vec::new();
@@ -128,14 +130,16 @@ async fn send(
 
 /// Runs a command on another thread, so that the load continues.
 async fn command(node: &Node, words: &[&str]) -> Result<Value, LabError> {
-    let (node, words) = (node.clone(), words.iter().map(|&it| it.to_owned()).collect::<Vec<_>>());
+    let node = node.clone();
+    let words = words.iter().map(|&it| it.to_owned()).collect::<Vec<_>>();
     let run = move || node.json(&words.iter().map(String::as_str).collect::<Vec<_>>());
     Ok(tokio::task::spawn_blocking(run).await??)
 }
 
 /// Makes the four changes of a round. Returns the seconds until the new client had its tokens.
 async fn change(node: &Node, places: &[Place], round: u16) -> Result<f64, LabError> {
-    let (id, started) = (format!("client-{round}"), Instant::now());
+    let id = format!("client-{round}");
+    let started = Instant::now();
     let access = ["--resource", RESOURCE, "--grant", "client-credentials", "--scope", SCOPE];
     let added = command(node, &[&["config", "add-client", &id], &access[..]].concat()).await?;
     wait_for_tokens(places, &id, &added).await?;
@@ -176,7 +180,8 @@ async fn wait_for_tokens(places: &[Place], id: &str, result: &Value) -> Result<(
 }
 
 async fn measure_plan(run: &Run, node: &Node) -> Result<f64, LabError> {
-    let (mut text, hash) = (node.read(REGION_FILE)?, secret_hash_text(run.parties.client.hash()));
+    let mut text = node.read(REGION_FILE)?;
+    let hash = secret_hash_text(run.parties.client.hash());
     for number in 0..MANY_CLIENTS {
         writeln!(text, "\n[[client]]\nid = \"many-{number}\"")?;
         writeln!(text, "auth = {{ secret_sha256 = [\"{hash}\"] }}")?;

@@ -89,7 +89,8 @@ impl Arguments {
 
     async fn measure_sqlite(&self, run: &mut Run) -> Result<(), LabError> {
         let _core = LoadCore::enter()?;
-        let (mut large, mut pruned) = (start(run, "").await?, start(run, AT_WORK).await?);
+        let mut large = start(run, "").await?;
+        let mut pruned = start(run, AT_WORK).await?;
         let before = [used_bytes(&mut large).await?, used_bytes(&mut pruned).await?];
         eprintln!("{} records", self.records);
         fill(&pruned, &run.exchanges(self.records as usize / 10)?).await?;
@@ -122,22 +123,25 @@ impl Arguments {
 /// comes in bursts, which short windows would miss. Exchanges count by the CPU time of their node.
 async fn measure_load(run: &mut Run) -> Result<(), LabError> {
     let labs = [start(run, AT_WORK).await?, start(run, "").await?];
-    let (pace, began) =
-        (Pace { rounds: 1, window: WINDOW, warm_up: Duration::ZERO }, Instant::now());
-    let (mut working, mut plain) = (Vec::new(), Vec::new());
+    let pace = Pace { rounds: 1, window: WINDOW, warm_up: Duration::ZERO };
+    let began = Instant::now();
+    let mut working = Vec::new();
+    let mut plain = Vec::new();
     eprintln!(
         "archive_ratio: {} s until records are deleted, and {WINDOWS} windows",
         SETTLED.as_secs()
     );
     while working.len() < WINDOWS {
-        let (counts, requests) = (began.elapsed() >= SETTLED, run.exchanges(WINDOW_REQUESTS)?);
+        let counts = began.elapsed() >= SETTLED;
+        let requests = run.exchanges(WINDOW_REQUESTS)?;
         let measure = async |lab: &Lab| {
             let process = lab.process(0)?.id();
             let cpu =
                 || machine::family_seconds(process).ok_or("cannot read the CPU time in /proc");
             let load =
                 pace.load(traffic("archive_ratio", CONNECTIONS), lab.public(0), requests.clone());
-            let (before, window) = (cpu()?, load::run(&load).await?);
+            let before = cpu()?;
+            let window = load::run(&load).await?;
             Ok::<_, LabError>(window.latencies.total() as f64 / (cpu()? - before))
         };
         if let ([with, without], true) =
@@ -172,7 +176,8 @@ async fn start(run: &Run, audit: &str) -> Result<Lab, LabError> {
 /// them (Database File Format, section 1.3) once the node has stopped.
 async fn used_bytes(lab: &mut Lab) -> Result<f64, LabError> {
     lab.stop(0).await?;
-    let (node, mut header) = (lab.node(0), [0; 40]);
+    let node = lab.node(0);
+    let mut header = [0; 40];
     File::open(node.path(node.file.store.trim_start_matches("sqlite:")))?
         .read_exact(&mut header)?;
     let word = |at: usize| header.as_chunks().0.get(at / 4).map_or(0, |it| u32::from_be_bytes(*it));
@@ -183,7 +188,9 @@ async fn used_bytes(lab: &mut Lab) -> Result<f64, LabError> {
 
 /// Returns the seconds that `audit verify` takes for a bundle of the whole log.
 fn time_verification(lab: &Lab, records: u32) -> Result<f64, LabError> {
-    let (node, [bundle, keys]) = (lab.node(0), ["all.tar", "keys.json"]);
+    let node = lab.node(0);
+    let bundle = "all.tar";
+    let keys = "keys.json";
     node.run(&["audit", "export", "--out", bundle])?;
     node.write(keys, &node.json(&["audit", "export", "keys"])?.to_string())?;
     let began = Instant::now();
@@ -215,7 +222,8 @@ fn time_map(lab: &Lab) -> Result<f64, LabError> {
 
 /// Returns the seconds that a verb of `exequatur subject` takes.
 fn time_subject(lab: &Lab, verb: &str) -> Result<f64, LabError> {
-    let (node, region) = (lab.node(0), REGIONS[0].name);
+    let node = lab.node(0);
+    let region = REGIONS[0].name;
     node.write("person", &format!("{}-8000-{PERSON:012x}", subject_prefix(region)))?;
     let began = Instant::now();
     let answer = node.json(&["subject", verb, "--upstream", "global", "--from", "person"])?;

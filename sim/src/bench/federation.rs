@@ -171,7 +171,8 @@ impl<'l> Observer<'l> {
         request: &[u8],
         token: &str,
     ) -> Result<(Duration, Duration), LabError> {
-        let (client, started) = (&self.lab.parties.client, Instant::now());
+        let client = &self.lab.parties.client;
+        let started = Instant::now();
         let revoking = async {
             self.home.exchange(request).await?;
             Ok::<_, LoadError>(started.elapsed())
@@ -196,7 +197,8 @@ async fn fail_over(lab: &mut Lab) -> Result<f64, LabError> {
     let Parties { provider, client } = lab.parties.clone();
     let leader = lab.leader(None)?;
     let other = (leader + 1) % lab.len();
-    let (place, host) = (lab.public(other), lab.host(other));
+    let place = lab.public(other);
+    let host = lab.host(other);
     let exchange = client.exchange(&Target { host, ..TARGET }, &provider.mint(lab.name(other))?);
     let token = access_token(&ask_until_served(&place, &exchange).await?)?;
     let revocation = client.revoke(host, &token);

@@ -91,7 +91,8 @@ impl Floor {
     pub(super) async fn start(run: &Run) -> Result<Self, LabError> {
         let [settings, log] = ["floor.json", "floor.log"].map(|it| run.directory.path().join(it));
         std::fs::write(&settings, serde_json::to_vec(&Settings::new(&run.parties))?)?;
-        let (this, place) = (std::env::current_exe()?, Place::from(free_port()?));
+        let this = std::env::current_exe()?;
+        let place = Place::from(free_port()?);
         let mut command = lab::confined_command(&Network::default(), Some(NODE_CORE), &this);
         command.args(["bench", "floor", "--listen", &place.address.to_string()]);
         let mut process = Process::start(command.arg("--settings").arg(settings), &log)?;

@@ -165,7 +165,8 @@ async fn measure_slow_device(run: &mut Run) -> Result<(), LabError> {
 
 /// Measures windows with and without the revocation of the signing key, in three regions.
 async fn measure_rotation(run: &mut Run, name: &str, labs: &mut [Lab]) -> Result<(), LabError> {
-    let (pace, request) = (run.pace.stretch(STRETCH), run.exchange()?);
+    let pace = run.pace.stretch(STRETCH);
+    let request = run.exchange()?;
     let traffic = Traffic { row: "rotation", connections: CONNECTIONS / 2, expected: TOKEN };
     let rotate = async |lab: &mut Lab| {
         let requests = Requests::Cycle([request.clone()].into());
@@ -173,7 +174,8 @@ async fn measure_rotation(run: &mut Run, name: &str, labs: &mut [Lab]) -> Result
         let quiet = load::run(&load).await?;
         let token = access_token(&load::ask(&load.place, &request).await?)?;
         let kid = UnverifiedJws::parse(&token)?.kid().ok_or("a token has no `kid`")?.to_owned();
-        let (node, warm_up) = (lab.node(0).clone(), load.warm_up);
+        let node = lab.node(0).clone();
+        let warm_up = load.warm_up;
         let revoking = async move {
             tokio::time::sleep(warm_up).await;
             tokio::task::spawn_blocking(move || node.run(&["keys", "revoke", "--", &kid])).await

@@ -66,9 +66,11 @@ pub(super) async fn measure_idle(run: &mut Run, labs: &[Lab]) -> Result<(), LabE
     eprintln!("idle: {} s", (calm + observed).as_secs());
     tokio::time::sleep(calm).await;
     let core_times = || labs.iter().map(|lab| for_nodes(lab, core_seconds)).collect();
-    let (started, before): (_, Result<Vec<_>, _>) = (Instant::now(), core_times());
+    let started = Instant::now();
+    let before: Result<Vec<_>, _> = core_times();
     tokio::time::sleep(observed).await;
-    let (elapsed, after) = (started.elapsed().as_secs_f64(), core_times());
+    let elapsed = started.elapsed().as_secs_f64();
+    let after = core_times();
     let busiest = |(before, after): (Series, Series)| {
         let used = after.iter().zip(before).map(|(after, before)| after - before);
         vec![100.0 * used.fold(0.0, f64::max) / elapsed]
@@ -176,7 +178,8 @@ fn idle_percent(before: &str, after: &str) -> Option<u64> {
         let idle: u64 = times.iter().skip(3).take(2).sum();
         Some((idle, times.iter().sum::<u64>()))
     };
-    let ((idle, all), (idle_after, all_after)) = (times(before)?, times(after)?);
+    let (idle, all) = times(before)?;
+    let (idle_after, all_after) = times(after)?;
     (idle_after.checked_sub(idle)? * 100).checked_div(all_after.checked_sub(all)?)
 }
 

@@ -203,7 +203,8 @@ impl Run {
 
     /// Gets tokens of a lab's first region, all for the same user.
     async fn tokens(&self, lab: &Lab, count: usize) -> Result<Vec<String>, LabError> {
-        let (place, request) = (lab.public(0), self.exchange()?);
+        let place = lab.public(0);
+        let request = self.exchange()?;
         let answers = crate::load::collect(&place, &request, CONNECTIONS.into(), count).await?;
         answers.iter().map(|answer| access_token(answer)).collect()
     }

@@ -139,7 +139,8 @@ impl Pace {
     /// Returns the load of one window.
     pub(super) fn load(self, traffic: Traffic, place: Place, requests: Requests) -> Load {
         let Self { warm_up, window, .. } = self;
-        let (connections, expected) = (traffic.connections.into(), traffic.expected);
+        let connections = traffic.connections.into();
+        let expected = traffic.expected;
         Load { place, connections, requests, expected, warm_up, window, counts_refusals: false }
     }
 

@@ -39,7 +39,9 @@ impl Report {
     /// Returns an object with a member for each row. If there is a base, the objects `base` and
     /// `to_base` follow.
     pub(super) fn to_json(&self) -> Value {
-        let (mut all, mut bases, mut ratios) = (Map::new(), Map::new(), Map::new());
+        let mut all = Map::new();
+        let mut bases = Map::new();
+        let mut ratios = Map::new();
         for Row { name, value, comparison } in &self.0 {
             all.insert(name.clone(), (*value).into());
             if let Some(Comparison { base, ratio }) = *comparison {

@@ -45,8 +45,9 @@ pub(super) async fn measure(run: &mut Run, links: Links) -> Result<(), LabError>
 /// Measures logouts and events in turn, from the request until every region refuses the token.
 async fn compare(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
     let users = log_in(lab, 2 * PAIRS).await?;
-    let (mut observer, mut logouts, mut events) =
-        (Observer::open(lab).await?, Series::new(), Series::new());
+    let mut observer = Observer::open(lab).await?;
+    let mut logouts = Series::new();
+    let mut events = Series::new();
     for (number, user) in users.iter().enumerate() {
         // Each of the two goes first in every second pair.
         let (request, times) = match number % 4 {
@@ -65,15 +66,19 @@ async fn compare(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
 
 /// Disables many accounts at once, each with one attempt, while another user exchanges tokens.
 async fn burst(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
-    let (users, exchange, is_over) = (log_in(lab, BURST).await?, run.exchange()?, Cell::new(false));
-    let (events, started) = (users.iter().map(|user| user.disabled.clone()), Instant::now());
+    let users = log_in(lab, BURST).await?;
+    let exchange = run.exchange()?;
+    let is_over = Cell::new(false);
+    let events = users.iter().map(|user| user.disabled.clone());
+    let started = Instant::now();
     let pushing = async {
         let answers = send(lab, 0, events.collect()).await;
         is_over.set(true);
         answers
     };
     let exchanging = async {
-        let (mut connection, mut served) = (Connection::open(&lab.public(0)).await?, Vec::new());
+        let mut connection = Connection::open(&lab.public(0)).await?;
+        let mut served = Vec::new();
         while !is_over.get() {
             served.push(connection.exchange(&exchange).await.is_ok());
         }
@@ -102,8 +107,8 @@ async fn log_in(lab: &Lab, count: usize) -> Result<Vec<User>, LabError> {
         send(lab, 0, logins.iter().map(|it| client.exchange(&TARGET, it)).collect()).await?;
     let mut users = Vec::new();
     for (login, answer) in logins.iter().zip(answers) {
-        let (iss, sub) =
-            (provider.issuer(), UnverifiedJws::parse(login)?.into_payload().remove("sub"));
+        let iss = provider.issuer();
+        let sub = UnverifiedJws::parse(login)?.into_payload().remove("sub");
         let sign = |event: &str, member: &str, subject: Value| {
             provider.sign(&json!({
                 "iss": iss, "aud": AUDIENCE, "iat": provider.now(), "jti": sub,
@@ -149,8 +154,8 @@ async fn count_other_answers(
 /// Sends each request once, and returns the answers in the same order.
 async fn send(lab: &Lab, node: usize, requests: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, LoadError> {
     let shares = requests.chunks(requests.len().div_ceil(SENDERS)).map(async |share| {
-        let (mut connection, mut answers) =
-            (Connection::open(&lab.public(node)).await?, Vec::new());
+        let mut connection = Connection::open(&lab.public(node)).await?;
+        let mut answers = Vec::new();
         for request in share {
             answers.push(connection.exchange(request).await?.to_vec());
         }

@@ -97,7 +97,8 @@ impl Arguments {
     async fn measure_sqlite(&self, run: &mut Run) -> Result<(), LabError> {
         let mut labs = run.start(&single_node(run)).await?;
         let requests = run.exchanges(self.tokens as usize)?;
-        let (mut bytes, mut memory) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut memory = Vec::new();
         for lab in &mut labs {
             let before = restart(lab).await?;
             fill(lab, &requests).await?;
@@ -110,7 +111,8 @@ impl Arguments {
         drop(labs);
 
         let labs = run.start(&single_node(run)).await?;
-        let (nodes, traffic) = (Server::in_each(&labs, 0)?, traffic("sqlite_per_s", CONNECTIONS));
+        let nodes = Server::in_each(&labs, 0)?;
+        let traffic = traffic("sqlite_per_s", CONNECTIONS);
         let prepare = async |count| Ok(vec![run.exchanges(count)?; nodes.len()]);
         let windows = run.pace.windows(traffic, &nodes, prepare).await?;
         run.report.add(traffic.row, &rates(&windows));
@@ -120,7 +122,8 @@ impl Arguments {
     async fn measure_postgres(&self, run: &mut Run) -> Result<(), LabError> {
         let regions = start_regions(run, &single_node(run), None).await?;
         let requests = run.exchanges(self.tokens as usize)?;
-        let (mut speeds, mut usages) = (Vec::new(), Vec::new());
+        let mut speeds = Vec::new();
+        let mut usages = Vec::new();
         for Region { lab, server, .. } in &regions {
             let before = Usage::read(server)?;
             speeds.push(vec![fill(lab, &requests).await?]);
@@ -135,7 +138,9 @@ impl Arguments {
 
         eprintln!("postgres_cpu_us: {} s until the tokens are deleted", SETTLED.as_secs());
         tokio::time::sleep(SETTLED).await;
-        let (mut cpu, mut wal, mut at_rest) = (Vec::new(), Vec::new(), Vec::new());
+        let mut cpu = Vec::new();
+        let mut wal = Vec::new();
+        let mut at_rest = Vec::new();
         for (Region { server, .. }, (before, _)) in regions.iter().zip(&usages) {
             server.query("VACUUM")?;
             let after = Usage::read(server)?;
@@ -174,7 +179,8 @@ async fn measure_distant(run: &mut Run) -> Result<(), LabError> {
     for Region { lab, .. } in &regions {
         nodes.push(Server { place: lab.public(0), process: lab.process(0)? });
     }
-    let (many, one) = (traffic("distant_per_s", CONNECTIONS), traffic("distant_single_us", 1));
+    let many = traffic("distant_per_s", CONNECTIONS);
+    let one = traffic("distant_single_us", 1);
     let prepare = async |count| Ok(vec![run.exchanges(count)?; nodes.len()]);
     let of_many = long_pace(run).windows(many, &nodes, prepare).await?;
     let of_one = long_pace(run).windows(one, &nodes, prepare).await?;
@@ -190,7 +196,8 @@ async fn measure_machines(run: &mut Run) -> Result<(), LabError> {
     for Region { lab, .. } in &mut regions {
         lab.add_machines().await?;
     }
-    let (pace, traffic) = (long_pace(run), traffic("three_machines_per_s", CONNECTIONS));
+    let pace = long_pace(run);
+    let traffic = traffic("three_machines_per_s", CONNECTIONS);
     // Enough for 3,000 exchanges a second at each machine. A faster one ends its run early.
     let count = usize::try_from((pace.warm_up + pace.window).as_millis() * 3)?;
     eprintln!("{}: {} runs", traffic.row, pace.rounds);
@@ -216,7 +223,8 @@ async fn start_regions(
         let server = PostgresServer::start_durable()?;
         let relay = round_trip.map(|_| Relay::start(server.address())).transpose()?;
         let address = relay.as_ref().map_or(server.address(), Relay::address);
-        let (database, keep_files) = (Some(url_at(address)), run.keep_files);
+        let database = Some(url_at(address));
+        let keep_files = run.keep_files;
         let setup = Setup { database, keep_files, ..setup.clone() };
         let mut lab = Lab::form(program, &setup, &run.parties)?;
         lab.start_all().await?;
@@ -234,7 +242,8 @@ pub(super) async fn fill(lab: &Lab, requests: &Requests) -> Result<f64, LabError
     let load = pace.load(traffic("tokens", CONNECTIONS), lab.public(0), requests.clone());
     let window = load::run(&load).await?;
     let (Requests::Once(all) | Requests::Cycle(all)) = requests;
-    let (answered, sent) = (window.latencies.total(), all.len());
+    let answered = window.latencies.total();
+    let sent = all.len();
     if answered != sent as u64 {
         return Err(format!("{answered} of {sent} tokens came in time: lower `--tokens`").into());
     }

@@ -33,8 +33,8 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Starts one server with Raft storage and TLS, and three regions of this build that use it.
 pub(super) async fn start(run: &Run, program: &Path) -> Result<(Arc<Vault>, Lab), LabError> {
-    let (program, directory) =
-        (program.canonicalize()?, run.directory.path().canonicalize()?.join("vault"));
+    let program = program.canonicalize()?;
+    let directory = run.directory.path().canonicalize()?.join("vault");
     let (vault, tables) = spawn_blocking(move || {
         let vault = Vault::start(&program, &directory, 1)?;
         let tables: Result<Vec<_>, _> =
@@ -105,21 +105,24 @@ pub(super) async fn measure_seal(
     vault: Arc<Vault>,
     lab: &Lab,
 ) -> Result<(), LabError> {
-    let (place, exchange, client) = (lab.public(0), run.exchange()?, &run.parties.client);
+    let place = lab.public(0);
+    let exchange = run.exchange()?;
+    let client = &run.parties.client;
     let answers = async |request: &[u8], text| {
         load::ask(&place, request)
             .await
             .is_ok_and(|body| String::from_utf8_lossy(&body).contains(text))
     };
-    let (tokens, sealed) = (run.tokens(lab, SEALED_SECONDS).await?, Arc::clone(&vault));
+    let tokens = run.tokens(lab, SEALED_SECONDS).await?;
+    let sealed = Arc::clone(&vault);
     spawn_blocking(move || sealed.seal()).await??;
     let mut failed = 0_u32;
     for token in tokens.iter().take(SEALED_SECONDS) {
         if answers(&exchange, TOKEN).await {
             return Err("a token was issued while Vault was sealed".into());
         }
-        let (introspection, revocation) =
-            (client.introspect(TARGET.host, token), client.revoke(TARGET.host, token));
+        let introspection = client.introspect(TARGET.host, token);
+        let revocation = client.revoke(TARGET.host, token);
         for (request, text) in
             [(&introspection, ACTIVE), (&revocation, ""), (&introspection, "\"active\":false")]
         {

@@ -151,7 +151,8 @@ struct FailureReport {
 fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     let (first, last) = text.split_once("..").ok_or("write two numbers as `1..60`")?;
     let number = |text: &str| text.parse::<u64>().map_err(|_| format!("`{text}` is not a number"));
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     if first > last {
         return Err("the first seed is greater than the last".to_owned());
     }
@@ -183,7 +184,8 @@ impl Changes {
     }
 
     fn plan(&self, seed: u64, pace: &Pace) -> Plan {
-        let (mutant, without) = (self.mutant.clone(), self.without.clone());
+        let mutant = self.mutant.clone();
+        let without = self.without.clone();
         Plan { kind: self.kind, seed, seconds: pace.seconds, mutant, without }
     }
 }
@@ -364,7 +366,8 @@ impl Run {
             }
         }
         seeds.sort_unstable();
-        let (started, before) = (Instant::now(), summary.simulated_seconds);
+        let started = Instant::now();
+        let before = summary.simulated_seconds;
         let summary = Mutex::new(summary);
         side_by_side(self.pace.jobs, &seeds, |seed| {
             let one = attempt(*seed, &self.pace, &self.changes)?;
@@ -386,7 +389,8 @@ impl Run {
 fn progress(all: &Summary, total: u64) {
     let done = usize::try_from(all.seeds * BAR / total.max(1)).unwrap_or_default();
     let open = usize::try_from(BAR).unwrap_or_default().saturating_sub(done);
-    let (bar, rest) = ("#".repeat(done), ".".repeat(open));
+    let bar = "#".repeat(done);
+    let rest = ".".repeat(open);
     eprint!("\r[{bar}{rest}] {} of {total} worlds, {}", all.seeds, all.findings());
 }
 

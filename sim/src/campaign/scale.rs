@@ -125,7 +125,8 @@ fn table(rows: &[Row]) -> String {
                     MiB for 10^6 live |\n|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n"
             .to_owned();
     for Row { simulated: m, computed_bytes_per_s } in rows {
-        let ([commit, commit_99], [visible, visible_99]) = (m.commit_ms, m.visible_ms);
+        let [commit, commit_99] = m.commit_ms;
+        let [visible, visible_99] = m.visible_ms;
         let _written = writeln!(
             text,
             "| {} | {} | {:.0} | {commit:.0} / {commit_99:.0} | {visible:.0} / {visible_99:.0} | \
@@ -184,7 +185,8 @@ fn charts(rows: &[Row]) -> String {
             vec![series("ledger", "a", |row| row.simulated.live_million_mib)],
         ),
     ];
-    let (width, height) = (2.0 * WIDE, 2.0 * HIGH);
+    let width = 2.0 * WIDE;
+    let height = 2.0 * HIGH;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
          font-family=\"system-ui, sans-serif\" font-size=\"11\">\n<style>text{{fill:#222}}\
@@ -193,7 +195,8 @@ fn charts(rows: &[Row]) -> String {
          .a{{stroke:#6ea8fe}}.b{{stroke:#fd9a5c}}}}</style>\n"
     );
     for (place, (title, series)) in all.iter().enumerate() {
-        let (left, top) = ((place % 2) as f64 * WIDE, (place / 2) as f64 * HIGH);
+        let left = (place % 2) as f64 * WIDE;
+        let top = (place / 2) as f64 * HIGH;
         chart(&mut svg, left, top, title, series, rows);
     }
     svg.push_str("</svg>\n");
@@ -204,8 +207,10 @@ fn chart(svg: &mut String, left: f64, top: f64, title: &str, series: &[Series], 
     let values = series.iter().flat_map(|series| rows.iter().map(|row| (series.value)(row)));
     let most = values.fold(1.0_f64, f64::max);
     let regions = rows.iter().map(|row| row.simulated.regions as f64).fold(1.0_f64, f64::max);
-    let (wide, high) = (WIDE - 2.0 * EDGE, HIGH - 2.0 * EDGE);
-    let (bottom, first) = (top + HIGH - EDGE, left + EDGE);
+    let wide = WIDE - 2.0 * EDGE;
+    let high = HIGH - 2.0 * EDGE;
+    let bottom = top + HIGH - EDGE;
+    let first = left + EDGE;
     let x = |row: &Row| first + wide * row.simulated.regions as f64 / regions;
     label(svg, first, top + 18.0, title);
     label(svg, left + 4.0, top + EDGE + 4.0, &format!("{most:.0}"));

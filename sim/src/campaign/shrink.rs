@@ -22,7 +22,8 @@ pub(crate) struct Shrink {
 impl Shrink {
     /// Omits one fault after the other, and restores it if the invariant then holds.
     pub(crate) fn run(&self) -> Result<(), String> {
-        let (mutant, kind) = (self.mutant.clone(), self.kind);
+        let mutant = self.mutant.clone();
+        let kind = self.kind;
         let mut changes = Changes { mutant, kind, ..Changes::default() };
         let first = one(self.seed, &self.pace, &changes)?;
         let Some(found) = first.violations.first() else {
@@ -42,7 +43,8 @@ impl Shrink {
         let left = faults - changes.without.len();
         println!("{left} of {faults} faults are needed for {}:", found.invariant);
         let options = changes.options().join(" ");
-        let (seed, seconds) = (self.seed, self.pace.seconds);
+        let seed = self.seed;
+        let seconds = self.pace.seconds;
         println!("exequatur-sim replay --seed {seed} --seconds {seconds} {options}");
         Ok(())
     }

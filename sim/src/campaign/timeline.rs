@@ -113,7 +113,8 @@ fn escaped(text: &str) -> String {
 
 /// Draws the events as a self-contained SVG image with light and dark colours.
 fn render_svg(events: &[Event<'_>], regions: usize) -> String {
-    let (left, width) = (80, 80 + regions * COLUMN);
+    let left = 80;
+    let width = 80 + regions * COLUMN;
     let height = (events.len() + 2) * ROW;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
@@ -137,7 +138,8 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
             Some(region) => (left + region * COLUMN + 4, COLUMN / 7),
             None => {
                 let class = if event.text.starts_with("VIOLATION") { "v" } else { "w" };
-                let (top, wide) = (y - ROW + 4, width - left);
+                let top = y - ROW + 4;
+                let wide = width - left;
                 let _written = writeln!(
                     svg,
                     "<rect class=\"{class}\" x=\"{left}\" y=\"{top}\" width=\"{wide}\" \

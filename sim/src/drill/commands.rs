@@ -56,7 +56,8 @@ impl Lab {
         machine: usize,
         options: &[&str],
     ) -> Result<Vec<T>, LabError> {
-        let (count, mut all) = (PAGE.to_string(), Vec::new());
+        let count = PAGE.to_string();
+        let mut all = Vec::new();
         for ListedLog { log, records } in self.audit_logs(machine)? {
             for from in (0..records.div_ceil(PAGE)).map(|page| (page * PAGE).to_string()) {
                 let show = ["audit", "show", "--log", &log, "--from", &from, "--count", &count];

@@ -102,7 +102,8 @@ impl Servers {
 
     /// Starts a new standby, which is behind by `lag`.
     pub(super) fn start_standby(&mut self, lag: Duration) -> io::Result<()> {
-        let (standby, started) = (self.other.insert(self.primary.start_standby()?), Instant::now());
+        let standby = self.other.insert(self.primary.start_standby()?);
+        let started = Instant::now();
         // The lag would also delay each step of the connection to the primary.
         while self.primary.query("SELECT state FROM pg_stat_replication")? != "streaming" {
             if started.elapsed() > GIVEN_UP_AFTER {
@@ -153,11 +154,13 @@ impl Servers {
 
 impl Stage<'_> {
     pub(super) async fn database_failover(&mut self) -> Result<(), LabError> {
-        let (mut after_promotion, mut issuance) = (Duration::ZERO, 1.0_f64);
+        let mut after_promotion = Duration::ZERO;
+        let mut issuance = 1.0_f64;
         for _ in 0..if self.pace == Pace::Full { 3 } else { 1 } {
             let promoted = self.lose_primary("the name moves").await?;
             let (took, share) = self.move_name(promoted).await?;
-            (after_promotion, issuance) = (after_promotion.max(took), issuance.min(share));
+            after_promotion = after_promotion.max(took);
+            issuance = issuance.min(share);
         }
 
         self.lose_primary("the old one returns read-only").await?;

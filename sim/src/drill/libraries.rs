@@ -31,7 +31,8 @@ pub(super) struct Libraries {
 impl Libraries {
     /// Starts the applications, and waits until their own region serves them.
     pub(super) async fn start(lab: &Lab) -> Result<Self, LabError> {
-        let (home, other) = (lab.name(HOME), lab.name(STAND_IN.1));
+        let home = lab.name(HOME);
+        let other = lab.name(STAND_IN.1);
         let here = lab.public(HOME);
         let there = lab.wan()?.lead_across(STAND_IN, &here.network, lab.public(STAND_IN.1))?;
         let nodes = [(home, here.address), (other, there)];

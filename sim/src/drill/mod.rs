@@ -211,7 +211,8 @@ impl Plan<'_> {
 
     /// Starts the regions, and the database servers if the drill has one region.
     async fn form(&self) -> Result<(Lab, Option<Servers>), LabError> {
-        let (name, regions) = (self.name.text(), self.name.regions());
+        let name = self.name.text();
+        let regions = self.name.regions();
         let parties = Parties::new("drill")?;
         if regions == 1 {
             eprintln!("{name}: setting up and starting PostgreSQL and a region of three machines");

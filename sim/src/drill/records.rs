@@ -75,7 +75,8 @@ impl Stage<'_> {
     pub(super) async fn backup_restore(&mut self) -> Result<(), LabError> {
         let node = self.lab.len() - 1;
         let own = self.lab.node(node).path("cluster");
-        let (old, newest) = (own.with_extension("old"), own.with_extension("newest"));
+        let old = own.with_extension("old");
+        let newest = own.with_extension("newest");
         // Stop the node first: a copy of a running node's directory is no backup.
         self.lab.kill(node);
         copy(&own, &old)?;
@@ -104,7 +105,8 @@ impl Stage<'_> {
     pub(super) async fn audit_tamper(&mut self) -> Result<(), LabError> {
         let node = self.lab.len() - 1;
         let database = self.lab.node(node).path("region.db");
-        let (old, newest) = (database.with_extension("old"), database.with_extension("newest"));
+        let old = database.with_extension("old");
+        let newest = database.with_extension("newest");
         // By default the node would record the loss and continue.
         let file = database.with_file_name("region.toml");
         let text = fs::read_to_string(&file)?;
@@ -168,7 +170,8 @@ impl Stage<'_> {
         self.lab.wan()?.isolate(lost, true);
         let from = self.now();
         let length = self.pace.loss(20, 600);
-        let (mut tried, mut turned_away) = (0_u32, 0_u32);
+        let mut tried = 0_u32;
+        let mut turned_away = 0_u32;
         while self.now() - from < length {
             for region in 0..lost {
                 tried += 1;

@@ -84,7 +84,8 @@ impl Stage<'_> {
             self.begins(format!("{} leads and loses its power", self.name(leader)));
             let from = self.now();
             self.lab.kill(leader);
-            let (nodes, id) = (self.lab.nodes(), self.lab.id(leader).to_owned());
+            let nodes = self.lab.nodes();
+            let id = self.lab.id(leader).to_owned();
             let elected_after = spawn_blocking(move || time_election(&nodes, leader, &id));
             let other = (leader + 1) % self.lab.len();
             let (elected_after, back) = tokio::join!(elected_after, self.until_acknowledged(other));
@@ -282,7 +283,8 @@ impl Stage<'_> {
 
     async fn stand_in(&mut self) -> Result<(), LabError> {
         let (region, other) = STAND_IN;
-        let (name, in_its_stead) = (self.name(region), self.name(other));
+        let name = self.name(region);
+        let in_its_stead = self.name(other);
         let run =
             |lab: &Lab, at, words: &[&str]| tokio::task::block_in_place(|| lab.node(at).run(words));
         self.check_stand_in()?;
@@ -331,7 +333,8 @@ impl Stage<'_> {
 
     async fn failover(&mut self) -> Result<(), LabError> {
         let (region, other) = STAND_IN;
-        let (name, in_its_stead) = (self.name(region), self.name(other));
+        let name = self.name(region);
+        let in_its_stead = self.name(other);
         let run = |lab: &Lab, verb: &str| {
             tokio::task::block_in_place(|| lab.node(other).run(&["region", verb, name]))
         };
@@ -389,7 +392,9 @@ impl Stage<'_> {
         self.until_acknowledged(region).await;
         sleep(CALM).await;
         let issued = |o: &Operation| o.region == region && o.class == Class::Issue;
-        let (mut last, mut back, mut elsewhere) = (Duration::ZERO, Duration::ZERO, 1.0_f64);
+        let mut last = Duration::ZERO;
+        let mut back = Duration::ZERO;
+        let mut elsewhere = 1.0_f64;
         for (offset, how) in [("+300s", "ahead"), ("-300s", "behind")] {
             self.begins(format!("the clock of {} is five minutes {how}", self.name(region)));
             clock::set(self.lab, region, offset)?;

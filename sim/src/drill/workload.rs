@@ -179,7 +179,8 @@ impl Clients {
     /// particular user.
     pub(super) async fn sub_of_returning_user(&self, region: usize) -> Option<String> {
         let parts = &self.0;
-        let (away, home) = (self.is_away(region), self.name(region)?);
+        let away = self.is_away(region);
+        let home = self.name(region)?;
         let subject = parts.provider.mint_for(RETURNING_USER, home, parts.provider.now()).ok()?;
         let target = Target { host: self.host(region, away)?, issuer: "", resource: RESOURCE };
         let request = parts.client.exchange(&target, &subject);
@@ -247,7 +248,8 @@ impl Clients {
 
     /// Sends one request, which was due at `due`. Returns whether it was served.
     pub(super) async fn once(&self, region: usize, class: Class, due: Instant) -> bool {
-        let (parts, away) = (&self.0, self.is_away(region));
+        let parts = &self.0;
+        let away = self.is_away(region);
         let (Some(home), Some(host)) = (self.name(region), self.host(region, away)) else {
             return false;
         };
@@ -276,7 +278,8 @@ impl Clients {
             }
             Err(_) => Outcome::Unknown,
         };
-        let (due, took) = (due - parts.began, due.elapsed());
+        let took = due.elapsed();
+        let due = due - parts.began;
         self.seen().operations.push(Operation { region, class, due, took, outcome });
         let Ok(body) = answer else { return false };
         match (class, token) {
@@ -318,7 +321,8 @@ impl Clients {
         let mut watching = lock(&self.0.watching);
         while watching.try_join_next().is_some() {}
         for region in (0..self.0.places.len()).filter(|region| *region != home) {
-            let (clients, token) = (self.clone(), token.to_owned());
+            let clients = self.clone();
+            let token = token.to_owned();
             watching.spawn(async move { clients.watch(region, &token, answered).await });
         }
     }
@@ -332,7 +336,8 @@ impl Clients {
                     return;
                 }
                 Some(true) => {
-                    let (mut seen, after) = (self.seen(), asked - answered);
+                    let mut seen = self.seen();
+                    let after = asked - answered;
                     seen.last_accept = seen.last_accept.max(after);
                     seen.stale += u64::from(after > STALE_AFTER);
                 }

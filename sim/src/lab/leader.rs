@@ -48,7 +48,8 @@ pub(crate) fn time_election(
     gone: usize,
     id: &str,
 ) -> Result<[Duration; 2], LabError> {
-    let (started, mut noticed) = (Instant::now(), None);
+    let started = Instant::now();
+    let mut noticed = None;
     poll(|| {
         statuses(nodes, Some(gone)).find_map(|(_, status)| {
             if status.get("leader").and_then(Value::as_str) != Some(id) {

@@ -408,7 +408,8 @@ fn create_nodes(
     let regions = setup.names.get(..setup.regions).ok_or("a lab has at most five regions")?;
     let others: Vec<&str> = regions.iter().skip(1).map(|region| region.name).collect();
     let region = |index: usize| setup.names.get(index).ok_or("a stand-in names an unknown region");
-    let (home, stand_in) = (region(STAND_IN.0)?, region(STAND_IN.1)?);
+    let home = region(STAND_IN.0)?;
+    let stand_in = region(STAND_IN.1)?;
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
         let upstream = setup.upstream.as_deref().unwrap_or(parties.provider.issuer());
@@ -421,7 +422,8 @@ fn create_nodes(
         let usual = || service_tables(&parties.client, readers, setup.borders.then_some(borders));
         file.tables = setup.tables.clone().unwrap_or_else(usual);
         if setup.signals {
-            let (audience, tables) = (kit::AUDIENCE, &file.tables);
+            let audience = kit::AUDIENCE;
+            let tables = &file.tables;
             // The benchmark measures what a node can do, and not its default limit.
             let rate = "{ per_second = 1000000, burst = 1000000 }";
             file.tables = format!(
@@ -512,11 +514,13 @@ pub(crate) fn confined_command(network: &Network, core: Option<usize>, program: 
 
 /// Waits until a process answers `/readyz` with 200.
 pub(crate) async fn wait_until_ready(process: &mut Process, place: &Place) -> Result<(), LabError> {
-    let (request, started) = (load::request::get("localhost", "/readyz"), Instant::now());
+    let request = load::request::get("localhost", "/readyz");
+    let started = Instant::now();
     while let Err(cause) = load::ask(place, &request).await {
         process.check_running()?;
         if started.elapsed() > PATIENCE {
-            let (seconds, log) = (PATIENCE.as_secs(), process.log_end());
+            let seconds = PATIENCE.as_secs();
+            let log = process.log_end();
             return Err(format!("a server is not ready after {seconds} s ({cause}):\n{log}").into());
         }
         tokio::time::sleep(LOOK_EVERY).await;

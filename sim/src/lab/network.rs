@@ -85,7 +85,8 @@ impl Network {
     /// Returns the words before a program that run it inside the network.
     pub(crate) fn prefix(&self) -> Vec<String> {
         let Some(space) = &self.0 else { return Vec::new() };
-        let (process, file) = (std::process::id(), space.as_raw_fd());
+        let process = std::process::id();
+        let file = space.as_raw_fd();
         vec!["nsenter".to_owned(), format!("--net=/proc/{process}/fd/{file}")]
     }
 

@@ -30,7 +30,8 @@ pub(crate) fn subject_prefix(region: &str) -> String {
 
 impl Provider {
     pub(crate) fn start() -> Result<Self, KitError> {
-        let (users, clock) = (AtomicU64::new(0), SystemClock::start());
+        let users = AtomicU64::new(0);
+        let clock = SystemClock::start();
         Ok(Self { issuer: GlobalIssuer::start()?, users, clock })
     }
 

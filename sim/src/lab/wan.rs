@@ -196,7 +196,9 @@ async fn relay(listener: StdListener, to: Place, way: LinkDirection, there: Gate
     let mut draws = SmallRng::seed_from_u64(way.quality.map_or(0, |quality| quality.seed));
     while let Ok((near, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
-        let (mut there, mut back, to) = (there.clone(), back.clone(), to.clone());
+        let mut there = there.clone();
+        let mut back = back.clone();
+        let to = to.clone();
         let [one, other] = [(); 2].map(|()| SmallRng::from_rng(&mut draws));
         connections.spawn(async move {
             // To open a connection takes a message in each direction.
@@ -205,7 +207,8 @@ async fn relay(listener: StdListener, to: Place, way: LinkDirection, there: Gate
             let Ok(far) = to.connect().await else { return };
             // Small messages are sent immediately, as between real nodes.
             let _either = (near.set_nodelay(true).is_ok(), far.set_nodelay(true).is_ok());
-            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            let (near_in, near_out) = near.into_split();
+            let (far_in, far_out) = far.into_split();
             // The connection ends when one of its directions ends.
             tokio::select! {
                 () = hold_back(near_in, far_out, way, one, there) => {}

@@ -75,12 +75,14 @@ async fn claim_users(shared: &WorldState, region: &Region) {
 
 /// Approves at one node of a world for as long as it runs.
 pub(super) async fn operate(shared: &WorldState, region: &Region) -> Infallible {
-    let (here, approvals) = (region.home, &shared.approvals);
+    let here = region.home;
+    let approvals = &shared.approvals;
     if shared.traits.claims_users && here == 0 {
         claim_users(shared, region).await;
     }
     let pause = if shared.joins_at.is_empty() { SELDOM_APPROVES_EVERY } else { APPROVES_EVERY };
-    let (mut seen, mut settled) = (BTreeMap::new(), BTreeMap::new());
+    let mut seen = BTreeMap::new();
+    let mut settled = BTreeMap::new();
     loop {
         tokio::time::sleep(pause).await;
         let Ok(open) = region.send(&ListAgreements {}).await else { continue };

@@ -426,7 +426,8 @@ impl Store for Connection {
             open.sort_by_key(|row| row.lease.until);
             open.truncate(rows(claim.limit));
             for row in &mut open {
-                (row.lease, row.stored.holder) = (claim.lease, claim.lease.holder);
+                row.lease = claim.lease;
+                row.stored.holder = claim.lease.holder;
             }
             Ok(open.iter().map(|row| row.stored).collect())
         })
@@ -440,7 +441,8 @@ impl Store for Connection {
             tables.changes += 1;
             for (key, state) in settled {
                 if let Some(row) = tables.outbox.get_mut(&key).filter(|row| row.is_pending()) {
-                    (row.stored.state, row.changed) = (state, tables.changes);
+                    row.stored.state = state;
+                    row.changed = tables.changes;
                 }
             }
             Ok(())
@@ -461,7 +463,8 @@ impl Store for Connection {
             };
             tables.changes += 1;
             for row in tables.outbox.values_mut().filter(forgotten) {
-                (row.stored.state, row.changed) = (OutboxState::Pending, tables.changes);
+                row.stored.state = OutboxState::Pending;
+                row.changed = tables.changes;
                 row.lease.until = UnixTime::default();
             }
             Ok(epoch)

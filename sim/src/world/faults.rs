@@ -483,9 +483,11 @@ mod tests {
     #[test]
     fn seed_determines_faults_that_end_in_time() {
         let until = Duration::from_secs(60);
-        let (mut names, mut lasting) = (BTreeSet::new(), 0);
+        let mut names = BTreeSet::new();
+        let mut lasting = 0;
         for seed in 0..200 {
-            let (mut first, second) = (plan(seed, 3, until, true), plan(seed, 3, until, true));
+            let mut first = plan(seed, 3, until, true);
+            let second = plan(seed, 3, until, true);
             assert_eq!(format!("{first:?}"), format!("{second:?}"));
             lasting += first.extract_if(.., |planned| planned.from == until).count();
             assert!(first.iter().all(|p| p.from < p.until && p.until <= until), "{first:?}");

@@ -125,7 +125,8 @@ impl Formation {
         for (place, region) in early.iter().map(|(place, region)| (*place, Arc::clone(region))) {
             let formation = Rc::clone(self);
             simulation.host(region.host, move || {
-                let (formation, region) = (Rc::clone(&formation), Arc::clone(&region));
+                let formation = Rc::clone(&formation);
+                let region = Arc::clone(&region);
                 let seed = formation.next_seed();
                 SeededRuntime::scope(seed, async move { formation.operate(place, &region).await })
             });
@@ -152,7 +153,8 @@ impl Formation {
 
     /// Returns what is missing until `count` nodes have their votes, know each other, and issue tokens.
     fn lack(&self, count: usize) -> Option<&'static str> {
-        let (nodes, joined) = (self.nodes.borrow(), self.layout.joined);
+        let nodes = self.nodes.borrow();
+        let joined = self.layout.joined;
         if nodes.len() < count {
             return Some("a node does not run");
         }
@@ -162,7 +164,8 @@ impl Formation {
         let able = if joined >= VOTER_REGIONS_MIN { joined } else { first };
         let voters = (able.min(VOTERS_MAX) - 1) | 1;
         nodes.values().find_map(|Member { consensus, may_issue, is_settled }| {
-            let (own, membership) = (consensus.own().node, &consensus.view().membership);
+            let own = consensus.own().node;
+            let membership = &consensus.view().membership;
             let is_unknown = |node: &NodeStatus| node.node != own && node.address.is_none();
             if membership.nodes.items().len() != count {
                 Some("a node lacks a member")

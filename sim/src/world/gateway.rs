@@ -195,7 +195,8 @@ impl Gateway {
     /// token.
     async fn get_token(&self, person: u64, login: &mut Login) -> Option<TokenIndex> {
         let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
-        let (host, issuer) = (self.host(), format!("https://{}", self.host()));
+        let host = self.host();
+        let issuer = format!("https://{}", self.host());
         let target = Target { host: &host, issuer: &issuer, resource: RESOURCE };
         let asked = elapsed();
         let (what, request) = match &login.refresh_token {
@@ -208,7 +209,8 @@ impl Gateway {
             Ok(Answer { status: 200, body, machine }) => {
                 let token = token_in(&body);
                 login.refresh_token = member(&body, "refresh_token");
-                let (region, person) = (self.region, (self.region, person));
+                let region = self.region;
+                let person = (self.region, person);
                 tokens.was_due(machine, person, login, asked, trace);
                 let session = login.session.clone();
                 let index = tokens.issued(region, person, session, token, self.shared.homes.len());
@@ -236,7 +238,8 @@ impl Gateway {
             return self.cross(person, &by.login, Some(by.token), false).await;
         }
         let Some((text, _)) = tokens.get(by.token) else { return };
-        let (host, issuer) = (self.host(), format!("https://{}", self.host()));
+        let host = self.host();
+        let issuer = format!("https://{}", self.host());
         let target = Target { host: &host, issuer: &issuer, resource: by.next };
         let asked = elapsed();
         let answer = self.send(&client.exchange(&target, &text)).await;
@@ -244,14 +247,16 @@ impl Gateway {
         let Ok(Answer { status: 200, body, machine }) = answer else {
             return self.report_unserved("call", &answer);
         };
-        let (person, session) = ((self.region, person), by.login.session.clone());
+        let person = (self.region, person);
+        let session = by.login.session.clone();
         tokens.was_due(machine, person, &by.login, asked, trace);
         let machines = self.shared.homes.len();
         let token = tokens.issued(self.region, person, session, token_in(&body), machines);
         tokens.derived(token, by.token);
         let name = self.shared.host(machine);
         trace.note(format_args!("{name} issued token {token} for {}", by.token));
-        (by.token, by.next) = (token, if by.next == BILLING { RESOURCE } else { BILLING });
+        by.token = token;
+        by.next = if by.next == BILLING { RESOURCE } else { BILLING };
     }
 
     /// Gets a border grant for a user in this region, and redeems it in the next region. The user
@@ -260,7 +265,8 @@ impl Gateway {
     async fn cross(&self, person: u64, login: &Login, received: Option<TokenIndex>, ends: bool) {
         let WorldState { client, trace, tokens, wire, regions, .. } = self.shared.as_ref();
         let abroad = neighbour(self.region, *regions);
-        let (person, host) = ((self.region, person), host(abroad));
+        let person = (self.region, person);
+        let host = host(abroad);
         let asked = elapsed();
         let regional = received.and_then(|token| tokens.get(token));
         let subject = regional.as_ref().map_or(&login.token, |(text, _)| text);
@@ -287,7 +293,8 @@ impl Gateway {
                 continue;
             };
             tokens.was_due(machine, person, login, asked, trace);
-            let (session, machines) = (login.session.clone(), self.shared.homes.len());
+            let session = login.session.clone();
+            let machines = self.shared.homes.len();
             let token = tokens.issued(abroad, person, session, token_in(&body), machines);
             if let Some(received) = received {
                 tokens.derived(token, received);
@@ -313,7 +320,8 @@ impl Gateway {
         if elsewhere || !may_judge(self.region, home, self.shared.regions) {
             return Some(false);
         }
-        let (asked, is_sealed) = (elapsed(), self.shared.is_sealed_for(home, self.region, token));
+        let asked = elapsed();
+        let is_sealed = self.shared.is_sealed_for(home, self.region, token);
         let request = to_issuer(&text, client.introspect(&self.host(), &text));
         let answer = self.send(&request).await;
         trace.count("introspection");
@@ -440,7 +448,8 @@ impl Gateway {
     async fn log_out(&self, person: u64, login: &Login) {
         let WorldState { trace, tokens, provider, .. } = self.shared.as_ref();
         let Ok(logout) = provider.log_out(login) else { return };
-        let (person, concerned) = ((self.region, person), tokens.for_session(&login.session));
+        let person = (self.region, person);
+        let concerned = tokens.for_session(&login.session);
         // Without an answer, the login may end later, with the tokens that it yields until then.
         tokens.sentence(person);
         let asked = elapsed();
@@ -460,7 +469,8 @@ impl Gateway {
     }
 
     fn report_unserved(&self, what: &str, answer: &io::Result<Answer>) {
-        let (trace, name) = (&self.shared.trace, self.name());
+        let trace = &self.shared.trace;
+        let name = self.name();
         match answer {
             Ok(Answer { status, body, .. }) => {
                 let id = error_in(body);
@@ -517,7 +527,8 @@ pub(super) async fn send(
     let exchange = async {
         let mut stream = TcpStream::connect((shared.host(machine), PUBLIC_PORT)).await?;
         stream.write_all(request).await?;
-        let (mut received, mut piece) = (Vec::new(), vec![0; BODY_BYTES_MAX]);
+        let mut received = Vec::new();
+        let mut piece = vec![0; BODY_BYTES_MAX];
         loop {
             let head = response::head(&received).map_err(io::Error::other)?;
             let whole = head.map(|head| (head, head.bytes + head.body_bytes));

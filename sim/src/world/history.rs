@@ -116,7 +116,8 @@ mod tests {
     /// Draws up to 14 operations of up to 4 clients. The answers are those of a flag that is set at
     /// a random time, and some of them are wrong.
     fn draw(draws: &mut SmallRng) -> Vec<ClientOperation> {
-        let (clients, rises) = (draws.random_range(1..5_usize), draws.random_range(0..120_u64));
+        let clients = draws.random_range(1..5_usize);
+        let rises = draws.random_range(0..120_u64);
         let wrong = draws.random_range(0..12_u32);
         let mut history = Vec::new();
         for client in 0..clients {

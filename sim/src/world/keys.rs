@@ -207,7 +207,8 @@ impl Keys {
         let Ok(public) = PublicKey::p256_from_point(pair.public_key().as_ref()) else {
             return Err(absent);
         };
-        let (id, device) = (public.thumbprint(), Arc::clone(&self.device));
+        let id = public.thumbprint();
+        let device = Arc::clone(&self.device);
         Ok(Arc::new(SimulatedSigner { pair, public, id, device }))
     }
 }

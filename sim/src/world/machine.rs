@@ -175,7 +175,8 @@ impl MemberMachine for SimulatedHost {
     }
 
     fn disk_worker(&self, _: &str) -> io::Result<Arc<dyn DiskExecutor>> {
-        let (draws, region) = (Arc::clone(&self.draws), Arc::clone(&self.region));
+        let draws = Arc::clone(&self.draws);
+        let region = Arc::clone(&self.region);
         Ok(SlowWorker::start(move || {
             let mut draws = lock(&draws);
             let micros = draws.random_range(SYNC_MICROS.0..SYNC_MICROS.1);

@@ -350,7 +350,8 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let kept = planned.into_iter().enumerate().filter(|(place, _)| !plan.without.contains(place));
     let faults: Vec<PlannedFault> = kept.map(|(_, planned)| planned).collect();
     let shared = WorldState::new(client, &regions, None, faults::lost(&faults))?;
-    let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
+    let traits = plan.kind.traits();
+    let failovers = Failovers::new(&regions, &faults);
     let tokens = Tokens::new(traits.fails_over);
     let late = layout.joined..layout.regions;
     let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
@@ -451,7 +452,8 @@ impl World {
                 break;
             }
         }
-        let (now, shared) = (self.simulation.elapsed(), &self.shared);
+        let now = self.simulation.elapsed();
+        let shared = &self.shared;
         let nodes = shared.running().nodes.clone();
         watch::audit(&self.regions, &nodes, shared, now);
         shared.tokens.examine(now, &shared.trace);

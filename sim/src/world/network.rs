@@ -158,7 +158,8 @@ impl PeerAcceptor<TcpStream> for PlainAcceptor {
     type Io = TappedConnection;
 
     async fn secure(&self, mut io: TcpStream) -> Result<Accepted<TappedConnection>, io::Error> {
-        let (region, node) = (io.read_u16().await?, io.read_u64().await?);
+        let region = io.read_u16().await?;
+        let node = io.read_u64().await?;
         // A new node may have the address of a lost one. With TLS, its certificate would end the handshake.
         if io.read_u64().await? != self.own.bits() {
             return Err(io::ErrorKind::ConnectionAborted.into());

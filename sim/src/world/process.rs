@@ -132,7 +132,8 @@ async fn observe(shared: &WorldState, place: usize, consensus: &Consensus) -> In
 
 /// Runs the clients of a region, including the checks at the end of the world.
 pub(super) async fn clients(gateway: Gateway, mut deadline: Duration) -> Result<(), WorldError> {
-    let (shared, region) = (Arc::clone(&gateway.shared), gateway.region);
+    let shared = Arc::clone(&gateway.shared);
+    let region = gateway.region;
     let reuse = async {
         if shared.traits.fails_over { gateway.reuse_values().await } else { Ok(Vec::new()) }
     };
@@ -149,7 +150,8 @@ pub(super) async fn clients(gateway: Gateway, mut deadline: Duration) -> Result<
     if shared.lost.contains(&region) {
         return Ok(());
     }
-    let (mut served, last_look) = (false, deadline.saturating_sub(RECOVERY / 3));
+    let mut served = false;
+    let last_look = deadline.saturating_sub(RECOVERY / 3);
     while !served && time::elapsed() < last_look {
         served = gateway.is_served().await;
         tokio::time::sleep(LOOK_EVERY).await;

@@ -67,7 +67,8 @@ pub(crate) fn markers(site: &Site, person: u64) -> [String; 3] {
 
 impl Provider {
     pub(crate) fn new() -> Result<Self, KeyError> {
-        let (minted, down) = (AtomicU64::new(0), AtomicBool::new(false));
+        let minted = AtomicU64::new(0);
+        let down = AtomicBool::new(false);
         Ok(Self { key: Es256Key::generate()?, minted, down })
     }
 
@@ -101,7 +102,8 @@ impl Provider {
             "email": format!("{mail}@example.com"),
             "region": site.name,
         });
-        let (token, at) = (self.key.sign("JWT", &claims)?, time::elapsed());
+        let token = self.key.sign("JWT", &claims)?;
+        let at = time::elapsed();
         Ok(Login { session, token, at, refresh_token: None })
     }
 

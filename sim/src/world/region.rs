@@ -179,7 +179,8 @@ impl Region {
         if !directory.join("genesis.before").exists() {
             return self.disk.clone();
         }
-        let (file, mut disks) = (directory.join("disk"), lock(&self.later_disks));
+        let file = directory.join("disk");
+        let mut disks = lock(&self.later_disks);
         let number = fs::read_to_string(&file).ok().and_then(|text| text.parse::<usize>().ok());
         if let Some(disk) = number.and_then(|number| disks.get(number)) {
             return disk.clone();
@@ -302,7 +303,9 @@ pub(super) fn region_file(
     on_stale: OnStale,
     layout: Layout,
 ) -> String {
-    let (Site { name, jurisdiction, .. }, issuer, count) = (*site, site.issuer(), layout.regions);
+    let Site { name, jurisdiction, .. } = *site;
+    let issuer = site.issuer();
+    let count = layout.regions;
     let all = SITES.iter().take(count).enumerate();
     let others = all.filter(|(place, _)| *place != home && may_judge(*place, home, count));
     let others: Vec<&str> = others.map(|(_, other)| other.name).collect();

@@ -85,7 +85,8 @@ pub(super) fn record_view(shared: &WorldState, place: usize, consensus: &Consens
 
 /// Checks both machines at the end of the world.
 pub(super) fn end(shared: &WorldState, nodes: &BTreeMap<usize, Arc<Consensus>>, at: Duration) {
-    let (seen, trace) = (lock(&shared.replacement), &shared.trace);
+    let seen = lock(&shared.replacement);
+    let trace = &shared.trace;
     let known_until = |place: usize| seen.known_until.get(&place).copied();
     let runs = nodes.contains_key(&FORMER);
     if let Some(found) = seen.at.and_then(|at| replaced::check(at, known_until(FORMER), runs)) {

@@ -106,11 +106,13 @@ impl LoadState {
     /// Revokes tokens in one region at the given rate and for the given time.
     pub(super) async fn run(&self, operating: &MachineOperator) -> Result<Infallible, WorldError> {
         tokio::time::sleep(BUSY_FROM.saturating_sub(elapsed())).await;
-        let (place, owner) = (operating.region as u64, operating.consensus.own().region);
+        let place = operating.region as u64;
+        let owner = operating.consensus.own().region;
         let revocation = if self.load.logouts { logout } else { revoke };
         let begun = elapsed();
         let mut calls = JoinSet::new();
-        let (mut next, share) = (0_u64, u64::from(self.load.per_second) / self.load.regions as u64);
+        let mut next = 0_u64;
+        let share = u64::from(self.load.per_second) / self.load.regions as u64;
         while elapsed() < begun + Duration::from_secs(self.load.seconds) {
             tokio::time::sleep(EVERY).await;
             let due = share * u64::try_from((elapsed() - begun).as_millis()).unwrap_or(0) / 1_000;
@@ -189,11 +191,15 @@ pub(crate) fn measure(load: Load) -> Result<ScaleReport, WorldError> {
     let shared = Arc::new(shared);
     let mut simulation = simulation(1);
     put_nodes(&mut simulation, &regions, &shared, 1, Duration::MAX);
-    let (begins, busy) = (READY + IDLE, Duration::from_secs(load.seconds));
-    let (mut idle, mut sent, mut seen) = (0, 0, RegionProgress::default());
+    let begins = READY + IDLE;
+    let busy = Duration::from_secs(load.seconds);
+    let mut idle = 0;
+    let mut sent = 0;
+    let mut seen = RegionProgress::default();
     while simulation.elapsed() < begins + busy + REST {
         simulation.step().map_err(|error| WorldError::Simulation(error.to_string()))?;
-        let (now, bytes) = (simulation.elapsed(), shared.wire.take().len());
+        let now = simulation.elapsed();
+        let bytes = shared.wire.take().len();
         if now >= begins {
             sent += bytes;
             seen.poll(&shared, now);
@@ -285,7 +291,8 @@ fn percentiles(mut times: Vec<Duration>) -> [f64; 2] {
 
 /// Returns the memory that a million live revocations add to a node's ledger.
 fn live_million_mib(consensus: &Consensus) -> Result<f64, WorldError> {
-    let (mut ledger, own): (Ledger, _) = (consensus.ledger(), consensus.own().region);
+    let mut ledger: Ledger = consensus.ledger();
+    let own = consensus.own().region;
     let mut index = consensus.view().applied.map_or(0, |id| id.index);
     let resident = || {
         let missing = || WorldError::Prepared("the kernel does not say VmRSS".to_owned());

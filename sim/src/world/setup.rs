@@ -45,7 +45,8 @@ pub(super) fn put_nodes(
     until: Duration,
 ) {
     for (place, region) in regions.iter().enumerate() {
-        let (regions, shared) = (regions.to_vec(), Arc::clone(shared));
+        let regions = regions.to_vec();
+        let shared = Arc::clone(shared);
         simulation.host(region.host, move || {
             let starts = {
                 let mut running = shared.running();

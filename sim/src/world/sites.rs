@@ -100,7 +100,8 @@ pub(crate) fn one_way_ms(a: usize, b: usize) -> u64 {
 
 /// Computes a round-trip time from the distance on the earth's surface (haversine formula).
 fn round_trip_ms(from: (f64, f64), to: (f64, f64)) -> u64 {
-    let (a, b) = (from.0.to_radians(), to.0.to_radians());
+    let a = from.0.to_radians();
+    let b = to.0.to_radians();
     let half = |x: f64| (x / 2.0).sin().powi(2);
     let across = half(b - a) + a.cos() * b.cos() * half((to.1 - from.1).to_radians());
     let way = 2.0 * RADIUS * across.sqrt().asin();

@@ -56,7 +56,9 @@ impl Steps {
         region: &Arc<Region>,
         soon: bool,
     ) -> Result<(), WorldError> {
-        let (steps, region, done) = (Arc::clone(self), Arc::clone(region), AtomicBool::new(false));
+        let steps = Arc::clone(self);
+        let region = Arc::clone(region);
+        let done = AtomicBool::new(false);
         fail::cfg_callback(step, move || {
             if steps.here() == Some(place) && !done.swap(true, Ordering::Relaxed) {
                 // The machine continues until the end of this step of the simulation, but its

@@ -38,7 +38,9 @@ fn leader_stops_in_time_while_dependencies_hang() {
     let shared = Arc::new(WorldState::new(client, &regions, None, Vec::new()).unwrap());
     let mut world = simulation(SEED);
     for (place, region) in regions.iter().enumerate().skip(1) {
-        let (all, shared, seed) = (regions.clone(), Arc::clone(&shared), SEED + place as u64);
+        let all = regions.clone();
+        let shared = Arc::clone(&shared);
+        let seed = SEED + place as u64;
         world.host(region.site.name, move || {
             // Its operator does nothing.
             let until = Duration::ZERO;
@@ -47,7 +49,8 @@ fn leader_stops_in_time_while_dependencies_hang() {
         });
     }
     let took = Arc::new(Mutex::new(None));
-    let (name, measured) = (regions[0].site.name, Arc::clone(&took));
+    let name = regions[0].site.name;
+    let measured = Arc::clone(&took);
     let stopping = async move {
         *lock(&measured) = Some(stop_alone(&regions, &shared).await?);
         Ok::<(), Box<dyn Error>>(())
@@ -69,7 +72,8 @@ async fn stop_alone(
     let node = Box::pin(Node::start_on(region.configured()?, Arc::new(machine))).await?;
     let consensus = node.consensus();
     let own = consensus.own().node;
-    let (asked, connection) = (Mutex::new(None), Mutex::new(None));
+    let asked = Mutex::new(None);
+    let connection = Mutex::new(None);
     let stop = async {
         while consensus.present_leader() != Some(own) {
             let _ = consensus.hand_over(Some(own)).await;

@@ -173,7 +173,8 @@ impl Survivors {
         shared: &WorldState,
         founds: bool,
     ) -> Result<bool, WorldError> {
-        let (name, trace) = (region.site.name, &shared.trace);
+        let name = region.site.name;
+        let trace = &shared.trace;
         let refused = |what: &str, error: &dyn Display| {
             // The path of the directory differs between runs.
             let error = error.to_string().replace(&region.directory.display().to_string(), name);

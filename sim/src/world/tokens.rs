@@ -205,8 +205,10 @@ impl Tokens {
         let by_key = self.get(parent).is_some_and(|(text, _)| self.is_stolen(&text));
         self.with(|tokens| {
             let Some(before) = tokens.get(parent) else { return };
-            let (asked, home) = (before.asked, before.home);
-            let (at_home, everywhere) = (before.dead_at_home, before.dead_everywhere);
+            let asked = before.asked;
+            let home = before.home;
+            let at_home = before.dead_at_home;
+            let everywhere = before.dead_everywhere;
             let Some(token) = tokens.get_mut(index) else { return };
             token.parent = Some(parent);
             if !by_key {
@@ -369,7 +371,8 @@ impl Tokens {
             // Another region's acknowledgement does not cover the home region, which learns of the
             // revocation from the federation.
             if machine == token.home {
-                let (deed, returned) = (OperationKind::Revoke, Some(answered));
+                let deed = OperationKind::Revoke;
+                let returned = Some(answered);
                 token.history.push(Operation { deed, called: asked, returned });
                 token.dead_at_home.get_or_insert(answered);
             }
@@ -408,7 +411,8 @@ impl Tokens {
         self.with(|tokens| {
             let Some(token) = tokens.get_mut(index) else { return };
             if machine == token.home {
-                let (deed, returned) = (OperationKind::Ask { active }, Some(answered));
+                let deed = OperationKind::Ask { active };
+                let returned = Some(answered);
                 token.history.push(Operation { deed, called: asked, returned });
             }
             let sentenced = sentenced.contains(&token.person);
@@ -444,7 +448,8 @@ impl Tokens {
                 trace.violated(&lists::IS, answered, seen);
             }
             let sentenced = sentenced.contains(&token.person);
-            let (machine, active) = (token.home, !marked);
+            let machine = token.home;
+            let active = !marked;
             let said = TokenObservation { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
                 self.report_spurious_refusal(
@@ -517,7 +522,8 @@ mod tests {
             let tokens = Tokens::default();
             let trace = Trace::default();
             let person = (0, 7);
-            let (sent, answered) = (second(9), second(10));
+            let sent = second(9);
+            let answered = second(10);
             tokens.logged_out(LogoutRecord {
                 person,
                 session: None,
@@ -526,7 +532,9 @@ mod tests {
                 how,
                 by: 0,
             });
-            let (session, token, at) = (String::new(), String::new(), second(1));
+            let session = String::new();
+            let token = String::new();
+            let at = second(1);
             let login = Login { session, token, at, refresh_token: None };
             tokens.was_due(region, person, &login, second(asked), &trace);
             trace.violations().is_empty()
@@ -556,7 +564,9 @@ mod tests {
         let tokens = Tokens::default();
         let trace = Trace::default();
         let issued = |home| tokens.issued(home, (0, 0), String::new(), "t".to_owned(), 2);
-        let [first, second_one, abroad] = [issued(0), issued(0), issued(1)];
+        let first = issued(0);
+        let second_one = issued(0);
+        let abroad = issued(1);
         tokens.derived(second_one, first);
         tokens.derived(abroad, second_one);
         assert_eq!(tokens.families(&[first]), BTreeSet::from([first, second_one, abroad]));

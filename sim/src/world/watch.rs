@@ -83,7 +83,8 @@ impl Watch {
         trace: &Trace,
         at: Duration,
     ) {
-        let (status, view) = (consensus.status(), consensus.view());
+        let status = consensus.status();
+        let view = consensus.view();
         let name = &status.region;
         if status.state == NodeState::Leader && self.leaders.insert((status.term, name.clone())) {
             trace.note_at(at, format_args!("{name} leads in term {}", status.term));

@@ -123,10 +123,14 @@ pub(crate) fn events() -> Vec<Event> {
 }
 
 fn token_events() -> Vec<Event> {
-    let (client, kid) = (Arc::<str>::from("orders-gateway"), KeyId::new("k1"));
-    let (token_id, digest) = ("t1".to_owned(), "c2hhMjU2".to_owned());
-    let (endpoint, error_id) = ("introspect", "subject_token_expired");
-    let (count, from) = (95, UnixTime::from_seconds(AT - 10));
+    let client = Arc::<str>::from("orders-gateway");
+    let kid = KeyId::new("k1");
+    let token_id = "t1".to_owned();
+    let digest = "c2hhMjU2".to_owned();
+    let endpoint = "introspect";
+    let error_id = "subject_token_expired";
+    let count = 95;
+    let from = UnixTime::from_seconds(AT - 10);
     let stranger =
         |error_id| Event::RefusedCounted { client: None, endpoint: None, error_id, count, from };
     vec![
@@ -229,7 +233,8 @@ pub(crate) fn authorized(claims: &[&str]) -> AuthorizedToken {
 }
 
 fn operator_events() -> Vec<Event> {
-    let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
+    let operator = "unix:0".to_owned();
+    let node = Some("2316b439ae664495".to_owned());
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
         action: Action::Approve,
@@ -263,7 +268,8 @@ fn operator_events() -> Vec<Event> {
 
 fn node_events() -> Vec<Event> {
     let kid = KeyId::new("k1");
-    let (lost_from, lost_until) = (UnixTime::from_seconds(1), UnixTime::from_seconds(9));
+    let lost_from = UnixTime::from_seconds(1);
+    let lost_until = UnixTime::from_seconds(9);
     let loss = Loss {
         gap: Gap { cause: LossCause::Failover, lost_records: 2, lost_from, lost_until },
         anchored_records: 7,

@@ -175,7 +175,8 @@ fn check(
     let AssertionRules { audience, age_max } = &upstream.client_assertion;
     let is_listed = sole_audience(jws).is_some_and(|sole| audience.iter().any(|it| it == sole));
     if !is_listed && !audience_fits(jws, policy, workload.audience) {
-        let (issuer, listed) = (&policy.issuer, cause::format_names(audience));
+        let issuer = &policy.issuer;
+        let listed = cause::format_names(audience);
         let text = format!(
             "`aud` is not `{issuer}` alone, nor one in `client_assertion.audience` of the \
              `[[upstream]]`: {listed}"
@@ -184,7 +185,8 @@ fn check(
             refusal::CLIENT_ASSERTION_AUDIENCE.because(RefusalCause::from(text).at(["/aud"]))
         );
     }
-    let (slack, lifetime_max) = (upstream.clock_slack, upstream.lifetime_max);
+    let slack = upstream.clock_slack;
+    let lifetime_max = upstream.lifetime_max;
     let of_time = |fault| cause::for_time(fault, slack, lifetime_max);
     check_times(jws.payload(), now, slack, lifetime_max)
         .map_err(|fault| out_of_time(fault, refusal::CLIENT_ASSERTION_TIME, of_time(fault)))?;

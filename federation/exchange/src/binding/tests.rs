@@ -56,7 +56,9 @@ fn a_proof_binds_to_its_key_and_is_used_once() {
         let proof = client.sign_proof(&json!({}), &claims(&json!({"jti": jti})));
         prove(&[&proof], &facts(&keys(1))).unwrap().unwrap()
     };
-    let (one, again, two) = (proof("1"), proof("1"), proof("2"));
+    let one = proof("1");
+    let again = proof("1");
+    let two = proof("2");
     assert_eq!(one.confirmation, Confirmation::Key(client.public().thumbprint()));
     let used = |key: &ProvedKey| key.replay.unwrap().key;
     assert_eq!(used(&one), used(&again));
@@ -152,7 +154,9 @@ fn refusal_cause_names_the_invalid_proof_member() {
 
 #[test]
 fn service_proof_binds_request_and_token_without_nonce() {
-    let (client, token, now) = (Key::ec(), [7; 32], NOW.seconds());
+    let client = Key::ec();
+    let token = [7; 32];
+    let now = NOW.seconds();
     let request = ProofRequest {
         method: "GET",
         url: "https://shop.example/orders?x=1",

@@ -127,7 +127,8 @@ impl Actors {
     pub(crate) fn for_grant(client: Option<&ClientId>, issuer: &str, last: Option<&str>) -> Self {
         let client = client.map(|client| KnownParty::Client(client.clone()));
         let last = last.map(|name| {
-            let (issuer, value) = (issuer.to_owned(), name.to_owned());
+            let issuer = issuer.to_owned();
+            let value = name.to_owned();
             KnownParty::Person { issuer, tenant: None, value }
         });
         Self(client.into_iter().chain(last).collect())

@@ -80,7 +80,8 @@ pub(crate) fn unreadable_claims(
     subject: &AdmittedToken<'_>,
     now: UnixTime,
 ) -> impl Iterator<Item = &'static str> {
-    let (upstream, claims) = (subject.upstream, subject.token.claims());
+    let upstream = subject.upstream;
+    let claims = subject.token.claims();
     let value = |name: &str| claims.members().get(name).filter(|value| !value.is_null());
     let is_texts = |value: &Value| {
         value.as_array().map_or(value.is_string(), |items| items.iter().all(Value::is_string))

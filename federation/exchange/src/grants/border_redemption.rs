@@ -194,7 +194,8 @@ impl Grant<'_> {
     /// Returns the ancestor entry for tokens derived from this grant. Revoking the grant or its
     /// client revokes them too.
     const fn ancestor(&self) -> Ancestor {
-        let (region, status) = (self.token.source(), self.token.token().status());
+        let region = self.token.source();
+        let status = self.token.token().status();
         Ancestor { region, status, client: self.trailer.client }
     }
 
@@ -247,7 +248,8 @@ pub(crate) fn redeem(
     let claims = grant.accepted.take(payload);
     // The last token of a chain names it too, although it cannot be exchanged.
     let chain = (!resource.calls.is_empty() || grant.calls() > 0).then(|| {
-        let (issuer, value) = (grant.issuer.to_owned(), grant.subject.clone());
+        let issuer = grant.issuer.to_owned();
+        let value = grant.subject.clone();
         let party = KnownParty::Person { issuer, tenant: None, value };
         let chain = StoredSubject::new(party, actors, context.token_id);
         Box::new(StoredSubject {

@@ -112,7 +112,8 @@ impl RegionalSubject {
                 return None;
             }
         };
-        let (issuer, typ) = (jws.issuer()?, jws.typ());
+        let issuer = jws.issuer()?;
+        let typ = jws.typ();
         if issuer == policy.issuer {
             let is_access_token = typ.is_some_and(|typ| TYPS_ACCESS_TOKEN.contains(&typ));
             return Some(if is_access_token { own() } else { Self::OtherKind });
@@ -406,7 +407,8 @@ fn for_service(
     let data_scope = asked.data_scope();
     let freshness = context.check_freshness(&resource.freshness, data_scope)?;
     resource.permit_bearer(context.proved.is_some())?;
-    let (floor, login) = (Floor::for_resource(resource), parent.login());
+    let floor = Floor::for_resource(resource);
+    let login = parent.login();
     floor.check(&login, parent.orders(context.policy), context.now)?;
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let actors = subject.actors.then(&context.client.client().id);
@@ -457,14 +459,16 @@ fn for_region(
         return Err(refusal::SECOND_BORDER.into());
     }
     subject.reach.check_border()?;
-    let (login, is_person) = (parent.login(), matches!(subject.party, KnownParty::Person { .. }));
+    let login = parent.login();
+    let is_person = matches!(subject.party, KnownParty::Person { .. });
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::for_destination(&sector, context.pairwise);
     let identity = subject.party.identity(subject.session.as_deref());
     let sealed =
         sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
-    let (ends, may_act) = (token.expires(), subject.may_act.as_ref());
+    let ends = token.expires();
+    let may_act = subject.may_act.as_ref();
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         scope: parent.scope(context, asked, &rule.scopes)?,

@@ -99,7 +99,8 @@ fn payload(token: &UnsignedToken) -> Map<String, Value> {
 
 #[test]
 fn rehearsal_matches_the_real_decision() {
-    let (policy, provider) = (policy(), Key::ec());
+    let policy = policy();
+    let provider = Key::ec();
     let cases = [
         ("x", json!(1)),
         ("exp", json!(1_782_000_001)),
@@ -128,7 +129,9 @@ fn rehearsal_matches_the_real_decision() {
 
 #[test]
 fn unverified_signature_passes_only_a_rehearsal_without_keys() {
-    let (policy, stranger, provider) = (policy(), Key::ec(), Key::ec());
+    let policy = policy();
+    let stranger = Key::ec();
+    let provider = Key::ec();
     let token = || sign(&stranger, &claims_with("x", json!(1)));
     assert!(rehearsed(&policy, token(), None).outcome.is_ok());
     let untrusted = refusal::SUBJECT_TOKEN_UNTRUSTED;
@@ -140,7 +143,8 @@ fn unverified_signature_passes_only_a_rehearsal_without_keys() {
 
 #[test]
 fn rehearsal_explains_rules_of_a_refused_request() {
-    let (policy, provider) = (policy(), Key::ec());
+    let policy = policy();
+    let provider = Key::ec();
     let token = || sign(&provider, &claims_with("azp", json!("other")));
     let rehearsal = rehearsed(&policy, token(), None);
     assert_eq!(rehearsal.outcome.unwrap_err().id, refusal::REQUESTER_NOT_ALLOWED);

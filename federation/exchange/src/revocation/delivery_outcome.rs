@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn expiry_by_common_time_alone_is_a_refusal() {
-        let (refused, expired) = (DeliveryOutcome::Refused(Objection::Expired), Objection::Expired);
+        let refused = DeliveryOutcome::Refused(Objection::Expired);
+        let expired = Objection::Expired;
         assert_eq!(DeliveryOutcome::from_outcome(Outcome::Refused(expired), false), refused);
         assert_eq!(DeliveryOutcome::from_rejection(Rejection::Objection(expired), false), refused);
     }

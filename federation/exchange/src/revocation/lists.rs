@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn marks_outlive_expired_revocations() {
-        let (list, other) = (ListId::new(1), ListId::new(2));
+        let list = ListId::new(1);
+        let other = ListId::new(2);
         let mut pending = PendingRevocations::default();
         let expires = UnixTime::from_seconds(100);
         for (list, index) in [(list, 5), (list, LIST_SIZE), (other, 6)] {

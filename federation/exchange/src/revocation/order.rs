@@ -457,7 +457,8 @@ impl<'a> Users<'a> {
         at: Duration,
         is_disabled: bool,
     ) -> Result<Vec<Revoke>, OrderError> {
-        let (owner, person) = (self.owner, subject(self.policy, party)?);
+        let owner = self.owner;
+        let person = subject(self.policy, party)?;
         // Events are dated in whole milliseconds. Of two from the same time, the block is the later.
         let number = u64::try_from(at.as_micros()).unwrap_or_default() + u64::from(is_disabled);
         let id = BlockId { number };

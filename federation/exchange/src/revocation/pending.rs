@@ -332,7 +332,8 @@ mod tests {
         for (place, byte) in digest.iter_mut().zip(number.to_le_bytes()) {
             *place = byte;
         }
-        let (owner, target) = (RegionNumber::new(1).unwrap(), Target::Session(FixedBytes(digest)));
+        let owner = RegionNumber::new(1).unwrap();
+        let target = Target::Session(FixedBytes(digest));
         let expires_at = UnixTime::from_seconds(number.into());
         Revoke { owner, target, mode: Mode::Cutoff, expires_at }
     }

@@ -151,7 +151,8 @@ mod tests {
         use exequatur_ledger::trailer::Trailer;
 
         use crate::seal::TokenName;
-        let (keys, id) = (keys(&[(1, 7)]), "0".repeat(32));
+        let keys = keys(&[(1, 7)]);
+        let id = "0".repeat(32);
         let name = TokenName { issuer: "held", id: &id };
         let claim = keys.seal(name, &Trailer::default(), &BTreeMap::new()).unwrap();
         let block = exequatur_verify::jose::from_base64url(claim[0].as_str().unwrap()).unwrap();

@@ -333,13 +333,15 @@ proptest! {
     #[test]
     fn two_tokens_of_one_person_share_no_bytes(a in any::<[u8; 16]>(), b in any::<[u8; 16]>()) {
         prop_assume!(a != b);
-        let (a, b) = (base64url(&a), base64url(&b));
+        let a = base64url(&a);
+        let b = base64url(&b);
         let block = |id: &str| {
             let token = TokenName { issuer: TOKEN.issuer, id };
             let claim = keys(region(7)).seal(token, &full(), &BTreeMap::new()).unwrap();
             from_base64url(claim[0].as_str().unwrap()).unwrap()
         };
-        let (a, b) = (block(&a), block(&b));
+        let a = block(&a);
+        let b = block(&b);
         prop_assert!(!a[5..].windows(8).any(|window| b[5..].windows(8).any(|w| w == window)));
     }
 }

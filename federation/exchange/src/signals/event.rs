@@ -135,8 +135,8 @@ impl Reader<'_> {
             (Effect::Block, _) => [lasts.then_some(Action::Block(user()?, exact)), logins],
             // It grants access, so a guess must not place it after a block.
             (Effect::Release, _) => {
-                let (user, stated) =
-                    (user()?, self.stated_time(event, self.latest()).ok_or(SignalFault::Undated)?);
+                let user = user()?;
+                let stated = self.stated_time(event, self.latest()).ok_or(SignalFault::Undated)?;
                 [lasts.then_some(Action::Release(user, stated)), None]
             }
         };

@@ -177,7 +177,8 @@ impl<'policy> Stream<'policy> {
         let Reader { payload, reach, present, .. } = *reader;
         let all = payload.get("events").and_then(Value::as_object);
         let all = all.filter(|all| all.len() <= EVENTS_MAX).ok_or(SignalFault::TooMany)?;
-        let (mut events, mut actions) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut actions = Vec::new();
         let mut status = None;
         for (uri, event) in all {
             let (name, asked) = reader.event(uri, event)?;

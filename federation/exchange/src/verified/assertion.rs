@@ -118,7 +118,8 @@ pub(crate) fn admit_assertion<'a>(
     let party = party(upstream, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;
     let bound = KeyBinding::from_claims(members);
-    let (kind, token) = (TokenType::Jwt, token.into());
+    let kind = TokenType::Jwt;
+    let token = token.into();
     Ok((AdmittedToken { upstream, token, expires, party, kind, bound }, replay))
 }
 

@@ -300,7 +300,8 @@ fn accept<'policy>(
     present: Present,
 ) -> Result<Logout<'policy>, LogoutFault> {
     let now = present.latest;
-    let (payload, reach) = (token.claims().members(), logout_reach(policy, upstream));
+    let payload = token.claims().members();
+    let reach = logout_reach(policy, upstream);
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
     let events = payload.get("events").ok_or(LogoutFault::Event)?;
     let is_listed = events.as_array().is_some_and(|all| all.iter().any(|it| it == LOGGED_OUT));

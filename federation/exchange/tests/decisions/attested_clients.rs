@@ -161,7 +161,8 @@ fn other_jwt_types_are_no_attestation_or_proof() {
             ClientCredentials::Attestation(presented_attestation(&world, attestation, proof));
         id(authenticate(&world.policy, &credentials, world.now))
     };
-    let (right, proof) = (attestation_header(), proof_header());
+    let right = attestation_header();
+    let proof = proof_header();
     assert_eq!(tried("attester", &right, "phone", &proof), "");
     assert_eq!(tried("phone", &right, "phone", &proof), FAILED, "it vouches for itself");
     assert_eq!(tried("attester", &right, "tablet", &proof), FAILED);

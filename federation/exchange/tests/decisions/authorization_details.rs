@@ -86,7 +86,8 @@ fn no_token_outlives_the_session_that_the_provider_allows() {
 #[test]
 fn details_beyond_subject_token_need_policy_permission() {
     let read = json!([{"type": "export", "actions": ["read"]}]);
-    let (by_token, by_policy) = (world("", ""), world("scopes = \"policy\"\n", ""));
+    let by_token = world("", "");
+    let by_policy = world("scopes = \"policy\"\n", "");
     assert_eq!(asking(by_token.ask(&ada()), &read).refusal(), "authorization_details_not_allowed");
     assert_eq!(asking(by_policy.ask(&ada()), &read).refusal(), "");
     let unknown = json!([{"type": "export", "actions": ["delete"]}]);

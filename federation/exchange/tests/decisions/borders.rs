@@ -127,8 +127,8 @@ impl Regions {
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
         let [mut eu, mut us] =
             [World::from_files(&eu, &federation), World::from_files(us, &federation)];
-        (eu.now, us.now) =
-            (UnixTime::from_seconds(ledger::NOW), UnixTime::from_seconds(ledger::NOW));
+        eu.now = UnixTime::from_seconds(ledger::NOW);
+        us.now = UnixTime::from_seconds(ledger::NOW);
         let mut regions = Self { eu, us, ledger };
         regions.poll();
         regions
@@ -378,7 +378,8 @@ fn a_stale_view_stops_transfers_in_both_directions() {
 #[test]
 fn suspending_a_rule_stops_transfers_and_revokes_its_tokens() {
     let mut regions = Regions::new();
-    let (grant, token) = (regions.grant(), regions.token());
+    let grant = regions.grant();
+    let token = regions.token();
     let number = regions.eu.policy.transfers["eu-us-support"].number();
     assert!(!regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));
     regions.agree(1, Target::TransferRule(number), Mode::Block(BlockId::default()));
@@ -393,7 +394,8 @@ fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
     let token = regions.token();
     let policy = World::from_files(REGION, FEDERATION).policy;
     let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
-    let (named, mode) = (RevocationTarget::Subject(party), RevocationMode::Cutoff);
+    let named = RevocationTarget::Subject(party);
+    let mode = RevocationMode::Cutoff;
     for made in order(&policy, &seal_keys(&policy), named, mode, regions.eu.now).unwrap() {
         assert_eq!(regions.ledger.propose(1, Command::Revoke(made)), Outcome::Applied);
     }
@@ -419,7 +421,8 @@ fn revocation_at_home_ends_grant_and_derived_tokens() {
     ];
     for target in targets {
         let mut regions = Regions::new();
-        let (grant, token) = (regions.grant(), regions.token());
+        let grant = regions.grant();
+        let token = regions.token();
         assert_eq!(refused(regions.redeem(&grant)), "", "{target:?}");
         regions.agree(1, target, Mode::Cutoff);
         assert_eq!(refused(regions.redeem(&grant)), "grant_unacceptable", "{target:?}");
@@ -448,7 +451,8 @@ fn grant_is_single_use_for_one_client_and_region() {
     let regions = Regions::new();
     let grant = regions.grant();
     assert_eq!(refused(regions.redeem_as("other", &grant, |_| ())), "grant_of_another_client");
-    let (one, two) = (regions.redeem(&grant).unwrap(), regions.redeem(&grant).unwrap());
+    let one = regions.redeem(&grant).unwrap();
+    let two = regions.redeem(&grant).unwrap();
     assert!(one.replays.len() == 1 && one.replays == two.replays, "its use is to be remembered");
     let another = signed_as_issued(&regions.ask().with_random_byte(3).decide().unwrap());
     assert_ne!(regions.redeem(&another).unwrap().replays, one.replays);
@@ -527,7 +531,8 @@ fn each_fault_of_a_grant_has_its_own_cause() {
     let claims = Value::Object(payload(&regions.ask().decide().unwrap()));
     let typ = json!({"typ": "authorization-grant+jwt"});
     let changed = |change: Value| signed_by(ISSUER, &typ, &with(&claims, &change));
-    let (grant, other) = (changed(json!({})), changed(json!({"sub": "other"})));
+    let grant = changed(json!({}));
+    let other = changed(json!({"sub": "other"}));
     let (signed, _) = grant.rsplit_once('.').unwrap();
     let (_, signature) = other.rsplit_once('.').unwrap();
     for (grant, part) in [
@@ -641,7 +646,8 @@ fn grant_record_names_the_requesting_client() {
     for there in ["support", "gateway-us", "gateway-eu"] {
         let transfer = TRANSFER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
         let regions = Regions::with(&transfer, US);
-        let (grant, here) = (regions.ask().decide().unwrap(), ClientId::new("gateway-eu"));
+        let grant = regions.ask().decide().unwrap();
+        let here = ClientId::new("gateway-eu");
         let record = authorization_record(&regions.eu.policy, &here, &grant, "r-1");
         let record: Value = serde_json::from_slice(&record.to_json().unwrap()).unwrap();
         assert_eq!(record["client"], "gateway-eu");

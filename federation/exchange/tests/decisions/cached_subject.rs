@@ -38,7 +38,8 @@ fn both(world: &World, token: &Arc<VerifiedToken>) -> &'static str {
 fn a_signature_can_be_verified_before_the_decision() {
     let World { policy, keys, .. } = &World::new();
     let read = || super::world::read(&super::world::signed(&ada()));
-    let (own, other) = (&keys[GLOBAL], &jwks(&["next"]));
+    let own = &keys[GLOBAL];
+    let other = &jwks(&["next"]);
     assert!(read().is_signed_by(policy, own) && !read().is_signed_by(policy, other));
     assert!(matches!(read().verified(policy, own), PresentedToken::Verified(_)));
     assert!(matches!(read().verified(policy, other), PresentedToken::Read(Ok(_))));

@@ -116,12 +116,14 @@ proptest! {
         service in prop::sample::select(vec![ORDERS, BANK]),
     ) {
         let claims = with(&ada(), &json!({"realm_access": {"roles": roles}}));
-        let (free, bound) = (World::new(), with_policy(&policies.concat()));
+        let free = World::new();
+        let bound = with_policy(&policies.concat());
         let free = free.ask(&claims).to(&[service], &[]).decide();
         let bound = bound.ask(&claims).to(&[service], &[]).decide();
         match (free, bound) {
             (Ok(free), Ok(bound)) => {
-                let (free, bound) = (free.token, bound.token);
+                let free = free.token;
+                let bound = bound.token;
                 prop_assert!(bound.expires <= free.expires);
                 let had: Vec<&str> = free.scope.split(' ').collect();
                 prop_assert!(bound.scope.split(' ').all(|scope| had.contains(&scope)));

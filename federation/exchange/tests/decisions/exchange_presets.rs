@@ -64,14 +64,15 @@ fn signed(fixture: &Value, key: &Key) -> String {
 
 #[test]
 fn fixtures_are_accepted_only_as_their_own_type() {
-    let (rsa, ec) = (Key::rsa(), Key::ec());
+    let rsa = Key::rsa();
+    let ec = Key::ec();
     for (preset, case, text) in EXAMPLES {
         let fixture: Value = serde_json::from_str(text).unwrap();
         let key = if algorithm(&fixture) == "ES256" { &ec } else { &rsa };
         let world = world_of(preset, &fixture, key);
         let token = signed(&fixture, key);
-        let (is_id, is_any) =
-            (fixture["expected"]["kind"] == "id_token", fixture["expected"]["kind"] == "jwt");
+        let is_id = fixture["expected"]["kind"] == "id_token";
+        let is_any = fixture["expected"]["kind"] == "jwt";
         for kind in [TokenType::AccessToken, TokenType::Jwt, TokenType::IdToken] {
             let mut ask = world.ask_with(&token).with_token_type(kind.urn());
             ask.proved = fixture["claims"]["cnf"]["jkt"].as_str().map(|key| ProvedKey {
@@ -157,7 +158,8 @@ fn services_have_names_of_up_to_2048_bytes() {
         let ask = world.ask_with(&signed(&fixture, &key)).with_token_type(TokenType::Jwt.urn());
         ask.decide().map(|authorization| authorization.token.to_payload()["sub"].clone())
     };
-    let (readable, longest) = (subject(200).unwrap(), subject(2_048).unwrap());
+    let readable = subject(200).unwrap();
+    let longest = subject(2_048).unwrap();
     assert!(readable.as_str().unwrap().starts_with("client:idp:spiffe://example.org/xxx"));
     assert!(longest.as_str().unwrap().starts_with("client-sha256:"), "{longest}");
     assert_ne!(longest, subject(2_047).unwrap());
@@ -252,7 +254,8 @@ fn tokens_that_name_no_user_of_their_own_are_refused() {
 #[test]
 fn the_time_of_a_login_at_adfs_is_a_text() {
     let (_, _, text) = EXAMPLES.iter().find(|f| f.0 == "adfs" && f.1 == "access_person").unwrap();
-    let (fixture, key): (Value, _) = (serde_json::from_str(text).unwrap(), Key::rsa());
+    let fixture: Value = serde_json::from_str(text).unwrap();
+    let key = Key::rsa();
     let mut world = world_of("adfs", &fixture, &key);
     for (age_max, refusal) in [(160, ""), (159, "authentication_insufficient")] {
         let service = world.policy.resources.get_mut(ORDERS).unwrap();

@@ -82,7 +82,8 @@ fn a_gateway_that_serves_two_services_accepts_only_the_token_of_each() {
 #[test]
 fn a_token_of_another_region_does_not_pass() {
     let world = World::new();
-    let (gateway, view) = (world.client("orders-api"), RevocationView::default());
+    let gateway = world.client("orders-api");
+    let view = RevocationView::default();
     let token = world.ask(&ada()).issued();
     let token = introspect(&world.policy, &gateway, Some(&token), &view, world.now);
     let mut there = world.policy.clone();

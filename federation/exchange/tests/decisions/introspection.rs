@@ -157,8 +157,8 @@ introspect_as = ["tickets"]
 
 #[test]
 fn a_token_of_another_region_counts_only_for_the_approved_resources_and_scopes() {
-    let (mut home, mut abroad) =
-        (numbered(), World::from_files(&format!("{US}{ORDERS_ABROAD}"), FEDERATION));
+    let mut home = numbered();
+    let mut abroad = World::from_files(&format!("{US}{ORDERS_ABROAD}"), FEDERATION);
     let mut ledger = ledger::World::new(3, 1);
     ledger.activate(1, ISSUER, KeyPurpose::AccessToken);
     for (number, world) in (1..).zip([&mut home, &mut abroad]) {
@@ -171,8 +171,10 @@ fn a_token_of_another_region_counts_only_for_the_approved_resources_and_scopes()
     let answer = |world: &World| {
         let token = ForeignToken::verify(&jws, &world.policy, &ledger.ledger, world.now).unwrap();
         let token = token.open(&seal_keys(&world.policy));
-        let (policy, caller) = (&world.policy, world.client("tickets"));
-        let (ledger, view) = (&ledger.ledger, &world.revocations);
+        let policy = &world.policy;
+        let caller = world.client("tickets");
+        let ledger = &ledger.ledger;
+        let view = &world.revocations;
         let answer = introspect_foreign(policy, &caller, &token, ledger, view, world.now);
         (answer.is_active(), answer.text("scope").to_owned())
     };

@@ -77,7 +77,8 @@ fn audience_and_age_are_settings_of_the_upstream() {
         &format!("client_assertion = {{ audience = [\"{FIXED}\"], age_max = \"3h\" }}"),
         auth,
     );
-    let (audience, time) = ("client_assertion_audience", "client_assertion_time");
+    let audience = "client_assertion_audience";
+    let time = "client_assertion_time";
     for (change, by_default, expected) in [
         (json!({}), "", ""),
         (json!({"aud": FIXED}), audience, ""),

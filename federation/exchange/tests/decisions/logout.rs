@@ -88,7 +88,8 @@ fn logout_is_kept_while_session_tokens_may_live() {
     let party =
         RevokedParty { upstream: "global", tenant: None, value: "session-1", service: false };
     let kept = |named| {
-        let (keys, mode) = (seal_keys(&world.policy), RevocationMode::Cutoff);
+        let keys = seal_keys(&world.policy);
+        let mode = RevocationMode::Cutoff;
         let made = order(&world.policy, &keys, named, mode, world.now).unwrap();
         made.iter().map(|revoke| revoke.expires_at.since(world.now)).max().unwrap()
     };
@@ -204,7 +205,8 @@ fn long_lived_global_tokens_make_logout_end_all_logins() {
 #[test]
 fn a_stand_in_revokes_the_digests_that_other_regions_read_as_well() {
     let world = world();
-    let (keys, claims) = (seal_keys(&world.policy), json!({}));
+    let keys = seal_keys(&world.policy);
+    let claims = json!({});
     let of_stand_in = SealKeys { region: region(2), ..seal_keys(&world.policy) };
     let at_home = revoked_by(&world, &keys, &claims, NOW);
     let away = revoked_by(&world, &of_stand_in, &claims, NOW);
@@ -287,7 +289,8 @@ fn stand_in_logout_outlasts_logins_stored_at_home() {
 fn logout_is_one_revocation_covering_the_login_lifetime() {
     let sessions = "required_claims = [{ at = \"/sid\", present = true }]\n";
     let hour = "lifetime_max = \"1h\"\n";
-    let (named, of_person) = (json!({}), json!({"sid": null}));
+    let named = json!({});
+    let of_person = json!({"sid": null});
     for (keys, logout, modes) in [
         (sessions.to_owned(), &named, vec![Mode::Logout(24)]),
         (format!("{sessions}{hour}"), &named, vec![Mode::Logout(1)]),

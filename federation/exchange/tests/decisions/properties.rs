@@ -111,7 +111,8 @@ fn case() -> impl Strategy<Value = Case> {
                 "scope": scope, "act": act, "sub": subject, "iat": NOW - 100, "exp": NOW + ask.2,
             }),
         );
-        let (scope, resource) = (ask.0.filter(|s| !s.is_empty()), ask.1);
+        let scope = ask.0.filter(|s| !s.is_empty());
+        let resource = ask.1;
         Case { claims: with(&base, &changes), scope, resource, ends_in: ask.2 }
     })
 }

@@ -47,7 +47,9 @@ fn possible_homes_are_those_that_the_federation_names() {
     let none_here = REGION.replacen("{ services = \"us-east\" }", "{ values = [] }", 1);
     let partner_abroad = World::from_files(&none_here, &elsewhere.to_string());
     let staff = RevokedParty { tenant: Some("one"), ..party("staff", false) };
-    let (eu, us, all) = (["eu-central"], ["us-east"], ["eu-central", "us-east"]);
+    let eu = ["eu-central"];
+    let us = ["us-east"];
+    let all = ["eu-central", "us-east"];
     let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
     let session = RevocationTarget::Session(party("global", false));
     let cases: [(&World, RevocationTarget<'_>, &[&str], &str); 10] = [
@@ -121,7 +123,8 @@ fn session_revocation_needs_a_provider_with_sessions() {
     let without = profile.replacen("\n\n", "\nprofile = { session = [] }\n\n", 1);
     let world = World::from_files(&REGION.replacen(profile, &without, 1), FEDERATION);
     let made = |upstream| {
-        let (session, keys) = (party(upstream, false), seal_keys(&world.policy));
+        let session = party(upstream, false);
+        let keys = seal_keys(&world.policy);
         let named = RevocationTarget::Session(session);
         order(&world.policy, &keys, named, RevocationMode::Cutoff, world.now).map(|made| made.len())
     };

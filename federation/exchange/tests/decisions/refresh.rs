@@ -117,7 +117,8 @@ fn refusal(result: Result<Authorization, Refusal>) -> &'static str {
 
 #[test]
 fn refresh_works_after_the_global_token_expires() {
-    let (world, later) = (world(), later());
+    let world = world();
+    let later = later();
     let first = world.ask(&ada()).by_client("keeper").decide().unwrap();
     let login = login(&first);
     assert_eq!(login.until(), UnixTime::from_seconds(NOW + 8 * 3_600));
@@ -189,7 +190,8 @@ fn a_token_names_a_login_only_if_the_login_is_stored() {
 
 #[test]
 fn refresh_token_is_bound_to_client_and_login() {
-    let (now, later) = (world(), later());
+    let now = world();
+    let later = later();
     let stored = kept(&now).to_stored();
     assert_eq!(refusal(refresh_login(&asked(&later, "keeper"), &stored)), "");
     assert_eq!(refusal(refresh_login(&asked(&later, "gateway-eu"), &stored)), "grant_not_allowed");
@@ -228,7 +230,8 @@ fn refresh_token_is_bound_to_client_and_login() {
 
 #[test]
 fn retry_within_a_minute_gets_the_same_refresh_token() {
-    let (stored, later) = (kept(&world()).to_stored(), later());
+    let stored = kept(&world()).to_stored();
+    let later = later();
     let issued = |authorization: &Authorization| {
         let continuation = authorization.continuation.clone().unwrap();
         (continuation.refresh_token.as_str().to_owned(), continuation.login.is_some())
@@ -250,7 +253,8 @@ fn retry_within_a_minute_gets_the_same_refresh_token() {
 /// request.
 #[test]
 fn old_refresh_token_counts_as_reused_after_its_successor() {
-    let (stored, later) = (kept(&world()).to_stored(), later());
+    let stored = kept(&world()).to_stored();
+    let later = later();
     for at in [LATER - 61, LATER - 60, LATER] {
         let stolen = refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(at, true)));
         assert_eq!(refusal(stolen), "refresh_token_reused", "{at}");
@@ -259,7 +263,8 @@ fn old_refresh_token_counts_as_reused_after_its_successor() {
 
 #[test]
 fn refresh_rollback_and_retry_exclude_each_other() {
-    let (first, later) = (kept(&world()), later());
+    let first = kept(&world());
+    let later = later();
     let stored = first.to_stored();
     let using = refresh_login(&asked(&later, "keeper"), &stored).unwrap().continuation.unwrap();
     assert_eq!(using.undelivered(), Some(first.returned_again()));
@@ -271,7 +276,8 @@ fn refresh_rollback_and_retry_exclude_each_other() {
 
 #[test]
 fn refreshed_token_never_exceeds_the_first() {
-    let (now, later) = (world(), later());
+    let now = world();
+    let later = later();
     let granted =
         |ask: &TestRequest<'_>, stored| refresh_login(ask, stored).map(|token| token.token.scope);
     let all = now.ask(&ada()).by_client("keeper").decide().unwrap().token.scope;
@@ -307,7 +313,8 @@ fn a_condition_that_no_longer_applies_does_not_limit_later_tokens() {
 
 #[test]
 fn refresh_token_is_bound_to_the_proved_key() {
-    let (now, later) = (world(), later());
+    let now = world();
+    let later = later();
     let mut ask = now.ask(&ada()).by_client("keeper");
     ask.proved = Some(key("k-1"));
     let stored = login(&ask.decide().unwrap()).to_stored();

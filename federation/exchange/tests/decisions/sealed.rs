@@ -121,7 +121,8 @@ fn a_service_is_distinct_from_a_person_of_the_same_name() {
     let world = numbered();
     let service = world.ask(&batch()).issued();
     let person = world.ask(&with(&ada(), &json!({"sub": "batch"}))).issued();
-    let (service, person) = (service.sealed().unwrap(), person.sealed().unwrap());
+    let service = service.sealed().unwrap();
+    let person = person.sealed().unwrap();
     assert!(service.subject.is_some() && service.subject != person.subject);
 }
 
@@ -166,7 +167,8 @@ fn common_parts(a: &TestRequest<'_>, b: &TestRequest<'_>) -> (Vec<String>, Vec<V
         assert!(uri.as_str().unwrap().starts_with(ISSUER));
         payload
     };
-    let (mut a, mut b) = (payload(a), payload(b));
+    let mut a = payload(a);
+    let mut b = payload(b);
     let equal: Vec<String> =
         a.keys().filter(|name| a.get(*name) == b.get(*name)).cloned().collect();
     for name in &equal {
@@ -198,10 +200,8 @@ fn sealed_data_does_not_link_tokens_of_one_person() {
 #[test]
 fn readers_cannot_link_their_opened_trailers() {
     let world = numbered();
-    let (first, second) = (
-        world.ask(&in_session("s-1")).with_random_byte(1),
-        world.ask(&in_session("s-1")).with_random_byte(2),
-    );
+    let first = world.ask(&in_session("s-1")).with_random_byte(1);
+    let second = world.ask(&in_session("s-1")).with_random_byte(2);
     let home = digests_in(first.issued().sealed().unwrap());
     let abroad = digests_in(&opened_abroad(&second.payload()).unwrap());
     let bytes = |(subject, session): ([u8; 16], [u8; 16])| [subject, session].concat();

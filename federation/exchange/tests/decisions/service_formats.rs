@@ -27,7 +27,8 @@ fn a_service_gets_the_typ_that_it_requires_and_may_introspect_the_token() {
         token.typ().unwrap().to_owned()
     };
     assert_eq!((typ(ORDERS), typ(BANK)), ("JWT".to_owned(), "at+jwt".to_owned()));
-    let (token, service) = (world.ask(&ada()).issued(), world.client("orders-api"));
+    let token = world.ask(&ada()).issued();
+    let service = world.client("orders-api");
     let answer = introspect(&world.policy, &service, Some(&token), &world.revocations, world.now);
     assert!(answer.is_active());
     assert_eq!(answer.members()["sub"], token.payload()["sub"]);
@@ -35,7 +36,8 @@ fn a_service_gets_the_typ_that_it_requires_and_may_introspect_the_token() {
 
 #[test]
 fn lower_case_pseudonym_identifies_the_same_person() {
-    let (plain, lowercase) = (World::new(), world(""));
+    let plain = World::new();
+    let lowercase = world("");
     let sub = |world: &World, resource: &str| {
         world.ask(&ada()).to(&[resource], &[]).payload()["sub"].as_str().unwrap().to_owned()
     };

@@ -27,7 +27,8 @@ fn both() -> (World, World) {
 #[test]
 fn stand_in_tokens_differ_only_in_issuer() {
     let (home, away) = both();
-    let (ours, theirs) = (home.ask(&ada()).payload(), away.ask(&ada()).payload());
+    let ours = home.ask(&ada()).payload();
+    let theirs = away.ask(&ada()).payload();
     assert_eq!(theirs["iss"], THERE);
     assert_eq!(theirs["exq_home"], "eu-central");
     assert_eq!(ours.get("exq_home"), None);

@@ -230,7 +230,8 @@ fn a_logout_ends_earlier_logins_and_their_tokens() {
     for target in [Target::Subject(PERSON), Target::Session(SESSION)] {
         let mut world = World::new(3, 1);
         world.propose(2, revoke(2, target, Mode::Logout(2), NOW + 7_200));
-        let (entry, view) = (world.index - 1, view(&world, 2, &none));
+        let entry = world.index - 1;
+        let view = view(&world, 2, &none);
         assert!(is_revoked(&view, entry - 1) && !is_revoked(&view, entry), "{target:?}");
         let status = |authenticated, names_session| {
             let mut login = Login { names_session, ..login(authenticated) };
@@ -278,7 +279,8 @@ fn revoked_subject_tokens_need_entries_for_other_regions() {
 /// A node looks only at the tokens that the news concern.
 #[test]
 fn delta_names_newly_revoked_tokens() {
-    let (person, session) = (Some(login_key(&PERSON)), Some(login_key(&SESSION)));
+    let person = Some(login_key(&PERSON));
+    let session = Some(login_key(&SESSION));
     for (target, mode, key) in [
         (Target::Subject(PERSON), Mode::Logout(2), person),
         (Target::Subject(PERSON), Mode::Cutoff, person),
@@ -411,7 +413,8 @@ fn list_stamps_change_with_their_marks() {
     pending.settle(&marked);
     let after = view(&world, 1, &pending);
     assert_eq!(lists(&after), lists(&before));
-    let ([five, seven], [five_after, seven_after]) = (stamps(&before), stamps(&after));
+    let [five, seven] = stamps(&before);
+    let [five_after, seven_after] = stamps(&after);
     assert_ne!(five, five_after);
     assert_eq!(seven, seven_after);
     world.propose(1, revoke(1, Target::List(ListId::new(7)), Mode::Cutoff, NOW + 300));
@@ -428,8 +431,10 @@ fn target() -> impl Strategy<Value = (u16, Target)> {
 
 #[test]
 fn block_ids_increase_and_lift_names_the_latest() {
-    let (mut world, mut pending) = (World::new(3, 1), PendingRevocations::default());
-    let (target, id) = (Target::Subject(PERSON), |number| BlockId { number });
+    let mut world = World::new(3, 1);
+    let mut pending = PendingRevocations::default();
+    let target = Target::Subject(PERSON);
+    let id = |number| BlockId { number };
     let of = |mode| Revoke { owner: region(2), target, mode, expires_at: at(NOW + 300) };
     let next = |view: &RevocationView, micros| {
         view.block(of(Mode::Block(id(0))), std::time::Duration::from_micros(micros)).mode

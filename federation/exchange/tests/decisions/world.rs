@@ -97,7 +97,8 @@ impl World {
         let policy = files.policy();
         let keys =
             policy.upstreams.keys().map(|issuer| (issuer.clone(), jwks(&[issuer]))).collect();
-        let (now, revocations) = (UnixTime::from_seconds(NOW), RevocationView::default());
+        let now = UnixTime::from_seconds(NOW);
+        let revocations = RevocationView::default();
         Self { policy, keys, now, revocations, position: POSITION }
     }
 

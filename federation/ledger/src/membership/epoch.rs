@@ -163,7 +163,8 @@ impl FollowerFacts<'_> {
         }
         match self.last {
             Some(own) if own > last => {
-                let (own, its) = (LogEnd::from_log_id(&own), LogEnd::from_log_id(&last));
+                let own = LogEnd::from_log_id(&own);
+                let its = LogEnd::from_log_id(&last);
                 Err(FollowError::HasMore { founder, epoch, own, its })
             }
             Some(_) | None => Ok(()),

@@ -115,7 +115,8 @@ impl Judgement<'_> {
         end: End,
         channel: &FixedBytes<32>,
     ) -> Result<(), HelloRefusal> {
-        let (theirs, own) = (&hello.greeting, self.own);
+        let theirs = &hello.greeting;
+        let own = self.own;
         let certified = CertifiedNode { region: theirs.region, node: theirs.node };
         let belongs = self.peer_status.belongs_to(theirs.region);
         let checks = [

@@ -80,10 +80,8 @@ mod tests {
     #[test]
     fn loss_is_reported_until_acknowledged() {
         let node = NodeId::new(7).unwrap();
-        let (had, has) = (
-            WitnessedProgress { starts: 5, held: 300 },
-            WitnessedProgress { starts: 5, held: 120 },
-        );
+        let had = WitnessedProgress { starts: 5, held: 300 };
+        let has = WitnessedProgress { starts: 5, held: 120 };
         let mut losses = Losses::default();
         assert!(!losses.acknowledge(node));
         losses.note(node, had, has);

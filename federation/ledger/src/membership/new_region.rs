@@ -323,7 +323,8 @@ mod tests {
 
     #[test]
     fn an_invite_is_accepted_unchanged_until_it_expires() {
-        let (invite, later) = (invite(&Region::new(1)), UnixTime::from_seconds(100));
+        let invite = invite(&Region::new(1));
+        let later = UnixTime::from_seconds(100);
         let before = UnixTime::from_seconds(99);
         assert_eq!(RegionInvite::open(&invite.seal()), Ok(invite.clone()));
         assert_eq!(invite.check(before), Ok(()));
@@ -344,7 +345,9 @@ mod tests {
 
     #[test]
     fn a_request_is_checked_against_the_federation() {
-        let (host, region, other) = (Region::new(1), Region::new(2), Region::new(2));
+        let host = Region::new(1);
+        let region = Region::new(2);
+        let other = Region::new(2);
         let nodes = [host.registers(1, 0, "192.0.2.1:8445")];
         let identities = BTreeMap::from([(RegionNumber::new(1).unwrap(), host.identity())]);
         let node = region.registers(2, 0, "198.51.100.1:8445");
@@ -392,7 +395,8 @@ mod tests {
         }
         let silent = with(region.registers(2, 0, ""));
         assert_eq!(silent.check(&facts), Err(RegionRequestError::NoAddress { region: name() }));
-        let (address, node) = ("192.0.2.1:8445".to_owned(), NodeId::new(1).unwrap());
+        let address = "192.0.2.1:8445".to_owned();
+        let node = NodeId::new(1).unwrap();
         let taken = Err(RegionRequestError::Address { region: name(), address, node });
         assert_eq!(with(region.registers(2, 0, "192.0.2.1:8445")).check(&facts), taken);
 
@@ -413,7 +417,8 @@ mod tests {
 
     #[test]
     fn a_fingerprint_is_short_and_differs_with_the_key() {
-        let (one, two) = (Region::new(1).identity(), Region::new(1).identity());
+        let one = Region::new(1).identity();
+        let two = Region::new(1).identity();
         let text = fingerprint(&one);
         assert_eq!((text.len(), text.split('-').count()), (39, 8), "{text}");
         assert_eq!(text, fingerprint(&one));

@@ -290,7 +290,8 @@ impl RecoveryFacts<'_> {
         if is_quorum(self.membership, &with) {
             return Err(RecoveryRefusal::MajorityWith { to });
         }
-        let (here, own) = (self.here, self.end());
+        let here = self.here;
+        let own = self.end();
         if (own, here) > (its, to) {
             return Err(RecoveryRefusal::GoesFirst { here, own, to, its });
         }
@@ -339,7 +340,8 @@ impl RecoveryFacts<'_> {
             return Err(BallotFault::OtherCandidate { node, to });
         }
         if last > self.last {
-            let (its, own) = (LogEnd::from_log_id(&last), self.end());
+            let its = LogEnd::from_log_id(&last);
+            let own = self.end();
             return Err(BallotFault::LongerLog { node, its, own });
         }
         Ok(node)

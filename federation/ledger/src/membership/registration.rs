@@ -295,7 +295,9 @@ impl Home {
         expires_at: UnixTime,
     ) -> Result<Invitation, CapacityError> {
         let Self { ledger, genesis, region, members } = self;
-        let (cluster, epoch, members) = (ledger.cluster, ledger.epoch, List::new(members)?);
+        let cluster = ledger.cluster;
+        let epoch = ledger.epoch;
+        let members = List::new(members)?;
         Ok(Invitation { cluster, epoch, genesis, node, region, expires_at, members })
     }
 }
@@ -399,15 +401,20 @@ mod tests {
 
     #[test]
     fn a_new_machine_founds_the_ledger_or_joins_it_or_is_refused() {
-        let (region, other) = (Region::new(1), Region::new(1));
-        let (ours, theirs) = (identities(&[(1, &region)]), identities(&[(1, &other)]));
+        let region = Region::new(1);
+        let other = Region::new(1);
+        let ours = identities(&[(1, &region)]);
+        let theirs = identities(&[(1, &other)]);
         let node = NodeId::new(1).unwrap();
         let one = region.registers(1, 0, "192.0.2.1:8445");
         let silent = region.registers(1, 0, "");
         let two = region.registers(2, 0, "192.0.2.2:8445");
         let later = region.registers(3, 1, "192.0.2.3:8445");
-        let (founds, alone, both) = (Ok(Vec::new()), [one.clone()], [one.clone(), two]);
-        let (lone, several) = (arrival(&ours, &alone), arrival(&ours, &both));
+        let founds = Ok(Vec::new());
+        let alone = [one.clone()];
+        let both = [one.clone(), two];
+        let lone = arrival(&ours, &alone);
+        let several = arrival(&ours, &both);
         // An empty database, or one from before nodes were registered.
         assert_eq!(place(Arrival { in_use: false, ..arrival(&ours, &[]) }), founds);
         assert_eq!(place(arrival(&ours, &[])), Err(PlacementError::InUse));
@@ -438,7 +445,8 @@ mod tests {
 
     #[test]
     fn a_machine_of_a_region_with_others_never_founds_a_ledger() {
-        let (region, other) = (Region::new(1), Region::new(2));
+        let region = Region::new(1);
+        let other = Region::new(2);
         let regions = identities(&[(1, &region), (2, &other)]);
         let there = other.registers(8, 0, "198.51.100.1:8445");
         let first = [there.clone()];
@@ -465,7 +473,8 @@ mod tests {
 
     #[test]
     fn later_epoch_shows_that_the_region_continued() {
-        let (region, other) = (Region::new(1), Region::new(2));
+        let region = Region::new(1);
+        let other = Region::new(2);
         let own = region.registers(1, 1, "192.0.2.1:8445");
         let successor = |known: &[Registration]| {
             let latest = own.node.successor(known, &region.identity());

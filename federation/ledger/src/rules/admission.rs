@@ -126,7 +126,8 @@ impl BatchTime {
         region: &RegionRow,
         header: &Header,
     ) -> UnixTime {
-        let (region, latest) = (header.region, latest_time(region, header.proposed_at));
+        let latest = latest_time(region, header.proposed_at);
+        let region = header.region;
         if let Some(known) = self.0.filter(|known| (known.region, known.latest) == (region, latest))
         {
             return known.time;

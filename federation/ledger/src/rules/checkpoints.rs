@@ -56,7 +56,8 @@ pub fn cosignature_message(
 /// head can be anchored again to mark it, because a log that rests has no later one.
 pub(super) fn anchor(case: &Case<'_>, command: &AnchorCheckpoint) -> Judgement {
     let name = LogName { region: case.header.region, log: command.log };
-    let (head, at) = (command.head, case.header.proposed_at);
+    let head = command.head;
+    let at = case.header.proposed_at;
     if head.size == 0 || head.size > TREE_SIZE_MAX {
         return Err(Objection::Invalid);
     }
@@ -96,7 +97,8 @@ pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
     let mut rows: BTreeMap<LogName, LogRow> = BTreeMap::new();
     let mut known = false;
     for cosignature in command.cosignatures.items() {
-        let (name, head) = (cosignature.log, cosignature.head);
+        let name = cosignature.log;
+        let head = cosignature.head;
         if name.region == witness {
             return Err(Objection::NotAuthorised);
         }

@@ -90,7 +90,8 @@ pub(crate) fn begin_next_epoch(state: &mut State, genesis: &Genesis, lost: &BTre
         let NodeDescription { region, node, .. } = ticket.description;
         effect::take(state, Effect::Join(node, member(ticket)));
         if let Some(row) = Arc::make_mut(&mut state.regions).get_mut(&region) {
-            (row.state, row.stand_in) = (RegionState::Active, None);
+            row.state = RegionState::Active;
+            row.stand_in = None;
         }
     }
     Arc::make_mut(&mut state.pending).retain(|action, _| action.withdrawal().is_some());
@@ -101,7 +102,8 @@ pub(crate) fn begin_next_epoch(state: &mut State, genesis: &Genesis, lost: &BTre
 fn founders(genesis: &Genesis) -> Result<(), Objection> {
     let founders = genesis.founders.items();
     let first = founders.first().ok_or(Objection::Invalid)?;
-    let (mut nodes, mut keys) = (BTreeSet::new(), BTreeSet::new());
+    let mut nodes = BTreeSet::new();
+    let mut keys = BTreeSet::new();
     for ticket in founders {
         let said = &ticket.description;
         let region = entry(genesis, said.region).ok_or(Objection::UnknownRegion)?;

@@ -64,7 +64,8 @@ pub(super) fn change_effect(
         return Err(Objection::WrongState);
     }
     let mut next = row.clone();
-    (next.state, next.stand_in) = (command.state, command.stand_in);
+    next.state = command.state;
+    next.stand_in = command.stand_in;
     Ok(Some(drills::with_region(case, command.region, next)))
 }
 

@@ -262,7 +262,8 @@ impl Part {
             Err(place) => (place, true),
         };
         let after = place + usize::from(!is_new);
-        let ([a, b, c, d], [high, low]) = (rest, span.0.to_be_bytes());
+        let [a, b, c, d] = rest;
+        let [high, low] = span.0.to_be_bytes();
         let mut rows = Vec::with_capacity(self.0.len() + usize::from(is_new));
         rows.extend_from_slice(self.0.get(..place).unwrap_or_default());
         rows.push([a, b, c, d, high, low]);

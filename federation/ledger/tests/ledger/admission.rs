@@ -86,7 +86,8 @@ fn high_s_signature_is_refused() {
     founders[1].signature = with_low_s(&made(&description(2, 0).signing_bytes()));
     genesis.founders = List::new(founders).unwrap();
     let mut world = World::founded(&founding(genesis));
-    let (mut high, mut low) = (0, 0);
+    let mut high = 0;
+    let mut low = 0;
     for serial in 1..40 {
         let header = header(2, serial, NOW);
         let message = Proposal::signing_bytes(LEDGER, &header, &announce(serial));
@@ -126,7 +127,8 @@ fn only_members_may_propose_for_their_region() {
 #[test]
 fn an_unsigned_command_with_a_signature_is_refused() {
     let world = World::new(3, 1);
-    let (header, command) = (header(1, 1, NOW), Command::Tick(Tick {}));
+    let header = header(1, 1, NOW);
+    let command = Command::Tick(Tick {});
     let odd = signed(header, command, &identity_pair(1));
     assert_eq!(world.ledger.check(&odd), Err(Objection::Signature));
 }

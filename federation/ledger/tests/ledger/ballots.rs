@@ -134,7 +134,8 @@ fn ballot_needs_right_voter_epoch_and_recipient() {
         ledger: LedgerId { cluster, epoch },
         own: LEDGER,
     };
-    let (one, max) = (voter(1), 64 * 1024);
+    let one = voter(1);
+    let max = 64 * 1024;
     let longer = |term, index| BallotFault::LongerLog { node: one, its: end(term, index), own };
     let table = [
         ("damaged", damaged, EnvelopeError::Checksum.into()),
@@ -232,7 +233,8 @@ fn machines_without_a_ledger_form_no_majority() {
     survivor.reached = [voter(2)].into();
     survivor.registered.retain(|node, _| *node == empty[0].node);
 
-    let (here, ledger) = (empty[0].node, Ledger::new(FixedBytes([0; 32])));
+    let here = empty[0].node;
+    let ledger = Ledger::new(FixedBytes([0; 32]));
     let reached = [here].into();
     let facts = RecoveryFacts {
         here,
@@ -281,7 +283,8 @@ fn a_node_that_has_yielded_neither_founds_nor_yields_to_another() {
 #[test]
 fn node_yields_only_to_a_preferred_survivor() {
     let mut survivor = Survivor::new(voter(2));
-    let (here, own) = (voter(2), end(9, 300));
+    let here = voter(2);
+    let own = end(9, 300);
     let first = |to, its| Err(RecoveryRefusal::GoesFirst { here, own, to, its });
     let table = [
         (voter(1), end(9, 301), true),

@@ -138,7 +138,8 @@ fn a_log_grows_by_proven_steps_of_every_size() {
 fn head_is_marked_every_ten_seconds_or_when_idle() {
     let mut world = with_audit_keys(3);
     let mut tree = Log::default();
-    let (applied, duplicate) = (Outcome::Applied, Outcome::Duplicate);
+    let applied = Outcome::Applied;
+    let duplicate = Outcome::Duplicate;
     // The change of the clock and the number of new records; the outcome, and whether the newest
     // head is then the marked one.
     let steps = [
@@ -257,7 +258,8 @@ fn a_head_is_final_when_most_other_witnesses_cosigned_it() {
 #[test]
 fn a_final_head_is_a_signed_note_with_every_cosignature() {
     let mut world = with_audit_keys(4);
-    let (log, tree) = (name(1, 1), Log::with_records(5, 1));
+    let log = name(1, 1);
+    let tree = Log::with_records(5, 1);
     anchored(&mut world, 1, &tree, 0);
     assert_eq!(world.ledger.final_head(log).unwrap().cosignatures(), 0);
     for (number, signatures) in [(2, Some(2)), (3, Some(3)), (4, Some(4))] {

@@ -48,7 +48,8 @@ fn learner() -> FollowerFacts<'static> {
 }
 
 fn ballot_for(to: NodeId) -> Ballot {
-    let (cluster, epoch) = (LEDGER.cluster, LEDGER.epoch);
+    let cluster = LEDGER.cluster;
+    let epoch = LEDGER.epoch;
     let yielding = BallotContent { cluster, epoch, node: node(3, 0), last: last(9, 280), to };
     Ballot { yielding, signature: FixedBytes([0; 64]) }
 }
@@ -81,7 +82,8 @@ fn node_with_a_longer_log_refuses_to_follow() {
 #[test]
 fn a_voter_follows_only_the_node_to_which_it_yielded() {
     let good = notice(|_| ());
-    let (founder, epoch) = (node(2, 0), 1);
+    let founder = node(2, 0);
+    let epoch = 1;
     let voter = FollowerFacts { votes: true, ..learner() };
     assert_eq!(voter.may_follow(&good), Err(FollowError::Votes { founder, epoch }));
     for (to, expected) in [

@@ -75,7 +75,8 @@ impl Model {
 
     /// Returns the longest time between a record and the final head that covers it.
     fn longest_wait(mut self, seal_interval: u64) -> u64 {
-        let (mut covered, mut longest) = (0, 0);
+        let mut covered = 0;
+        let mut longest = 0;
         while let Some(((now, _), event)) = self.events.pop_first() {
             if now > DURATION {
                 break;

@@ -74,7 +74,8 @@ fn invite() -> Invite {
 }
 
 fn ballot() -> Ballot {
-    let (cluster, epoch) = (LEDGER.cluster, LEDGER.epoch);
+    let cluster = LEDGER.cluster;
+    let epoch = LEDGER.epoch;
     let yielding =
         BallotContent { cluster, epoch, node: node(2, 0), last: log_id(300), to: node(1, 0) };
     let signature = sign(&pair("node 0 of region 2"), &yielding.signing_bytes());
@@ -158,7 +159,8 @@ fn keys_of_every_kind() -> Vec<u8> {
 
 /// Decodes each frame and encodes it again.
 fn each_frame(bytes: &[u8], again: Reencoder) -> Option<Vec<u8>> {
-    let (mut rest, mut out) = (bytes, Vec::new());
+    let mut rest = bytes;
+    let mut out = Vec::new();
     while !rest.is_empty() {
         let (_, after) = envelope::open(rest, envelope::BODY_BYTES_MAX).ok()?;
         out.extend(again(&rest[..rest.len() - after.len()])?);
@@ -255,7 +257,8 @@ fn apply(ledger: &mut Ledger, entry: &LogEntry) -> Vec<String> {
     let EntryPayload::Batch(batch) = &entry.payload else { return Vec::new() };
     let outcomes = ledger.apply(entry.id.index, batch);
     let line = |(proposal, outcome): (Proposal, Outcome)| {
-        let (by, kind) = (proposal.header.region, proposal.command.kind());
+        let by = proposal.header.region;
+        let kind = proposal.command.kind();
         format!("{} region {by} {kind:?}: {outcome:?}", entry.id.index)
     };
     batch.proposals().zip(outcomes).map(line).collect()
@@ -298,7 +301,8 @@ fn keys(log: &mut GoldenLog) {
     let activate = |name: &str| Command::ActivateKey(ActivateKey { kid: kid(name) });
     log.one(1, activate("a"));
     let acknowledge = |of: u16, name: &str, n: u16| {
-        let (region, kid) = (region(of), kid(name));
+        let region = region(of);
+        let kid = kid(name);
         Command::AcknowledgeKey(AcknowledgeKey { region, kid, node: node(n, 0) })
     };
     log.each(1..=4, |n| acknowledge(1, "a", n));
@@ -344,7 +348,8 @@ fn revocations(log: &mut GoldenLog) {
 }
 
 fn logs(log: &mut GoldenLog) {
-    let (short, long) = (Log::with_records(5, 1), Log::with_records(9, 1));
+    let short = Log::with_records(5, 1);
+    let long = Log::with_records(9, 1);
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &short, 0)));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &long, 5)));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &Log::with_records(9, 2), 5)));
@@ -481,7 +486,8 @@ fn all() -> (GoldenLog, Vec<Document>) {
 
 /// Decodes the entries in a file of frames.
 fn opened(bytes: &[u8]) -> Vec<LogEntry> {
-    let (mut rest, mut entries) = (bytes, Vec::new());
+    let mut rest = bytes;
+    let mut entries = Vec::new();
     while !rest.is_empty() {
         let (_, after) = envelope::open(rest, envelope::BODY_BYTES_MAX).unwrap();
         entries.push(LogEntry::open(&rest[..rest.len() - after.len()]).unwrap());

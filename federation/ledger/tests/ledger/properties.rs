@@ -78,7 +78,8 @@ fn key_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (key_name(), purpose).prop_map(|(n, p)| Command::PublishKey(publish(&n, p))),
         (number(), key_name(), number()).prop_map(|(of, n, by)| {
-            let (region, kid) = (region(of), kid(&ledger_key(&n)));
+            let region = region(of);
+            let kid = kid(&ledger_key(&n));
             Command::AcknowledgeKey(AcknowledgeKey { region, kid, node: node(by, 0) })
         }),
         key_name().prop_map(|n| Command::ActivateKey(ActivateKey { kid: kid(&ledger_key(&n)) })),
@@ -87,7 +88,8 @@ fn key_command() -> impl Strategy<Value = Command> {
             Command::RetireKey(RetireKey { kid: kid(&ledger_key(&n)), verifies_until })
         }),
         (number(), key_name()).prop_map(|(of, n)| {
-            let (region, kid) = (region(of), kid(&ledger_key(&n)));
+            let region = region(of);
+            let kid = kid(&ledger_key(&n));
             Command::RevokeKey(RevokeKey { region, kid })
         }),
     ]
@@ -187,7 +189,8 @@ fn proposals(steps: &[Step]) -> Vec<Proposal> {
 
 /// Splits proposals into entries. The lengths are used again and again.
 fn entries_of<'a>(proposals: &'a [Proposal], lengths: &[usize]) -> Vec<&'a [Proposal]> {
-    let (mut rest, mut found) = (proposals, Vec::new());
+    let mut rest = proposals;
+    let mut found = Vec::new();
     for length in lengths.iter().cycle() {
         let (entry, after) = rest.split_at((*length).min(rest.len()));
         found.push(entry);
@@ -372,7 +375,8 @@ proptest! {
                 world.apply(&tick(3, clock));
             }
             let time = world.ledger.time().seconds();
-            let (low, high) = (honest[0].min(honest[1]), honest[0].max(honest[1]));
+            let low = honest[0].min(honest[1]);
+            let high = honest[0].max(honest[1]);
             prop_assert!((low..=high).contains(&time), "{time} in {low}..={high}");
         }
     }
@@ -397,7 +401,8 @@ proptest! {
     #[test]
     fn single_region_cannot_change_others_or_the_policy(steps in steps(60)) {
         let mut world = base();
-        let (others, policy) = (others(&world.ledger), world.ledger.policy());
+        let others = others(&world.ledger);
+        let policy = world.ledger.policy();
         let alone: Vec<Step> = steps.into_iter().map(|step| Step { by: 1, ..step }).collect();
         let has_steps = !alone.is_empty();
         for proposal in proposals(&alone) {

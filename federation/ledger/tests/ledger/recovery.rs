@@ -79,7 +79,8 @@ fn recovered(world: &World) -> Ledger {
 #[test]
 fn recovery_keeps_state_with_survivor_as_only_member() {
     let world = world();
-    let (before, after) = (&world.ledger, recovered(&world));
+    let before = &world.ledger;
+    let after = recovered(&world);
     assert_eq!(after.id(), Some(NEXT));
     assert_eq!(
         (after.policy(), after.level(), after.time()),

@@ -36,7 +36,8 @@ fn due_with(
     configuration: Option<Digest>,
 ) -> Vec<Command> {
     let bearer = Bearer { region: region(number), node: node(number, 0) };
-    let (overlap, now) = (OVERLAP, at(NOW));
+    let overlap = OVERLAP;
+    let now = at(NOW);
     let rotate_every = ROTATE_EVERY;
     // Each digest is that of another revision.
     let revision = |digest: Digest| PolicyVersion { digest, version: digest.0[0].into() };
@@ -358,7 +359,8 @@ fn cosigning_is_fair_when_logs_exceed_one_command() {
         assert_eq!(world.propose(1, head), Outcome::Applied);
     }
     // Nothing is ever cosigned, as if each log had a new head again at once.
-    let (mut last, mut seen) = (None, Vec::new());
+    let mut last = None;
+    let mut seen = Vec::new();
     for _ in 0..3 {
         let heads = heads_due(&world, (2, 0), last, 0);
         assert_eq!(heads.len(), COSIGNATURES_MAX);

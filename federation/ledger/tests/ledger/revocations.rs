@@ -153,8 +153,8 @@ fn a_leader_cannot_lift_a_block_of_another_region() {
 
 #[test]
 fn the_latest_event_decides_about_an_account_in_any_order() {
-    let (block, lift) =
-        (|number| Mode::Block(BlockId { number }), |number| Mode::Lift(BlockId { number }));
+    let block = |number| Mode::Block(BlockId { number });
+    let lift = |number| Mode::Lift(BlockId { number });
     let mut world = World::new(3, 1);
     let mut accounts = (0..).map(|number| Target::Account(FixedBytes([number; 16])));
     for (events, ends_blocked) in

@@ -179,7 +179,8 @@ fn forged(frames: &[(Kind, Vec<u8>)]) -> Vec<u8> {
 }
 
 fn frames(snapshot: &[u8]) -> Vec<(Kind, Vec<u8>)> {
-    let (mut rest, mut frames) = (snapshot, Vec::new());
+    let mut rest = snapshot;
+    let mut frames = Vec::new();
     while !rest.is_empty() {
         let (frame, after) = envelope::open(rest, TABLE_BYTES_MAX).unwrap();
         frames.push((frame.kind, frame.body.to_vec()));
@@ -196,7 +197,8 @@ fn forged_snapshot_never_panics_or_restores_equal() {
     let frames = frames(&bytes);
     assert_eq!(forged(&frames), bytes);
     let genesis = world.ledger.genesis();
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     for at in 0..frames.len() {
         for byte in 0..frames[at].1.len() {
             for change in [1, 0x80, 0xff] {

@@ -80,7 +80,8 @@ impl Agreements {
     /// Returns what the document lacks of this region's file. A region that is out of service keeps
     /// its entry, because its stand-in depends on it.
     fn own_changes(&self, facts: &ChangeFacts<'_>) -> Vec<DocumentChange> {
-        let (here, own) = (facts.here(), &facts.compiled.description);
+        let here = facts.here();
+        let own = &facts.compiled.description;
         let mut roles = own.roles.clone();
         roles.stand_ins.retain(|other| self.is_approved_stand_in(facts, other));
         let changes = [
@@ -187,7 +188,8 @@ impl Agreements {
     #[must_use]
     pub fn open_change(&self, facts: &ChangeFacts<'_>, change: &DocumentChange) -> OpenChange {
         let document = &facts.compiled.federation;
-        let (id, mut words) = (change.id(document), change.describe(document));
+        let id = change.id(document);
+        let mut words = change.describe(document);
         words.extend(change.fingerprint().map(|it| format!("its fingerprint is {it}")));
         let is_rejected = self.decision(id) == Some(false);
         let others = facts.active.iter().filter(|region| *region != facts.here());

@@ -180,7 +180,8 @@ impl Agreements {
             }
         }
         let number = self.number_for(facts, name).ok_or("no region number is left")?;
-        let (name, jurisdiction) = (name.to_string(), jurisdiction.to_string());
+        let name = name.to_string();
+        let jurisdiction = jurisdiction.to_string();
         Ok(NewRegion { name, number, jurisdiction, issuer, users: users.clone() })
     }
 
@@ -271,7 +272,8 @@ impl Agreements {
                 "the region file must have the jurisdiction {jurisdiction} and the issuer {issuer} of the invite"
             ));
         }
-        (new.number, new.identity) = (*number, Some(applicant.identity));
+        new.number = *number;
+        new.identity = Some(applicant.identity);
         // A stand-in that serves the users of a lost region goes on until that returns. It gets nothing
         // from the new key unless its operator approves that key. 0.2 refuses such an admission.
         let known = compiled.federation.regions.get(name);

@@ -398,7 +398,8 @@ impl Agreements {
     /// Returns what waits for an operator of this region about another one.
     #[must_use]
     pub fn proposal(&self, compiled: &CompiledConfig, other: &RegionId) -> Option<Proposal> {
-        let (binding, policy) = (compiled.binding(other)?, &compiled.policy);
+        let binding = compiled.binding(other)?;
+        let policy = &compiled.policy;
         let new = Link::new(binding);
         let link = self.link(compiled, other).unwrap_or(&new);
         let outgoing = Some(Terms::wanted(compiled, other, self.has_logins))
@@ -480,7 +481,8 @@ impl Agreements {
             return Ok(());
         }
         if let Some(terms) = incoming {
-            (link.accepted, link.rejected) = (terms, None);
+            link.accepted = terms;
+            link.rejected = None;
             link.inherited = None;
         }
         outgoing.map_or(Ok(()), |terms| self.offer(facts, other, terms))
@@ -517,7 +519,8 @@ impl Agreements {
         from: &RegionId,
         signed: &SignedStatement,
     ) -> Result<(), String> {
-        let (statement, here) = (signed.statement(), &compiled.policy.region);
+        let statement = signed.statement();
+        let here = &compiled.policy.region;
         let identity = compiled.federation.regions.get(from).and_then(|region| region.identity);
         if !identity.is_some_and(|identity| signed.verify(&identity)) {
             return Err("the identity key of its region has not signed the statement".to_owned());
@@ -550,7 +553,8 @@ impl Agreements {
         let identity =
             compiled.federation.regions.get(&compiled.policy.region).and_then(|it| it.identity);
         let Some(link) = self.links.get_mut(to) else { return };
-        let (known, own) = (theirs.statement(), link.sent.as_ref().map(SignedStatement::statement));
+        let known = theirs.statement();
+        let own = link.sent.as_ref().map(SignedStatement::statement);
         let is_own = identity.is_some_and(|key| theirs.verify(&key))
             && known.binding == link.binding
             && known.to == *to;

@@ -68,7 +68,8 @@ impl Terms {
             let is_new = !terms.is_within(&Self::wanted(before, to, has_logins));
             is_new.then(|| terms.describe(&policy.region, to, policy))
         };
-        let (document, own) = (&after.federation, &after.description.profile);
+        let document = &after.federation;
+        let own = &after.description.profile;
         let change = DocumentChange::Profile(policy.region.clone(), own.clone());
         let is_new = *own != before.description.profile && change.needs_approval(document);
         let profile = is_new.then(|| change.describe(document));
@@ -85,7 +86,8 @@ impl Terms {
         let mut consent = Self::default();
         if let Some(import) = compiled.policy.imports.get(home) {
             let transfer = |(id, terms): (&String, &TransferTerms)| {
-                let (purposes, claims) = (import.purposes.clone(), import.claims.clone());
+                let purposes = import.purposes.clone();
+                let claims = import.claims.clone();
                 let scopes = import.scopes.clone();
                 (id.clone(), TransferTerms { purposes, claims, scopes, ..terms.clone() })
             };

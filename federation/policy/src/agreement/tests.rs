@@ -126,7 +126,8 @@ fn identity(key: &Ed25519KeyPair) -> IdentityKey {
 
 impl Region {
     fn new(name: &str, jurisdiction: &str, users: &str) -> Self {
-        let (key, text) = (Ed25519KeyPair::generate().unwrap(), file(name, jurisdiction, users));
+        let key = Ed25519KeyPair::generate().unwrap();
+        let text = file(name, jurisdiction, users);
         Self { name: RegionId::new(name).unwrap(), key, text, agreements: Agreements::default() }
     }
 
@@ -142,7 +143,8 @@ impl Region {
 
     /// Returns the request that this region sends for an invite.
     fn request(&self, region: &NewRegion, expires_at: UnixTime) -> Applicant {
-        let (identity, signature) = (identity(&self.key), FixedBytes([0; 64]));
+        let identity = identity(&self.key);
+        let signature = FixedBytes([0; 64]);
         let description = NodeDescription {
             federation: FixedBytes([1; 32]),
             region: region.number,
@@ -182,8 +184,8 @@ impl World {
         for region in &regions {
             let entry = document.regions.get_mut(&region.name).unwrap();
             entry.profile = compiled(&region.text, None).description.profile;
-            (entry.identity, entry.roles) =
-                (Some(identity(&region.key)), compiled(&region.text, None).description.roles);
+            entry.identity = Some(identity(&region.key));
+            entry.roles = compiled(&region.text, None).description.roles;
         }
         Self { document, regions, now: NOW, has_logins: true }
     }
@@ -213,8 +215,10 @@ impl World {
 
     /// Lets a region settle, and returns its latest statement for another one.
     fn statement(&mut self, from: usize, to: usize) -> Option<SignedStatement> {
-        let (compiled, to) = (self.compiled(from), self.name(to));
-        let (facts, region) = (self.facts(&compiled), &mut self.regions[from]);
+        let compiled = self.compiled(from);
+        let to = self.name(to);
+        let facts = self.facts(&compiled);
+        let region = &mut self.regions[from];
         region.agreements.settle(&facts);
         let next =
             region.agreements.links.get(&to)?.next_statement(&facts, &to, "key".into(), None);
@@ -225,7 +229,8 @@ impl World {
     }
 
     fn deliver(&mut self, from: usize, to: usize, signed: &SignedStatement) -> Result<(), String> {
-        let (compiled, from) = (self.compiled(to), self.name(from));
+        let compiled = self.compiled(to);
+        let from = self.name(from);
         self.regions[to].agreements.receive(&compiled, &from, signed)
     }
 
@@ -243,7 +248,8 @@ impl World {
     }
 
     fn decide(&mut self, at: usize, other: usize, it: &Proposal, yes: bool) -> Result<(), String> {
-        let (compiled, other) = (self.compiled(at), self.name(other));
+        let compiled = self.compiled(at);
+        let other = self.name(other);
         let facts = self.facts(&compiled);
         self.regions[at].agreements.decide(&facts, &other, it.id, yes)?;
         self.talk();
@@ -496,7 +502,8 @@ fn unapproved_proposal_expires_and_an_approved_border_does_not() {
     waiting.regions[EU].text += TRANSFER;
     waiting.approve(EU, US).unwrap();
     let mut open = World::with_border();
-    (waiting.now, open.now) = (NOW.plus(PROPOSAL_TTL), NOW.plus(PROPOSAL_TTL));
+    waiting.now = NOW.plus(PROPOSAL_TTL);
+    open.now = NOW.plus(PROPOSAL_TTL);
     waiting.talk();
     assert_eq!(waiting.proposal(US, EU), None);
     assert!(open.sent_claims().is_some());
@@ -714,8 +721,10 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
         |it: &InvitedRegion| world.with_staged(EU, &[], |a, facts| a.check_invite(facts, it));
     assert!(check(&invited("us-east", "br")).unwrap_err().contains("is a region in service"));
     assert!(check(&invited("sa-east", "us")).unwrap_err().contains("belong to `us-east`"));
-    let (new, until) = (invited("sa-east", "br"), NOW.plus(INVITE_TTL));
-    let (entry, compiled) = (check(&new).unwrap(), world.compiled(EU));
+    let new = invited("sa-east", "br");
+    let until = NOW.plus(INVITE_TTL);
+    let entry = check(&new).unwrap();
+    let compiled = world.compiled(EU);
     let expired = AgreementFacts { now: until, ..world.facts(&compiled) };
     let agreements = &mut world.regions[EU].agreements;
     agreements.invite(&new.name, entry.clone(), until);
@@ -744,7 +753,8 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
 fn region_that_returns_keeps_its_users_and_gets_only_the_invited_further_ones() {
     let mut world = World::new();
     world.activate(&world.users(US, &["us", "ca"]));
-    let (name, until) = (world.name(US), NOW.plus(INVITE_TTL));
+    let name = world.name(US);
+    let until = NOW.plus(INVITE_TTL);
     let entry = NewRegion {
         name: name.to_string(),
         number: world.document.regions[&name].number,

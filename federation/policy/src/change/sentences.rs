@@ -30,7 +30,8 @@ use crate::{
 pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let conditions = policy.conditions.policies().iter().map(|condition| {
         let digest = short_digest(condition.text.as_bytes());
-        let (name, effect) = (&condition.name, condition.effect.describe());
+        let name = &condition.name;
+        let effect = condition.effect.describe();
         let text = format!("requests without the condition `{name}` ({digest}), which {effect}");
         Permit { about: Topic::Condition, text }
     });
@@ -488,7 +489,8 @@ fn authentication(Client { id, auth, .. }: &Client) -> Vec<String> {
             digests.map(|digest| format!("a secret ({digest})")).collect()
         }
         ClientAuth::Workload(workload) => {
-            let (subject, upstream) = (&workload.subject, &workload.upstream);
+            let subject = &workload.subject;
+            let upstream = &workload.upstream;
             let text = format!("{subject} of {upstream} authenticates as `{id}`");
             return vec![text + &conditions(&workload.required_claims)];
         }

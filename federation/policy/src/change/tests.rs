@@ -17,7 +17,8 @@ fn a_claim_for_another_region_is_listed_with_its_source_purpose_and_rule() {
     let line = "claims      = [\"roles\"]";
     let wider = REGION.replacen(line, "claims      = [\"roles\", \"age_over_18\"]", 1);
     assert_ne!(wider, REGION);
-    let (before, after) = (permits_of(REGION), permits_of(&wider));
+    let before = permits_of(REGION);
+    let after = permits_of(&wider);
     let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
     assert_eq!(
         added,
@@ -40,7 +41,8 @@ fn a_changed_rule_changes_the_permissions() {
     for (from, to) in changes {
         let changed = REGION.replacen(from, to, 1);
         assert_ne!(changed, REGION, "{from}");
-        let (before, after) = (permits_of(REGION), permits_of(&changed));
+        let before = permits_of(REGION);
+        let after = permits_of(&changed);
         assert_ne!(after.difference(&before).count(), 0, "{from}: permits");
         assert_ne!(before.difference(&after).count(), 0, "{from}: forbids");
     }
@@ -54,7 +56,8 @@ fn conditions_are_listed_in_permissions() {
                  subject = \"batch\", required_claims = [{ at = \"/azp\", equals = \"batch\" }] }";
     let narrower = REGION.replacen(issuer, &format!("{issuer}\n{owner}"), 1);
     assert_ne!(narrower, REGION);
-    let (before, after) = (permits_of(REGION), permits_of(&format!("{narrower}\n{batch}\n")));
+    let before = permits_of(REGION);
+    let after = permits_of(&format!("{narrower}\n{batch}\n"));
     let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
     for sentence in [
         "tokens of https://login.example.com/realms/global for https://exequatur.example are \
@@ -90,7 +93,8 @@ calls = [
     let before = format!("{REGION}{services}");
     let after = before.replacen(line, call, 1);
     assert_ne!(after, before);
-    let (before, after) = (permits_of(&before), permits_of(&after));
+    let before = permits_of(&before);
+    let after = permits_of(&after);
     let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
     let orders = "https://api.eu.example/orders";
     let first = format!("a token for {orders} with the scope `orders:write` leads to one for");
@@ -116,7 +120,8 @@ fn adding_and_removing_a_condition_are_inverse() {
                 .policy,
         )
     };
-    let (free, bound) = (policy(REGION), policy(&format!("{REGION}\n{condition}\n")));
+    let free = policy(REGION);
+    let bound = policy(&format!("{REGION}\n{condition}\n"));
     let Difference { permits, forbids, .. } = free.difference(&bound);
     assert_eq!(permits, []);
     assert_eq!(forbids.len(), 1);
@@ -143,7 +148,8 @@ fn keys_that_widen_access_have_a_sentence() {
                 .policy,
         )
     };
-    let (service, provider) = ("introspect_as = [\"orders-api\"]", "preset      = \"keycloak\"");
+    let service = "introspect_as = [\"orders-api\"]";
+    let provider = "preset      = \"keycloak\"";
     let client = "upstream_ids = [\"gateway\"]";
     for (table, narrow, wide, sentence) in [
         (service, "token = 'opaque'", "", "can read its personal claims"),

@@ -102,11 +102,13 @@ fn a_policy_sees_each_fact_of_a_request() {
 
 #[test]
 fn cached_result_is_not_shared_across_facts() {
-    let (reader, editor) =
-        (claims(&json!({"roles": ["reader"]})), claims(&json!({"roles": ["editor"]})));
-    let (usual, otp) = (facts(&reader), ["otp".to_owned()]);
+    let reader = claims(&json!({"roles": ["reader"]}));
+    let editor = claims(&json!({"roles": ["editor"]}));
+    let usual = facts(&reader);
+    let otp = ["otp".to_owned()];
     let at = |later| Facts { now: UnixTime::from_seconds(SATURDAY + later), ..usual };
-    let (login, with) = (usual.authentication, |authentication| Facts { authentication, ..usual });
+    let login = usual.authentication;
+    let with = |authentication| Facts { authentication, ..usual };
     let client = |id| Facts { principal: Principal::Client(id), ..usual };
     for (condition, other) in [
         ("principal is Workload", Facts { principal: Principal::Workload, ..usual }),

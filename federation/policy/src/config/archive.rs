@@ -77,11 +77,13 @@ pub(super) fn archive(
     here: Option<&str>,
     report: &mut Report<'_>,
 ) -> Option<AuditArchive> {
-    let (to, every) = (target(table, report), table.every.duration()?);
+    let to = target(table, report);
+    let every = table.every.duration()?;
     if !(1..=3_600).contains(&every.value.seconds()) {
         report.error(&every.location, "`every` must be 1s to 1h", None);
     }
-    let (there, content) = (table.jurisdiction.text()?, table.content.cloned()?);
+    let there = table.jurisdiction.text()?;
+    let content = table.content.cloned()?;
     let jurisdiction = Jurisdiction::new(&there.value)
         .inspect_err(|error| report.error(&there.location, error.to_string(), None));
     let legal_basis = table.legal_basis.at().and_then(|basis| basis.code.cloned());
@@ -97,7 +99,8 @@ pub(super) fn archive(
                     hashes";
         report.error(&table.content.location, message, Some(hint.to_owned()));
     }
-    let (name, every) = (table.name.string()?, every.value);
+    let name = table.name.string()?;
+    let every = every.value;
     Some(AuditArchive {
         name,
         to: to?,

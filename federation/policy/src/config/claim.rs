@@ -109,7 +109,9 @@ pub(super) fn compile(
         bytes_max: size(table.bytes_max.cloned()),
         items_max: size(table.items_max.cloned()),
     };
-    let (action, from, selector) = (action?, from?, selector?);
+    let action = action?;
+    let from = from?;
+    let selector = selector?;
     check_selector(table, &action, &selector, report);
     check_linking(table, &action, &from, &selector, report);
     check_email(table, &action, &from, report);

@@ -59,7 +59,8 @@ pub(super) struct AdminTable {
 /// Reads `[cluster]`.
 pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Option<ClusterSettings> {
     let table = key.at()?;
-    let (directory, anchor) = (table.directory.text(), table.anchor.text());
+    let directory = table.directory.text();
+    let anchor = table.anchor.text();
     if let (Some(directory), Some(anchor)) = (&directory, &anchor)
         && lies_in(&anchor.value, &directory.value)
     {
@@ -120,7 +121,8 @@ pub(super) fn admin(key: &Key<AdminTable>, report: &mut Report<'_>) -> Option<Op
     }
     let table = key.at()?;
     let roles = roles::read(&table.roles, report).unwrap_or_default();
-    let (tls, client_ca) = (table.tls.get()?.files()?, table.client_ca.string()?);
+    let tls = table.tls.get()?.files()?;
+    let client_ca = table.client_ca.string()?;
     Some(Some(Admin { tls, client_ca, roles }))
 }
 
@@ -159,7 +161,8 @@ fn is_host(text: &str) -> bool {
 /// Returns whether a path is inside a directory, judged by the text alone. A relative and an
 /// absolute path cannot be compared.
 fn lies_in(path: &str, directory: &str) -> bool {
-    let (path, directory) = (plain(path), plain(directory));
+    let path = plain(path);
+    let directory = plain(directory);
     path.is_absolute() == directory.is_absolute() && path.starts_with(directory)
 }
 

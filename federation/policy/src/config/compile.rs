@@ -83,8 +83,8 @@ pub(super) fn compile_with(
         return Err(report.into_diagnostics());
     };
     let mut values = files.values.into_inner();
-    (compiled.files, compiled.warnings) =
-        (values.add_document(&region.text), report.into_diagnostics());
+    compiled.files = values.add_document(&region.text);
+    compiled.warnings = report.into_diagnostics();
     compiled.policy.digest =
         sha256(&[values.digest(), compiled.federation.policy().digest.0].concat());
     compiled.policy.rules_digest = values.rules_digest();

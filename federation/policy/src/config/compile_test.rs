@@ -201,7 +201,8 @@ fn a_short_file_gets_sensible_defaults() {
     assert_eq!(policy.freshness.max_staleness, Ttl::from_seconds(10));
     assert_eq!(settings.status_list.ttl, Ttl::from_seconds(60));
     assert_eq!(settings.status_list.publish_every, Ttl::from_seconds(10));
-    let (stale_ttl, local_max) = (Ttl::from_seconds(60), Ttl::from_seconds(3_600));
+    let stale_ttl = Ttl::from_seconds(60);
+    let local_max = Ttl::from_seconds(3_600);
     assert_eq!(policy.freshness.on_stale, OnStale::Local { stale_ttl, local_max });
     assert!(settings.limits.connections > 0 && settings.limits.requests_in_flight > 0);
     let upstream = &policy.upstreams["https://login.example.com/realms/global"];
@@ -234,7 +235,8 @@ fn a_stream_copies_the_events_that_it_lists_or_all() {
     };
     assert_eq!(compiled(&listed).settings.audit.streams, std::slice::from_ref(&expected));
     let plain = compiled(&stream("to = \"stdout\"\nformat = \"json\""));
-    let (to, format) = (StreamTarget::StandardOutput, StreamFormat::Json);
+    let to = StreamTarget::StandardOutput;
+    let format = StreamFormat::Json;
     let expected = AuditStream { to, format, events: None, ..expected };
     assert_eq!(plain.settings.audit.streams, [expected]);
 }
@@ -1358,7 +1360,8 @@ fn a_transmitter_whose_events_would_match_nobody_is_an_error() {
 #[test]
 fn only_what_is_fetched_needs_https() {
     let of = |iss: &str, keys: &KeyLocation| (iss.to_owned(), keys.clone());
-    let (name, url) = ("http://adfs.example/adfs/services/trust", "https://a.example/k?appid=1");
+    let name = "http://adfs.example/adfs/services/trust";
+    let url = "https://a.example/k?appid=1";
     let found = key_locations(&format!("issuer = \"{name}\"\njwks_uri = \"{url}\""));
     assert_eq!(found, Ok(vec![of(name, &KeyLocation::Url(url.to_owned()))]));
     let file = KeyLocation::File("k.json".to_owned());
@@ -1459,7 +1462,8 @@ fn a_client_is_not_open_to_every_job() {
         let found = findings_about_jobs(own, &[&auth]);
         assert!(found.contains(finding), "{auth}: {found}");
     }
-    let (wide, by_id) = (prefix("repo:a/"), condition("at = \"/project_id\", equals = 1"));
+    let wide = prefix("repo:a/");
+    let by_id = condition("at = \"/project_id\", equals = 1");
     for other in ["subject = \"repo:a/b\"", &prefix("repo:a/b:"), &by_id] {
         let found = findings_about_jobs(own, &[&wide, other]);
         assert!(found.contains("the same tokens would authenticate"), "{other}: {found}");
@@ -1474,7 +1478,8 @@ fn a_client_is_not_open_to_every_job() {
 
 #[test]
 fn a_platform_for_everybody_needs_the_id_of_the_owner() {
-    let (missing, prefix) = ("does not name the owner", "subject_prefix = \"organization:acme:\"");
+    let missing = "does not name the owner";
+    let prefix = "subject_prefix = \"organization:acme:\"";
     let shared = "issuer = \"https://agent.buildkite.com\"";
     let owner = "required_claims = [{ at = \"/organization_id\", equals = \"1\" }]";
     let alias = "issuer = \"https://ci.example\"\nissuer_aliases = [\"https://gitlab.com\"]";

@@ -37,7 +37,8 @@ pub(super) fn compile(
     report: &mut Report<'_>,
 ) -> Conditions {
     let mut ids = BTreeSet::new();
-    let (mut locations, mut sources) = (Vec::new(), Vec::new());
+    let mut locations = Vec::new();
+    let mut sources = Vec::new();
     for table in conditions {
         let text = match (table.file.is_set, table.policies.is_set) {
             (true, false) => file_text(&table.file, files, report),

@@ -162,7 +162,8 @@ impl Selection<'_> {
 
 /// Removes the comments of Cedar policies: `//` outside of a string, to the end of its line.
 fn without_comments(policies: &str) -> String {
-    let (mut kept, mut characters) = (String::new(), policies.chars().peekable());
+    let mut kept = String::new();
+    let mut characters = policies.chars().peekable();
     let mut is_in_string = false;
     while let Some(character) = characters.next() {
         if character == '/' && !is_in_string && characters.peek() == Some(&'/') {

@@ -31,7 +31,8 @@ pub fn keys() -> Vec<KeyDoc> {
             Some(Value::Object(_)) | None => "not set".to_owned(),
             Some(other) => other.to_string(),
         });
-        let (kind, meaning) = (field.kind.describe(), field.description.as_str());
+        let kind = field.kind.describe();
+        let meaning = field.description.as_str();
         let is_machine_setting = ConfigPart::from_key(&path) == ConfigPart::Machine;
         docs.push(KeyDoc { path, kind, absent, meaning, is_machine_setting });
     }

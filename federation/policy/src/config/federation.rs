@@ -115,7 +115,8 @@ impl Federation {
         let mut federation = Self { document: document.cloned(), ..Self::default() };
         for (name, RegionDescription { profile, .. }) in document.iter().flat_map(|it| &it.regions)
         {
-            let (jurisdiction, issuer) = (profile.jurisdiction.clone(), profile.issuer.clone());
+            let jurisdiction = profile.jurisdiction.clone();
+            let issuer = profile.issuer.clone();
             federation.regions.insert(name.clone(), SharedRegion { jurisdiction, issuer });
         }
         let Some(table) = table else { return federation };
@@ -170,7 +171,8 @@ impl Federation {
 
     /// Returns what the document has of this region, unless no other region has to approve its file.
     pub(super) fn approved(&self) -> Option<&RegionDescription> {
-        let (document, here) = (self.document.as_ref()?, self.here.as_ref()?);
+        let document = self.document.as_ref()?;
+        let here = self.here.as_ref()?;
         document.regions.get(here).filter(|_| !document.is_alone(here))
     }
 

@@ -83,7 +83,8 @@ pub(super) fn users(
     is_for_jobs: bool,
     report: &mut Report<'_>,
 ) -> Option<Users> {
-    let (values, missing) = (table.values.strings(), table.missing.get() == Some(&Missing::Here));
+    let values = table.values.strings();
+    let missing = table.missing.get() == Some(&Missing::Here);
     if !table.from.is_set {
         if !values.is_empty() || missing {
             let hint = "write { from = \"/claim\", values = [\"value\"] }".to_owned();

@@ -57,7 +57,8 @@ pub(super) struct TlsTable {
 
 impl TlsTable {
     pub(super) fn files(&self) -> Option<TlsFiles> {
-        let (certificate, private_key) = (self.certificate.string()?, self.private_key.string()?);
+        let certificate = self.certificate.string()?;
+        let private_key = self.private_key.string()?;
         Some(TlsFiles { certificate, private_key })
     }
 }
@@ -73,7 +74,9 @@ pub(super) fn listen(
     let of_public = present(&[&*table.public, &*table.mtls, &*table.tls, &*table.plain_http]);
     let has_public = !is_tiebreaker || !of_public.is_empty();
     let mut read = |key: &Key<String>| address(key.at()?, report);
-    let (public, mtls, peer) = (read(&table.public), read(&table.mtls), read(&table.peer));
+    let public = read(&table.public);
+    let mtls = read(&table.mtls);
+    let peer = read(&table.peer);
     let public = public.filter(|_| has_public);
     let operations = read(&table.operations);
     let admin = read(&table.admin);
@@ -149,7 +152,8 @@ fn check_distinct(addresses: &[(&Key<String>, Option<SocketAddr>)], report: &mut
 /// Returns whether the operating system refuses the second of two listeners. Port 0 stands for any
 /// free port.
 fn collide(one: SocketAddr, other: SocketAddr) -> bool {
-    let (a, b) = (one.ip().to_canonical(), other.ip().to_canonical());
+    let a = one.ip().to_canonical();
+    let b = other.ip().to_canonical();
     // A listener on `[::]` accepts IPv4 too.
     let covers = |all: IpAddr, ip: IpAddr| all.is_unspecified() && (all.is_ipv6() || ip.is_ipv4());
     one.port() != 0 && one.port() == other.port() && (a == b || covers(a, b) || covers(b, a))

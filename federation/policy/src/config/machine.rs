@@ -57,7 +57,8 @@ pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, Me
         return Ok(revision.to_owned());
     }
     let parse = |text: &str| text.parse::<DocumentMut>().map_err(|_| MergeError);
-    let (mut merged, machine) = (parse(revision)?, parse(machine)?);
+    let mut merged = parse(revision)?;
+    let machine = parse(machine)?;
     for path in machine_keys() {
         let path: Vec<&str> = path.split('.').collect();
         let setting = path.iter().try_fold(machine.as_item(), |table, key| table.get(key));

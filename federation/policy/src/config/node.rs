@@ -295,7 +295,8 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
 pub(super) fn store(key: &Required<StoreTable>, report: &mut Report<'_>) -> Option<StoreSettings> {
     let table = key.at()?;
     let url = table.url.text()?;
-    let (user_file, password_file) = (table.user_file.string(), table.password_file.string());
+    let user_file = table.user_file.string();
+    let password_file = table.password_file.string();
     let engine = match url.value.split_once(':') {
         Some(("sqlite", path)) if !path.is_empty() => {
             // `sqlite:///x` and `sqlite:/x` both name the file `/x`.
@@ -322,7 +323,9 @@ pub(super) fn audit(
     report: &mut Report<'_>,
 ) -> Option<Audit> {
     let table = key.at()?;
-    let (mut names, mut targets, mut streams) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut targets = BTreeSet::new();
+    let mut streams = Vec::new();
     for table in table.stream.items() {
         let stream = audit_stream(table, report)?;
         if !names.insert(stream.name.clone()) {
@@ -356,7 +359,9 @@ pub(super) fn audit(
     let records = table.records.at()?;
     let [keep, requests, changes, minimum] =
         [&table.keep, &records.requests, &records.changes, &table.minimum].map(Key::duration);
-    let (keep, requests, changes) = (keep?, requests?, changes?);
+    let keep = keep?;
+    let requests = requests?;
+    let changes = changes?;
     let mut check_order = |(name, short): (&str, &At<Ttl>), (long_name, long): (&str, &At<Ttl>)| {
         if long.value < short.value {
             let message = format!("`audit.{long_name}` is shorter than `audit.{name}`");
@@ -374,8 +379,10 @@ pub(super) fn audit(
         check_order(("minimum", minimum), ("keep", &keep));
         check_order(("minimum", minimum), named_requests);
     }
-    let (keep, minimum) = (keep.value.min(requests.value), minimum.map(|it| it.value));
-    let (requests, changes) = (requests.value, changes.value);
+    let keep = keep.value.min(requests.value);
+    let minimum = minimum.map(|it| it.value);
+    let requests = requests.value;
+    let changes = changes.value;
     let guests = BTreeMap::new();
     Some(Audit { keep, requests, changes, minimum, heartbeat, on_loss, streams, archives, guests })
 }
@@ -484,7 +491,8 @@ fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvide
         }
         ProviderKind::Software => {
             let SoftwareTable { file, passphrase_file } = table.software.get()?;
-            let (file, passphrase_file) = (file.string()?, passphrase_file.string()?);
+            let file = file.string()?;
+            let passphrase_file = passphrase_file.string()?;
             Some(KeyProvider::Software { file, passphrase_file })
         }
         ProviderKind::Transit => transit(table.transit.at()?, report).map(KeyProvider::Transit),

@@ -49,7 +49,8 @@ pub(super) fn compile(table: &At<ProxyTable>, report: &mut Report<'_>) -> Option
 }
 
 fn is_address(url: &Uri) -> bool {
-    let (host, authority) = (url.host().unwrap_or_default(), url.authority());
+    let host = url.host().unwrap_or_default();
+    let authority = url.authority();
     matches!(url.scheme_str(), Some("http" | "https"))
         && !host.is_empty()
         && (url.port_u16().is_some() || authority.is_some_and(|it| it.as_str() == host))

@@ -228,7 +228,8 @@ fn form(
     no_readers_abroad: bool,
     report: &mut Report<'_>,
 ) -> TokenForm {
-    let (chosen, form) = (table.token.at(), table.token.cloned().unwrap_or_default());
+    let chosen = table.token.at();
+    let form = table.token.cloned().unwrap_or_default();
     let Some(chosen) = chosen.filter(|_| form != TokenForm::Jwt) else { return form };
     if no_readers {
         let message =

@@ -81,11 +81,13 @@ pub(super) fn compile(
             continue;
         };
         let introspection = table.introspection.get().and_then(|own| {
-            let (endpoint, client_id) = (own.endpoint.string()?, own.client_id.string()?);
+            let endpoint = own.endpoint.string()?;
+            let client_id = own.client_id.string()?;
             let secret_file = own.secret_file.string()?;
             Some(UpstreamIntrospection { endpoint, client_id, secret_file, post: false })
         });
-        let (keys, tokens) = (table.jwks_files.entries(), table.bearer_token_files.entries());
+        let keys = table.jwks_files.entries();
+        let tokens = table.bearer_token_files.entries();
         let rule = StandInRule {
             algorithms: table.algorithms.values().into_iter().map(Algorithm::from).collect(),
             jwks_files: keys.map(|(issuer, file)| (issuer.clone(), file.text().value)).collect(),

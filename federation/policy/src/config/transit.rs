@@ -59,8 +59,10 @@ pub(super) fn transit(table: &At<TransitTable>, report: &mut Report<'_>) -> Opti
         report.error(&table.addresses.location, "`addresses` must contain at least one URL", None);
     }
     let addresses = addresses.iter().filter_map(|text| address(text, report)).collect();
-    let (mount, namespace) = (path(&table.mount, report), path(&table.namespace, report));
-    let (auth, ca_file) = (auth(table, report)?, table.ca_file.string());
+    let mount = path(&table.mount, report);
+    let namespace = path(&table.namespace, report);
+    let auth = auth(table, report)?;
+    let ca_file = table.ca_file.string();
     Some(Transit { addresses, mount: mount?, namespace, ca_file, auth })
 }
 
@@ -81,11 +83,13 @@ fn auth(table: &At<TransitTable>, report: &mut Report<'_>) -> Option<TransitAuth
         return None;
     }
     if let Some(KubernetesTable { role, token_file, mount }) = table.kubernetes.get() {
-        let (mount, role) = (path(mount, report)?, role.string()?);
+        let mount = path(mount, report)?;
+        let role = role.string()?;
         return Some(TransitAuth::Kubernetes { mount, role, token_file: token_file.string()? });
     }
     if let Some(AppRoleTable { role_id, secret_id_file, mount }) = table.approle.get() {
-        let (mount, role_id) = (path(mount, report)?, role_id.string()?);
+        let mount = path(mount, report)?;
+        let role_id = role_id.string()?;
         return Some(TransitAuth::AppRole {
             mount,
             role_id,

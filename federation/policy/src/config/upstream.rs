@@ -53,7 +53,8 @@ pub(super) fn compile(
     let mut compiled = CompiledUpstream { upstreams: Vec::new(), fetches: Vec::new(), users };
     for Issuers { tenant, names } in issuers {
         let mut all = names.iter().map(|(name, _)| name.clone());
-        let (issuer, aliases) = (all.next()?, all.collect());
+        let issuer = all.next()?;
+        let aliases = all.collect();
         let mut of_tenant = Upstream { issuer, aliases, tenant, ..template.clone() };
         if let Some((transmitter, fetch)) = transmitter::compile(table, &of_tenant, report) {
             compiled.fetches.extend(fetch.map(|fetch| (transmitter.key_set.clone(), fetch)));

@@ -27,7 +27,8 @@ pub(super) fn issuers(table: &At<UpstreamTable>, report: &mut Report<'_>) -> Vec
         }
     }
     let Some(issuer) = table.issuer.text() else { return Vec::new() };
-    let (aliases, tenants) = (table.issuer_aliases.texts(), table.tenants.strings());
+    let aliases = table.issuer_aliases.texts();
+    let tenants = table.tenants.strings();
     let mut names = std::iter::once(&issuer).chain(&aliases);
     if let Some(name) = names.find(|name| name.contains(TENANT) == tenants.is_empty()) {
         let message = "`tenants` and `{tenant}` in `issuer` must be used together";

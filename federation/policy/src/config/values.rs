@@ -104,7 +104,8 @@ impl Walk<'_> {
     ) {
         let kind = kind.select(value).unwrap_or(kind);
         if let (Some(Format::File(content)), Some(name)) = (kind.format(), value.as_str()) {
-            let (part, path) = (ConfigPart::from_key(&path), name.to_owned());
+            let part = ConfigPart::from_key(&path);
+            let path = name.to_owned();
             let file = NamedFile { key: &field.name, path, content, part };
             if !self.files.contains(&file) {
                 self.files.push(file);

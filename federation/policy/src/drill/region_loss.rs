@@ -232,7 +232,8 @@ mod tests {
             failed_there: 0,
         };
         let with = |scene: Scene| LossScene { scene, ..calm };
-        let (stale, silent) = (StandInState::Stale, StandInState::Silent);
+        let stale = StandInState::Stale;
+        let silent = StandInState::Silent;
         let ready = StandInState::Ready;
         let just = UNSERVED_MAX.saturating_sub(Duration::from_millis(1));
         let cases = [

@@ -71,7 +71,8 @@ impl DocumentChange {
         &self,
         document: &FederationDocument,
     ) -> Result<Option<FederationDocument>, DocumentError> {
-        let (mut next, name) = (document.clone(), self.region());
+        let mut next = document.clone();
+        let name = self.region();
         let invalid = |fault| DocumentError::Invalid { region: name.clone(), fault };
         match (self, next.regions.get_mut(name)) {
             (Self::Admit(_, new), _) if new.identity.is_none() => {
@@ -160,7 +161,8 @@ impl DocumentChange {
     }
 
     fn sentences(&self, document: &FederationDocument) -> Vec<String> {
-        let (name, label) = (self.region(), document.label(self.region()));
+        let name = self.region();
+        let label = document.label(self.region());
         let known = document.regions.get(name).map(|known| &known.profile);
         match self {
             Self::Admit(_, new) => {

@@ -215,7 +215,8 @@ impl FederationDocument {
             let Some(identity) = *identity else { continue };
             let stand_ins = roles.stand_ins.iter().filter_map(|name| self.regions.get(name));
             let stand_ins = stand_ins.filter(|it| it.identity.is_some()).map(|it| it.number);
-            let (stand_ins, witness) = (List::new(stand_ins.collect())?, roles.witness);
+            let stand_ins = List::new(stand_ins.collect())?;
+            let witness = roles.witness;
             entries.push(RegionEntry { region: *number, identity, stand_ins, witness });
         }
         entries.sort_by_key(|entry| entry.region);
@@ -276,7 +277,8 @@ fn compare(
     (one, first): (&RegionId, &RegionDescription),
     (other, second): (&RegionId, &RegionDescription),
 ) -> Result<(), DocumentError> {
-    let (one, other) = (one.clone(), other.clone());
+    let one = one.clone();
+    let other = other.clone();
     let shared = [
         ("number", first.number == second.number),
         ("issuer", first.profile.issuer == second.profile.issuer),

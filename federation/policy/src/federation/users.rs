@@ -35,7 +35,8 @@ impl Users {
                 Self::Claim { from, values, missing },
                 Self::Claim { from: other_from, values: other_values, missing: other_missing },
             ) => {
-                let (values, missing) = (values & other_values, *missing && *other_missing);
+                let values = values & other_values;
+                let missing = *missing && *other_missing;
                 let has_users = from == other_from && (missing || !values.is_empty());
                 has_users.then(|| Self::Claim { from: from.clone(), values, missing })
             }
@@ -69,7 +70,9 @@ impl Users {
 
     /// Returns the home of a provider's users, from the users of each region. These do not overlap.
     pub(crate) fn homes(regions: &BTreeMap<&RegionId, Self>) -> UserHome {
-        let (mut claim, mut map, mut default) = (None, BTreeMap::new(), None);
+        let mut claim = None;
+        let mut map = BTreeMap::new();
+        let mut default = None;
         for (region, users) in regions {
             let Self::Claim { from, values, missing } = users else {
                 return UserHome::Fixed((*region).clone());

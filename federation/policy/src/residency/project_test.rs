@@ -215,8 +215,8 @@ fn pseudonyms_link_only_within_their_declared_scope() {
     let per_subject = [rule("/n", ClaimAction::Pseudonymise(Join::Subject), "n")];
     let per_region = [rule("/n", ClaimAction::Pseudonymise(Join::Region), "n")];
     let claims = json!({"n": "4711"});
-    let (a, b) =
-        (released_claims(&per_subject, claims.clone()), released_claims(&per_region, claims));
+    let a = released_claims(&per_subject, claims.clone());
+    let b = released_claims(&per_region, claims);
     assert_ne!(a, b);
     assert!(!a.to_string().contains("4711") && !b.to_string().contains("4711"));
 }
@@ -407,7 +407,8 @@ proptest! {
         let a = run(&rules, Value::Object(forward.clone())).unwrap();
         let b = run(&rules, Value::Object(backward.clone())).unwrap();
         prop_assert!(a.claims == b.claims);
-        let (a, b) = (explained(&rules, Value::Object(forward)), explained(&rules, Value::Object(backward)));
+        let a = explained(&rules, Value::Object(forward));
+        let b = explained(&rules, Value::Object(backward));
         prop_assert_eq!(a, b);
     }
 

@@ -114,15 +114,21 @@ impl SubjectWindow {
             return None;
         }
         let limit_us = u64::from(limits.delay_us);
-        let (mut subjects, mut refused, mut failed, mut slow) = (0_u64, 0, 0, 0);
-        let (mut old_us, mut new_us) = (0_u64, 0_u64);
+        let mut subjects = 0_u64;
+        let mut refused = 0;
+        let mut failed = 0;
+        let mut slow = 0;
+        let mut old_us = 0_u64;
+        let mut new_us = 0_u64;
         for effect in self.effects.values() {
-            let (old, new) = (effect.old_us / effect.decisions, effect.new_us / effect.decisions);
+            let old = effect.old_us / effect.decisions;
+            let new = effect.new_us / effect.decisions;
             subjects += 1;
             refused += u64::from(effect.is_refused);
             failed += u64::from(effect.has_failed);
             slow += u64::from(new.saturating_sub(old) > limit_us);
-            (old_us, new_us) = (old_us + old, new_us + new);
+            old_us = old_us + old;
+            new_us = new_us + new;
         }
         let is_over = |count: u64, share: u16| {
             count >= AFFECTED_MIN && count * u64::from(BUCKETS) > subjects * u64::from(share)
@@ -158,7 +164,8 @@ mod tests {
         refusal: Option<&Refusal>,
         delay_us: u64,
     ) {
-        let (old, new) = (Duration::ZERO, Duration::from_micros(delay_us));
+        let old = Duration::ZERO;
+        let new = Duration::from_micros(delay_us);
         for subject in subjects.map(RolloutSubject) {
             window.add(&LIMITS, &ComparedDecisions { subject, refusal, old, new });
         }

@@ -301,7 +301,8 @@ fn a_p256_key_is_the_same_from_either_form_of_its_point() {
 
 #[test]
 fn compressed_point_gives_the_same_key() {
-    let (mut even, mut odd) = (0, 0);
+    let mut even = 0;
+    let mut odd = 0;
     let random = SystemRandom::new();
     for _ in 0..32 {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random);

@@ -18,7 +18,8 @@ fn normal(uri: &str) -> Option<(String, Vec<u8>)> {
     let uri = uri.split(['?', '#']).next()?;
     let (scheme, rest) = uri.split_once("://")?;
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let (scheme, host) = (scheme.to_ascii_lowercase(), host.to_ascii_lowercase());
+    let scheme = scheme.to_ascii_lowercase();
+    let host = host.to_ascii_lowercase();
     let default_port = match scheme.as_str() {
         "https" => ":443",
         "http" => ":80",

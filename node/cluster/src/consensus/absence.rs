@@ -67,7 +67,8 @@ impl Maintenance {
     /// Returns the learners of this region that the leader finds silent.
     async fn silent_learners(&self) -> BTreeSet<NodeId> {
         let consensus = &self.consensus;
-        let (ledger, own) = (consensus.ledger(), consensus.own);
+        let ledger = consensus.ledger();
+        let own = consensus.own;
         let voters = consensus.members.voters().unwrap_or_default();
         let others = ledger.members().filter(|(node, row)| {
             row.region == own.region && *node != own.node && !voters.contains(node)

@@ -29,7 +29,8 @@ impl Maintenance {
     /// Keeps the voters in line with the rule.
     pub(super) async fn arrange_voters(&self) {
         let consensus = &self.consensus;
-        let (mut look, mut led) = (every(LOOK_INTERVAL), Instant::now());
+        let mut look = every(LOOK_INTERVAL);
+        let mut led = Instant::now();
         loop {
             look.tick().await;
             if !consensus.leads() || consensus.ledger().id().is_none() {
@@ -58,7 +59,8 @@ impl Maintenance {
     /// Ends when [`Consensus::awaits_vote`] is false.
     pub(super) async fn await_vote(&self) {
         let consensus = &self.consensus;
-        let (own, started) = (consensus.own.node, Instant::now());
+        let own = consensus.own.node;
+        let started = Instant::now();
         let mut ask = every(ASK_INTERVAL);
         while consensus.awaits_vote() {
             ask.tick().await;
@@ -106,7 +108,9 @@ impl Consensus {
         let voters: Vec<RaftId> = metrics.membership_config.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or_default();
         let machine = |(id, member): (&RaftId, &RaftMember)| {
-            let (node, region, votes) = (id.0, member.0.region, voters.contains(id));
+            let node = id.0;
+            let region = member.0.region;
+            let votes = voters.contains(id);
             if node == self.own.node {
                 return KnownMachine { node, region, votes, is_ready: true, is_lost: false };
             }

@@ -58,7 +58,8 @@ impl Consensus {
             let problem = self.problem_in_check(machine, answer);
             machine.is_ready = problem.is_none();
             machine.is_lost |= machine.votes && answer.is_none();
-            let (votes, is_silent) = (machine.votes, self.is_silent(machine.node, Duration::MAX));
+            let votes = machine.votes;
+            let is_silent = self.is_silent(machine.node, Duration::MAX);
             members
                 .insert(machine.node, MemberCheck { votes, is_chosen: votes, is_silent, problem });
         }

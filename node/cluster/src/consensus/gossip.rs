@@ -188,7 +188,8 @@ impl Maintenance {
     /// Exchanges registrations with the other nodes.
     pub(super) async fn gossip(&self) {
         let consensus = &self.consensus;
-        let (mut due, mut last) = (every(CALL_INTERVAL), None);
+        let mut due = every(CALL_INTERVAL);
+        let mut last = None;
         loop {
             due.tick().await;
             let others = consensus.map.registered.load();
@@ -252,7 +253,8 @@ mod tests {
     #[test]
     fn a_node_answers_with_the_policies_that_it_has() {
         let gossip = Gossip::default();
-        let (known, unknown) = (FixedBytes([1; 32]), FixedBytes([2; 32]));
+        let known = FixedBytes([1; 32]);
+        let unknown = FixedBytes([2; 32]);
         gossip.clone().share_documents([(known, "text".to_owned())].into());
         let asked = |policy| gossip.answer(region(2), gossip.call(region(2), policy)).policy;
         assert_eq!(asked(Some(known)).as_deref(), Some("text"));

@@ -213,7 +213,8 @@ impl Consensus {
     ) -> Result<Vec<Answer>, ProposeError> {
         self.refuse_while_draining()?;
         let commands: Vec<Command> = revocations.into_iter().map(Command::Revoke).collect();
-        let (level, mut proposals) = (self.level(), Vec::with_capacity(commands.len()));
+        let level = self.level();
+        let mut proposals = Vec::with_capacity(commands.len());
         for command in commands {
             proposals.push(self.maker.make(command, level).await?);
         }

@@ -38,7 +38,8 @@ pub(super) async fn join<C: PeerConnector>(
         if consensus.ledger().member(consensus.own.node).is_some() {
             return std::future::pending().await;
         }
-        let (command, level) = (Command::Join(Join { ticket }), levels.next());
+        let command = Command::Join(Join { ticket });
+        let level = levels.next();
         let made = consensus.maker.make(command, level.unwrap_or(LEVELS.lowest)).await;
         let proposal = match made {
             Ok(proposal) => proposal,

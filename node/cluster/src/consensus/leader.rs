@@ -159,7 +159,8 @@ impl Leader {
         bearer: Bearer,
         database: DatabaseClock,
     ) -> (Vec<Option<Answer>>, Batch) {
-        let (now, uptime) = (self.clock.now(), self.clock.moment().boottime);
+        let now = self.clock.now();
+        let uptime = self.clock.moment().boottime;
         let view = self.ledger.load();
         let mut checks = view.ledger.checks();
         let mut rejected = |proposal: &Proposal| {

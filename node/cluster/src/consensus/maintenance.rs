@@ -108,7 +108,8 @@ impl Maintenance {
     /// election.
     async fn watch_disk(&self) {
         let consensus = &self.consensus;
-        let (mut look, mut was_full) = (every(IDLE_INTERVAL), false);
+        let mut look = every(IDLE_INTERVAL);
+        let mut was_full = false;
         loop {
             look.tick().await;
             let shortage = consensus.log.space().shortage();
@@ -131,7 +132,8 @@ impl Maintenance {
     async fn hand_over_without_room(&self) {
         let consensus = &self.consensus;
         let Some(check) = consensus.check_members_here().await else { return };
-        let (voters, mut able) = (check.voters(), check.able_voters());
+        let voters = check.voters();
+        let mut able = check.able_voters();
         able.remove(&consensus.own.node);
         let Some(successor) = consensus.successor(&able) else { return };
         if able.len() <= voters.len() / 2 {
@@ -185,7 +187,8 @@ impl Maintenance {
     /// wrong. So a leader that disagrees only with its database stays, unless most voters agree
     /// with the database.
     async fn hand_over_with_a_wrong_clock(&self) {
-        let (consensus, ledger) = (&self.consensus, self.consensus.ledger());
+        let consensus = &self.consensus;
+        let ledger = self.consensus.ledger();
         let voters = consensus.members.voters().unwrap_or_default();
         let mut right = consensus.leader.voters_with_database(&voters);
         if !ledger.is_in_step(consensus.own.region, consensus.clock.now()) {

@@ -73,7 +73,8 @@ async fn start_sole_voter(
 async fn a_leader_finishes_the_change_of_voters_that_another_one_has_begun() {
     let world = World::new();
     let (running, _) = alone(&world).await;
-    let (consensus, [first, second]) = (running.consensus, [1, 2].map(|id| member(&world, id)));
+    let consensus = running.consensus;
+    let [first, second] = [1, 2].map(|id| member(&world, id));
     consensus.raft.add_learner(second.0, second.1, false).await.unwrap();
     // The first step of a change, which this node can commit alone.
     let voters = BTreeSet::from([first.0]);
@@ -101,7 +102,8 @@ async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
     // The second voter does not exist, so that neither the change nor the first entry is committed.
     let (id, second) = member(&world, 2);
     consensus.raft.add_learner(id, second, false).await.unwrap();
-    let (mut tasks, raft) = (JoinSet::new(), consensus.raft.clone());
+    let mut tasks = JoinSet::new();
+    let raft = consensus.raft.clone();
     let voters = BTreeSet::from([RaftId(node_id(1)), id]);
     tasks.spawn(async move { drop(raft.change_membership(voters, true).await) });
     until("the change has begun", || consensus.members.voters().is_err()).await;

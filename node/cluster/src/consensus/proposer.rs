@@ -179,7 +179,8 @@ struct ReplySlot {
 async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn BatchSubmitter>, patience: Duration) {
     let mut pending: VecDeque<PendingProposal> = VecDeque::new();
     let mut in_progress = JoinSet::new();
-    let (mut closed, mut is_busy) = (false, false);
+    let mut closed = false;
+    let mut is_busy = false;
     let mut next = Instant::now();
     loop {
         let room = pending.len() < PROPOSALS_PENDING_MAX;
@@ -197,7 +198,8 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn BatchSubmitter>, p
         take_waiting(&mut calls, &mut pending, patience);
         if is_busy && !pending.is_empty() {
             collect(&mut calls, &mut pending, patience).await;
-            (is_busy, next) = (false, Instant::now());
+            is_busy = false;
+            next = Instant::now();
         }
         while in_progress.len() < ENTRIES_IN_FLIGHT_MAX
             && !pending.is_empty()
@@ -237,7 +239,8 @@ async fn collect(
     pending: &mut VecDeque<PendingProposal>,
     patience: Duration,
 ) {
-    let (until, mut before) = (Instant::now() + COLLECT_MAX, 0);
+    let until = Instant::now() + COLLECT_MAX;
+    let mut before = 0;
     while (before + 1..PROPOSALS_ENOUGH).contains(&pending.len()) && Instant::now() < until {
         before = pending.len();
         sleep(COLLECT_PAUSE).await;

@@ -122,7 +122,8 @@ async fn callers_share_entries_and_get_their_own_answers() {
 async fn proposals_during_a_commit_share_the_next_entry() {
     let leader = Leader::new(0);
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
-    let (mut driving, mut calls) = (JoinSet::new(), JoinSet::new());
+    let mut driving = JoinSet::new();
+    let mut calls = JoinSet::new();
     driving.spawn(task);
     let mut ask = async |index| {
         let proposer = proposer.clone();
@@ -147,7 +148,8 @@ async fn proposals_during_a_commit_share_the_next_entry() {
 async fn busy_node_batches_proposals_for_a_bounded_time() {
     let leader = Leader::new(1_000);
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
-    let (mut driving, mut calls) = (JoinSet::new(), JoinSet::new());
+    let mut driving = JoinSet::new();
+    let mut calls = JoinSet::new();
     driving.spawn(task);
     let waited = |count: u32| {
         let proposer = proposer.clone();

@@ -12,13 +12,15 @@ impl Consensus {
     /// Takes this node's region out of service for a drill, or brings it back. Another region's
     /// agreement to the return [follows by itself](exequatur_ledger::Ledger::due_in_failover).
     pub async fn set_region(&self, change: &RegionChange) -> Result<(), ControlError> {
-        let (region, state) = (self.region_number(&change.region)?, change.state);
+        let region = self.region_number(&change.region)?;
+        let state = change.state;
         let stand_in = change.stand_in.as_ref().map(|name| self.region_number(name)).transpose()?;
         let ledger = self.ledger();
         if let (Some(number), Some(name)) = (stand_in, &change.stand_in)
             && !ledger.stand_ins(region).any(|declared| declared == number)
         {
-            let (region, stand_in) = (change.region.clone(), name.clone());
+            let region = change.region.clone();
+            let stand_in = name.clone();
             return Err(ControlError::NoStandIn { region, stand_in });
         }
         self.decide(Command::SetRegionState(SetRegionState { region, state, stand_in })).await?;

@@ -177,9 +177,11 @@ impl Snapshots {
     /// # Errors
     /// The disk is full or fails.
     pub async fn save(&self, head: SnapshotHead, ledger: Ledger) -> io::Result<SnapshotFile> {
-        let (shared, digest) = (Arc::clone(&self.shared), ledger.digest());
+        let shared = Arc::clone(&self.shared);
+        let digest = ledger.digest();
         let written = self.on_disk(move || shared.save(head, &ledger));
-        let ((length, bytes), snapshots) = (written.await?, self.clone());
+        let (length, bytes) = written.await?;
+        let snapshots = self.clone();
         Ok(SnapshotFile { snapshots, bytes, length, digest, received: None })
     }
 
@@ -191,13 +193,14 @@ impl Snapshots {
         let Some(StoredSnapshot { head, digest }) = lock(&self.shared.kept).last().cloned() else {
             return Ok(None);
         };
-        let (shared, name) =
-            (Arc::clone(&self.shared), snapshot_file_name(covered_by(head.last.as_ref())));
+        let shared = Arc::clone(&self.shared);
+        let name = snapshot_file_name(covered_by(head.last.as_ref()));
         let opened = self.on_disk(move || {
             let bytes = shared.disk.open(&name)?;
             Ok((bytes.length()?, bytes))
         });
-        let ((length, bytes), snapshots) = (opened.await?, self.clone());
+        let (length, bytes) = opened.await?;
+        let snapshots = self.clone();
         Ok(Some((head, SnapshotFile { snapshots, bytes, length, digest, received: None })))
     }
 
@@ -244,8 +247,10 @@ impl Snapshots {
             let valid = VerifiedSnapshot { head, ledger, length: bytes.length()? };
             Ok((bytes, ReceivedSnapshot { name, valid }))
         });
-        let ((bytes, received), snapshots) = (opened.await?, self.clone());
-        let (length, digest) = (received.valid.length, received.valid.ledger.digest());
+        let (bytes, received) = opened.await?;
+        let snapshots = self.clone();
+        let length = received.valid.length;
+        let digest = received.valid.ledger.digest();
         let received = Some(Box::new(received));
         Ok(SnapshotFile { snapshots, bytes, length, digest, received })
     }

@@ -206,7 +206,8 @@ mod tests {
             view_age_ms: Some(age),
             ..StandInAnswer::default()
         };
-        let (ready, outdated) = (Some("stand_in_not_asked"), Some("stand_in_outdated"));
+        let ready = Some("stand_in_not_asked");
+        let outdated = Some("stand_in_outdated");
         for (one, other, refusal, age) in [
             (answer(ready, 1), answer(outdated, 1), outdated, 1),
             (answer(outdated, 1), answer(ready, 1), outdated, 1),

@@ -230,11 +230,13 @@ pub async fn start<C: PeerConnector>(
         Arc::new(config(parts.ledger, &parts.timing, parts.log.space().has_room()).validate()?);
     let shared = parts.machine.shared();
     let wants_snapshot = parts.machine.wants_snapshot();
-    let (elsewhere, observations) = (parts.network.forwarder(), parts.network.observations());
+    let elsewhere = parts.network.forwarder();
+    let observations = parts.network.observations();
     let followers = parts.network.followers();
     let silence = parts.network.silence();
     let own = RaftId(parts.own.node);
-    let (log, network) = (parts.log.clone(), parts.network);
+    let log = parts.log.clone();
+    let network = parts.network;
     let raft = Raft::new(own, config, network, log, parts.machine).await?;
     if let Some(founders) = parts.founders {
         begin(&raft, founders).await?;

@@ -117,7 +117,8 @@ fn unrelated_directory_is_refused() {
         matches!(&refused, DirectoryError::Occupied { found, .. } if found == "photo"),
         "{refused}"
     );
-    let (lab, other) = (Lab::new(), Lab::with_node());
+    let lab = Lab::new();
+    let other = Lab::with_node();
     symlink(other.directory.path(), lab.directory.path()).unwrap();
     assert!(matches!(lab.directory.open(), Err(DirectoryError::Symlink { .. })));
 }

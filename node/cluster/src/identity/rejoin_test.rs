@@ -34,7 +34,8 @@ fn anchor() -> Anchor {
 }
 
 fn judged(change: impl FnOnce(&mut DirectoryFacts, &mut Anchor)) -> Result<(), Rejoin> {
-    let (mut facts, mut anchor) = (facts(), anchor());
+    let mut facts = facts();
+    let mut anchor = anchor();
     change(&mut facts, &mut anchor);
     examine(&DirectoryState::Present(facts), Some(&anchor))
 }
@@ -61,7 +62,8 @@ fn a_log_may_have_lost_entries_that_were_not_committed() {
 
 #[test]
 fn each_missing_part_has_its_own_error() {
-    let (anchor, present) = (anchor(), DirectoryState::Present(facts()));
+    let anchor = anchor();
+    let present = DirectoryState::Present(facts());
     let node = node(7);
     let cases = [
         (DirectoryState::Missing, None, Rejoin::NeverMade),
@@ -79,7 +81,8 @@ fn each_missing_part_has_its_own_error() {
 fn directory_older_than_its_anchor_is_refused() {
     let starts = judged(|directory, _| directory.starts = 4);
     assert_eq!(starts, Err(Rejoin::StartsForgotten { directory: 4, anchor: 5 }));
-    let (had, now) = (vote(3, 2, true), vote(3, 2, false));
+    let had = vote(3, 2, true);
+    let now = vote(3, 2, false);
     for now in [Some(now), Some(vote(3, 1, true)), Some(vote(2, 9, true)), None] {
         let forgotten = judged(|directory, _| directory.vote = now);
         assert_eq!(forgotten, Err(Rejoin::VoteForgotten { directory: now, anchor: had }));
@@ -100,7 +103,8 @@ fn a_foreign_directory_an_old_anchor_and_another_federation_are_refused() {
     let behind = judged(|directory, _| directory.starts = 7);
     assert_eq!(behind, Err(Rejoin::AnchorBehind { directory: 7, anchor: 5 }));
     let other = judged(|directory, _| directory.genesis = Some(FixedBytes([2; 32])));
-    let (directory, anchor) = (FixedBytes([2; 32]), FixedBytes([1; 32]));
+    let directory = FixedBytes([2; 32]);
+    let anchor = FixedBytes([1; 32]);
     assert_eq!(other, Err(Rejoin::OtherGenesis { directory, anchor }));
 }
 

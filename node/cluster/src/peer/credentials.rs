@@ -272,7 +272,8 @@ impl CredentialWatch {
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Result<Self, CredentialError> {
-        let (contents, now) = (Files::read(&files).await?, clock.now());
+        let contents = Files::read(&files).await?;
+        let now = clock.now();
         let (credentials, not_after) = contents.parse(&files, now).await?;
         let current = Arc::new(CurrentCredentials(ArcSwap::from_pointee(credentials)));
         let seen = contents.digest();
@@ -310,7 +311,8 @@ impl CredentialWatch {
     /// The new credentials cannot be used, and the old ones stay in use. Each invalid content is
     /// reported once.
     pub async fn reload_if_changed(&mut self) -> Result<bool, CredentialError> {
-        let (contents, now) = (Files::read(&self.files).await?, self.clock.now());
+        let contents = Files::read(&self.files).await?;
+        let now = self.clock.now();
         let digest = contents.digest();
         // The clock was ahead, so the certificate may not be valid yet for other nodes.
         let is_early = |at: Time| at > now.plus(RENEWED_AFTER);

@@ -79,8 +79,10 @@ impl Regions {
     /// Replaces all regions by those of another document.
     pub fn replace(&self, document: &FederationDocument) {
         let known = |(name, region): (&RegionId, &RegionDescription)| {
-            let (number, identity) = (region.number, region.identity);
-            let (ca, prefer_leader) = (region.roles.ca.clone(), region.roles.prefer_leader);
+            let number = region.number;
+            let identity = region.identity;
+            let ca = region.roles.ca.clone();
+            let prefer_leader = region.roles.prefer_leader;
             let is_tiebreaker = region.profile.tiebreaker;
             (name.clone(), KnownRegion { number, identity, ca, prefer_leader, is_tiebreaker })
         };

@@ -106,7 +106,8 @@ pub(super) async fn certify(
     signer: &dyn Signer,
     now: UnixTime,
 ) -> Result<Pair, CertifyError> {
-    let (key, not_after) = (KeyPair::generate()?, now.plus(LIFETIME));
+    let key = KeyPair::generate()?;
+    let not_after = now.plus(LIFETIME);
     let parameters = parameters(uri, now, not_after)?;
     let (_, message) = encode(&parameters, &key, signer.public_key(), Vec::new())?;
     let signature = in_x509(signer.public_key(), signer.sign(&message).await?);
@@ -256,7 +257,8 @@ mod tests {
         let signature = sign_for_ledger(signer.as_ref(), signed).await.unwrap();
         assert!(identity.verify(signed, &signature), "the control");
 
-        let (node, region) = (node_id(1), RegionNumber::new(1).unwrap());
+        let node = node_id(1);
+        let region = RegionNumber::new(1).unwrap();
         let description = NodeDescription {
             federation: FixedBytes([1; 32]),
             region,

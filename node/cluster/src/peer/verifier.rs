@@ -102,7 +102,8 @@ impl ServerCertVerifier for DialledNodeVerifier {
         let name = PeerName::from_certificate(end_entity, federation, Usage::Server)
             .map_err(not_a_node)?;
         if name != self.name {
-            let (got, expected) = (name.uri(federation), self.name.uri(federation));
+            let got = name.uri(federation);
+            let expected = self.name.uri(federation);
             return Err(not_a_node(PeerNameError::Other { got, expected }));
         }
         self.authorities.verify(end_entity, intermediates, Usage::Server, now)?;

@@ -59,9 +59,11 @@ impl AgreementKeeper {
 
     /// Returns the state of the federation, without the staged documents that the node has not found yet.
     pub(super) fn federation_view(&self) -> FederationView {
-        let (configured, ledger, staged) =
-            (self.configured(), self.federation.ledger(), self.staged());
-        let (document, staging) = (&configured.compiled.federation, lock(&self.staging));
+        let configured = self.configured();
+        let ledger = self.federation.ledger();
+        let staged = self.staged();
+        let document = &configured.compiled.federation;
+        let staging = lock(&self.staging);
         let change = |(region, policy): (RegionNumber, PolicyVersion)| {
             let is_next =
                 |known: &PolicyVersion| *known == policy && known.version > document.version;
@@ -77,7 +79,8 @@ impl AgreementKeeper {
 
     /// Keeps the region's staged document up to date. Never returns.
     pub(super) async fn stage_changes(&self) -> Infallible {
-        let (mut due, mut agreements) = (every(POLL_INTERVAL), self.agreements.subscribe());
+        let mut due = every(POLL_INTERVAL);
+        let mut agreements = self.agreements.subscribe();
         let mut configured = self.served.configured();
         loop {
             let staged = self.staged();
@@ -151,7 +154,8 @@ impl AgreementKeeper {
     /// Returns the document that the region must stage, unless the ledger has that.
     fn document_to_stage(&self) -> Option<FederationDocument> {
         let view = self.current_view()?;
-        let (document, own) = (&view.configured.compiled.federation, self.federation.own().region);
+        let document = &view.configured.compiled.federation;
+        let own = self.federation.own().region;
         let next = self.change_to_stage(&view);
         let next = next.and_then(|change| change.apply(document).ok().flatten());
         let is_staged = self.staged().remove(&own) == next.as_ref().map(FederationDocument::policy);
@@ -198,7 +202,8 @@ impl AgreementKeeper {
         if document.regions.values().any(|region| region.profile.tiebreaker) {
             self.check_tiebreakers_are_known()?;
         }
-        let (configured, document) = (self.configured(), document.clone());
+        let configured = self.configured();
+        let document = document.clone();
         let compiled = run_blocking(&self.seams.blocking, move || {
             configured.recompile(Some(document)).map(drop)
         });
@@ -262,7 +267,8 @@ impl AgreementKeeper {
     /// # Errors
     /// The federation has no such other region, or the region still has nodes.
     pub fn removal(&self, region: &RegionId) -> Result<Proposal, AdminError> {
-        let (number, ledger) = (self.federation.region_number(region)?, self.federation.ledger());
+        let number = self.federation.region_number(region)?;
+        let ledger = self.federation.ledger();
         if number == self.federation.own().region {
             return Err(AdminError::refused(format!(
                 "`{region}` is this region: run the command in one that stays"

@@ -101,7 +101,8 @@ impl AgreementKeeper {
     }
 
     async fn sign_invite(&self, region: NewRegion) -> Result<RegionInvite, AdminError> {
-        let (configured, expires_at) = (self.configured(), self.seams.clock.now().plus(INVITE_TTL));
+        let configured = self.configured();
+        let expires_at = self.seams.clock.now().plus(INVITE_TTL);
         let known = self.federation.ledger().id().zip(configured.compiled.description.identity);
         let (ledger, identity) =
             known.ok_or_else(|| unchanged("the ledger is not initialized yet"))?;
@@ -224,7 +225,8 @@ impl AgreementKeeper {
                 "the node lacks the revision or the document in force".to_owned(),
             );
         };
-        let (document, applicant) = (&configured.compiled.federation, &request.applicant);
+        let document = &configured.compiled.federation;
+        let applicant = &request.applicant;
         let mut nodes: Vec<Registration> = self.federation.reachable();
         // The machines of a region that returns may have their old addresses.
         nodes.retain(|known| known.node.region() != applicant.region.number);
@@ -251,7 +253,8 @@ impl AgreementKeeper {
             Err(error) => return JoinAnswer::Refused(error.to_string()),
             Ok(()) => {}
         }
-        let (known, busy) = (self.agreements(), "the node answers another request to join");
+        let known = self.agreements();
+        let busy = "the node answers another request to join";
         let mut next = Agreements::clone(&known);
         if next.receive_request(&configured.compiled, applicant).is_ok() && next == *known {
             return JoinAnswer::Pending;

@@ -31,7 +31,8 @@ impl AgreementKeeper {
         if !self.has_peers() {
             return Vec::new();
         }
-        let (agreements, view) = (self.agreements(), self.federation_view());
+        let agreements = self.agreements();
+        let view = self.federation_view();
         let unproposed = |subject: Subject, region: RegionId| {
             let (proposal, awaited, waits_for, fault, ends_service_of) = Default::default();
             OpenAgreement {
@@ -94,8 +95,8 @@ impl AgreementKeeper {
         let (configured, approvals) = self.served.installed().await;
         let compiled = &configured.compiled;
         let open = |region: &RegionId| {
-            let (proposal, link) =
-                (agreements.proposal(compiled, region), agreements.link(compiled, region));
+            let proposal = agreements.proposal(compiled, region);
+            let link = agreements.link(compiled, region);
             let is_on_its_way = |link| {
                 self.confirmation(region, link).is_none() || !is_served(&approvals, region, link)
             };
@@ -170,7 +171,8 @@ impl AgreementKeeper {
         renewal: Renewal,
     ) -> Result<(), AdminError> {
         let view = self.federation_view();
-        let (facts, document) = (view.facts(), &view.configured.compiled.federation);
+        let facts = view.facts();
+        let document = &view.configured.compiled.federation;
         if approves && let Ok(Some(next)) = change.apply(document) {
             self.check_revision(&next).await.map_err(AdminError::refused)?;
         }
@@ -228,7 +230,8 @@ impl AgreementKeeper {
     /// Returns the regions for which the next apply approves what it sends. With this region itself, it
     /// approves what the file says about the region.
     pub(crate) fn approved_regions(&self) -> Vec<RegionId> {
-        let (agreements, compiled) = (self.agreements(), &self.configured().compiled);
+        let agreements = self.agreements();
+        let compiled = &self.configured().compiled;
         let regions = compiled.federation.regions.keys();
         let is_approved = |region: &&RegionId| {
             if **region == compiled.policy.region {
@@ -243,7 +246,8 @@ impl AgreementKeeper {
     /// Returns the change of the region's own entry that waits for an operator here, and for other regions.
     fn unapproved_profile(&self) -> Option<DocumentChange> {
         let view = self.federation_view();
-        let (compiled, facts) = (&view.configured.compiled, view.facts());
+        let compiled = &view.configured.compiled;
+        let facts = view.facts();
         let change = DocumentChange::Profile(
             compiled.policy.region.clone(),
             compiled.description.profile.clone(),

@@ -115,8 +115,8 @@ impl RegionSecrets {
     pub fn read(secrets: &Secrets) -> Result<Self, RegionKeysError> {
         let pairwise =
             secrets.get(PAIRWISE).ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
-        let (digests, trailers) =
-            (SecretVersions::read(secrets, DIGEST), SecretVersions::read(secrets, TRAILER));
+        let digests = SecretVersions::read(secrets, DIGEST);
+        let trailers = SecretVersions::read(secrets, TRAILER);
         Ok(Self { pairwise: Secret(*pairwise.expose()), digests, trailers })
     }
 

@@ -95,8 +95,10 @@ impl AgreeResponder for AgreementKeeper {
 impl AgreementKeeper {
     /// Tells each region when it is due. One that does not answer delays no other.
     pub(super) async fn tell_regions(&self) -> Infallible {
-        let (mut attempts, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-        let (mut due, mut changes) = (every(TELL_AGAIN), self.agreements.subscribe());
+        let mut attempts = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        let mut due = every(TELL_AGAIN);
+        let mut changes = self.agreements.subscribe();
         loop {
             let agreements = Arc::clone(&changes.borrow_and_update());
             for (region, link) in &agreements.links {
@@ -104,7 +106,8 @@ impl AgreementKeeper {
                 let is_due =
                     lock(&self.contacts).get(region).is_none_or(|it| it.is_due(&statement));
                 if is_due && busy.insert(region.clone()) {
-                    let (region, link) = (region.clone(), link.clone());
+                    let region = region.clone();
+                    let link = link.clone();
                     attempts.push(async move {
                         let outcome = Box::pin(self.tell(&region, &link, &statement)).await;
                         let at = Instant::now();

@@ -258,7 +258,8 @@ impl Revisions {
     async fn open_peer_port(&mut self, configured: &LoadedConfig) -> Result<(), AdminError> {
         self.parts.installer.open_peer_port(configured).await.map_err(refused)?;
         tracing::info!("this node accepts connections from other nodes now");
-        (self.started, self.saved) = (Arc::new(configured.clone()), None);
+        self.started = Arc::new(configured.clone());
+        self.saved = None;
         self.state.settings = None;
         self.watch.forget_files();
         Ok(())
@@ -378,7 +379,8 @@ impl Revisions {
         if self.is_overtaken() {
             return Err(gave_way());
         }
-        let (mut warnings, mut silent) = (Vec::new(), Vec::new());
+        let mut warnings = Vec::new();
+        let mut silent = Vec::new();
         for (node, machine) in self.machines.running() {
             let label = self.label(node);
             match machine.answers.get(&number) {

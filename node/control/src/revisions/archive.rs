@@ -116,7 +116,8 @@ impl Archive {
         &mut self,
         mut next: Option<Fingerprint>,
     ) -> Result<(Vec<RevisionHeader>, Option<String>), SealedError> {
-        let (mut headers, mut cause) = (Vec::new(), None);
+        let mut headers = Vec::new();
+        let mut cause = None;
         while let Some(digest) = next {
             match self.header(digest).await {
                 Ok(header) => {
@@ -124,7 +125,8 @@ impl Archive {
                     headers.push(header);
                 }
                 Err(error @ (SealedError::Missing | SealedError::Unsigned)) => {
-                    (next, cause) = (None, Some(error));
+                    next = None;
+                    cause = Some(error);
                 }
                 Err(error) => return Err(error),
             }

@@ -267,7 +267,8 @@ impl Revisions {
 
     /// Follows revisions and files, and answers operators. Never returns.
     pub async fn run(mut self: Box<Self>) -> Infallible {
-        let (mut due, reload) = (every(POLL_INTERVAL), Arc::clone(&self.source.reload));
+        let mut due = every(POLL_INTERVAL);
+        let reload = Arc::clone(&self.source.reload);
         let mut drill = self.parts.observations.drills.changes();
         loop {
             tokio::select! {
@@ -322,7 +323,8 @@ impl Revisions {
     pub async fn poll(&mut self) -> Result<(), StoreError> {
         self.follow_federation().await;
         // INVARIANT: read the ledger before the database, which has each revision first.
-        let (announced, began) = (self.announced(), Instant::now());
+        let announced = self.announced();
+        let began = Instant::now();
         let note_read = self.parts.installer.begin_head_read();
         let mut read = self.read_notes().await;
         let mut fault = None;
@@ -375,7 +377,8 @@ impl Revisions {
         announced: Option<PolicyVersion>,
         unread: Option<&StoreError>,
     ) -> Result<(), String> {
-        let (ledgers, ours) = (announced.map_or(0, |it| it.version), self.head.as_ref());
+        let ledgers = announced.map_or(0, |it| it.version);
+        let ours = self.head.as_ref();
         self.is_behind_ledger = ledgers > ours.map_or(0, |(_, head)| head.number);
         let Some((note, head)) = ours.filter(|_| !self.is_behind_ledger).cloned() else {
             self.publish_roles(None);
@@ -496,7 +499,8 @@ impl Revisions {
             self.started = Arc::new(self.started.with_document(&document));
         }
         if !Arc::ptr_eq(&prepared, &self.served.prepared) {
-            let (digest, content) = (self.served.digest, self.served.content.clone());
+            let digest = self.served.digest;
+            let content = self.served.content.clone();
             self.served = Arc::new(Candidate { digest, content, prepared });
             self.checked = Arc::clone(&self.served);
         }

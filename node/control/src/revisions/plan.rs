@@ -708,7 +708,8 @@ pub(super) fn add_differences(
     let clients = old.into_iter().flat_map(|old| old.clients.keys());
     let removed = clients.filter(|id| !new.clients.contains_key(*id));
     plan.removed_clients = removed.map(ToString::to_string).collect();
-    let (before, after) = (old.map(Credentials::new).unwrap_or_default(), Credentials::new(new));
+    let before = old.map(Credentials::new).unwrap_or_default();
+    let after = Credentials::new(new);
     plan.restores = history.restored(&after.without(&before));
     before.without(&after).iter().map(|(fingerprint, _)| *fingerprint).collect()
 }

@@ -61,12 +61,15 @@ enum Round {
 impl FileWatch {
     /// Asks for one round with the files as they are now.
     pub(super) fn reload(&mut self) {
-        (self.read_at, self.asked_at, self.refused) = (None, Some(Instant::now()), None);
+        self.read_at = None;
+        self.asked_at = Some(Instant::now());
+        self.refused = None;
     }
 
     /// Lets the files be compared with the machine settings again.
     pub(super) fn forget_files(&mut self) {
-        (self.read_at, self.valid) = (None, None);
+        self.read_at = None;
+        self.valid = None;
     }
 
     /// Returns whether the pause after a refusal lasts. Each recorded failure after the first doubles it.
@@ -91,7 +94,8 @@ impl Revisions {
                 && self.matched != Some(loaded.head.revision)
         });
         if is_new_match || self.watch.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
-            let (path, started) = (self.source.path.clone(), Arc::clone(&self.started));
+            let path = self.source.path.clone();
+            let started = Arc::clone(&self.started);
             let known = self.watch.valid.as_ref().map(|(files, _)| Arc::clone(files));
             let read = self.run_blocking(move || files::read(&path, &started, known)).await;
             let is_first = self.state.files.is_none();
@@ -103,7 +107,8 @@ impl Revisions {
                 let same =
                     self.watch.valid.take().filter(|(known, _)| known.values == files.values);
                 if same.is_none() {
-                    (self.watch.agreed_at, self.watch.refused) = (None, None);
+                    self.watch.agreed_at = None;
+                    self.watch.refused = None;
                 }
                 self.state.needs_restart = files.needs_restart;
                 self.watch.valid = Some((files, same.map_or(now, |(_, appeared)| appeared)));
@@ -111,7 +116,8 @@ impl Revisions {
         }
         let loaded = self.loaded.as_ref();
         if let Some(loaded) = loaded.filter(|it| self.state.files == Some(Ok(it.header.values))) {
-            (self.matched, self.watch.refused) = (Some(loaded.head.revision), None);
+            self.matched = Some(loaded.head.revision);
+            self.watch.refused = None;
         }
         self.state.is_edited =
             loaded.zip(self.watch.valid.as_ref()).is_some_and(|(loaded, (files, appeared))| {

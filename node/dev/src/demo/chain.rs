@@ -183,7 +183,8 @@ impl Chain {
         };
         row(page, Tone::Dim, &["service", "region", "scope", "key", "actors"])?;
         for hop in &self.hops {
-            let (key, actors) = (hop.key().unwrap_or_default(), shorten_pseudonym(&hop.actors()));
+            let key = hop.key().unwrap_or_default();
+            let actors = shorten_pseudonym(&hop.actors());
             let texts = [hop.text("aud"), hop.region, hop.text("scope"), key, actors.as_str()];
             row(page, Tone::Plain, &texts)?;
         }

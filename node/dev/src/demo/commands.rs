@@ -54,8 +54,8 @@ curl -sX POST {mint_url} -o $D/global.jwt
             None => url.to_owned(),
         };
         let jwks = short(&endpoints.jwks);
-        let (introspection, revocation) =
-            (short(&endpoints.introspection), short(&endpoints.revocation));
+        let introspection = short(&endpoints.introspection);
+        let revocation = short(&endpoints.revocation);
         format!(
             r#"R={issuer}
 REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_shell_can_read_the_commands() {
-        let (journey, layout) = (testing::journey(), testing::layout());
+        let journey = testing::journey();
+        let layout = testing::layout();
         let commands = testing::commands(&journey, &layout);
         let parts =
             [commands.exchange(), commands.revocation(), commands.variants(), commands.trust()];
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn lines_fit_a_terminal_of_a_hundred_columns() {
-        let (journey, layout) = (testing::journey(), testing::layout());
+        let journey = testing::journey();
+        let layout = testing::layout();
         let commands = testing::commands(&journey, &layout);
         for part in [
             commands.exchange(),
@@ -148,7 +150,8 @@ mod tests {
 
     #[test]
     fn over_plain_http_no_command_names_an_authority() {
-        let (journey, mut layout) = (testing::journey(), testing::layout());
+        let journey = testing::journey();
+        let mut layout = testing::layout();
         layout.authority = None;
         let commands = testing::commands(&journey, &layout);
         assert!(!commands.exchange().contains("cacert"));

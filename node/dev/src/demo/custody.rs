@@ -32,7 +32,8 @@ impl JourneyContext<'_> {
     pub(crate) async fn keep_keys(&self) -> Result<Custody, JourneyError> {
         let at = self.discover().await?;
         let before = self.keys().await?;
-        let (ended, exchanged) = (Cell::new(false), Cell::new(0));
+        let ended = Cell::new(false);
+        let exchanged = Cell::new(0);
         let client = async {
             while !ended.get() {
                 self.exchange(&at, &self.mint(&[]).await?).await?;

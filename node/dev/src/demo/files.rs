@@ -67,7 +67,8 @@ impl Layout {
 
 /// Writes the directory of a region below that of the shared files.
 pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
-    let (name, mut file) = (tables.site.name, RegionFile::new(tables.site, around.upstream)?);
+    let name = tables.site.name;
+    let mut file = RegionFile::new(tables.site, around.upstream)?;
     let directory = tables.shared.join(name);
     "demo".clone_into(&mut file.federation);
     // All regions are on one host, whose name would not tell them apart.

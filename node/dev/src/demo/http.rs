@@ -107,7 +107,8 @@ async fn send(url: &str, request: RequestBuilder) -> Result<Answer, HttpError> {
     };
     let response = request.send().await.map_err(broken)?;
     let nonce = response.headers().get("dpop-nonce").and_then(|nonce| nonce.to_str().ok());
-    let (status, nonce) = (response.status(), nonce.map(str::to_owned));
+    let status = response.status();
+    let nonce = nonce.map(str::to_owned);
     Ok(Answer { url: url.to_owned(), status, nonce, body: response.bytes().await.map_err(broken)? })
 }
 

@@ -115,7 +115,8 @@ enum DemoError {
 /// names files in it.
 async fn run(options: &DemoOptions, seams: &Seams, streams: Streams<'_>) -> Result<(), DemoError> {
     let mut signals = Signals::listen()?;
-    let (program, issuer) = (find_program("exequatur")?, GlobalIssuer::start()?);
+    let program = find_program("exequatur")?;
+    let issuer = GlobalIssuer::start()?;
     let stage = Stage { options, seams, program, issuer: &issuer };
     Box::pin(stage.run(streams, &mut signals)).await
 }

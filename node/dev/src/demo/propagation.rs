@@ -99,7 +99,8 @@ impl JourneyContext<'_> {
                 return Ok((abroad.region, took));
             }
             if took > KNOWN_WITHIN {
-                let (region, expected) = (abroad.region, active);
+                let region = abroad.region;
+                let expected = active;
                 return Err(JourneyError::Abroad { region, expected });
             }
             tokio::time::sleep(ASK_EVERY).await;

@@ -12,7 +12,8 @@ pub(crate) fn report<'l>(
     layouts: impl Iterator<Item = &'l Layout>,
 ) -> Value {
     let StoryResult { journey, agreed, failover, .. } = results;
-    let (exchange, revocation) = (&journey.exchange, &journey.revocation);
+    let exchange = &journey.exchange;
+    let revocation = &journey.revocation;
     let regions = layouts.map(|layout| {
         json!({
             "name": layout.site.name,
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_object_has_the_members_that_programs_rely_on() {
-        let (results, layout) = (testing::results(), testing::layout());
+        let results = testing::results();
+        let layout = testing::layout();
         let value = report(&results, [&layout].into_iter());
         let names = |value: &Value| {
             let mut names: Vec<String> = value.as_object().unwrap().keys().cloned().collect();
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_claim_that_no_rule_names_has_no_rule_and_says_that_it_was_dropped() {
-        let (results, layout) = (testing::results(), testing::layout());
+        let results = testing::results();
+        let layout = testing::layout();
         let value = report(&results, [&layout].into_iter());
         let rules = value["exchange"]["rules"].as_array().unwrap();
         let of = |claim: &str| rules.iter().find(|r| r["claim"] == claim).unwrap();

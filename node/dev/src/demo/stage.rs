@@ -128,7 +128,9 @@ impl Stage<'_> {
         above: &DemoDirectory,
         page: &mut Page<'_>,
     ) -> Result<PreparedStage, DemoError> {
-        let (program, upstream, hsm) = (&self.program, self.issuer.issuer(), self.options.hsm);
+        let program = &self.program;
+        let upstream = self.issuer.issuer();
+        let hsm = self.options.hsm;
         story::print_title(page)?;
         story::up(page, "global issuer", upstream, None)?;
         let (gateway, gateway_hash) = new_client(program, GATEWAY)?;
@@ -229,7 +231,8 @@ impl Stage<'_> {
         out: &mut dyn Write,
     ) -> Result<(), DemoError> {
         let layout = prepared.layouts.first().ok_or(DemoError::NoRegion)?;
-        let (journey, mint_url) = (&results.journey, &self.issuer.mint_url());
+        let journey = &results.journey;
+        let mint_url = &self.issuer.mint_url();
         let commands = Commands {
             directory: directory.path(),
             layout,

@@ -407,8 +407,10 @@ mod tests {
 
     #[test]
     fn the_access_token_itself_is_not_shown() {
-        let (journey, layout) = (testing::journey(), testing::layout());
-        let (commands, response) = (testing::commands(&journey, &layout), &journey.exchange);
+        let journey = testing::journey();
+        let layout = testing::layout();
+        let commands = testing::commands(&journey, &layout);
+        let response = &journey.exchange;
         let mut out = Vec::new();
         exchange(&mut Page::new(&mut out, false), commands, response).unwrap();
         let text = String::from_utf8(out).unwrap() + &output(&journey, false);

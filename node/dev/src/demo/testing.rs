@@ -35,7 +35,8 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     }
     let upstream = "http://127.0.0.1:1/realms/global";
     let authority = (!plain_http).then(|| Authority::new("an authority").unwrap());
-    let (program, authority) = (Path::new("/usr/bin/exequatur"), authority.as_ref());
+    let program = Path::new("/usr/bin/exequatur");
+    let authority = authority.as_ref();
     let around = Surroundings { program, upstream, authority, hsm: false, stand_in: false };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
     let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());

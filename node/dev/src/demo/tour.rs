@@ -59,7 +59,8 @@ impl JourneyContext<'_> {
         regions: &mut Regions<'_>,
     ) -> Result<Tour, DemoError> {
         let [_, other, third] = nodes else { return Err(DemoError::NoRegion) };
-        let (endpoints, login) = (self.discover().await?, self.mint(&[]).await?);
+        let endpoints = self.discover().await?;
+        let login = self.mint(&[]).await?;
         let border = self.cross(&endpoints).await?;
         let token = self.exchange(&endpoints, &login).await?.access_token;
         let at_home = self.verify(&endpoints, &token).await?.claims;
@@ -70,7 +71,8 @@ impl JourneyContext<'_> {
         let there = Endpoints { token, ..endpoints };
         self.wait_until_protected(third).await;
         let failover = async { Ok(self.fail_over(&there, [&login, &ended]).await?) };
-        let (program, config) = (other.program.display(), other.path(REGION_FILE));
+        let program = other.program.display();
+        let config = other.path(REGION_FILE);
         Ok(Tour {
             claims: [border.global_claims, at_home, border.regional_claims],
             no_border,
@@ -162,9 +164,11 @@ impl Tour {
             let tone = |text: &str| if text == "-" { Tone::Dim } else { tone };
             page.row(&texts.iter().map(|(it, to)| Cell::new(it, tone(it), *to)).collect::<Vec<_>>())
         };
-        let (home, abroad) = (format!("{REGION} (home)"), format!("{OTHER_REGION} (border)"));
+        let home = format!("{REGION} (home)");
+        let abroad = format!("{OTHER_REGION} (border)");
         row([String::new(), "provider's token".to_owned(), home, abroad], Tone::Bold)?;
-        let (mut shown, names) = (BTreeSet::new(), self.claims.iter().flat_map(Map::keys));
+        let mut shown = BTreeSet::new();
+        let names = self.claims.iter().flat_map(Map::keys);
         let names = names.filter(|name| !is_protocol_claim(name) && shown.insert(*name));
         for name in std::iter::once("sub").chain(names.map(String::as_str)) {
             let value = |claims: &Claims| claims.get(name).map_or_else(|| "-".to_owned(), text);
@@ -179,7 +183,8 @@ impl Tour {
     }
 
     pub(super) fn report(&self) -> Value {
-        let ([global, home, abroad], stand_in) = (&self.claims, &self.stand_in);
+        let [global, home, abroad] = &self.claims;
+        let stand_in = &self.stand_in;
         json!({
             "claims": { "global": global, "home": home, "abroad": abroad, "stand_in": stand_in.claims },
             "revocation_ms": milliseconds(self.logout.acknowledged),

@@ -86,7 +86,8 @@ fn parameters(name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(SystemClock::start().now().seconds());
-    (parameters.not_before, parameters.not_after) = (now - BACKDATING, now + LIFETIME);
+    parameters.not_before = now - BACKDATING;
+    parameters.not_after = now + LIFETIME;
     Ok(parameters)
 }
 

@@ -107,7 +107,8 @@ impl GlobalIssuer {
         let issuer = issuer.map_or_else(|| format!("http://{address}{REALM_PATH}"), str::to_owned);
         let provider = Arc::new(Provider { issuer: issuer.clone(), key: Es256Key::generate()? });
         let server = serve(address, Arc::clone(&provider)).map_err(KitError::Listen)?;
-        let (provider, server) = (Mutex::new(provider), Mutex::new(Some(server)));
+        let provider = Mutex::new(provider);
+        let server = Mutex::new(Some(server));
         Ok(Self { issuer, address, provider, server })
     }
 

@@ -57,7 +57,8 @@ impl Node {
         program: impl AsRef<Path>,
         file: RegionFile,
     ) -> Result<Self, KitError> {
-        let (directory, program) = (directory.as_ref(), program.as_ref());
+        let directory = directory.as_ref();
+        let program = program.as_ref();
         let node = Self {
             directory: absolute(directory).map_err(KitError::at(directory))?,
             file,

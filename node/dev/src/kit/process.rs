@@ -204,7 +204,8 @@ impl Process {
     /// # Errors
     /// The process ends, or is not ready in time.
     pub fn wait_until_ready(&mut self, operations: SocketAddr) -> Result<(), KitError> {
-        let (client, url) = (blocking_http_client(None)?, format!("http://{operations}/readyz"));
+        let client = blocking_http_client(None)?;
+        let url = format!("http://{operations}/readyz");
         self.wait_for(&url, |_| match client.get(&url).send().map_err(|it| it.to_string())? {
             ready if ready.status() == 200 => Ok(()),
             other => Err(other.text().unwrap_or_default()),

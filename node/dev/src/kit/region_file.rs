@@ -141,7 +141,8 @@ impl RegionFile {
             let files = r#"{ file = "keys.sealed", passphrase_file = "passphrase" }"#;
             return writeln!(f, "provider = \"software\"\nsoftware = {files}");
         };
-        let (module, pin) = (module.display(), pin_file.display());
+        let module = module.display();
+        let pin = pin_file.display();
         let slot = format!(r#"{{ module = "{module}", slot = "{label}", pin_file = "{pin}" }}"#);
         writeln!(f, "provider = \"pkcs11\"\npkcs11   = {slot}")
     }

@@ -82,8 +82,11 @@ impl Vault {
 
     fn add_server(&mut self, program: &Path) -> Result<String, KitError> {
         let port = || free_port().map_err(KitError::Listen);
-        let (name, api, cluster) = (format!("vault-{}", self.servers.len()), port()?, port()?);
-        let (address, file) = (format!("https://{api}"), format!("{name}.json"));
+        let name = format!("vault-{}", self.servers.len());
+        let api = port()?;
+        let cluster = port()?;
+        let address = format!("https://{api}");
+        let file = format!("{name}.json");
         let settings = json!({
             "api_addr": address,
             "cluster_addr": format!("https://{cluster}"),
@@ -125,7 +128,8 @@ impl Vault {
         let role = json!({ "role_id": name, "token_policies": name, "token_no_default_policy": true, "token_ttl": "20m" });
         self.write(&format!("auth/approle/role/{name}"), &role)?;
         let secret = self.write(&format!("auth/approle/role/{name}/secret-id"), &json!({}))?;
-        let (file, ca_file) = (self.secret_id_file(region), self.ca_file());
+        let file = self.secret_id_file(region);
+        let ca_file = self.ca_file();
         write_private(&file, &text(&secret, "/data/secret_id")?)?;
         Ok(format!(
             "provider = \"transit\"\ntransit = {{ addresses = {:?}, mount = {name:?}, ca_file = {ca_file:?}, \
@@ -137,8 +141,8 @@ impl Vault {
     /// Returns the settings of a key store for a region that was [added](Self::add_region).
     #[must_use]
     pub fn key_store(&self, region: RegionId) -> TransitConfig {
-        let (name, secret_id_file) =
-            (format!("exequatur-{region}"), self.secret_id_file(region.as_str()));
+        let name = format!("exequatur-{region}");
+        let secret_id_file = self.secret_id_file(region.as_str());
         TransitConfig {
             region,
             addresses: self.addresses.clone(),

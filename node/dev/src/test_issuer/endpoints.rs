@@ -132,7 +132,8 @@ impl TestEndpoints {
         let named = asked.get("resource").or_else(|| asked.get("audience"));
         let named = named.or_else(|| client.resources.first().map(String::as_str));
         let service = named.and_then(|name| policy.resource(name));
-        let (claims, age) = (asked.claims(service)?, asked.age()?);
+        let claims = asked.claims(service)?;
+        let age = asked.age()?;
         let work = async {
             let subject = self.global_token(&asked, client, service, &claims)?;
             let own = [
@@ -165,7 +166,8 @@ impl TestEndpoints {
         service: Option<&Resource>,
         claims: &Map<String, Value>,
     ) -> Result<String, Fault> {
-        let (provider, now) = (&self.parts.provider, self.parts.clock.now());
+        let provider = &self.parts.provider;
+        let now = self.parts.clock.now();
         let payload = json!({
             "iss": provider.issuer(),
             "sub": asked.get("user").unwrap_or(USER),
@@ -283,7 +285,8 @@ impl Parameters {
             |value: &Value| value.is_string() || value.is_number() || value.is_boolean();
         for (name, value) in &claims {
             if !service.claims.contains(name) {
-                let (id, known) = (&service.id, service.claims.join(", "));
+                let id = &service.id;
+                let known = service.claims.join(", ");
                 let known = if known.is_empty() { "none".to_owned() } else { known };
                 return Err(format!("`{id}` gets no claim `{name}`. Its `claims`: {known}").into());
             }

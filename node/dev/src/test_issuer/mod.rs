@@ -109,7 +109,8 @@ async fn run(
     machine: &Seams,
     started: impl FnOnce(&IssuerDetails) -> io::Result<()>,
 ) -> Result<(), TestIssuerError> {
-    let (mut signals, parent) = (Signals::listen()?, getppid());
+    let mut signals = Signals::listen()?;
+    let parent = getppid();
     let TestIssuerOptions { seed, at, port, algorithm, services } = options;
     // The name of the directory must not follow from the seed: two issuers may have the same.
     let directory = DemoDirectory::prepare(None, machine.entropy.as_ref())?;

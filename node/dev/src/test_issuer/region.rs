@@ -129,7 +129,8 @@ pub(super) fn on_loopback(
         ours.federation.regions.insert(theirs.policy.region.clone(), region);
     }
     let policy = policy(theirs.policy, ours.policy, format!("http://{public}"))?;
-    let (theirs, settings) = (theirs.settings, ours.settings);
+    let theirs = theirs.settings;
+    let settings = ours.settings;
     let keys = |of| UpstreamFetch { keys: KeyLocation::Url(provider_keys.to_owned()), ..of };
     let settings = NodeSettings {
         listen: Listen {
@@ -210,7 +211,9 @@ fn policy(
     let classes: BTreeSet<&String> = resources.values().filter_map(|r| r.acr.as_ref()).collect();
     let acr_order: Vec<String> = classes.into_iter().cloned().collect();
     let upstreams = ours.upstreams.into_values().map(|upstream| {
-        let (issuer, home, acr_order) = (PROVIDER.to_owned(), home.clone(), acr_order.clone());
+        let issuer = PROVIDER.to_owned();
+        let home = home.clone();
+        let acr_order = acr_order.clone();
         (issuer.clone(), Upstream { iss: issuer.clone(), issuer, home, acr_order, ..upstream })
     });
     let rule = ours.rules.first().ok_or(TestIssuerError::Template)?;

@@ -37,7 +37,8 @@ pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
         found.extend(probe(figures.probe.as_ref(), figures.switch_delay()));
     }
     if figures.is_leader_lost() {
-        let (limit, back) = (figures.elected_max_s, BACK_WITHIN.as_secs_f64());
+        let limit = figures.elected_max_s;
+        let back = BACK_WITHIN.as_secs_f64();
         found.extend([
             within("elected_s", "Another node becomes leader", figures.elected_s, limit),
             within(
@@ -50,8 +51,8 @@ pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
     }
     if figures.drill == EVACUATION {
         let promised = || figures.requests.iter().filter(|it| it.class != Class::Issue);
-        let (failed, all) =
-            (promised().map(|it| it.failed).sum(), promised().map(|it| it.answered).sum());
+        let failed = promised().map(|it| it.failed).sum();
+        let all = promised().map(|it| it.answered).sum();
         let requirement = "No introspection and no revocation fails.";
         found.push(none(
             "introspections_and_revocations_failed",
@@ -91,10 +92,8 @@ fn none(name: &'static str, requirement: &str, count: u64, all: u64, what: &str)
 }
 
 fn revocations(figures: &Figures) -> Criterion {
-    let (name, requirement) = (
-        "acknowledged_revocations_lost",
-        "No revocation that the region has acknowledged is lost.",
-    );
+    let name = "acknowledged_revocations_lost";
+    let requirement = "No revocation that the region has acknowledged is lost.";
     let Some(lost) = figures.revocations_lost else {
         let unknown = Criterion { value: None, ..Criterion::number(name, 0.0, 0.0, false) };
         return unknown.worded(requirement, "unknown: the region's database did not answer");

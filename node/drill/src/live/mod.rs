@@ -349,7 +349,8 @@ impl Figures {
             let own = observations.iter().filter(|seen| seen.client == figures.client);
             let mut own: Vec<_> = own.filter(|seen| (began..end).contains(&seen.at)).collect();
             own.sort_by(|a, b| a.at.total_cmp(&b.at));
-            let (mut failed_at, mut longest) = (None, 0.0_f64);
+            let mut failed_at = None;
+            let mut longest = 0.0_f64;
             for seen in &own {
                 if !seen.served {
                     failed_at.get_or_insert(seen.at);
@@ -446,7 +447,8 @@ impl Figures {
     /// Returns the report of the drill in a federation. `signed_by` is the region that signs it.
     #[must_use]
     pub fn report(&self, federation: &str, signed_by: Option<&str>) -> Report {
-        let (criteria, controls) = (criteria::criteria(self), self.controls());
+        let criteria = criteria::criteria(self);
+        let controls = self.controls();
         let failed = controls.iter().filter(|control| !control.ok);
         let reason = |of: &Control| format!("the drill had no effect; expected: {}", of.name);
         let invalid_because: Vec<String> = failed.map(reason).collect();

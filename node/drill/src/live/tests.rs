@@ -254,7 +254,8 @@ fn the_page_says_who_did_what_in_words() {
 #[test]
 fn what_was_not_called_is_not_tested() {
     let mut figures = Figures { probe: None, gateways: Vec::new(), ..figures() };
-    let (region, class) = ("eu-central".to_owned(), Class::Revoke);
+    let region = "eu-central".to_owned();
+    let class = Class::Revoke;
     figures.requests.push(RequestFigures { region, class, answered: 0, failed: 0 });
     let report = figures.report("acme", None);
     let untested = report.criteria.iter().filter(|it| !it.tested).map(|it| it.name);

@@ -55,7 +55,8 @@ impl DrillRunner {
         let length = Duration::from_secs(plan.length.seconds().into());
         let back_after = self.clock.monotonic().saturating_sub(length);
         let since = Duration::from_secs(self.clock.now().since(at));
-        let (consensus, policy) = (&self.consensus, &self.region.policy());
+        let consensus = &self.consensus;
+        let policy = &self.region.policy();
         let seen = DrillObservations::new(plan.length);
         let figures = Figures {
             began_by: operator,

@@ -120,7 +120,8 @@ impl DrillRunner {
             // The sender lives as long as `self`, so there is no error.
             let begun = changes.wait_for(is_ours).await.ok().and_then(|running| running.clone());
             let Some(running) = begun else { continue };
-            let (began, began_at) = (running.began, self.clock.now());
+            let began = running.began;
+            let began_at = self.clock.now();
             self.drills.accept_probe_calls(running.plan.stand_in.is_some());
             if self.leave(&running).await {
                 let mut drill = self.begin(running, began_at).await;
@@ -293,7 +294,8 @@ impl DrillRunner {
     async fn observe_return(&self, drill: &mut ActiveDrill, took: Duration) {
         let shown = self.passed(drill) + AFTER_RETURN;
         let is_wanted = |drill: &ActiveDrill| {
-            let (now, awaits_probe) = (self.passed(drill), drill.seen.probe.awaits_return(took));
+            let now = self.passed(drill);
+            let awaits_probe = drill.seen.probe.awaits_return(took);
             now < shown || awaits_probe && now < took + BACK_WITHIN
         };
         // The operator of the next drill must not wait.
@@ -327,7 +329,8 @@ impl DrillRunner {
 
     /// Ends the drill, brings the region back, and records the figures.
     async fn finish(&self, mut drill: ActiveDrill, why: &'static str) {
-        let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
+        let ended = self.clock.monotonic();
+        let took = self.passed(&drill);
         self.end(drill.running.began);
         // What fails from now on has not ended the drill.
         let failures = self.failures(&drill);
@@ -361,7 +364,8 @@ impl DrillRunner {
             self.observe_return(&mut drill, took).await;
         }
         let observed = self.passed(&drill);
-        let (policy, plan) = (&self.region.policy(), &drill.running.plan);
+        let policy = &self.region.policy();
+        let plan = &drill.running.plan;
         let figures = Figures {
             began_by: drill.running.began_by.to_string(),
             began_at: drill.began_at,
@@ -424,7 +428,8 @@ impl DrillRunner {
     /// take effect.
     async fn return_to_service(&self) -> bool {
         let consensus = &self.consensus;
-        let (own, change) = (consensus.own().region, self.change(RegionState::Active, None));
+        let own = consensus.own().region;
+        let change = self.change(RegionState::Active, None);
         loop {
             let hold =
                 if self.audit.authorizes() { ReturnDelay::None } else { ReturnDelay::NoAuditLog };

@@ -151,7 +151,8 @@ impl DrillObservations {
 
     /// Adds an answer of the stand-in that arrived at `at`.
     pub(super) fn note(&mut self, answer: &StandInAnswer, at: Duration) {
-        let (before, is_served) = (self.stand_in_tally(), answer.refusal.is_none());
+        let before = self.stand_in_tally();
+        let is_served = answer.refusal.is_none();
         if is_served {
             let age = Duration::from_millis(answer.view_age_ms.unwrap_or_default());
             self.view_age = self.view_age.max(age);
@@ -238,7 +239,8 @@ impl DrillObservations {
         let region = policy.region.to_string();
         let stand_in = plan.stand_in.as_ref().map(ToString::to_string);
         let at_home = COUNTED.iter().zip(counts.requests).map(|((_, class), [served, failed])| {
-            let (region, class) = (region.clone(), *class);
+            let region = region.clone();
+            let class = *class;
             RequestFigures { region, class, answered: served + failed, failed }
         });
         let [_, _, answered, tokens] = self.last;
@@ -477,7 +479,8 @@ mod tests {
             (Some(9), Some(5), Some(0)),
             (Some(2), None, Some(58)),
         ] {
-            let (first_failed, first_token) = (failed.map(at), token.map(at));
+            let first_failed = failed.map(at);
+            let first_token = token.map(at);
             let client = SeenClient { first_failed, first_token, ..SeenClient::default() };
             assert_eq!(client.waited(at(60)), waited.map(at), "{failed:?} {token:?}");
         }

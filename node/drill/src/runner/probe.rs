@@ -28,7 +28,8 @@ impl ProbeCalls {
     pub(super) fn add(&mut self, at: Duration, call: &ProbeCall) {
         let ProbeCall { url, client, is_by_stand_in, fault } = call;
         self.calls.push(Call { at, is_by_stand_in: *is_by_stand_in, is_served: fault.is_none() });
-        (self.texts.url, self.texts.client) = (sanitise(url), sanitise(client));
+        self.texts.url = sanitise(url);
+        self.texts.client = sanitise(client);
         self.texts.last_fault = fault.as_deref().map(sanitise).or(self.texts.last_fault.take());
     }
 
@@ -90,7 +91,8 @@ mod tests {
     fn figures(letters: &str) -> Option<ProbeFigures> {
         let mut calls = ProbeCalls::default();
         for (second, letter) in (0..).zip(letters.chars()).filter(|(_, letter)| *letter != '.') {
-            let (url, client) = ("https://api.example/\u{1b}".to_owned(), "probe".to_owned());
+            let url = "https://api.example/\u{1b}".to_owned();
+            let client = "probe".to_owned();
             let fault = (letter == 'x').then(|| "status 401".to_owned());
             let call = ProbeCall { url, client, is_by_stand_in: letter != 'h', fault };
             calls.add(Duration::from_secs(second), &call);

@@ -128,8 +128,8 @@ impl GrowthProver {
             match self.leaves(edge.size(), missing).await {
                 Ok(leaves) => leaves.into_iter().for_each(|leaf| edge.push(leaf)),
                 Err(GrowthError::Store(StoreError::Deleted { records })) => {
-                    let (store, end) =
-                        (self.store.as_ref(), records.end.next_multiple_of(TILE_WIDTH));
+                    let store = self.store.as_ref();
+                    let end = records.end.next_multiple_of(TILE_WIDTH);
                     match advance(&DatabaseLogs(store), store.log(), edge, end.min(size)).await {
                         Err(StoreError::Altered { .. } | StoreError::Deleted { .. }) => {
                             return Err(GrowthError::Contradiction);

@@ -46,13 +46,15 @@ impl HeadKeeper {
     pub async fn run(self) -> Infallible {
         let mut history = self.log.history();
         let mut applied = self.consensus.published();
-        let (mut saved, mut logged) = (None, false);
+        let mut saved = None;
+        let mut logged = false;
         let mut wait = Wait::default();
         let mut compared_at = Instant::now();
         loop {
             if self.log.history() != history {
                 // The database may have lost the head.
-                (history, saved) = (self.log.history(), None);
+                history = self.log.history();
+                saved = None;
             }
             let name = LogName { region: self.consensus.own().region, log: self.store.log().0 };
             let must_compare = compared_at.elapsed() >= COMPARE_EVERY;

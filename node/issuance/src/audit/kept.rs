@@ -124,7 +124,8 @@ impl KeptBatches {
     /// that the log had since the first batch.
     pub(super) fn missing(&self, tail: &Frontier) -> Option<Vec<KeptItem>> {
         let before = self.batches.iter().take_while(|batch| batch.edge.size() < tail.size());
-        let (skipped, last) = (before.clone().count(), before.last());
+        let skipped = before.clone().count();
+        let last = before.last();
         let mut edge = last.map_or(&self.base, |batch| &batch.edge).clone();
         let mut items = self.batches.iter().skip(skipped).flat_map(|batch| &batch.items);
         while edge.size() < tail.size() {
@@ -166,7 +167,8 @@ impl KeptBatches {
 /// Leaves out the values and stored tokens that a later one of the items took back. What was used
 /// before the first item stays used: another node may have accepted the value since.
 fn without_returns(mut items: Vec<KeptItem>) -> Vec<KeptItem> {
-    let (mut values, mut tokens) = (BTreeSet::new(), BTreeSet::new());
+    let mut values = BTreeSet::new();
+    let mut tokens = BTreeSet::new();
     for KeptItem { append, .. } in items.iter_mut().rev() {
         values.extend(append.taken_back.iter().copied());
         tokens.extend(append.taken_back.drain(..));

@@ -57,7 +57,8 @@ impl OtherLogs {
             stored.timeline == look.server.timeline && !is_continued(stored.log)
         };
         let turn = all.clone().filter(lives).filter(|stored| stored.log < look.own).count();
-        let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
+        let before = std::mem::take(&mut self.0);
+        let mut due = Vec::new();
         for (stored, anchored) in &look.logs {
             if stored.log == look.own || stored.loss.is_some() || is_continued(stored.log) {
                 continue;

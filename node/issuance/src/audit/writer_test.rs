@@ -55,7 +55,8 @@ fn once(n: u32, key: u8) -> AuditItem {
 
 /// Returns the revocation of a client, as it is sent to the federation.
 fn revoking(position: u32) -> OutboxRow {
-    let (owner, at) = (RegionNumber::FIRST, UnixTime::from_seconds(99));
+    let owner = RegionNumber::FIRST;
+    let at = UnixTime::from_seconds(99);
     let revoke = Revoke { owner, target: Target::Client(7), mode: Mode::Cutoff, expires_at: at };
     let key = OutboxKey { receipt: [0; 16], position };
     OutboxRow::new(key, revoke, at, Lease { holder: 1, until: at })

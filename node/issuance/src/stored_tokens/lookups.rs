@@ -110,7 +110,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_of_many_lookups_finds_its_own_data() {
-        let (store, lookups) = (store().await, Lookups::new());
+        let store = store().await;
+        let lookups = Lookups::new();
         let ids = (0..40).map(|n: u8| n % 20);
         let found = join_all(ids.clone().map(|n| lookups.find(&*store, [n; 32], NOW))).await;
         let expected = ids.map(|n| Ok((n < 10).then(|| vec![n])));
@@ -119,9 +120,12 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_request_does_not_cancel_other_lookups() {
-        let (store, lookups) = (store().await, Lookups::new());
+        let store = store().await;
+        let lookups = Lookups::new();
         let find = |n: u8| Box::pin(lookups.find(&*store, [n; 32], NOW).fuse());
-        let (mut first, mut second, mut third) = (find(1), find(2), find(3));
+        let mut first = find(1);
+        let mut second = find(2);
+        let mut third = find(3);
         // The first one sends a query, and the others wait, unless the database answers at once.
         for lookup in [&mut first, &mut second, &mut third] {
             drop(lookup.as_mut().now_or_never());
@@ -137,10 +141,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_lookup_keeps_its_place_when_its_query_is_cancelled() {
-        let (store, lookups) = (store().await, Lookups::new());
+        let store = store().await;
+        let lookups = Lookups::new();
         let turn = lookups.turn.acquire().await.unwrap();
         let find = |n: u8| Box::pin(lookups.find(&*store, [n; 32], NOW));
-        let (mut first, mut second) = (find(1), find(2));
+        let mut first = find(1);
+        let mut second = find(2);
         for lookup in [&mut first, &mut second] {
             assert_eq!(lookup.as_mut().now_or_never(), None);
         }

@@ -151,7 +151,8 @@ impl Functions {
         let (buffer, room) =
             signature.map_or((ptr::null_mut(), 0), |room| (room.as_mut_ptr(), room.len()));
         let mut bytes = CK_ULONG::try_from(room)?;
-        let (data, data_bytes) = (data.as_ptr().cast_mut(), CK_ULONG::try_from(data.len())?);
+        let data_bytes = CK_ULONG::try_from(data.len())?;
+        let data = data.as_ptr().cast_mut();
         // SAFETY: The function belongs to the loaded library, which refuses an unknown session. It
         // reads `data_bytes` bytes of `data`, which it does not change, and writes at most `bytes`
         // bytes to `buffer`. Both slices outlive the call.

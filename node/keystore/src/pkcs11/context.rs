@@ -99,7 +99,8 @@ pub(super) enum Access {
 impl Module {
     /// Loads and initializes the library, unless this process has already done so.
     pub(super) fn load(path: &Path) -> Result<Arc<Self>, Pkcs11OpenError> {
-        let (name, said) = (|| path.to_owned(), |error: Error| return_code::describe_error(&error));
+        let name = || path.to_owned();
+        let said = |error: Error| return_code::describe_error(&error);
         // A library with two names would otherwise be initialized twice. A name without a path is
         // left to the search of the dynamic loader.
         let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());

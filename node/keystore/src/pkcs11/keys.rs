@@ -113,7 +113,8 @@ pub(super) fn reread(
     slot: &str,
     key: &KeyReference,
 ) -> Result<Option<PublicKey>, KeyStoreError> {
-    let (label, with_id) = (key.label.as_str(), Attribute::Id(key.id.into()));
+    let label = key.label.as_str();
+    let with_id = Attribute::Id(key.id.into());
     let private = only(session, slot, label, ObjectClass::PRIVATE_KEY, with_id)?;
     let examined =
         private.map(|private| check_private_key(session, slot, private, label, key.algorithm));

@@ -123,8 +123,10 @@ impl Pkcs11KeyStore {
         let sessions = device::sessions(device, Arc::clone(&failures));
         let machinery =
             SignerState::start(sessions, clock, settings).map_err(Pkcs11OpenError::Thread)?;
-        let (region, library) = (config.region, config.module);
-        let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
+        let region = config.region;
+        let library = config.module;
+        let signers = Mutex::default();
+        let keys_in_making = AtomicUsize::new(0);
         Ok(Self { slot, library, region, entropy, machinery, signers, failures, keys_in_making })
     }
 
@@ -209,7 +211,8 @@ impl Pkcs11KeyStore {
         key: &KeyReference,
         public: &PublicKey,
     ) -> Result<(), KeyStoreError> {
-        let (label, algorithm) = (&key.label, key.algorithm);
+        let label = &key.label;
+        let algorithm = key.algorithm;
         let concerning = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let handle = keys::find_again(session, key).map_err(concerning)?;
         let input = Input::new(algorithm, PROOF);

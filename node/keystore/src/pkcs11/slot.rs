@@ -333,7 +333,8 @@ fn search(
     name: &SlotName,
 ) -> Result<(Slot, Token), Pkcs11OpenError> {
     let slots = entered.get_slots_with_token().map_err(|error| module.failed(error))?;
-    let (mut found, mut seen) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut seen = Vec::new();
     for slot in slots {
         match entered.token(slot) {
             Ok(token) if !token.is_initialized => {}

@@ -44,7 +44,8 @@ pub(super) fn measure_sessions(
         all_ready.wait();
         let mut session = connected?;
         let started = clock.monotonic();
-        let (mut count, mut took) = (0_u32, Duration::ZERO);
+        let mut count = 0_u32;
+        let mut took = Duration::ZERO;
         while took < MEASURED_FOR {
             session.sign(key, &input)?;
             count = count.saturating_add(1);
@@ -56,7 +57,8 @@ pub(super) fn measure_sessions(
         let threads: Vec<_> = (0..sessions).map(|_| scope.spawn(sign)).collect();
         threads.into_iter().map(|thread| thread.join()).collect()
     });
-    let (mut count, mut longest) = (0_u32, Duration::ZERO);
+    let mut count = 0_u32;
+    let mut longest = Duration::ZERO;
     for outcome in outcomes {
         let failed = |_| DeviceError::Failed("the thread of a session failed".to_owned());
         let (signed, took) = outcome.map_err(failed)??;

@@ -149,7 +149,8 @@ impl StoreKey {
                 }
             }
             Self::Signing(..) => {
-                let (key, nonce) = (self.derived(session, name)?, Nonce::assume_unique_for_key(iv));
+                let key = self.derived(session, name)?;
+                let nonce = Nonce::assume_unique_for_key(iv);
                 let mut body = Zeroizing::new(sealed.to_vec());
                 let opened = key.open_in_place(nonce, Aad::from(name), &mut body);
                 Ok(opened.ok().map(|opened| Zeroizing::new(opened.to_vec())))

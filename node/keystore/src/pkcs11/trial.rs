@@ -88,7 +88,8 @@ impl Trial {
             let iv = step("get randomness", draw(&*self.entropy))?;
             step("seal and open a secret", key.try_out(session, iv))?;
             let secret = Secret32::from_bytes(step("get randomness", draw(&*self.entropy))?);
-            let (name, iv) = (label.as_bytes(), step("get randomness", draw(&*self.entropy))?);
+            let name = label.as_bytes();
+            let iv = step("get randomness", draw(&*self.entropy))?;
             let sealed = step("seal a secret", key.seal(session, name, iv, &secret))?;
             let opened = step("open a secret", key.unseal(session, name, iv, &sealed))?;
             match opened {
@@ -101,7 +102,8 @@ impl Trial {
 
     /// Stores a record and reads it.
     pub(in super::super) fn record(&self) -> Result<(), String> {
-        let (records, label) = (SlotRecords::new(&self.slot), format!("{} record", self.label));
+        let records = SlotRecords::new(&self.slot);
+        let label = format!("{} record", self.label);
         let written = step("store a data object", records.write(&label, PROOF));
         let found = written.and_then(|()| step("read a data object", records.read(&label)));
         let tried = found.and_then(|found| match found.as_slice() {

@@ -15,7 +15,8 @@ use crate::{KeyStoreError, Secret32, SecretWrapper};
 
 impl SecretWrapper for Pkcs11KeyStore {
     fn wrap_secret(&self, secret: &Secret32) -> Result<Vec<u8>, KeyStoreError> {
-        let (label, iv) = (keys::store_label(&self.region), draw(&*self.entropy)?);
+        let label = keys::store_label(&self.region);
+        let iv = draw(&*self.entropy)?;
         self.in_session(&label, Access::Write, |session| {
             let sealed =
                 self.ensure_store_key(session)?.seal(session, label.as_bytes(), iv, secret);
@@ -56,13 +57,15 @@ impl Pkcs11KeyStore {
         if let Some(key) = self.store_key(session)? {
             return Ok(key);
         }
-        let (listed, label) = (self.slot.mechanisms(), keys::store_label(&self.region));
+        let listed = self.slot.mechanisms();
+        let label = keys::store_label(&self.region);
         let made = listed.and_then(|listed| StoreKey::create(session, &listed, &label));
         made.map_err(|error| self.store_key_error(error))
     }
 
     fn store_key(&self, session: &EnteredSession<'_>) -> Result<Option<StoreKey>, KeyStoreError> {
-        let (slot, label) = (self.slot.label(), keys::store_label(&self.region));
+        let slot = self.slot.label();
+        let label = keys::store_label(&self.region);
         let Some(key) = StoreKey::find(session, slot, &label)? else { return Ok(None) };
         let listed = self.slot.mechanisms().map_err(|error| self.store_key_error(error))?;
         if !key.is_supported(&listed) {

@@ -279,7 +279,8 @@ impl PoolCore {
     /// Returns how much longer a caller waits whose call was not answered within the deadline.
     /// Returns an error if its time in the queue or in the device is over.
     fn patience(self: &Arc<Self>, ticket: Ticket) -> Result<Duration, SignError> {
-        let (deadline, now) = (self.settings.deadline, self.clock.monotonic());
+        let deadline = self.settings.deadline;
+        let now = self.clock.monotonic();
         let state = lock(&self.state);
         let outage = if state.queue.front().is_some_and(|next| next.number <= ticket.number) {
             // The call is still in the queue. If the device has answered other calls in the

@@ -136,7 +136,8 @@ fn failed() -> DeviceError {
 
 #[tokio::test]
 async fn a_call_that_failed_once_succeeds_on_a_new_session() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     for passing in [failed(), DeviceError::KeyAbsent] {
         double.then_fails(passing);
@@ -148,7 +149,8 @@ async fn a_call_that_failed_once_succeeds_on_a_new_session() {
 
 #[tokio::test]
 async fn a_call_that_fails_on_a_new_session_too_is_not_tried_a_third_time() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     double.then_fails(failed());
     double.then_fails(failed());
@@ -160,7 +162,8 @@ async fn a_call_that_fails_on_a_new_session_too_is_not_tried_a_third_time() {
 
 #[tokio::test]
 async fn permanent_error_is_not_retried() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     for (error, defect) in [
         (DeviceError::PinRefused { reason: PinRefusal::Incorrect }, Defect::PinRefused),
@@ -176,7 +179,8 @@ async fn permanent_error_is_not_retried() {
 
 #[tokio::test]
 async fn hung_worker_is_replaced() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
     for hung in 1..=3 {
@@ -195,7 +199,8 @@ async fn hung_worker_is_replaced() {
 
 #[tokio::test]
 async fn machine_pause_does_not_count_as_device_time() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
     let settings = PoolSettings { workers: 1, batch: None, deadline: DEADLINE };
@@ -218,7 +223,8 @@ async fn machine_pause_does_not_count_as_device_time() {
 
 #[tokio::test]
 async fn hung_device_blocks_a_bounded_number_of_threads() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
     for _ in 0..=WORKERS_HUNG_MAX {
@@ -244,7 +250,8 @@ async fn hung_device_blocks_a_bounded_number_of_threads() {
 
 #[tokio::test]
 async fn replaced_worker_exits_when_its_call_returns() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut call = pin!(sign(&pool, b"stuck"));
@@ -263,7 +270,8 @@ async fn replaced_worker_exits_when_its_call_returns() {
 
 #[tokio::test]
 async fn calls_beyond_the_queue_are_refused_immediately() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut first = pin!(sign(&pool, b"first"));
@@ -296,7 +304,8 @@ async fn takes(double: &Arc<FakeDevice>, clock: &HandClock, pool: &SessionPool, 
 
 #[tokio::test]
 async fn calls_that_would_wait_for_longer_than_the_deadline_are_refused_at_once() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     takes(&double, &clock, &pool, NO_DEADLINE / 4).await;
     let (is_inside, let_go) = double.then_hangs();
@@ -322,9 +331,11 @@ async fn calls_that_would_wait_for_longer_than_the_deadline_are_refused_at_once(
 
 #[tokio::test]
 async fn queue_timeout_is_not_a_device_failure() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, DEADLINE);
-    let [first, second] = [double.then_hangs(), double.then_hangs()];
+    let first = double.then_hangs();
+    let second = double.then_hangs();
     let mut calls = [b"first", b"other", b"third"].map(|text| Box::pin(sign(&pool, text)));
     for call in &mut calls {
         started(&mut call.as_mut()).await;
@@ -343,7 +354,8 @@ async fn queue_timeout_is_not_a_device_failure() {
 
 #[tokio::test]
 async fn calls_that_a_worker_takes_together_are_all_answered() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     // Signatures that take less than a millisecond on average are taken together.
     takes(&double, &clock, &pool, Duration::from_millis(1)).await;
@@ -375,7 +387,8 @@ async fn calls_that_a_worker_takes_together_are_all_answered() {
 
 #[tokio::test]
 async fn a_call_whose_caller_went_away_is_not_signed() {
-    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
+    let double = Arc::<FakeDevice>::default();
+    let clock = Arc::<HandClock>::default();
     let pool = pool(&double, &clock, NO_DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut first = pin!(sign(&pool, b"first"));

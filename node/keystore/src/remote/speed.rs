@@ -28,7 +28,8 @@ pub(crate) fn measure<F: Future<Output = Result<Vec<u8>, SignError>>>(
             .await;
         let mut signatures = pin!(stream::repeat_with(&sign).buffer_unordered(waiting));
         let started = clock.monotonic();
-        let (mut count, mut took) = (0_u32, Duration::ZERO);
+        let mut count = 0_u32;
+        let mut took = Duration::ZERO;
         while took < MEASURED_FOR
             && let Some(signature) = signatures.next().await
         {

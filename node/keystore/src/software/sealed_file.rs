@@ -143,7 +143,9 @@ impl SealedFile {
         let bytes = [header.as_slice(), &body].concat();
         if bytes.len() > FILE_BYTES_MAX {
             let path = self.path.clone();
-            let (got, min, max) = (bytes.len(), HEADER_BYTES, FILE_BYTES_MAX);
+            let got = bytes.len();
+            let min = HEADER_BYTES;
+            let max = FILE_BYTES_MAX;
             return Err(PrivateFileError::WrongLength { path, got, min, max }.into());
         }
         Ok(replacement.commit(&bytes)?)
@@ -155,7 +157,8 @@ impl SealedFile {
         if let Err(PrivateFileError::Missing { .. }) = read
             && self.path.exists()
         {
-            let (passphrase, sealed) = (path.to_owned(), self.path.clone());
+            let passphrase = path.to_owned();
+            let sealed = self.path.clone();
             return Err(KeyStoreError::PassphraseLost { passphrase, sealed });
         }
         let mut text = read.map_err(unread)?;
@@ -164,7 +167,8 @@ impl SealedFile {
         text.truncate(length);
         if length < PASSPHRASE_BYTES_MIN {
             let path = path.to_owned();
-            let (min, max) = (PASSPHRASE_BYTES_MIN, PASSPHRASE_BYTES_MAX);
+            let min = PASSPHRASE_BYTES_MIN;
+            let max = PASSPHRASE_BYTES_MAX;
             return Err(PrivateFileError::WrongLength { path, got: length, min, max }.into());
         }
         Ok(text)

@@ -287,7 +287,8 @@ impl Login {
             return Ok(new);
         }
         let credential = read_credential(self.method.file())?;
-        let (call, digest) = (self.method.call(&credential), sha256(credential.as_bytes()));
+        let call = self.method.call(&credential);
+        let digest = sha256(credential.as_bytes());
         if self.is_retry_asked.swap(false, Ordering::Relaxed) {
             *refusal = None;
         }
@@ -343,7 +344,8 @@ impl Login {
     }
 
     fn set(&self, header: HeaderValue, seconds: u64, is_renewable: bool) -> Arc<Token> {
-        let (since, ttl) = (self.clock.monotonic(), Duration::from_secs(seconds));
+        let since = self.clock.monotonic();
+        let ttl = Duration::from_secs(seconds);
         Arc::clone(lock(&self.token).insert(Arc::new(Token { header, since, ttl, is_renewable })))
     }
 

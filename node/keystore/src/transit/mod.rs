@@ -118,7 +118,8 @@ impl TransitKeyStore {
         let engine = Arc::new(Engine::start(&config, Arc::clone(&clock))?);
         let mut names = engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
         if let Some(other) = names.find(|name| name.region != config.region.as_str()) {
-            let (mount, expected) = (config.mount, config.region.to_string());
+            let mount = config.mount;
+            let expected = config.region.to_string();
             return Err(TransitError::ForeignKeys { mount, expected, found: other.region }.into());
         }
         let session = TransitSession { engine: Arc::clone(&engine), failures: Arc::default() };
@@ -145,7 +146,8 @@ impl TransitKeyStore {
 
     fn read(&self, purpose: Purpose) -> Result<Reading, KeyStoreError> {
         let _reading = lock(&self.reading);
-        let (mut reading, mut found) = (Reading::default(), Vec::new());
+        let mut reading = Reading::default();
+        let mut found = Vec::new();
         let names = self.engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
         for name in
             names.filter(|it| it.purpose == purpose && it.region == self.config.region.as_str())
@@ -269,8 +271,8 @@ impl TransitKeyStore {
         signer: &RemoteSigner,
         is_replaced: bool,
     ) -> Option<KeyStoreError> {
-        let (key, remedy) =
-            (self.path(&signer.key().label), remedy(Some(purpose), signer.key_id()));
+        let key = self.path(&signer.key().label);
+        let remedy = remedy(Some(purpose), signer.key_id());
         match signer.exposure() {
             Some(attribute) => Some(TransitError::Exposed { key, attribute, remedy }.into()),
             None => is_replaced.then(|| TransitError::Replaced { key, remedy }.into()),

@@ -111,7 +111,8 @@ impl Servers {
     ) -> Result<Response, TransitError> {
         let mut untried: VecDeque<_> = self.addresses.iter().enumerate().collect();
         untried.rotate_left(self.preferred.load(Ordering::Relaxed));
-        let (deadline, mut faults) = (call.deadline.unwrap_or(self.deadline), Vec::new());
+        let deadline = call.deadline.unwrap_or(self.deadline);
+        let mut faults = Vec::new();
         let mut untrusted = 0;
         while let Some((position, address)) = untried.pop_front() {
             let fault = match within(deadline, self.ask(address, call, token)).await {
@@ -169,7 +170,8 @@ impl Servers {
         // Vault Proxy can require this header.
         let mut response =
             request.header("X-Vault-Request", "true").send().await.map_err(failed)?;
-        let (status, mut body) = (response.status(), Zeroizing::new(Vec::new()));
+        let status = response.status();
+        let mut body = Zeroizing::new(Vec::new());
         let location = response.headers().get(LOCATION).filter(|_| status.is_redirection());
         let location = location.and_then(|it| address.join(it.to_str().ok()?).ok());
         while let Some(chunk) = response.chunk().await.map_err(failed)? {

@@ -144,11 +144,12 @@ impl ClusterPart {
     ) -> Self {
         let ClusterComponents { running, greeter, opener, port, following, registry, .. } =
             assembled;
-        let (fault, anchors) = (assembled.fault, assembled.anchors);
-        let (consensus, blocking) =
-            (running.consensus, Arc::clone(&opener.machine.seams().blocking));
-        let ((found_diverged, diverged), (restarts, restart)) =
-            (watch::channel(None), watch::channel(false));
+        let fault = assembled.fault;
+        let anchors = assembled.anchors;
+        let consensus = running.consensus;
+        let blocking = Arc::clone(&opener.machine.seams().blocking);
+        let (found_diverged, diverged) = watch::channel(None);
+        let (restarts, restart) = watch::channel(false);
         let documents =
             DocumentFollower::new(configured, &consensus, &registry, &following.regions, &blocking);
         let observations = Arc::clone(&greeter.observations);
@@ -167,7 +168,8 @@ impl ClusterPart {
             metrics: Arc::clone(&opener.metrics),
             diverged: found_diverged,
         };
-        let ((stop, stopped), (requests, asked)) = (watch::channel(false), mpsc::channel(1));
+        let (stop, stopped) = watch::channel(false);
+        let (requests, asked) = mpsc::channel(1);
         let peer = port.as_ref().map(|port| port.address);
         let users = PortUsers {
             consensus: Arc::clone(&consensus),
@@ -180,7 +182,8 @@ impl ClusterPart {
         let anchoring = keep_anchor(Arc::clone(&consensus), anchors);
         tasks.push(("the update of the anchors", Box::pin(anchoring)));
         tasks.push(("the peer port", Box::pin(opener.serve(port, asked, users, stopped))));
-        let (parts, older) = (spawn_tasks(tasks, runtime.as_ref()), running.older);
+        let parts = spawn_tasks(tasks, runtime.as_ref());
+        let older = running.older;
         let port = PeerPort { requests, registry: Arc::clone(&registry) };
         Self {
             consensus,
@@ -258,7 +261,8 @@ impl ClusterPart {
     pub async fn report(consensus: Arc<Consensus>, condition: Condition) {
         let mut look = every(LOOK_INTERVAL);
         let mut draining = consensus.draining();
-        let (mut logged, began) = (None, tokio::time::Instant::now());
+        let mut logged = None;
+        let began = tokio::time::Instant::now();
         loop {
             tokio::select! {
                 // Load balancers must notice at once that the node is about to stop.

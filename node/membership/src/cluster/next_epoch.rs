@@ -95,7 +95,8 @@ impl EpochWatch {
     /// Watches until the node follows into another epoch. Never returns.
     pub(super) async fn run(self) {
         let mut look = every(LOOK_INTERVAL);
-        let (mut led, mut saved) = (Instant::now(), self.observations.losses());
+        let mut led = Instant::now();
+        let mut saved = self.observations.losses();
         let mut refusals: Vec<FollowError> = Vec::new();
         loop {
             look.tick().await;
@@ -150,7 +151,8 @@ impl EpochWatch {
 
     /// Saves the decision to follow. Returns true if the node must be restarted to do so.
     async fn follow(&self, notice: EpochNotice) -> bool {
-        let (epoch, founder) = (notice.start.epoch, notice.start.founder);
+        let epoch = notice.start.epoch;
+        let founder = notice.start.founder;
         let directory = self.following.directory.clone();
         if let Err(error) = self.on_disk(move || directory.write_next_epoch(&notice)).await {
             tracing::error!(error, epoch, "cannot follow into the next epoch");
@@ -167,7 +169,8 @@ impl EpochWatch {
         match refused {
             FollowError::NotLater { .. } | FollowError::HasLeader { .. } => None,
             FollowError::HasMore { its, .. } => {
-                let (consensus, its) = (Arc::clone(&self.consensus), *its);
+                let consensus = Arc::clone(&self.consensus);
+                let its = *its;
                 let reading = self.on_disk(move || consensus.revocations_after(its));
                 let (Ok(missing) | Err(missing)) = reading.await;
                 Some(format!(
@@ -190,7 +193,8 @@ impl EpochWatch {
         if losses == *saved {
             return;
         }
-        let (directory, written) = (self.following.directory.clone(), losses.clone());
+        let directory = self.following.directory.clone();
+        let written = losses.clone();
         match self.on_disk(move || directory.write_losses(&written)).await {
             Ok(()) => *saved = losses,
             Err(error) => tracing::warn!(error, "cannot save which nodes have lost data"),
@@ -209,14 +213,17 @@ pub async fn follow_epoch<M: MemberMachine>(
     machine: &Arc<M>,
     metrics: &Arc<Metrics>,
 ) -> Result<(), ClusterError> {
-    let (membership, machine) = (Membership::from_config(configured)?, machine.as_ref());
+    let membership = Membership::from_config(configured)?;
+    let machine = machine.as_ref();
     let identity = open_identity_with(&membership, keys.as_ref())?;
     let OpenIdentity { directory, node, anchors, pin, region: signer } = identity;
-    let (given, decided) = (directory.ballot()?, directory.next_epoch()?);
+    let given = directory.ballot()?;
+    let decided = directory.next_epoch()?;
     let Some(pin) = pin.filter(|_| given.is_some() || decided.is_some()) else { return Ok(()) };
     let unstarted = facts(&node, &pin, None);
     let remembering = Arc::new(AnchorCache::new(anchors, unstarted));
-    let (data, fault) = (Arc::new(machine.disk(directory.path())), FaultSignal::default());
+    let data = Arc::new(machine.disk(directory.path()));
+    let fault = FaultSignal::default();
     // The log stays open, so that no other process changes it.
     let opened = LogStore::open(log_parts(machine, &data, &remembering, &fault)?);
     let (_log, found) = match opened {
@@ -243,7 +250,8 @@ pub async fn follow_epoch<M: MemberMachine>(
             configured.compiled.settings.listen.peer.ok_or(ClusterError::NoPeerPort)?;
             let files = credential_files(configured, &directory.regions, found.node, &signer);
             let links = machine.peers(directory, files, Arc::clone(metrics));
-            let (to, key) = (ballot.yielding.to, Arc::new(LocalKey(node.key)));
+            let to = ballot.yielding.to;
+            let key = Arc::new(LocalKey(node.key));
             ask(links.await?, &nodes, own, key, to, may_follow).await?
         }
         (None, Some(notice)) => match may_follow(&notice) {
@@ -318,7 +326,8 @@ async fn ask<C: PeerConnector, A>(
 ) -> Result<EpochNotice, ClusterError> {
     tracing::warn!(%to, "this node has yielded: waiting until that node founds the next epoch");
     let PeerLinks { connector, credential_refresh, .. } = links;
-    let (observations, limits) = (Arc::new(Observations::default()), PeerLimits::default());
+    let observations = Arc::new(Observations::default());
+    let limits = PeerLimits::default();
     let local_peer_state = Arc::new(OutsiderState(own));
     let greeter = Greeter {
         local_peer_state,
@@ -329,7 +338,8 @@ async fn ask<C: PeerConnector, A>(
     let greeter = Arc::new(greeter);
     let dialer = &Dialer { connector, greeter, limits };
     let asking = async {
-        let (mut seen, mut failure) = (0, String::new());
+        let mut seen = 0;
+        let mut failure = String::new();
         loop {
             // Every call fails, because this node accepts no other one.
             let calls = nodes.iter().map(|node| async move {

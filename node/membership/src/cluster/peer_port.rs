@@ -73,7 +73,8 @@ impl PeerPort {
         consensus: &Consensus,
     ) -> Result<(), String> {
         let Some(address) = configured.compiled.settings.listen.peer else { return Ok(()) };
-        let ((answer, answered), stops) = (oneshot::channel(), || "the node stops".to_owned());
+        let (answer, answered) = oneshot::channel();
+        let stops = || "the node stops".to_owned();
         self.requests.send((address, answer)).await.map_err(|_| stops())?;
         let bound = answered.await.map_err(|_| stops())?.map_err(|error| with_causes(&error))?;
         let address = own_address(configured, consensus, Some(bound)).await;
@@ -109,7 +110,8 @@ impl<M: MemberMachine> PortOpener<M> {
             None => self.open_when_asked(&mut requests).await,
         };
         prober.age.become_member();
-        let (limits, meters) = (PeerLimits::default(), self.metrics.connections("peer"));
+        let limits = PeerLimits::default();
+        let meters = self.metrics.connections("peer");
         let reporter = Arc::clone(&consensus);
         let inquirers: InquiryResponder = Arc::new(move |request, channel| {
             Box::pin(Arc::clone(&reporter).answer_inquiry(request, channel))

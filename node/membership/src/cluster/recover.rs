@@ -232,7 +232,8 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let Self { directory, description, signer, .. } = &self;
         let ticket = make_ticket(signer.as_ref(), *description).await?;
         let genesis = self.ledger.next_genesis(ticket)?;
-        let (cluster, epoch) = (genesis.cluster, genesis.epoch);
+        let cluster = genesis.cluster;
+        let epoch = genesis.epoch;
         let NodeDescription { region, node, key, .. } = *description;
         let proposed_at = self.machine.seams().clock.now();
         let header = Header { region, node, serial: 0, level: genesis.level, proposed_at };
@@ -271,7 +272,8 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let log =
             LogState { node, starts, genesis: pinned, vote, committed: last, purged: last, last };
         send_again(self.configured, self.machine, node, epoch, committed).await?;
-        let (before, ends) = (self.ledger.genesis(), epoch.saturating_sub(1));
+        let before = self.ledger.genesis();
+        let ends = epoch.saturating_sub(1);
         let next = directory.create_for_epoch(
             before,
             EpochDocument::Genesis(&genesis),

@@ -78,7 +78,8 @@ pub(super) async fn assemble<M: MemberMachine>(
     }
     let place = place(&membership, &identity)?;
     let registry = Arc::new(Registry::new(&configured, &identity, &place.pin, clock));
-    let (registered, gossip) = (registry.nodes(), registry.gossip());
+    let registered = registry.nodes();
+    let gossip = registry.gossip();
     let peers = peer_directory(&configured, registered.clone());
     let regions = peers.regions.clone();
     let description = identity.description();
@@ -254,7 +255,8 @@ pub(super) fn open_state<M: MemberMachine>(
 
 /// Returns whether the federation has no other node.
 fn is_only_member(place: &Place, shared: &SharedLedger) -> bool {
-    let (own, view) = (place.own.node, shared.load());
+    let own = place.own.node;
+    let view = shared.load();
     let mut members =
         view.ledger.members().map(|(node, _)| node).chain(place.pinned.keys().copied());
     members.all(|node| node == own)

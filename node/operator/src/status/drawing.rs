@@ -49,13 +49,15 @@ impl Drawing {
         let row = |name: &String| regions.iter().position(|it| it.region == *name);
         let arrows = borders.chain(stand_ins).collect::<BTreeSet<_>>().into_iter();
         let arrows = arrows.filter_map(|(kind, from, to)| {
-            let (from, to) = (row(from)?, row(to)?);
+            let from = row(from)?;
+            let to = row(to)?;
             let (x, side) = if kind == "border" { (LEFT + WIDTH, 1) } else { (LEFT, -1) };
             // All borders touch one region, so their arrows share a lane in each direction.
             let lane = if kind == "border" { usize::from(from > to) * 2 } else { from % 4 };
             let out = side * (18 + 7 * lane).cast_signed();
             // An arrow leaves below the middle and arrives above it, so opposite ones do not meet.
-            let (start, end) = (from * step + HEIGHT * 2 / 3, to * step + HEIGHT / 3);
+            let start = from * step + HEIGHT * 2 / 3;
+            let end = to * step + HEIGHT / 3;
             Some(Arrow { kind, path: format!("M{x} {start}h{out}V{end}H{x}") })
         });
         Self {

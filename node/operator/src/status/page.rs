@@ -168,7 +168,8 @@ impl Observation {
     }
 
     fn region(&self, region: &RegionOverview) -> Value {
-        let (status, (tone, state)) = (&self.status, self.state(region));
+        let status = &self.status;
+        let (tone, state) = self.state(region);
         let nodes = || status.nodes.iter().filter(|node| node.region == region.region);
         let ages = region.nodes.values().flatten().map(|node| node.view_age_ms);
         let stand_in = |other: &String| {

@@ -28,8 +28,8 @@ use crate::model::{
 #[must_use]
 pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     let answers = region.nodes.values().flatten();
-    let (answered, sound) =
-        (answers.clone().count(), answers.filter(|it| it.failed.is_empty()).count());
+    let answered = answers.clone().count();
+    let sound = answers.filter(|it| it.failed.is_empty()).count();
     let state = match region.serves {
         false => Some(match Outlook::of(region, overview) {
             Outlook::Served { by, .. } => format!("out of service, {by} stands in"),

@@ -203,7 +203,8 @@ async fn connect_error_names_the_remedy() {
 async fn valid_new_cas_apply_from_the_next_handshake() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("clients.pem");
-    let (old, new) = (Authority::new("operators"), Authority::new("others"));
+    let old = Authority::new("operators");
+    let new = Authority::new("others");
     fs::write(&path, &old.pem).unwrap();
     let mut watch = ClientsWatch::open(path.clone(), Arc::new(Metrics::new())).await.unwrap();
     let current = watch.current();

@@ -48,7 +48,8 @@ pub(crate) struct Slot {
 
 impl Bodies {
     pub(crate) fn new(limits: &Limits) -> Arc<Self> {
-        let (max, per_connection) = (limits.bodies_max, limits.bodies_per_connection);
+        let max = limits.bodies_max;
+        let per_connection = limits.bodies_per_connection;
         Arc::new(Self { max, per_connection, table: Mutex::default() })
     }
 

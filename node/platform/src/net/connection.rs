@@ -205,7 +205,8 @@ where
     C::Error: std::fmt::Debug,
 {
     let mut connection = pin!(connection);
-    let (mut ending, mut is_ending) = (activity.end_signal(), false);
+    let mut ending = activity.end_signal();
+    let mut is_ending = false;
     let mut farewell: Option<Instant> = None;
     loop {
         // An incomplete head always expires a full `header_read` after it started, so checking at
@@ -269,7 +270,8 @@ mod tests {
     fn idle_timeout_is_ignored_during_graceful_close() {
         let now = Instant::now();
         let after = |seconds| now + Duration::from_secs(seconds);
-        let (idle, slow) = (Some((now, TimeoutKind::Idle)), Some((after(1), TimeoutKind::Slow)));
+        let idle = Some((now, TimeoutKind::Idle));
+        let slow = Some((after(1), TimeoutKind::Slow));
         assert_eq!(next_look(idle, None, after(9)), now);
         assert_eq!(next_look(idle, Some(after(2)), after(9)), after(2));
         assert_eq!(next_look(slow, Some(after(2)), after(9)), after(1));

@@ -153,7 +153,8 @@ impl ServerCertVerifier for ListedOrChained {
         }
         let (_, parsed) =
             parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        let (validity, now) = (parsed.validity(), i128::from(now.as_secs()));
+        let validity = parsed.validity();
+        let now = i128::from(now.as_secs());
         if now < validity.not_before.timestamp().into() {
             return Err(CertificateError::NotValidYet.into());
         }

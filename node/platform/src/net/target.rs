@@ -23,7 +23,8 @@ pub fn authority(parts: &Parts) -> Option<Authority> {
 /// Returns whether the request names exactly one host.
 pub(crate) fn names_one_addressee<B>(request: &Request<B>) -> bool {
     let mut hosts = request.headers().get_all(header::HOST).iter();
-    let (host, second) = (hosts.next(), hosts.next());
+    let host = hosts.next();
+    let second = hosts.next();
     if second.is_some() || host.is_some_and(|host| !is_authority(host.as_bytes())) {
         return false;
     }

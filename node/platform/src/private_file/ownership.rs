@@ -57,7 +57,8 @@ impl Ownership {
     }
 
     fn new(found: &Metadata, mount: rustix::io::Result<StatVfs>) -> Self {
-        let (group, groups) = (found.gid(), getgroups().unwrap_or_default());
+        let group = found.gid();
+        let groups = getgroups().unwrap_or_default();
         Self {
             owner: found.uid(),
             mode: found.mode() & MODE_PERMISSIONS,
@@ -83,7 +84,8 @@ impl Ownership {
 
     /// Returns the command or setting that makes the file private and readable for this process.
     pub(super) fn remedy(self, path: &Path) -> String {
-        let (path, user) = (path.display(), self.user);
+        let path = path.display();
+        let user = self.user;
         if self.read_only {
             SET_AT_MOUNT.to_owned()
         } else if user == ROOT || user == self.owner {
@@ -103,7 +105,8 @@ impl Ownership {
         if self.read_only {
             return SET_AT_MOUNT.to_owned();
         }
-        let (owner, user) = (User(self.owner), self.user);
+        let owner = User(self.owner);
+        let user = self.user;
         format!("run `chown {user} {}` as root, or run this command as {owner}", path.display())
     }
 }

@@ -115,7 +115,8 @@ impl Health {
     /// Adds a condition that is not ready at first. If the name already exists, its state is reset.
     #[must_use]
     pub fn condition(&self, name: &'static str) -> Condition {
-        let (conditions, meters) = (Arc::clone(&self.conditions), self.meters.clone());
+        let conditions = Arc::clone(&self.conditions);
+        let meters = self.meters.clone();
         let condition = Condition { name, conditions, meters };
         // A warning in the log at every start would be useless.
         condition.set(State::new(Capability::Nothing, Some(NOT_YET_REPORTED.into())));
@@ -126,7 +127,8 @@ impl Health {
     /// running node stays in rotation. One that exists keeps its state.
     #[must_use]
     pub fn optional_condition(&self, name: &'static str, exists: bool) -> Option<Condition> {
-        let (conditions, meters) = (Arc::clone(&self.conditions), self.meters.clone());
+        let conditions = Arc::clone(&self.conditions);
+        let meters = self.meters.clone();
         let condition = Condition { name, conditions, meters };
         let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
         if !exists {
@@ -331,7 +333,8 @@ mod tests {
     #[test]
     fn irreplaceable_node_stays_in_rotation_and_shows_its_fault() {
         let health = Health::new();
-        let (store, consensus) = (health.condition("store"), health.condition("consensus"));
+        let store = health.condition("store");
+        let consensus = health.condition("consensus");
         consensus.ready();
         store.cannot_issue("disk full");
         assert!(!health.readiness().ready);

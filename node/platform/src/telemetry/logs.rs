@@ -225,7 +225,8 @@ pub mod testing {
         }
 
         fn event(&self, event: &Event<'_>) {
-            let (mut message, mut fields) = (String::new(), String::new());
+            let mut message = String::new();
+            let mut fields = String::new();
             event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
                 "message" => message = format!("{value:?}"),
                 name => fields.push_str(&format!(" {name}={value:?}")),

@@ -358,7 +358,8 @@ mod tests {
     #[tokio::test]
     async fn shared_work_belongs_to_the_request_that_began_it() {
         let clock = Arc::new(HandClock::default());
-        let [first, second] = [recording(&clock), recording(&clock)];
+        let first = recording(&clock);
+        let second = recording(&clock);
         let mut shared = None;
         let begin = async {
             shared = Some(in_current_request(async { drop(Span::signature()) }));

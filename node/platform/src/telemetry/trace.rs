@@ -51,7 +51,8 @@ impl SpanIds {
         let (Some(value), None) = (values.next(), values.next()) else { return None };
         let mut fields = value.to_str().ok()?.split('-');
         let version = hex(fields.next()?, 2)?;
-        let [trace_id, parent_id] = [hex(fields.next()?, 32)?, hex(fields.next()?, 16)?];
+        let trace_id = hex(fields.next()?, 32)?;
+        let parent_id = hex(fields.next()?, 16)?;
         let flags = u8::from_str_radix(hex(fields.next()?, 2)?, 16).ok()?;
         let has_more = fields.next().is_some();
         let is_valid = version != "ff" && !(version == "00" && has_more);

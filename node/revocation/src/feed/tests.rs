@@ -102,7 +102,8 @@ async fn as_of_is_sent_immediately_and_every_five_seconds() {
 #[tokio::test(start_paused = true)]
 async fn slow_client_is_reset_without_delaying_others() {
     let feed = feed();
-    let (mut slow, mut quick) = (follow(&feed, None), follow(&feed, None));
+    let mut slow = follow(&feed, None);
+    let mut quick = follow(&feed, None);
     piece(&mut slow).await;
     piece(&mut quick).await;
     let mut got = 0;

@@ -24,7 +24,8 @@ impl Access {
     /// Reads a verified token. Returns `None` if a claim is missing or malformed.
     pub(crate) fn read(payload: Map<String, Value>) -> Option<Self> {
         let text = |name: &str| payload.get(name)?.as_str().map(str::to_owned);
-        let (subject, client) = (text("sub")?, text("client_id")?);
+        let subject = text("sub")?;
+        let client = text("client_id")?;
         let expires = payload.get("exp").and_then(numeric_date)?;
         let said = Arc::new(AccessClaims { payload, subject, client, expires });
         Some(Self { said, since: None })

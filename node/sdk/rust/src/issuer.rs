@@ -101,7 +101,8 @@ pub(crate) enum ListError {
 
 impl Issuer {
     pub(crate) fn new(issuer: &str) -> Self {
-        let (issuer, publisher) = (issuer.to_owned(), issuer.to_owned());
+        let publisher = issuer.to_owned();
+        let issuer = issuer.to_owned();
         Self { issuer, home: None, publisher, published: RwLock::default() }
     }
 
@@ -109,7 +110,8 @@ impl Issuer {
     /// another form than `https://region/for/other`.
     pub(crate) fn standing_in(issuer: &str) -> Option<Self> {
         let (publisher, home) = issuer.rsplit_once(STAND_IN_PATH)?;
-        let (publisher, home) = (publisher.to_owned(), Some(home.to_owned()));
+        let publisher = publisher.to_owned();
+        let home = Some(home.to_owned());
         Some(Self { home, publisher, ..Self::new(issuer) })
     }
 

@@ -388,7 +388,8 @@ impl Service {
         now: UnixTime,
     ) -> Result<(Status, Vec<DueDocument>), Refusal> {
         let due = |document| Some(DueDocument { issuer: position, document });
-        let (list, keys) = (due(Document::List(token.list)), due(Document::Keys));
+        let list = due(Document::List(token.list));
+        let keys = due(Document::Keys);
         let lacking = |document| {
             Refusal::from(Reason::Unavailable).until(document).lacking_home(position == HOME)
         };

@@ -197,7 +197,8 @@ impl Documents {
     }
 
     fn status_list(&self) -> String {
-        let (now, state) = (now(), self.state());
+        let now = now();
+        let state = self.state();
         let publication = Publication {
             issuer: &self.issuer,
             list: self.list,

@@ -43,7 +43,8 @@ impl ProofUse {
 
 impl UsedProofs {
     pub(crate) fn new(kept: usize) -> Self {
-        let (proofs, floors) = (LruCache::unbounded(), LruCache::unbounded());
+        let proofs = LruCache::unbounded();
+        let floors = LruCache::unbounded();
         Self { kept, proofs, floors, floor: UnixTime::default() }
     }
 

@@ -246,7 +246,8 @@ impl VerifierState {
             Document::List(list) => (self.fetch_list(issuer, list).await, Duration::ZERO),
         };
         let Err(error) = renewed else { return pause };
-        let (issuer, document) = (&issuer.issuer, due.document);
+        let issuer = &issuer.issuer;
+        let document = due.document;
         tracing::warn!(issuer, ?document, %error, "cannot renew a document of an issuer");
         FAILURE_PAUSE
     }

@@ -40,7 +40,9 @@ async fn refused(verifier: &Verifier, token: &str) -> Option<Reason> {
 }
 
 async fn current_refusal(verifier: &Verifier, token: &str) -> Option<Reason> {
-    let (method, uri, headers) = (Method::GET, Uri::from_static("/orders"), headers(token));
+    let method = Method::GET;
+    let uri = Uri::from_static("/orders");
+    let headers = headers(token);
     let request = Request { method: &method, uri: &uri, headers: &headers, certificate: None };
     verifier.verify(&request, &[]).await.err().map(|refused| refused.reason())
 }
@@ -80,7 +82,8 @@ async fn the_feed_reports_a_revocation() {
     let feed = Credentials { client: "orders-api".to_owned(), secret: "s".to_owned() };
     let config = Config { feed: Some(feed), ..Config::new(&region.issuer, AUDIENCE) };
     let verifier = Verifier::new(&config).unwrap();
-    let (token, other) = (region.token(""), region.token(""));
+    let token = region.token("");
+    let other = region.token("");
     assert_eq!(refused(&verifier, &token).await, None);
     region.feed.send(revoked(&token)).unwrap();
     while refused(&verifier, &token).await.is_none() {
@@ -93,7 +96,8 @@ async fn the_feed_reports_a_revocation() {
 #[tokio::test]
 async fn test_region_can_revoke_tokens_and_disconnect() {
     let region = TestRegion::new(&Config::new("https://eu.id.example", AUDIENCE), 7).unwrap();
-    let (token, other) = (region.token(""), region.token(""));
+    let token = region.token("");
+    let other = region.token("");
     assert_eq!(refused(region.verifier(), &token).await, None);
     region.revoke(&token);
     assert_eq!(refused(region.verifier(), &token).await, Some(Reason::Revoked));
@@ -146,7 +150,8 @@ async fn only_a_node_without_a_set_for_lists_has_its_lists_verified_with_the_key
 #[tokio::test]
 async fn without_its_region_a_service_answers_that_it_is_unavailable() {
     let region = Region::start().await;
-    let (issuer, token) = (region.issuer.clone(), region.token(""));
+    let issuer = region.issuer.clone();
+    let token = region.token("");
     drop(region);
     let verifier = Verifier::new(&Config::new(&issuer, AUDIENCE)).unwrap();
     assert_eq!(current_refusal(&verifier, &token).await, Some(Reason::Unavailable));
@@ -154,7 +159,8 @@ async fn without_its_region_a_service_answers_that_it_is_unavailable() {
 
 #[tokio::test]
 async fn home_region_decides_about_stand_in_tokens() {
-    let (home, other) = (Region::start().await, Region::start().await);
+    let home = Region::start().await;
+    let other = Region::start().await;
     let (stand_in, token) = other.stand_in();
     let verifier = |home: &str| {
         let config = Config { stand_ins: vec![stand_in.clone()], ..Config::new(home, AUDIENCE) };

@@ -137,7 +137,8 @@ impl<'f> Call<'f> {
     ) -> Result<(), RequestRefusal> {
         let is_used = self.assertion_used.load(Ordering::Relaxed);
         let Some(replay) = client.replay().filter(|_| !is_used) else { return Ok(()) };
-        let (client, endpoint) = (client.client().id.clone(), self.endpoint.name());
+        let client = client.client().id.clone();
+        let endpoint = self.endpoint.name();
         let kind = CounterKey::Authentication(client.clone(), endpoint);
         let event = Event::ClientAuthenticated { client: client.into(), endpoint };
         let record = AuditRecord::new(self.now, Some(self.request_id.clone()), event);
@@ -160,7 +161,8 @@ impl<'f> Call<'f> {
         if id == refusal::AUDIT_UNAVAILABLE {
             return refused;
         }
-        let (name, endpoint) = (&client.client().id, self.endpoint.name());
+        let name = &client.client().id;
+        let endpoint = self.endpoint.name();
         // A node that cannot keep up must not write a record for each request. A gateway asks about
         // requests of others, who must not cause a record each.
         let is_of_others = id.concerns_presented_token() || self.endpoint == Endpoint::Verify;

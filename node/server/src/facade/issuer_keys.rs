@@ -58,7 +58,8 @@ pub(super) async fn transmitter_keys(
     stream: Stream<'_>,
     jws: &UnverifiedJws,
 ) -> Result<Arc<JwkSet>, RequestRefusal> {
-    let (name, algorithms) = (&stream.transmitter.key_set, &stream.upstream.algorithms);
+    let name = &stream.transmitter.key_set;
+    let algorithms = &stream.upstream.algorithms;
     let may_verify = algorithms.contains(&jws.claimed_algorithm());
     let kid = jws.kid().filter(|_| may_verify);
     let request = KeyRequest { kid, failed: None, sender: Sender::Logout };

@@ -168,7 +168,8 @@ impl<'f> Call<'f> {
         }
         // A blocked client can still end its tokens.
         if self.endpoint != Endpoint::Revoke {
-            let (region, number) = (self.policy().region_number, client.client().id.number());
+            let region = self.policy().region_number;
+            let number = client.client().id.number();
             let checked =
                 self.shared.revocations.current().check_not_blocked(region, number, self.now);
             if let Err(id) = checked {
@@ -319,7 +320,8 @@ impl<'f> Call<'f> {
         assertion: &str,
         failed: Option<&Arc<JwkSet>>,
     ) -> Result<Option<Arc<JwkSet>>, RequestRefusal> {
-        let (facade, policy) = (self.facade, self.policy());
+        let facade = self.facade;
+        let policy = self.policy();
         if facade.client_keys.is_empty() && !policy.authenticates_workloads() {
             return Ok(None);
         }

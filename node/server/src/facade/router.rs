@@ -66,8 +66,8 @@ impl ActiveFacade {
 
     /// Replaces the state, and the one for the next policy. Requests that have begun keep theirs.
     pub(crate) fn store(&self, facade: Facade, next: Option<(Digest, Facade)>) {
-        let (present, next) =
-            (with_routes(facade), next.map(|(policy, it)| (policy, with_routes(it))));
+        let present = with_routes(facade);
+        let next = next.map(|(policy, it)| (policy, with_routes(it)));
         present.0.supersede();
         self.0.store(Arc::new(States { present, next }));
     }
@@ -131,7 +131,8 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
             pipeline::serve(&facade, endpoint, request).await
         }
     };
-    let (verify, lists) = (serve(Endpoint::Verify), serve(Endpoint::StatusLists));
+    let verify = serve(Endpoint::Verify);
+    let lists = serve(Endpoint::StatusLists);
     let revocations = serve(Endpoint::RevocationFeed);
     Router::new()
         .route(&at("/authorize"), get(authorize).post(authorize))

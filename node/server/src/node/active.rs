@@ -63,7 +63,8 @@ impl RevisionSettings {
     /// whether they are in force.
     pub(super) fn new(revision: &PreparedRevision) -> Self {
         let configured = &revision.configured;
-        let (policy, settings) = (&configured.compiled.policy, &configured.compiled.settings);
+        let policy = &configured.compiled.policy;
+        let settings = &configured.compiled.settings;
         let is_fixed = configured.source.is_none();
         let numbers = || Arc::new(policy.client_numbers.clone());
         let clients = is_fixed.then(|| RegisteredClients { numbers: numbers(), as_of: None });
@@ -117,8 +118,8 @@ impl ActiveRevision {
 
     /// Builds the revision again after each change of the federation. Never returns.
     pub(super) async fn follow(self: Arc<Self>, condition: Condition) -> Infallible {
-        let (mut documents, mut approvals) =
-            (self.documents.known(), self.builder.approvals.subscribe());
+        let mut documents = self.documents.known();
+        let mut approvals = self.builder.approvals.subscribe();
         loop {
             documents.mark_unchanged();
             approvals.mark_unchanged();
@@ -146,7 +147,8 @@ impl ActiveRevision {
             let trial = Arc::new(trial.with_candidate(Arc::clone(&candidate.own.policy)));
             tried = Some((candidate, trial));
         }
-        let (earlier, staged) = (self.facade.load(), known.next);
+        let earlier = self.facade.load();
+        let staged = known.next;
         let facade = self.parts.assemble(
             &revision,
             tried.as_ref().map(|(_, it)| Arc::clone(it)),
@@ -195,7 +197,8 @@ impl ActiveRevision {
     }
 
     fn publish(&self, revision: &PreparedRevision) {
-        let (settings, configured) = (&self.settings, &revision.configured);
+        let settings = &self.settings;
+        let configured = &revision.configured;
         let node = &configured.compiled.settings;
         send_if_changed(&settings.node, Arc::new(node.clone()));
         send_if_changed(&settings.status_lists, node.status_list);

@@ -214,7 +214,8 @@ pub(super) fn serve(
         std::future::pending::<()>().await;
     });
     for listener in listeners {
-        let (service, mut stopped) = (service.clone(), stopped.clone());
+        let service = service.clone();
+        let mut stopped = stopped.clone();
         tasks.spawn(async move {
             let stop = async move {
                 // An error means that the node has been dropped, which also ends the service.

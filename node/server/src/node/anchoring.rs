@@ -43,7 +43,8 @@ impl AnchorTask {
             log: log.clone(),
         };
         let clock = Arc::clone(&seams.clock);
-        let (consensus, signers) = (Arc::clone(consensus), signers.clone());
+        let consensus = Arc::clone(consensus);
+        let signers = signers.clone();
         let witness = Witness { consensus, signers, clock };
         let (sealer, continuity) = Sealer::open(parts).await?;
         Ok((Self { sealer, keeper, witness }, continuity))

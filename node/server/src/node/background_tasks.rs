@@ -120,7 +120,8 @@ async fn follow_revisions(serving: TaskParts, view: Condition) {
 
 fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
     let TaskParts { active, state, store, health, .. } = serving;
-    let (facade, mut parts) = (active.facade.load(), Tasks::default());
+    let facade = active.facade.load();
+    let mut parts = Tasks::default();
     for issuer in std::iter::once(&facade).chain(facade.stand_ins()) {
         parts.forever(Arc::clone(issuer).keep_provider_keys_fresh());
     }

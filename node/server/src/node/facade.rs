@@ -112,7 +112,8 @@ impl RevisionBuilder {
         secrets: Secrets,
         machine: &Arc<M>,
     ) -> Self {
-        let (clock, machine) = (Arc::clone(&machine.seams().clock), Arc::clone(machine));
+        let clock = Arc::clone(&machine.seams().clock);
+        let machine = Arc::clone(machine);
         let blocking = Arc::clone(&machine.seams().blocking);
         Self {
             keys,
@@ -142,7 +143,8 @@ impl RevisionBuilder {
         content: RevisionContent,
         earlier: &Arc<PreparedRevision>,
     ) -> Result<Arc<PreparedRevision>, String> {
-        let (builder, earlier) = (Arc::clone(self), Arc::clone(earlier));
+        let builder = Arc::clone(self);
+        let earlier = Arc::clone(earlier);
         self.run_blocking(move || {
             let prepared = builder.prepare(machine.with_revision(&content)?, Some(&earlier));
             prepared.map(Arc::new).map_err(|error| with_causes(&error))
@@ -165,7 +167,8 @@ impl RevisionBuilder {
         configured: LoadedConfig,
         earlier: Option<&PreparedRevision>,
     ) -> Result<PreparedRevision, StartError> {
-        let (compiled, keys) = (&configured.compiled, self.keys.as_ref());
+        let compiled = &configured.compiled;
+        let keys = self.keys.as_ref();
         let held = held_keys(keys, &compiled.settings)?;
         let secrets = Arc::new(RegionSecrets::read(&self.secrets)?);
         let mut seal = seal_keys(&self.secrets, compiled.policy.region_number)?;
@@ -190,8 +193,8 @@ impl RevisionBuilder {
             (secrets.pairwise(), seal),
             &client_keys,
         )?;
-        let (mut providers, mut stand_ins) =
-            (BTreeMap::from([(own.policy.region.clone(), own_providers)]), Vec::new());
+        let mut providers = BTreeMap::from([(own.policy.region.clone(), own_providers)]);
+        let mut stand_ins = Vec::new();
         for (copy, secrets, _) in copies {
             let ServedCopy {
                 policy,
@@ -200,7 +203,8 @@ impl RevisionBuilder {
                 faults: left_out,
                 keyless_providers,
             } = copy;
-            let (home, theirs) = (policy.region.clone(), Providers { fetches, files });
+            let home = policy.region.clone();
+            let theirs = Providers { fetches, files };
             // What another region has sent must not prevent a revision of this one.
             match preparation.served_region(policy, &theirs, secrets, &client_keys) {
                 Ok(served) => {
@@ -230,7 +234,8 @@ impl RevisionBuilder {
         self: &Arc<Self>,
         revision: &Arc<PreparedRevision>,
     ) -> Result<Arc<PreparedRevision>, String> {
-        let (builder, revision) = (Arc::clone(self), Arc::clone(revision));
+        let builder = Arc::clone(self);
+        let revision = Arc::clone(revision);
         self.run_blocking(move || {
             let prepared =
                 builder.prepare(LoadedConfig::clone(&revision.configured), Some(&revision));
@@ -360,7 +365,8 @@ impl Preparation<'_> {
         let shared = Arc::new(policy);
         let policy = &*shared;
         let NodeSettings { keys, status_list, .. } = &self.configured.compiled.settings;
-        let (answers, publish_every) = (RESPONSE_ALGORITHM, status_list.publish_every);
+        let answers = RESPONSE_ALGORITHM;
+        let publish_every = status_list.publish_every;
         // After a change of `keys.access_token.algorithm`, the previous keys still sign for a while.
         let signing = self.held.algorithms(KeyPurpose::AccessToken).chain([keys.algorithm]);
         let signing = signing.chain(policy.resources.values().filter_map(|r| r.algorithm));
@@ -442,7 +448,8 @@ impl Preparation<'_> {
             .flat_map(|policy| policy.clients.keys().filter_map(|id| policy.published_keys(id)));
         let mut sources = Vec::new();
         for address in published.collect::<BTreeSet<&str>>() {
-            let (keys, fetcher) = (KeyLocation::Url(address.to_owned()), self.fetcher(None)?);
+            let keys = KeyLocation::Url(address.to_owned());
+            let fetcher = self.fetcher(None)?;
             sources.push(IssuerSource::new(address, &keys, &self.configured.directory, fetcher)?);
         }
         let earlier = self.earlier.map(|it| &*it.own.client_keys);
@@ -522,8 +529,8 @@ impl Preparation<'_> {
             return Ok(Some(kept));
         }
         let secret = resolve(&self.configured.directory, &asked.secret_file);
-        let (fetcher, clock) =
-            (self.fetcher(Some((fetch, providers)))?, Arc::clone(&self.builder.clock));
+        let fetcher = self.fetcher(Some((fetch, providers)))?;
+        let clock = Arc::clone(&self.builder.clock);
         Ok(Some(Arc::new(Introspector::new(&fetch.name, asked, &secret, fetcher, clock)?)))
     }
 }
@@ -543,6 +550,7 @@ impl Providers {
 /// Returns the settings for requests to a server that has none of its own.
 #[must_use]
 pub fn egress(configured: &LoadedConfig) -> Egress<'_> {
-    let (directory, proxy) = (&configured.directory, configured.compiled.settings.proxy.as_ref());
+    let directory = &configured.directory;
+    let proxy = configured.compiled.settings.proxy.as_ref();
     Egress { directory, proxy, ca_file: None, ca_pem: None, bearer_token: None }
 }

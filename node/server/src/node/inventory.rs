@@ -15,7 +15,8 @@ pub(super) fn borders(
     view: &RevocationView,
     now: UnixTime,
 ) -> Vec<BorderOverview> {
-    let (policy, compiled) = (&served.own.policy, &served.configured.compiled);
+    let policy = &served.own.policy;
+    let compiled = &served.configured.compiled;
     let closed = |home: RegionNumber, id: &str, is_approved: bool, expires: UnixTime| {
         let is_suspended = view.rule(home, id_number(id), now) >= RevocationStatus::Blocked;
         let reasons = [

@@ -51,7 +51,8 @@ impl KeyStoreWatch {
             }
         };
         let reporting = async {
-            let (mut look, mut signing_fault) = (every(LOOK_INTERVAL), None);
+            let mut look = every(LOOK_INTERVAL);
+            let mut signing_fault = None;
             let mut untested = Duration::ZERO;
             loop {
                 look.tick().await;
@@ -108,7 +109,8 @@ impl KeyStoreWatch {
 
     /// Reads the keys back.
     async fn check(&self) -> Checked {
-        let (keys, secrets) = (Arc::clone(&self.keys), self.secrets.clone());
+        let keys = Arc::clone(&self.keys);
+        let secrets = self.secrets.clone();
         let check = move || keys.check().and_then(|()| secrets.check(keys.wrapper()));
         blocking::run(Arc::clone(&self.blocking), check).await
     }

@@ -131,7 +131,8 @@ pub(super) async fn bind<M: Machine>(
                 certificates: resolve(directory, certificate),
                 key: resolve(directory, private_key),
             };
-            let (clock, metrics) = (Arc::clone(&machine.seams().clock), Arc::clone(metrics));
+            let clock = Arc::clone(&machine.seams().clock);
+            let metrics = Arc::clone(metrics);
             let watch = CertificateWatch::open(files, clock, metrics).await?;
             let tls = Tls::terminate(watch.current(), no_client_certificates())?;
             (tls, Some(watch))
@@ -186,7 +187,8 @@ pub(super) async fn admin<M: Machine>(
     machine: &M,
     metrics: &Arc<Metrics>,
 ) -> Result<Vec<AdminListener>, AdminListenError> {
-    let (settings, directory) = (&configured.compiled.settings, &configured.directory);
+    let settings = &configured.compiled.settings;
+    let directory = &configured.directory;
     let remote = settings.listen.admin.zip(settings.admin.as_ref());
     let remote = remote.map(|(address, admin)| AdminEndpoint::Tcp {
         address,
@@ -258,7 +260,8 @@ impl<L: Listener> Listeners<L> {
         mut may_serve: watch::Receiver<bool>,
         stop: impl Future<Output = ()>,
     ) {
-        let (renderer, metrics) = (facade.clone(), self.metrics);
+        let renderer = facade.clone();
+        let metrics = self.metrics;
         let parts = StackParts {
             limits: self.stack,
             entropy: self.entropy,
@@ -275,7 +278,8 @@ impl<L: Listener> Listeners<L> {
             meters: metrics.connections("public"),
         };
         let certified = self.certified.map(|MutualTlsListener { listener, tls, .. }| {
-            let (service, limits) = (public.service.clone(), self.limits);
+            let service = public.service.clone();
+            let limits = self.limits;
             let meters = metrics.connections("mtls");
             (Server { service, tls, limits, meters }, listener)
         });

@@ -202,7 +202,8 @@ impl MemberMachine for Host {
     ) -> Result<PeerLinks<TlsConnector, TlsAcceptor>, ClusterError> {
         let clock = &self.seams.clock;
         let watch = CredentialWatch::open(files, Arc::clone(clock), metrics).await?;
-        let (directory, current) = (Arc::new(directory), watch.current());
+        let directory = Arc::new(directory);
+        let current = watch.current();
         Ok(PeerLinks {
             connector: TlsConnector::new(directory, Arc::clone(&current), Arc::clone(clock)),
             acceptor: TlsAcceptor::new(current, Arc::clone(clock))?,

@@ -115,7 +115,8 @@ impl Maintenance {
     }
 
     async fn report(&self) {
-        let (mut look, mut fetches) = (every(LOOK_INTERVAL), FetchCounts::new(&self.metrics));
+        let mut look = every(LOOK_INTERVAL);
+        let mut fetches = FetchCounts::new(&self.metrics);
         let mut counted = (self.revision)().issuer_keys;
         loop {
             look.tick().await;
@@ -184,7 +185,8 @@ impl Maintenance {
     }
 
     async fn provide_list(&self) {
-        let (view, now) = (self.revocations.current(), self.seams.clock.now());
+        let view = self.revocations.current();
+        let now = self.seams.clock.now();
         self.indexes.retire(|list| view.list(list, now) != RevocationStatus::Free);
         if !self.indexes.wants_next(now) {
             return;
@@ -269,7 +271,8 @@ impl FetchCounts {
 
     fn totals(status: &[IssuerStatus]) -> [u64; 3] {
         let total = |of: fn(&IssuerStatus) -> u64| status.iter().map(of).sum::<u64>();
-        let (fetches, failures) = (total(|s| s.fetches), total(|s| s.failures));
+        let fetches = total(|s| s.fetches);
+        let failures = total(|s| s.failures);
         [fetches.saturating_sub(failures), failures, total(|s| s.sets_refused)]
     }
 

@@ -51,8 +51,11 @@ pub(super) fn gate_of_member(
     seams: &Seams,
     drills: &Arc<Drills>,
 ) -> IssuanceGate {
-    let (shared, region) = (consensus.shared(), consensus.own().region);
-    let (keys, clock, drills) = (Arc::clone(keys), Arc::clone(&seams.clock), Arc::clone(drills));
+    let shared = consensus.shared();
+    let region = consensus.own().region;
+    let keys = Arc::clone(keys);
+    let clock = Arc::clone(&seams.clock);
+    let drills = Arc::clone(drills);
     IssuanceGate::for_member(shared, region, keys, policy.digest, clock, drills)
 }
 
@@ -195,7 +198,8 @@ fn answer_neighbours(
     consensus: &Consensus,
     federation: Arc<FederationWatch>,
 ) {
-    let (facade, drills) = (serving.active.facade.clone(), Arc::clone(&serving.drills));
+    let facade = serving.active.facade.clone();
+    let drills = Arc::clone(&serving.drills);
     let is_lost = Box::new(move |region| federation.is_lost(region));
     let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills, is_lost));
     consensus.answer_with(&answers);

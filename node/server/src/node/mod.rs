@@ -224,16 +224,19 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// See [`StartError`]. Nothing is left open.
     pub async fn start_on(configured: LoadedConfig, machine: Arc<M>) -> Result<Self, StartError> {
-        let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
+        let seams = machine.seams().clone();
+        let metrics = Arc::new(Metrics::new());
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
         let builder = Box::pin(RevisionBuilder::open(&configured, &keys, &machine)).await?;
         let (prepared, starting) = prepare_start(configured, &builder)?;
         let early = EarlyParts::new(&prepared, &builder, &metrics, &seams)?;
         let configured = Arc::clone(&prepared.configured);
-        let (settings, directory) = (&configured.compiled.settings, &configured.directory);
+        let settings = &configured.compiled.settings;
+        let directory = &configured.directory;
         let live = RevisionSettings::new(&prepared);
-        let (location, sharing) = (location(settings, directory), sharing_mode(settings));
+        let location = location(settings, directory);
+        let sharing = sharing_mode(settings);
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
@@ -260,7 +263,8 @@ impl<M: Machine> Node<M> {
             }
         };
         let drills = Arc::new(Drills::new(Arc::clone(&seams.clock)));
-        let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy());
+        let ring = Arc::clone(signers.ring());
+        let policy = &configured.compiled.federation.policy();
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
         if opened.recovery.needs_finisher {
             view_age.withhold();
@@ -273,7 +277,8 @@ impl<M: Machine> Node<M> {
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
         let member =
             Member::new(issuance_gate.clone(), anchoring, heartbeat, sender, admin, &cluster);
-        let (audit, database) = (state.audit.clone(), Arc::clone(&store));
+        let audit = state.audit.clone();
+        let database = Arc::clone(&store);
         let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
         let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
         let secrets = Arc::clone(&prepared.secrets);
@@ -421,7 +426,9 @@ impl<M: Machine> Node<M> {
 
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
         let Self { serving, endpoints, writer, listeners, member, mut tasks, .. } = self;
-        let (mut hold, mut cluster, mut publisher) = (self.hold, self.cluster, self.publisher);
+        let mut hold = self.hold;
+        let mut cluster = self.cluster;
+        let mut publisher = self.publisher;
         let TaskParts { active, state, key_rotator, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
@@ -525,7 +532,8 @@ async fn read_revocations(keys: &KeyRotator, cascade: &mut Cascade) -> Result<()
 
 fn build_cascade(serving: &TaskParts) -> Cascade {
     let SharedState { store, revocations, view_age, clock, outbox, audit, .. } = &serving.state;
-    let (store, clock) = (Arc::clone(store), Arc::clone(clock));
+    let store = Arc::clone(store);
+    let clock = Arc::clone(clock);
     Cascade::new(store, Arc::clone(revocations), Arc::clone(view_age), clock, outbox.clone())
         .with_log(audit.clone())
         .with_clients(serving.active.settings.clients.subscribe())

@@ -86,7 +86,8 @@ impl FederationWatch {
     /// Returns what this node tells others about itself.
     pub(super) fn summary(&self) -> NodeSummary {
         let TaskParts { active, state, health, .. } = &self.serving;
-        let (facade, ledger) = (active.facade.load(), self.consensus.ledger());
+        let facade = active.facade.load();
+        let ledger = self.consensus.ledger();
         let log = LogName { region: self.consensus.own().region, log: state.audit.history().log.0 };
         let anchored = ledger.log(log).map_or(0, |row| row.anchor.head.size);
         let failed = health.faults().into_iter().filter(|fault| !fault.is_met);
@@ -220,7 +221,8 @@ impl FederationWatch {
         let TaskParts { state, health, .. } = &self.serving;
         loop {
             due.tick().await;
-            let (ledger, mut silent) = (self.consensus.ledger(), Vec::new());
+            let ledger = self.consensus.ledger();
+            let mut silent = Vec::new();
             let others: Vec<_> = ledger
                 .regions()
                 .map(|(region, _)| region)

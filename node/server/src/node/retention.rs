@@ -79,8 +79,10 @@ impl TaskParts {
 /// Applies the periods as long as the node runs. The first run waits too, because the machine's clock may
 /// be wrong after a start.
 pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
-    let (mut look, clock) = (every(LOOK_INTERVAL), &serving.seams.clock);
-    let (mut ran_at, mut pause_max) = (clock.monotonic(), Duration::MAX);
+    let mut look = every(LOOK_INTERVAL);
+    let clock = &serving.seams.clock;
+    let mut ran_at = clock.monotonic();
+    let mut pause_max = Duration::MAX;
     let mut revisions = serving.active.settings.configured.subscribe();
     loop {
         look.tick().await;
@@ -103,8 +105,8 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
         if matches!(outcome, Err(RetentionError::Store(StoreError::HoldsChanged))) {
             continue;
         }
-        (ran_at, pause_max) =
-            (clock.monotonic(), if outcome.is_ok() { Duration::MAX } else { RETRY_MAX });
+        ran_at = clock.monotonic();
+        pause_max = if outcome.is_ok() { Duration::MAX } else { RETRY_MAX };
         let condition = serving.health.optional_condition("audit_retention", outcome.is_err());
         if let (Err(error), Some(condition)) = (outcome, condition) {
             let error = with_causes(&error);

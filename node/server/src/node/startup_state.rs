@@ -52,7 +52,8 @@ impl EarlyParts {
         metrics: &Metrics,
         seams: &Seams,
     ) -> Result<Self, StartError> {
-        let (entropy, meters) = (Arc::clone(&seams.entropy), metrics.status_lists.clone());
+        let entropy = Arc::clone(&seams.entropy);
+        let meters = metrics.status_lists.clone();
         Ok(Self {
             feed: Arc::new(Feed::new(&prepared.own.policy.issuer, entropy, meters)?),
             prepared: Arc::clone(prepared),
@@ -63,7 +64,8 @@ impl EarlyParts {
 
     /// Returns the region's keys. The ledger decides which state each key has.
     pub(super) fn signers(&self, consensus: &Consensus, seams: &Seams) -> Signers {
-        let (ledger, region) = (consensus.shared(), consensus.own().region);
+        let ledger = consensus.shared();
+        let region = consensus.own().region;
         Signers::new(self.prepared.held.clone(), ledger, region, Arc::clone(&seams.clock))
     }
 
@@ -78,7 +80,8 @@ impl EarlyParts {
         seams: &Seams,
     ) -> SharedState {
         // Stored tokens are encrypted with this region's own keys, even for users of other regions.
-        let (keys, entropy) = (self.prepared.own.seal.clone(), || Arc::clone(&seams.entropy));
+        let keys = self.prepared.own.seal.clone();
+        let entropy = || Arc::clone(&seams.entropy);
         SharedState {
             audit: opened.audit.clone(),
             counted: Arc::default(),
@@ -135,12 +138,14 @@ pub(super) async fn open_region<M: Machine>(
     machine: &Arc<M>,
 ) -> Result<(Arc<dyn Store>, Health, DatabaseParts), StartError> {
     let configured = &*early.prepared.configured;
-    let (consensus, LoadedConfig { compiled, directory, .. }) = (&cluster.consensus, configured);
+    let consensus = &cluster.consensus;
+    let LoadedConfig { compiled, directory, .. } = configured;
     let binding = log_binding(&compiled.policy.region, consensus.own().node);
     let place = location(&compiled.settings, directory);
     let files = resolve(directory, &compiled.settings.cluster.directory);
     let file = NoteFiles::open(&files, &machine.seams().blocking);
-    let (file, key) = (file.map_err(StartError::NoteFiles)?, early.row_key.clone());
+    let file = file.map_err(StartError::NoteFiles)?;
+    let key = early.row_key.clone();
     let database = machine.open_database(&place, &binding).await?;
     let health = Health::metered(metrics.conditions.clone());
     let condition = health.condition("database_rows");
@@ -155,7 +160,8 @@ pub(super) async fn open_region<M: Machine>(
         }
         let address = own_address(configured, consensus, cluster.peer).await;
         cluster.registry.begin(store.as_ref(), consensus, address).await?;
-        let (personal, seams) = (early.prepared.own.seal.own.clone(), machine.seams());
+        let personal = early.prepared.own.seal.own.clone();
+        let seams = machine.seams();
         DatabaseParts::read(
             &authenticated,
             personal,
@@ -232,7 +238,8 @@ impl DatabaseParts {
             recovered_at,
         })
         .await?;
-        let (view, resumed) = (Arc::clone(&revocations), outbox.clone());
+        let view = Arc::clone(&revocations);
+        let resumed = outbox.clone();
         let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
         let writer = writer
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))

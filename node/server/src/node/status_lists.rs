@@ -85,7 +85,8 @@ pub(super) async fn draw_list(
 ) -> Result<CreatedList, StartError> {
     loop {
         let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
-        let (seed, drawn_at) = (draw(seams.entropy.as_ref())?, seams.clock.now());
+        let seed = draw(seams.entropy.as_ref())?;
+        let drawn_at = seams.clock.now();
         let list = StatusList { decoy_seed: Some(seed), ..row(store, list_id, drawn_at) };
         if store.draw_status_list(list).await? {
             let id = ListId::new(list_id);
@@ -105,7 +106,8 @@ async fn note(list: ListId, directory: PathBuf, seams: &Seams) {
 }
 
 fn row(store: &dyn Store, list_id: u64, now: UnixTime) -> StatusList {
-    let (log, mac) = (store.log(), RowMac::default());
+    let log = store.log();
+    let mac = RowMac::default();
     StatusList { list_id, log, drawn_at: now, used_at: now, decoy_seed: None, mac }
 }
 

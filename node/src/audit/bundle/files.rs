@@ -44,7 +44,8 @@ impl From<io::Error> for ListError {
 
 impl BundleFiles {
     pub(super) fn open(root: &Path) -> Result<Self, CliError> {
-        let (is_folder, progress) = (root.is_dir(), progress_bar("verifying"));
+        let is_folder = root.is_dir();
+        let progress = progress_bar("verifying");
         let mut files = Self {
             root: root.to_owned(),
             is_folder,
@@ -146,7 +147,8 @@ impl BundleFiles {
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(self.root.join(&folder))? {
                 let entry = entry?;
-                let (path, about) = (folder.join(entry.file_name()), entry.metadata()?);
+                let path = folder.join(entry.file_name());
+                let about = entry.metadata()?;
                 if about.is_dir() {
                     folders.push(path);
                 } else if about.is_file() {
@@ -168,7 +170,8 @@ impl BundleFiles {
         let mut archive = tar::Archive::new(file);
         for entry in archive.entries_with_seek()? {
             let entry = entry.map_err(|_| malformed())?;
-            let (kind, start) = (entry.header().entry_type(), entry.raw_file_position());
+            let kind = entry.header().entry_type();
+            let start = entry.raw_file_position();
             let end = start.checked_add(entry.size()).filter(|end| *end <= length);
             let place = start..end.ok_or_else(malformed)?;
             if !kind.is_dir() {
@@ -213,7 +216,8 @@ impl Repository for BundleFiles {
             return bucket.read(path, limit);
         }
         let path = if self.is_folder { &self.root.join(path) } else { &self.root };
-        let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+        let mut file = File::open(path)?;
+        let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(place.start))?;
         file.take(limit.min(place.end - place.start)).read_to_end(&mut bytes)?;
         self.progress.inc(1);

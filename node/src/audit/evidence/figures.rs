@@ -172,7 +172,8 @@ impl Tally {
             let key = std::iter::once(region.to_owned()).chain(cells).collect();
             let row = counts.entry(key).or_insert(Count { count: 0, first: at, last: at });
             row.count = row.count.saturating_add(weight(record));
-            (row.first, row.last) = (row.first.min(at), row.last.max(at));
+            row.first = row.first.min(at);
+            row.last = row.last.max(at);
         }
     }
 
@@ -187,8 +188,8 @@ impl Tally {
                 let cells = key.into_iter().map(Value::from).chain(figures);
                 columns.iter().copied().zip(cells).collect()
             };
-            let (rows, &Definition { id, title, controls, .. }) =
-                (counts.into_iter().map(row).collect(), table);
+            let rows = counts.into_iter().map(row).collect();
+            let &Definition { id, title, controls, .. } = table;
             let events = table.events.iter().map(|kind| kind.as_str()).collect();
             Table { id, title, controls, events, total, columns, rows }
         };

@@ -103,12 +103,13 @@ impl Collector {
             *refusals = refusals.saturating_add(weight(&record));
         }
         if kind == EventKind::DrillEnded {
-            let (region, figures) = (log.region.clone(), record.get("figures")?);
+            let region = log.region.clone();
+            let figures = record.get("figures")?;
             let figures = Figures { region, ..Figures::deserialize(figures).ok()? };
-            let (report, Figures { region, drill, stand_in, .. }) =
-                (figures.report("", None), figures);
-            let (verdict, recovery_s) =
-                (report.verdict, report.recovery_s.into_iter().reduce(f64::max));
+            let report = figures.report("", None);
+            let Figures { region, drill, stand_in, .. } = figures;
+            let verdict = report.verdict;
+            let recovery_s = report.recovery_s.into_iter().reduce(f64::max);
             let ended_at = rfc3339(at);
             self.drills.push(Drill { at, ended_at, region, drill, stand_in, verdict, recovery_s });
         }
@@ -160,7 +161,8 @@ impl Traffic {
                     .map(|(_, it)| of(it))
                     .fold(0, u64::saturating_add)
             };
-            let (tokens, refusals) = (sum(|[tokens, _]| *tokens), sum(|[_, refusals]| *refusals));
+            let tokens = sum(|[tokens, _]| *tokens);
+            let refusals = sum(|[_, refusals]| *refusals);
             Interval { start: rfc3339(UnixTime::from_seconds(start * HOUR)), tokens, refusals }
         };
         Self {
@@ -248,8 +250,10 @@ mod tests {
     #[test]
     fn only_a_drill_that_passed_proves_its_promise() {
         let drill = |elected_s: Option<f64>| {
-            let (drill, why) = ("leader-loss".to_owned(), "over".to_owned());
-            let (back_after_s, revocations_lost) = (Some(1.0), Some(0));
+            let drill = "leader-loss".to_owned();
+            let why = "over".to_owned();
+            let back_after_s = Some(1.0);
+            let revocations_lost = Some(0);
             let figures = Figures {
                 drill,
                 why,

@@ -73,7 +73,8 @@ pub(super) fn remove_withdrawn_stand_ins(
 
 /// Returns the content of the file for client libraries.
 fn federation(compiled: &CompiledConfig) -> Value {
-    let (issuers, upstreams) = (&compiled.policy.region_issuers, &compiled.policy.upstreams);
+    let issuers = &compiled.policy.region_issuers;
+    let upstreams = &compiled.policy.upstreams;
     let regions = issuers.iter().map(|(region, issuer)| {
         let settings = compiled.federation.regions.get(region);
         let stand_ins = settings.into_iter().flat_map(|settings| &settings.roles.stand_ins);

@@ -244,7 +244,8 @@ url = "sqlite:{state}region.db"
     /// Returns the lines of `profile`: what the token has in other places than its preset. Without a
     /// preset, these are the settings that one would contain.
     fn profile(&self) -> Vec<String> {
-        let (preset, mut lines) = (self.provider.preset, Vec::new());
+        let preset = self.provider.preset;
+        let mut lines = Vec::new();
         let present = |claim: &str| format!("[{{ at = \"/{claim}\", present = true }}]");
         let Some(sample) = self.sample else {
             let standard = [
@@ -418,7 +419,8 @@ scopes    = []                                   # those of the service that the
 
 /// Returns an example of a service and of a client with a secret.
 pub(super) fn gateway_part(id: &str, secret: &SecretHash, id_at_provider: Option<&str>) -> String {
-    let (id, hash) = (toml_text(id), secret_hash_text(secret));
+    let id = toml_text(id);
+    let hash = secret_hash_text(secret);
     let upstream_ids = match id_at_provider {
         Some(found) => format!("[{}]", toml_text(found)),
         None => {

@@ -87,7 +87,8 @@ impl InvitedFile {
         path: &Path,
         system: bool,
     ) -> Result<Self, CliError> {
-        let (seams, invitation) = (system_seams(), &invite.invitation);
+        let seams = system_seams();
+        let invitation = &invite.invitation;
         invite.check(seams.clock.now())?;
         let document = FederationDocument::parse(&invitation.federation)?;
         let mut regions = document.regions.iter();

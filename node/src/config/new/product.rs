@@ -94,7 +94,8 @@ mod tests {
                 claims_supported: Vec::new(),
             })
         };
-        let (cluster, spire) = ("https://10.0.0.1:6443/openid/v1/jwks", "https://id.example/keys");
+        let cluster = "https://10.0.0.1:6443/openid/v1/jwks";
+        let spire = "https://id.example/keys";
         let of_spire = ["RS256", "ES256", "ES384"];
         assert_eq!(found(cluster, &["RS256"], None), Some("kubernetes"));
         assert_eq!(found(spire, &of_spire, None), Some("spiffe"));

@@ -42,7 +42,8 @@ impl Provider {
                 return Err(other_issuer(issuer, from.unwrap_or_default()));
             }
             (Some(keys), _) => {
-                let (issuer, preset) = (issuer.to_owned(), preset_for_issuer(issuer));
+                let preset = preset_for_issuer(issuer);
+                let issuer = issuer.to_owned();
                 Self { issuer, aliases: Vec::new(), keys, metadata: None, preset }
             }
             (None, Some(sample)) => Self::find_for_token(fetcher, from, issuer, sample).await?,

@@ -71,10 +71,12 @@ pub(super) fn decide(
         ..ExchangeRequest::default()
     };
     // No pseudonym is shown.
-    let (policy, pairwise) = (&compiled.policy, PairwiseKey::new(&[0; 32]));
+    let policy = &compiled.policy;
+    let pairwise = PairwiseKey::new(&[0; 32]);
     let no_client = || exequatur_core::refusal::INTERNAL_FAULT.because("the files have no client");
     let client = policy.clients.values().next().ok_or_else(no_client)?;
-    let (subject, keys) = (Ok(sample.token.clone()), Some(Arc::clone(keys)));
+    let subject = Ok(sample.token.clone());
+    let keys = Some(Arc::clone(keys));
     let facts = RehearsalFacts { now, subject, keys, pairwise: &pairwise, network: None, via: &[] };
     rehearse(policy, client, &request, facts).outcome.map(drop)
 }

@@ -311,7 +311,8 @@ impl ShownEffect<'_> {
         if let Some(cause) = &self.cause {
             return writeln!(out, "{:<24} dropped: {cause}", self.action);
         }
-        let (to, value) = (self.to.unwrap_or_default(), self.value.unwrap_or(&Value::Null));
+        let to = self.to.unwrap_or_default();
+        let value = self.value.unwrap_or(&Value::Null);
         let kept_back = if self.given == Some(false) { "  (not sent to the target)" } else { "" };
         write!(out, "{:<24} {to} = {value}{kept_back}", self.action)?;
         match &self.unreadable {

@@ -18,14 +18,17 @@ impl Codes {
 
     pub(super) fn token(&self, token: &IssuedToken) -> RowMac {
         let IssuedToken { list_id, index, expires_at, trailer, kid, abroad, mac: _ } = token;
-        let (list, index) = (list_id.to_be_bytes(), index.to_be_bytes());
-        let (end, abroad) = (expires_at.seconds().to_be_bytes(), [u8::from(*abroad)]);
+        let list = list_id.to_be_bytes();
+        let index = index.to_be_bytes();
+        let end = expires_at.seconds().to_be_bytes();
+        let abroad = [u8::from(*abroad)];
         self.0.mac("issued_token", &[&list, &index, &end, trailer, or_empty(kid.as_ref()), &abroad])
     }
 
     pub(super) fn list(&self, list: &StatusList) -> RowMac {
         let StatusList { list_id, log, drawn_at, decoy_seed, used_at: _, mac: _ } = list;
-        let (id, drawn_at) = (list_id.to_be_bytes(), drawn_at.seconds().to_be_bytes());
+        let id = list_id.to_be_bytes();
+        let drawn_at = drawn_at.seconds().to_be_bytes();
         let log = log.0.to_be_bytes();
         self.0.mac("status_list", &[&id, &log, &drawn_at, or_empty(decoy_seed.as_ref())])
     }
@@ -39,7 +42,8 @@ impl Codes {
     }
 
     pub(super) fn stream(&self, stream: &str, position: StreamPosition) -> RowMac {
-        let (log, next) = (position.log.0.to_be_bytes(), position.next.to_be_bytes());
+        let log = position.log.0.to_be_bytes();
+        let next = position.next.to_be_bytes();
         self.0.mac("audit_stream", &[stream.as_bytes(), &log, &next])
     }
 }

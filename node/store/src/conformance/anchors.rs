@@ -95,7 +95,8 @@ pub(super) async fn continuation_log_receives_later_records(fixture: &Fixture) {
     append(&*store, vec![item(0)]).await;
     let logs = store.audit_logs().await.unwrap();
     let of = |size| edges([size])[0].clone();
-    let (first, last) = (LogId(1), LogId(u64::MAX));
+    let first = LogId(1);
+    let last = LogId(u64::MAX);
     // The unsigned number of a log survives the conversion to a signed column.
     let rows = logs.into_iter().map(|it| (it.log, it.predecessor, it.edge, it.last_recorded_at));
     assert_eq!(

@@ -185,7 +185,8 @@ mod long {
                 let store =
                     open(&location, &binding("eu-central", 1), OpenMode::Write).await.unwrap();
                 let base = store.audit_tail().await.unwrap();
-                let (mut holder, mut watcher) = (connect(fixture).await, connect(fixture).await);
+                let mut holder = connect(fixture).await;
+                let mut watcher = connect(fixture).await;
                 let mut held = holder.begin().await.unwrap();
                 sqlx::query("SELECT 1 FROM audit_log FOR UPDATE")
                     .execute(&mut *held)

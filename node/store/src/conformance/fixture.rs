@@ -214,7 +214,8 @@ pub(super) fn storing(n: u8) -> AppendItem {
 pub(super) fn issuing(n: u32) -> AppendItem {
     let subject = Some(SubjectDigest::from_fixed(PERSON));
     let trailer = Trailer { subject, ..Trailer::default() }.to_bytes();
-    let (list_id, expires_at) = (u64::MAX - u64::from(n % 3), at(500 + u64::from(n / 100)));
+    let list_id = u64::MAX - u64::from(n % 3);
+    let expires_at = at(500 + u64::from(n / 100));
     let issued =
         IssuedToken { list_id, index: n, expires_at, trailer, kid: None, abroad: false, mac: MAC };
     AppendItem { issued: Some(issued), ..item(n) }
@@ -251,7 +252,8 @@ pub(super) async fn fill(store: &dyn Store, numbers: Range<u32>) {
 
 /// Claims the store's log, as a writer does after a failure.
 pub(super) async fn claim(store: &dyn Store) -> Frontier {
-    let (log, server) = (store.log(), store.log_state().await.unwrap().server);
+    let log = store.log();
+    let server = store.log_state().await.unwrap().server;
     let claim = LogClaim { log, predecessor: None, mac: MAC, server, stage: ClaimStage::Repairing };
     store.claim_log(claim).await.unwrap()
 }
@@ -262,7 +264,8 @@ pub(super) async fn continue_log(
     next: u64,
     mac: RowMac,
 ) -> Result<Frontier, StoreError> {
-    let (server, predecessor) = (store.log_state().await?.server, Some(store.log()));
+    let server = store.log_state().await?.server;
+    let predecessor = Some(store.log());
     store
         .claim_log(LogClaim {
             log: LogId(next),

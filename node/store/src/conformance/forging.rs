@@ -34,7 +34,8 @@ impl Node {
 
     fn start(database: &Arc<dyn Store>, directory: Arc<TempDir>) -> Self {
         let file = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
-        let (health, key) = (Health::new(), RowKey::new(&[1; 32]));
+        let health = Health::new();
+        let key = RowKey::new(&[1; 32]);
         let condition = health.condition("rows");
         let store = AuthenticatedStore::new(Arc::clone(database), key, file, condition);
         Self { store, health, directory }
@@ -238,7 +239,9 @@ pub(super) async fn forged_status_lists_are_skipped(fixture: &Fixture) {
     let database = fixture.created().await;
     let node = Node::new(&database);
     for list_id in 1..=4 {
-        let (drawn_at, used_at, decoy_seed) = (at(5), at(5), Some([7; 32]));
+        let drawn_at = at(5);
+        let used_at = at(5);
+        let decoy_seed = Some([7; 32]);
         let list = StatusList { list_id, log: LogId(1), drawn_at, used_at, decoy_seed, mac: MAC };
         assert!(node.store.draw_status_list(list).await.unwrap());
     }
@@ -263,7 +266,8 @@ pub(super) async fn forged_status_lists_are_skipped(fixture: &Fixture) {
 pub(super) async fn stream_with_altered_position_restarts(fixture: &Fixture) {
     let database = fixture.created().await;
     append(&*database, (0..9).map(item).collect()).await;
-    let (node, log) = (Node::new(&database), database.log());
+    let node = Node::new(&database);
+    let log = database.log();
     let next = async |stream| node.store.stream_position(stream, log).await.unwrap().unwrap().next;
     for (stream, next) in [("soc", 2), ("siem", 8)] {
         assert!(

@@ -96,7 +96,8 @@ async fn serve(listener: TcpListener, server: (String, u16), door: Arc<Mutex<Fak
     let mut connections = JoinSet::new();
     loop {
         let (client, _) = listener.accept().await.unwrap();
-        let (server, door) = (server.clone(), Arc::clone(&door));
+        let server = server.clone();
+        let door = Arc::clone(&door);
         // A connection that breaks is a part of the tests.
         connections.spawn(async move { drop(admit(client, server, &door).await) });
     }

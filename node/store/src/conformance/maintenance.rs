@@ -145,7 +145,8 @@ pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture:
     let count = ISSUED_PAGE + 10;
     append(&*store, (0..count).map(issuing).collect()).await;
     let keys: Vec<u64> = (0..100).chain([login_key(&PERSON)]).collect();
-    let (mut found, mut all): (Vec<IssuedToken>, Vec<IssuedToken>) = (Vec::new(), Vec::new());
+    let mut found: Vec<IssuedToken> = Vec::new();
+    let mut all: Vec<IssuedToken> = Vec::new();
     for _ in 0..3 {
         let page = store.issued_with(keys.clone(), found.last().copied(), at(0)).await.unwrap();
         assert!(page.len() <= ISSUED_PAGE as usize);
@@ -205,7 +206,8 @@ pub(super) async fn spent_value_prevents_rollback(fixture: &Fixture) {
     append(&*store, vec![storing(1), storing(2)]).await;
     append(&*store, vec![once(3, &[11])]).await;
     let taking_back = |n: u8| {
-        let (id, mark) = ([n; 32], n + 10);
+        let id = [n; 32];
+        let mark = n + 10;
         AppendItem { taken_back: vec![id, [mark; 32]], ..once(4, &[mark]) }
     };
     let outcomes = append(&*store, vec![taking_back(1), taking_back(2)]).await;
@@ -315,7 +317,8 @@ pub(super) async fn a_removed_node_is_never_registered_again(fixture: &Fixture) 
     for (node, document) in [(u64::MAX, "first"), (7, "other"), (u64::MAX, "second")] {
         store.register(registration(node, document.as_bytes())).await.unwrap();
     }
-    let (last, other) = (registration(u64::MAX, b"second"), registration(7, b"other"));
+    let last = registration(u64::MAX, b"second");
+    let other = registration(7, b"other");
     assert_eq!(store.registrations().await.unwrap(), [last, other.clone()]);
     store.register(registration(u64::MAX, b"")).await.unwrap();
     store.register(registration(u64::MAX, b"third")).await.unwrap();

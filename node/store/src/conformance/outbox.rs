@@ -34,8 +34,8 @@ pub(super) fn row(key: OutboxKey) -> OutboxRow {
 }
 
 fn row_until(key: OutboxKey, expires_at: u64) -> OutboxRow {
-    let (revoke, lease) =
-        (revoke(key.position, expires_at), Lease { holder: HERE, until: at(100) });
+    let revoke = revoke(key.position, expires_at);
+    let lease = Lease { holder: HERE, until: at(100) };
     OutboxRow { mac: MAC, ..OutboxRow::new(key, revoke, at(50), lease) }
 }
 
@@ -159,7 +159,8 @@ pub(super) async fn rows_survive_reopening_and_are_read_page_by_page(fixture: &F
     store.close().await;
     drop(store);
     let store = fixture.open().await.unwrap();
-    let (mut which, mut seen) = (outstanding(0), Vec::new());
+    let mut which = outstanding(0);
+    let mut seen = Vec::new();
     loop {
         let page = store.outbox(which).await.unwrap();
         let Some(last) = page.last() else { break };

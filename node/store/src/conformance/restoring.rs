@@ -13,7 +13,8 @@ use crate::{
 };
 
 async fn claim(store: &dyn Store, server: ServerIdentity) -> Result<Frontier, StoreError> {
-    let (log, predecessor) = (store.log(), None);
+    let log = store.log();
+    let predecessor = None;
     store
         .claim_log(LogClaim { log, predecessor, mac: MAC, server, stage: ClaimStage::Confirmed })
         .await
@@ -91,7 +92,8 @@ async fn a_log_is_closed_only_if_its_writer_has_not_claimed_it_since() {
         let other = ServerIdentity { started: server.started + 1, ..server };
         assert_eq!(claim(&*store, other).await, Err(StoreError::Behind));
         let row = async || store.log_state().await.unwrap().stored;
-        let (before, loss) = (row().await, Some(RecordId { log: store.log(), seq: 7 }));
+        let before = row().await;
+        let loss = Some(RecordId { log: store.log(), seq: 7 });
         claim(&*store, server).await.unwrap();
         store.close_log(&before, loss).await.unwrap();
         let open = row().await;

@@ -29,8 +29,8 @@ pub(super) async fn packed(fixture: &Fixture) -> (Arc<dyn Store>, Vec<Frontier>)
             ..item(n)
         }
     };
-    let (items, mut trees): (Vec<_>, _) =
-        ((0..1_030).map(record).collect(), vec![Frontier::empty()]);
+    let items: Vec<_> = (0..1_030).map(record).collect();
+    let mut trees = vec![Frontier::empty()];
     for item in &items {
         let mut tree = trees.last().unwrap().clone();
         tree.push(item.record.as_ref().unwrap().leaf);
@@ -66,11 +66,14 @@ pub(super) async fn find(
     number: u8,
     between: impl AsyncFn(),
 ) -> (BTreeSet<u64>, u64) {
-    let (mut found, mut unreadable, mut after) = (BTreeSet::new(), 0, SearchCursor::START);
+    let mut found = BTreeSet::new();
+    let mut unreadable = 0;
+    let mut after = SearchCursor::START;
     while !matches!(after, SearchCursor::StoredToken(_)) {
         let step = store.retention().find_person(&person(number), after, &Persons).await.unwrap();
         found.extend(step.records.iter().map(|(_, record)| record.seq));
-        (unreadable, after) = (unreadable + step.unreadable, step.next);
+        unreadable = unreadable + step.unreadable;
+        after = step.next;
         between().await;
     }
     (found, unreadable)
@@ -78,7 +81,9 @@ pub(super) async fn find(
 
 pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixture) {
     let (store, trees) = packed(fixture).await;
-    let (log, rows, rules) = (store.log(), store.retention(), before(1_800));
+    let log = store.log();
+    let rows = store.retention();
+    let rules = before(1_800);
     let head = final_head(log, &trees[600]);
     store.keep_final_head(head, at(9_000)).await.unwrap();
     assert_eq!(rows.due_tiles(log, 1_023, &rules).await.unwrap(), [0, 256, 512]);
@@ -141,8 +146,10 @@ pub(super) async fn false_times_erase_nothing_early(fixture: &Fixture) {
 
 pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixture) {
     let (store, _) = packed(fixture).await;
-    let (log, rows, rules, holder) =
-        (store.log(), store.retention(), before(9_000), Arc::clone(&store));
+    let log = store.log();
+    let rows = store.retention();
+    let rules = before(9_000);
+    let holder = Arc::clone(&store);
     fail::cfg_callback("audit-rewrite", move || {
         let note = Note { name: HOLDS_NOTE.into(), revision: 1, value: Vec::new() };
         block_in_place(|| Handle::current().block_on(holder.write_note(note))).unwrap();
@@ -161,7 +168,8 @@ pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixt
 
 pub(super) async fn held_rows_are_read_again_only_when_the_holds_change(fixture: &Fixture) {
     let (store, _) = packed(fixture).await;
-    let (log, rows) = (store.log(), store.retention());
+    let log = store.log();
+    let rows = store.retention();
     let rules = Retention { holds: hold(&*store, 1, Some(1_700..2_027)).await, ..before(9_000) };
     assert_eq!(rows.erase_expired(&rules).await, Ok(703));
     assert_eq!(rows.due_tiles(log, 1_024, &rules).await.unwrap(), [0, 256, 512]);
@@ -178,7 +186,8 @@ pub(super) async fn held_rows_are_read_again_only_when_the_holds_change(fixture:
 pub(super) async fn a_person_is_found_and_erased_while_records_are_packed(fixture: &Fixture) {
     let store = fixture.created().await;
     fill(&*store, 0..7_000).await;
-    let (rows, expected) = (store.retention(), (0..70).map(|n| n * 100 + 7).collect());
+    let rows = store.retention();
+    let expected = (0..70).map(|n| n * 100 + 7).collect();
     let pack = async || _ = rows.pack(at(7_900)).await.unwrap();
     assert_eq!(find(&*store, 7, pack).await, (BTreeSet::clone(&expected), 0));
     rows.erase_parts(store.log(), &expected, &before(0), &Persons).await.unwrap();

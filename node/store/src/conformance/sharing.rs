@@ -64,7 +64,8 @@ async fn each_value_has_one_winner_among_machines() {
         let machines =
             [machine(fixture, 1).await, machine(fixture, 2).await, machine(fixture, 3).await];
         let race = async |store: &Arc<dyn Store>| {
-            let (mut keys, mut won): (Vec<u8>, _) = ((0..=u8::MAX).collect(), Vec::new());
+            let mut keys: Vec<u8> = (0..=u8::MAX).collect();
+            let mut won = Vec::new();
             // Each machine has other batches, and a replay in every one of them.
             keys.rotate_left(usize::try_from(store.log().0).unwrap());
             for keys in keys.chunks(8) {
@@ -108,7 +109,8 @@ async fn a_search_finds_what_a_new_or_dead_machine_has_just_committed() {
 #[tokio::test]
 async fn a_search_finds_the_tokens_of_a_log_that_has_gone_back_in_time() {
     let test = async |fixture: &Fixture| {
-        let (store, other) = (machine(fixture, 1).await, machine(fixture, 2).await);
+        let store = machine(fixture, 1).await;
+        let other = machine(fixture, 2).await;
         let go_back = async || {
             fixture.execute("DELETE FROM audit_segment").await;
             fixture.execute("DELETE FROM audit_log WHERE log = 2").await;
@@ -133,7 +135,8 @@ async fn a_search_finds_the_tokens_of_a_log_that_has_gone_back_in_time() {
 #[tokio::test]
 async fn a_search_continues_after_the_last_segment_that_it_read_was_packed() {
     let test = async |fixture: &Fixture| {
-        let (store, other) = (machine(fixture, 1).await, machine(fixture, 2).await);
+        let store = machine(fixture, 1).await;
+        let other = machine(fixture, 2).await;
         fill(&*other, 0..256).await;
         store.follow_issued().await.unwrap();
         assert_eq!(other.retention().pack(at(10_000)).await.unwrap(), 1);

@@ -41,7 +41,8 @@ pub(super) async fn an_untouched_log_verifies_with_and_without_personal_parts(fi
 /// Replaces record 580 by record 0. Returns the tree of the changed log.
 async fn replace_record(fixture: &Fixture) -> Frontier {
     let all = (0..RECORDS).map(|n| item(if n == 580 { 0 } else { n }).record.unwrap());
-    let (all, mut tree): (Vec<_>, _) = (all.collect(), Frontier::empty());
+    let all: Vec<_> = all.collect();
+    let mut tree = Frontier::empty();
     let entries = write_entries(&all[550..].iter().collect::<Vec<_>>()).unwrap();
     fixture.set_column(550, "entries", &entries).await;
     fixture.execute("UPDATE audit_segment SET personal = NULL WHERE first_seq = 550").await;

@@ -74,7 +74,8 @@ impl LiveTokens {
         };
         let start = second(after.map_or(now, |after| after.expires_at));
         let hits = keys.as_ref().map(|keys| lock(&self.index).search(keys, start));
-        let (mut from, mut page) = (Some(start), Vec::new());
+        let mut from = Some(start);
+        let mut page = Vec::new();
         while let Some((at, blocks)) =
             from.and_then(|from| lock(&self.index).next(hits.as_ref(), from))
         {

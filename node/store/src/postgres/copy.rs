@@ -81,7 +81,8 @@ async fn copy_table(
     target: &mut PgConnection,
     mut table: Table,
 ) -> Result<u64, StoreError> {
-    let (mut copied, mut waiting) = (0, 0);
+    let mut copied = 0;
+    let mut waiting = 0;
     let select = AssertSqlSafe(format!("SELECT {} FROM {}", table.names(), table.name));
     let mut rows = sqlx::query(select).fetch(source);
     while let Some(row) = rows.try_next().await.map_err(classify)? {

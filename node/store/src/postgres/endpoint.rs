@@ -86,7 +86,8 @@ impl fmt::Display for Endpoint {
 
 /// Returns the addresses of a host, or none for a socket.
 async fn addresses(host: &Host) -> io::Result<Vec<SocketAddr>> {
-    let (name, port) = (host.place.name.as_str(), host.options.get_port());
+    let name = host.place.name.as_str();
+    let port = host.options.get_port();
     match host.place.address {
         Some(address) => Ok(vec![SocketAddr::new(address, port)]),
         None if name.starts_with('/') => Ok(Vec::new()),

@@ -136,7 +136,9 @@ impl Faults {
 
     /// Returns the error of a command or of a start.
     pub(super) fn into_open_error(self, login: &Login) -> OpenError {
-        let (location, user, found) = (login.location(), login.user(), self.to_string());
+        let location = login.location();
+        let user = login.user();
+        let found = self.to_string();
         let Some((address, fault)) = self.0.first().cloned() else {
             return OpenError::NoPrimary { location, found };
         };

@@ -71,7 +71,8 @@ impl FoundingLock {
         region: &'a RegionId,
     ) -> BoxFuture<'a, Result<Option<RegionNodes>, OpenError>> {
         Box::pin(async move {
-            let (location, session) = (self.location.as_str(), &mut *self.session);
+            let location = self.location.as_str();
+            let session = &mut *self.session;
             let error = |error| to_open_error(location, error);
             let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
                 "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",
@@ -87,7 +88,8 @@ impl FoundingLock {
                 .await
                 .map_err(error)?;
             if let Some(got) = name.filter(|name| name != region.as_str()) {
-                let (location, expected) = (location.to_owned(), region.clone());
+                let location = location.to_owned();
+                let expected = region.clone();
                 return Err(OpenError::OtherRegion { location, expected, got });
             }
             let mut registrations: Vec<Vec<u8>> = Vec::new();

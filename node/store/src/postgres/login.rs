@@ -144,7 +144,8 @@ impl Host {
 
     /// Returns the name with the port, or the socket, for messages.
     pub(super) fn address(&self) -> String {
-        let (name, port) = (&self.place.name, self.options.get_port());
+        let name = &self.place.name;
+        let port = self.options.get_port();
         if name.starts_with('/') {
             format!("{name}/.s.PGSQL.{port}")
         } else if name.contains(':') {

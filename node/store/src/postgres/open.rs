@@ -80,7 +80,8 @@ pub(crate) async fn newest_secrets(
     region: &RegionId,
 ) -> Result<Option<SealedSecrets>, OpenError> {
     let route = Route::shared(url, files, OpenMode::Read).await?;
-    let (location, mut connection) = (route.location(), route.open().await?);
+    let location = route.location();
+    let mut connection = route.open().await?;
     let error = |e| to_open_error(&location, e);
     if !has_tables(&mut connection).await.map_err(error)? {
         return Err(OpenError::Missing { location });
@@ -103,7 +104,8 @@ pub(crate) async fn add_secrets(
     row: &SealedSecrets,
 ) -> Result<bool, OpenError> {
     let route = Route::shared(url, files, OpenMode::Write).await?;
-    let (location, mut connection) = (route.location(), route.open().await?);
+    let location = route.location();
+    let mut connection = route.open().await?;
     let error = |e| to_open_error(&location, e);
     // Only the start of a node may change tables that exist.
     if !has_tables(&mut connection).await.map_err(error)? {

@@ -66,7 +66,8 @@ pub(super) struct PoolSession<'p> {
 impl Pool {
     pub(super) fn new(route: Arc<Route>) -> Self {
         let idle: Arc<Mutex<Vec<Session>>> = Arc::default();
-        let (mut departures, sessions) = (route.departures(), Arc::clone(&idle));
+        let mut departures = route.departures();
+        let sessions = Arc::clone(&idle);
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while departures.changed().await.is_ok() {
@@ -110,7 +111,8 @@ impl Pool {
         &self,
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let (mut departures, term) = (self.route.departures(), self.route.term());
+        let mut departures = self.route.departures();
+        let term = self.route.term();
         let left = async {
             // The pool keeps the sender.
             let _ = departures.changed().await;
@@ -164,7 +166,8 @@ impl Pool {
         let (Ok(runtime), true) = (Handle::try_current(), session.term == self.route.term()) else {
             return;
         };
-        let (route, idle) = (Arc::clone(&self.route), Arc::clone(&self.idle));
+        let route = Arc::clone(&self.route);
+        let idle = Arc::clone(&self.idle);
         let returning = async move {
             let is_ready = tokio::select! {
                 answer = within(CLOSE_MAX, session.ping()) => matches!(answer, Ok(Ok(()))),

@@ -285,7 +285,8 @@ impl Route {
             chosen.map(|(endpoint, identity)| Arc::new(Primary { term, endpoint, identity }));
         match &found {
             Ok(primary) if term > 0 => {
-                let (server, timeline) = (primary.endpoint.to_string(), primary.identity.timeline);
+                let server = primary.endpoint.to_string();
+                let timeline = primary.identity.timeline;
                 tracing::info!(server, timeline = timeline.number, "found the database's primary");
             }
             Err(faults) if term > 0 && state.faults.as_ref() != Some(faults) => {
@@ -294,8 +295,10 @@ impl Route {
             }
             Ok(_) | Err(_) => {}
         }
-        (state.primary, state.faults) = (found.clone().ok(), found.clone().err());
-        (state.search, state.last_search) = (None, Some(started));
+        state.primary = found.clone().ok();
+        state.faults = found.clone().err();
+        state.search = None;
+        state.last_search = Some(started);
         found
     }
 
@@ -304,7 +307,8 @@ impl Route {
         let hosts = self.login.hosts.iter().enumerate();
         let hosts: Vec<_> = hosts.map(|(at, host)| self.probe_host(at, host, limit)).collect();
         let mut answers = stream::select_all(hosts);
-        let (mut survey, mut until) = (Survey::default(), None);
+        let mut survey = Survey::default();
+        let mut until = None;
         loop {
             let answer = match until {
                 None => answers.next().await,

@@ -228,7 +228,8 @@ mod tests {
     use super::*;
 
     fn token(trailer: [u8; TRAILER_BYTES], kid: Option<[u8; 32]>) -> IssuedToken {
-        let (expires_at, mac) = (UnixTime::from_seconds(5), RowMac([6; 16]));
+        let expires_at = UnixTime::from_seconds(5);
+        let mac = RowMac([6; 16]);
         IssuedToken { list_id: 3, index: 4, expires_at, trailer, kid, abroad: kid.is_none(), mac }
     }
 

@@ -118,9 +118,11 @@ impl Segment {
         }
         let recorded = items.iter().filter_map(|item| Some((*item, item.record.as_ref()?)));
         let mut recorded = recorded.peekable();
-        let (mut tree, mut segments) = (base.clone(), Vec::new());
+        let mut tree = base.clone();
+        let mut segments = Vec::new();
         while recorded.peek().is_some() {
-            let (mut records, mut tokens) = (Vec::new(), Vec::<&IssuedToken>::new());
+            let mut records = Vec::new();
+            let mut tokens = Vec::<&IssuedToken>::new();
             for _ in tree.size() % TILE_WIDTH..TILE_WIDTH {
                 // A bundle has as many entries as a tile has records, and actors take some of them.
                 let fits = |(item, _): &(&AppendItem, _)| {
@@ -140,7 +142,8 @@ impl Segment {
                     code: "live tokens cannot be encrypted".to_owned(),
                 })
             });
-            let (row, live) = (RecordRow::new(&mut tree, &records)?, live.transpose()?);
+            let row = RecordRow::new(&mut tree, &records)?;
+            let live = live.transpose()?;
             segments.push(Self { row, live_until, live });
         }
         Ok(segments)

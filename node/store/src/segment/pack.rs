@@ -63,7 +63,8 @@ pub(crate) struct PackedTile {
 pub(crate) async fn pack<B: Backend>(backend: &B, before: UnixTime) -> Result<u64, StoreError> {
     let text = "SELECT log FROM audit_log ORDER BY log";
     let logs: Vec<(i64,)> = backend.rows(OpenMode::Read, text, Vec::new()).await?;
-    let (own, others_before) = (backend.own_log(), before.minus(OTHERS_AFTER));
+    let own = backend.own_log();
+    let others_before = before.minus(OTHERS_AFTER);
     let mut tiles = 0;
     for of in logs.into_iter().map(|(id,)| LogId(id.cast_unsigned())) {
         let before = if of == own { before } else { others_before };
@@ -80,7 +81,8 @@ pub(crate) async fn pack<B: Backend>(backend: &B, before: UnixTime) -> Result<u6
 }
 
 async fn pack_log(backend: &impl Backend, of: LogId, before: UnixTime) -> Result<u64, StoreError> {
-    let (mut tiles, mut after) = (0, -1);
+    let mut tiles = 0;
+    let mut after = -1;
     loop {
         let values = vec![log(of), Number(after), time(before)];
         let due: Vec<(i64,)> = backend.rows(OpenMode::Read, DUE, values).await?;
@@ -120,7 +122,8 @@ async fn pack_tile(backend: &impl Backend, of: LogId, first_seq: i64) -> Result<
 /// Returns the tile of segments and its records, or `None` unless they are complete and match the tree.
 fn join_segments(rows: Vec<SegmentColumns>) -> Option<(RecordRow, Vec<StoredRecord>)> {
     let mut base = Frontier::from_bytes(rows.first()?.1.as_ref()?).ok()?;
-    let (mut tree, mut records) = (base.clone(), Vec::<StoredRecord>::new());
+    let mut tree = base.clone();
+    let mut records = Vec::<StoredRecord>::new();
     for (_, _, first_seq, count, after, entries, times, personal) in rows {
         let row = (first_seq, count, after, Some(entries), Some(times), personal, None);
         for record in decode(row)?.records {

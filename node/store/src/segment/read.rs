@@ -221,7 +221,8 @@ pub(crate) async fn records_between(
         first = next - next % TILE_WIDTH;
     };
     let [size, start, end] = [size, start.or(size), end].map(|it| column::to_seq(it.unwrap_or(0)));
-    let (size, start) = (size?, start?);
+    let size = size?;
+    let start = start?;
     let mut end = (end?.max(start) / TILE_WIDTH + 1) * TILE_WIDTH;
     // Such a false `newest` would still hide the tile that follows, so the next records are asked too.
     while end < size
@@ -263,7 +264,8 @@ fn join_rows(
     rows.sort_by_key(|(first_seq, ..)| *first_seq);
     let mut end = None;
     for row in rows {
-        let (range, next) = (records_of(&row), end.unwrap_or(wanted.start));
+        let range = records_of(&row);
+        let next = end.unwrap_or(wanted.start);
         if range.start > next {
             return Err(next..range.start);
         }
@@ -311,7 +313,8 @@ pub(super) fn visit_parts(row: &RowColumns, mut take: impl FnMut(RowPart<'_>)) -
 pub(super) fn decode(row: RowColumns) -> Option<RowContent> {
     let all = records_of(&row);
     let (_, _, tip, entries, times, personal, hashes) = row;
-    let (entries, times) = (format::read_entries(&entries?)?, format::read_times(&times?)?);
+    let entries = format::read_entries(&entries?)?;
+    let times = format::read_times(&times?)?;
     let hashes = format::read_hashes(&hashes.unwrap_or_default())?;
     let parts = match personal {
         Some(personal) => format::read_personal(&personal)?,

@@ -69,7 +69,8 @@ pub(crate) fn select_due() -> [(Table, String); 2] {
 }
 
 fn select(table: Table, condition: &str) -> String {
-    let (name, columns) = (table.name(), table.columns(Parts::All));
+    let name = table.name();
+    let columns = table.columns(Parts::All);
     format!("SELECT log, revision, newest, {columns} FROM {name} WHERE {condition}")
 }
 
@@ -96,7 +97,8 @@ impl<B: Backend> Rewriter<'_, B> {
     /// Implements [`RetentionStore::erase_expired`](crate::RetentionStore::erase_expired).
     pub(crate) async fn erase_expired(&self) -> Result<u64, StoreError> {
         self.backend.remove_abandoned_copies();
-        let (before, mut total) = (self.rules.now.minus(self.rules.personal), 0);
+        let before = self.rules.now.minus(self.rules.personal);
+        let mut total = 0;
         for (table, text) in select_due() {
             loop {
                 let values = vec![time(before), seq(self.rules.holds.revision)];

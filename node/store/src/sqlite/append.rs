@@ -120,7 +120,8 @@ impl SqliteStore {
     ) -> Result<BTreeSet<[u8; 32]>, StoreError> {
         let keys: Vec<_> = batch.iter().flat_map(|item| &item.replays).map(|it| it.key).collect();
         let pieces = self.statements.known.pieces(keys.len());
-        let (mut keys, mut known) = (keys.into_iter(), BTreeSet::new());
+        let mut keys = keys.into_iter();
+        let mut known = BTreeSet::new();
         for (size, text) in pieces {
             let mut query = sqlx::query_scalar(AssertSqlSafe(text));
             for key in keys.by_ref().take(size) {

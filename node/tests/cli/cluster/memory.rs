@@ -136,7 +136,8 @@ pub(super) fn in_service() -> RegionProgress {
 }
 
 fn revocation(index: u64) -> LogEntry {
-    let (region, node) = (RegionNumber::new(2).unwrap(), node(2));
+    let region = RegionNumber::new(2).unwrap();
+    let node = node(2);
     let proposed_at = UnixTime::from_seconds(1_700_000_000);
     let header = Header { region, node, serial: 9, level: 1, proposed_at };
     let target = Target::Status(StatusTarget { list: ListId::new(0xab), index: 7 });

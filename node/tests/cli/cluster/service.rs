@@ -93,7 +93,8 @@ impl Service {
     /// Runs a command at the TCP address with the certificate of `who`.
     pub(super) fn run_as(&self, who: &str, arguments: &[&str]) -> Answer {
         let file = |name: String| self.region.path(&name).display().to_string();
-        let (certificate, key) = (file(format!("{who}.pem")), file(format!("{who}.key")));
+        let certificate = file(format!("{who}.pem"));
+        let key = file(format!("{who}.key"));
         let ca = file("ca.pem".to_owned());
         let connection = ["--address", &self.address, "--tls-certificate", &certificate];
         let connection = [&connection[..], &["--tls-key", &key, "--ca", &ca]].concat();

@@ -129,8 +129,9 @@ fn machine_loss_tolerance_is_shown_only_if_checked() {
             let mut status = service.cluster.status.lock().unwrap();
             status.nodes.iter_mut().for_each(|node| node.region = "eu-central".to_owned());
             status.nodes[0].problem = problem.map(str::to_owned);
-            (status.state, status.leader, status.voter_check) =
-                (NodeState::Follower, leader, check);
+            status.state = NodeState::Follower;
+            status.leader = leader;
+            status.voter_check = check;
         }
         let answer = service.run(&["status"]);
         let line = format!("\nthe ledger keeps its quorum without any one machine: {expected}\n");

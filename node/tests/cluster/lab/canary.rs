@@ -63,7 +63,8 @@ impl Canary {
         for offset in 0..3 {
             let shifted = [&[0; 3][..offset], bytes].concat();
             // Characters that also hold bits of what stands before or behind are left out.
-            let (from, to) = ((offset * 8).div_ceil(6), shifted.len() * 8 / 6);
+            let from = (offset * 8).div_ceil(6);
+            let to = shifted.len() * 8 / 6;
             self.keep(marker, "base64", &STANDARD.encode(&shifted).as_bytes()[from..to]);
             let url = URL_SAFE_NO_PAD.encode(&shifted);
             self.keep(marker, "base64url", &url.as_bytes()[from..to]);

@@ -139,8 +139,9 @@ impl Load {
         let over = Arc::new(AtomicBool::new(false));
         let callers = nodes.iter().map(|node| {
             let node = *node;
-            let (over, switchboard, acknowledged) =
-                (Arc::clone(&over), Arc::clone(switchboard), Arc::clone(acknowledged));
+            let over = Arc::clone(&over);
+            let switchboard = Arc::clone(switchboard);
+            let acknowledged = Arc::clone(acknowledged);
             std::thread::spawn(move || {
                 while !over.load(Ordering::Relaxed) {
                     switchboard.revoke(node, &acknowledged);

@@ -76,7 +76,8 @@ impl Lab {
 
     /// The same, but the region does not start.
     pub(crate) fn admit_region(&mut self, region: usize, agreeing: Option<usize>) -> usize {
-        let (machine, host) = (self.add_site(region, None), self.sites[0].node.clone());
+        let machine = self.add_site(region, None);
+        let host = self.sites[0].node.clone();
         let request = self.sites[machine].init_invited(&host);
         let Region { name, jurisdiction } = REGIONS[region];
         let joins = format!(

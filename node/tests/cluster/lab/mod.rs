@@ -218,12 +218,14 @@ impl Lab {
     /// Adds the directory of one more node of a region, and returns its number. Its database is at
     /// `store`, or an SQLite file.
     fn add_site(&mut self, region: usize, store: Option<&str>) -> usize {
-        let (number, network) = (self.sites.len(), self.network.as_ref());
+        let number = self.sites.len();
+        let network = self.network.as_ref();
         let host = network.map_or_else(|| files::loopback_host(number), |it| it.host(number));
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
         if self.plan.tls {
-            (file.tls, file.issuer) = (true, format!("https://{}", file.public));
+            file.tls = true;
+            file.issuer = format!("https://{}", file.public);
         }
         let directory = self.directory.path().join(number.to_string());
         if self.plan.hsm && region == 0 {

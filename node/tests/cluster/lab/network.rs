@@ -43,7 +43,8 @@ impl Network {
     }
 
     fn plug_in(&self, node: usize) {
-        let (switch, own) = (&self._switch, &self.nodes[node]);
+        let switch = &self._switch;
+        let own = &self.nodes[node];
         let port = format!("port{node}");
         let pid = own.0.id();
         switch.run("ip", &format!("link add {port} type veth peer name {DEVICE} netns {pid}"));

@@ -67,8 +67,9 @@ fn revoking_a_login_ends_its_tokens_everywhere() {
 #[test]
 fn foreign_token_is_judged_from_the_replicated_ledger() {
     let world = World::form_after(open_the_border);
-    let (first, second, third) =
-        (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"), world.exchange(HOME, "ada"));
+    let first = world.exchange(HOME, "ada");
+    let second = world.exchange(HOME, "grace");
+    let third = world.exchange(HOME, "ada");
     let answer = introspect_when_known(&world, ABROAD, &first);
     let mut names: Vec<&str> = answer.as_object().unwrap().keys().map(String::as_str).collect();
     names.sort_unstable();

@@ -228,8 +228,9 @@ fn home_revocation_ends_tokens_across_the_border() {
     assert_eq!(answer["authorization_details"], purpose);
 
     // The client that got the grant ends it, and with it the token.
-    let ((of_grace, grace), (_, edsger), (_, barbara)) =
-        (world.cross("grace"), world.cross("edsger"), world.cross("barbara"));
+    let (of_grace, grace) = world.cross("grace");
+    let (_, edsger) = world.cross("edsger");
+    let (_, barbara) = world.cross("barbara");
     let revoked = world.revoke_until_acknowledged(HOME, &of_grace);
     assert_eq!(revoked.status, 200, "{revoked:?}");
     world.dies(&grace);
@@ -381,7 +382,8 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
 #[test]
 fn offline_verifier_learns_of_a_logout() {
     let world = World::form();
-    let (ada, grace) = (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"));
+    let ada = world.exchange(HOME, "ada");
+    let grace = world.exchange(HOME, "grace");
     world.operate(HOME, "ada", &OF_PERSON).done();
     wait_until("the place of a token in its list", || world.is_listed(HOME, ada.status));
     assert!(!world.is_listed(HOME, grace.status));

@@ -25,7 +25,8 @@ fn own_authorities_are_checked_and_used_as_documented() {
     let mut lab = Lab::prepare(Plan::PRODUCT, NO_ISSUER, None);
     lab.start_all();
     lab.use_own_authorities();
-    let (site, check) = (&lab.sites[0], ["plan"]);
+    let site = &lab.sites[0];
+    let check = ["plan"];
     lab.authorities[0].sign(&lab.sites[1].uri()).write(site.directory(), "peer");
     let refused = site.exequatur(&check);
     assert_eq!(refused.code, Some(1));
@@ -41,7 +42,8 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
     let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
     lab.start_all();
     lab.use_own_authorities();
-    let (expiring, until) = (2, now().plus(LIFE));
+    let expiring = 2;
+    let until = now().plus(LIFE);
     let site = &lab.sites[expiring];
     let certificate = lab.authorities[expiring].sign_after(&site.uri(), |params| {
         params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(until.seconds());

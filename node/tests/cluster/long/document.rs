@@ -98,7 +98,8 @@ fn a_region_gets_users_only_when_every_active_region_has_approved() {
 #[test]
 fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     let mut world = World::form_product();
-    let (gone, id) = (REGIONS[2].name, world.lab.sites[2].id().unwrap().to_owned());
+    let gone = REGIONS[2].name;
+    let id = world.lab.sites[2].id().unwrap().to_owned();
     let remove = ["region", "remove", gone, "--yes"];
     // The keys of that region in one member of the list, which are those of its logs or of a witness.
     let keys_of_gone = |lab: &Lab, member: &str, of_logs: bool| -> BTreeSet<String> {
@@ -150,8 +151,8 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
 fn changes_of_the_document_restart_nothing_and_fail_no_request() {
     let mut world = World::form_product();
     world.exchange(0, "ada");
-    let (global, address) =
-        (world.sign(&world.claims("ada", HOME, 60)), world.lab.sites[0].public());
+    let global = world.sign(&world.claims("ada", HOME, 60));
+    let address = world.lab.sites[0].public();
     let is_done = AtomicBool::new(false);
     let refusals = thread::scope(|scope| {
         let client = scope.spawn(|| {
@@ -184,12 +185,14 @@ fn changes_of_the_document_restart_nothing_and_fail_no_request() {
 #[test]
 fn a_region_that_has_lost_its_keys_returns_by_an_invite() {
     let mut world = World::form_product();
-    let (lost, id) = (REGIONS[2].name, world.lab.sites[2].id().unwrap().to_owned());
+    let lost = REGIONS[2].name;
+    let id = world.lab.sites[2].id().unwrap().to_owned();
     world.lab.sites[2].exequatur(&["region", "evacuate", lost]).done();
     world.lab.kill(2);
     remove_last_node(&world.lab, &id);
     let before = world.lab.sites[0].document()["regions"][lost].clone();
-    let (machine, host) = (world.lab.add_region_files(2), world.lab.sites[0].node.clone());
+    let machine = world.lab.add_region_files(2);
+    let host = world.lab.sites[0].node.clone();
     let request = world.lab.sites[machine].init_invited(&host);
     assert!(
         decide(&world.lab, 0, &[lost, "--fingerprint", &request.fingerprint])

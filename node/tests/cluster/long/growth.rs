@@ -22,7 +22,8 @@ struct TokenPair {
 impl TokenPair {
     /// Revokes a token and blocks a person.
     fn begin(world: &World) -> Self {
-        let (revoked, valid) = (world.exchange(0, "ada"), world.exchange(0, "grace"));
+        let revoked = world.exchange(0, "ada");
+        let valid = world.exchange(0, "grace");
         assert_eq!(world.revoke_until_acknowledged(0, &revoked.token).status, 200);
         // Without a token of this person, the command warns that it may match nothing.
         world.exchange(0, "barbara");

@@ -36,7 +36,8 @@ fn stolen_key_is_revoked_everywhere_under_load() {
     let world = World::form();
     let stolen = world.exchange(HOME, "ada");
     let kid_stolen = kid(&stolen.token);
-    let (done, exchanged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let done = AtomicBool::new(false);
+    let exchanged = AtomicUsize::new(0);
     thread::scope(|scope| {
         let requests = scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {

@@ -54,10 +54,10 @@ fn restored_directory_is_refused_even_without_the_old_leader() {
     let leader = lab.leader();
     let restored = lab.others(leader)[0];
     let witness = lab.others(leader)[1];
-    let (directory, anchor) =
-        (lab.sites[restored].path("cluster"), lab.sites[restored].path("anchor"));
-    let (backup, old_anchor) =
-        (lab.sites[restored].path("cluster.backup"), lab.sites[restored].path("anchor.backup"));
+    let directory = lab.sites[restored].path("cluster");
+    let anchor = lab.sites[restored].path("anchor");
+    let backup = lab.sites[restored].path("cluster.backup");
+    let old_anchor = lab.sites[restored].path("anchor.backup");
     lab.stop(restored);
     copy_directory(&directory, &backup);
     copy_directory(&anchor, &old_anchor);

@@ -30,7 +30,8 @@ fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
 fn fourth_node_joins_as_learner_and_removal_is_final() {
     let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
     let lab = &mut world.lab;
-    let (id, last) = (id(lab, fourth), lab.revoke_until_acknowledged(fourth));
+    let id = id(lab, fourth);
+    let last = lab.revoke_until_acknowledged(fourth);
     let status = lab.status_when(fourth, "the whole log", |status| status.applied >= Some(last));
     assert!(status.voters.len() == 3 && status.learners.contains(&id), "{status:?}");
 
@@ -59,7 +60,9 @@ fn removed_leader_stops_and_its_vote_moves() {
 fn voter_change_completes_after_the_leader_is_killed() {
     let (mut world, new) = World::form_with_second_machine(Plan::DRIVEN, &database("change"));
     let lab = &mut world.lab;
-    let (old, leader, remaining) = (id(lab, 0), 1, [1, 2, new]);
+    let old = id(lab, 0);
+    let leader = 1;
+    let remaining = [1, 2, new];
     lab.hand_over(leader);
     let load = lab.load_at(&remaining);
     lab.acknowledged.wait_for_more(10);

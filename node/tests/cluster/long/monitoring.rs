@@ -105,7 +105,8 @@ fn thirty_regions() -> Observation {
     let nodes: Vec<_> = (0..120).map(node).collect();
     let region = |number| {
         let stands_in_for = [(name(number + 29), true)].into();
-        let (revision, view_age_ms) = (Some(7), Some(40 * number));
+        let revision = Some(7);
+        let view_age_ms = Some(40 * number);
         let summary = NodeSummary { revision, stands_in_for, view_age_ms, ..Default::default() };
         let own = nodes.iter().filter(|node| node.region == name(number));
         RegionOverview {
@@ -181,7 +182,8 @@ fn healthy_ledger(nodes: Vec<NodeStatus>, overview: &Overview) -> ClusterStatus 
 
 #[test]
 fn the_page_of_thirty_regions_is_small_and_escapes_its_values() {
-    let (healthy, mut lost) = (thirty_regions(), thirty_regions());
+    let healthy = thirty_regions();
+    let mut lost = thirty_regions();
     lost.overview.regions[7].silent_seconds = Some(25);
     lost.overview.regions[7].nodes.values_mut().for_each(|answer| *answer = None);
     let later = healthy.to_html(UnixTime::from_seconds(NOW.seconds() + 60), true).unwrap();
@@ -213,7 +215,8 @@ fn every_query_of_the_dashboard_returns_numbers() {
     settings += "\nglobal: { scrape_interval: 1s, evaluation_interval: 1s }";
     fs::write(directory.path().join("prometheus.yml"), settings).unwrap();
     fs::write(directory.path().join("alerts.yml"), read("alerts.yml")).unwrap();
-    let (address, mut command) = (free_port().unwrap(), Command::new("prometheus"));
+    let address = free_port().unwrap();
+    let mut command = Command::new("prometheus");
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
     command.arg(format!("--web.listen-address={address}")).current_dir(directory.path());
     let _prometheus = Process::start(&mut command, &directory.path().join("log"));

@@ -21,7 +21,8 @@ fn a_user_with_another_home_region_is_a_new_user_there() {
             world.ask_until(node, "/token", &exchange_of(token), |it| is_final(it.error_id()));
         answer.error_id().to_owned()
     };
-    let (old, new) = (world.exchange_token(OLD, &earlier), world.exchange_token(NEW, &later));
+    let old = world.exchange_token(OLD, &earlier);
+    let new = world.exchange_token(NEW, &later);
     assert_ne!(payload_of(&old.token)["sub"], payload_of(&new.token)["sub"]);
     assert_eq!(refusal(OLD, &later), "home_region_elsewhere");
     assert_eq!(refusal(NEW, &earlier), "home_region_elsewhere");

@@ -34,7 +34,8 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
     let majority = lab.others(cut_off);
     let before = lab.status(cut_off).unwrap();
     lab.network().isolate(cut_off);
-    let (switchboard, acknowledged) = (lab.switchboard.clone(), lab.acknowledged.clone());
+    let switchboard = lab.switchboard.clone();
+    let acknowledged = lab.acknowledged.clone();
     let minority = std::thread::spawn(move || switchboard.revoke(cut_off, &acknowledged));
 
     lab.leader_among(&majority);
@@ -91,7 +92,8 @@ fn regions_connected_through_a_third_keep_working() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let followers = lab.others(leader);
-    let (bridge, far) = (followers[0], followers[1]);
+    let bridge = followers[0];
+    let far = followers[1];
     lab.network().cut(leader, far);
     let load = lab.load_at(&[leader, bridge]);
     let nodes = lab.running();
@@ -110,7 +112,9 @@ fn regions_connected_through_a_third_keep_working() {
 
 #[test]
 fn preferred_leader_behind_a_broken_link_hands_over() {
-    let [preferred, far, bridge] = [0, 1, 2];
+    let preferred = 0;
+    let far = 1;
+    let bridge = 2;
     let mut lab = Lab::prepare(Plan { networks: true, ..Plan::PRODUCT }, NO_ISSUER, None);
     lab.edit(preferred, |text| text.replace("[region]\n", "[region]\nprefer_leader = true\n"));
     lab.start_all();

@@ -13,7 +13,8 @@ fn a_leader_that_wakes_up_writes_nothing_in_its_old_term() {
     lab.node(paused).pause();
 
     // What is proposed at the sleeper waits in its standard input, and is the first that it sees.
-    let (switchboard, acknowledged) = (lab.switchboard.clone(), lab.acknowledged.clone());
+    let switchboard = lab.switchboard.clone();
+    let acknowledged = lab.acknowledged.clone();
     let asleep = std::thread::spawn(move || switchboard.revoke(paused, &acknowledged));
     let awake = lab.others(paused);
     lab.leader_among(&awake);

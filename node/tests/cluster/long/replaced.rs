@@ -42,7 +42,8 @@ fn revoked(world: &World, machine: usize, person: &str) -> TrackedToken {
 /// Replaces every machine, the leader first. Each ends as soon as `may_go` returns for the last one.
 fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
     let (mut world, _) = region(name, 3, |_, _| ());
-    let (kept, ended) = (token(&world, 0, "ada"), revoked(&world, 0, "grace"));
+    let kept = token(&world, 0, "ada");
+    let ended = revoked(&world, 0, "grace");
     let leader = world.lab.leader();
     for machine in [leader].into_iter().chain(world.lab.others(leader)) {
         // The gate of another machine can open a moment before the new one reports that it is ready.
@@ -96,7 +97,8 @@ fn swap_addresses(lab: &Lab, [one, other]: [usize; 2]) {
         let text = fs::read_to_string(lab.sites[machine].path("region.toml")).unwrap();
         text.lines().find(|line| line.starts_with("peer ")).unwrap().to_owned()
     };
-    let (first, second) = (line(one), line(other));
+    let first = line(one);
+    let second = line(other);
     lab.edit(one, |text| text.replace(&first, &second));
     lab.edit(other, |text| text.replace(&second, &first));
 }
@@ -117,7 +119,8 @@ fn voter_regains_its_vote_after_address_reuse() {
     assert_eq!(lab.status(0).unwrap().voters, voters);
 
     // A new machine starts at the address of a voter that only restarts.
-    let (slow, new) = (1, lab.add_machine(&url));
+    let slow = 1;
+    let new = lab.add_machine(&url);
     lab.fix_operations_port(new);
     lab.stop(slow);
     swap_addresses(lab, [slow, new]);
@@ -184,7 +187,8 @@ fn log_end(report: &str) -> Option<(u64, u64, String)> {
 #[test]
 fn printed_advice_recovers_a_lost_quorum() {
     let (mut world, _) = region("advice", 4, |_, _| ());
-    let (kept, ended) = (token(&world, 0, "ada"), revoked(&world, 0, "grace"));
+    let kept = token(&world, 0, "ada");
+    let ended = revoked(&world, 0, "grace");
     let lab = &mut world.lab;
     let lost_ids = lab.status(0).unwrap().voters[1..].to_vec();
     let lost: Vec<usize> = lost_ids.iter().map(|id| lab.number_of(id)).collect();
@@ -195,7 +199,8 @@ fn printed_advice_recovers_a_lost_quorum() {
     let remove = format!("exequatur node remove {0} --yes-permanently {0}", lost_ids[0]);
     let mut advice = Vec::new();
     for machine in [lost[0], lost[1], survivor] {
-        let (addresses, site) = (lab.addresses(machine), &lab.sites[machine]);
+        let addresses = lab.addresses(machine);
+        let site = &lab.sites[machine];
         if machine == survivor {
             // Its health check cannot tell this from one broken link, where a recovery would be wrong.
             let body = wait_for("a reason in /readyz", || {
@@ -235,7 +240,8 @@ fn printed_advice_recovers_a_lost_quorum() {
         let said =
             lab.sites[machine].shell(command_after(&reports[chosen], "and run there:")).done();
         let copy = said.lines().find_map(|line| line.strip_prefix("copy ")).unwrap();
-        let (from, to) = (copy.split(' ').next().unwrap(), copy.rsplit(' ').next().unwrap());
+        let from = copy.split(' ').next().unwrap();
+        let to = copy.rsplit(' ').next().unwrap();
         fs::copy(lab.sites[machine].path(from), lab.sites[chosen].path(to)).unwrap();
         found = command_after(&said, "with the copies:").to_owned();
     }

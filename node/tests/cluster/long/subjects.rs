@@ -69,7 +69,8 @@ impl World {
     }
 
     fn serve_at_stand_in(&self, persons: [&str; 2]) {
-        let (home, site) = (REGIONS[HOME].name, &self.lab.sites[HOME]);
+        let home = REGIONS[HOME].name;
+        let site = &self.lab.sites[HOME];
         site.exequatur(&["region", "evacuate", home, "--stand-in", "us-east"]).done();
         for person in persons {
             wait_until("a token of the stand-in", || self.ask_stand_in(person, home).status == 200);

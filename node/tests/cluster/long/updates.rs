@@ -64,7 +64,8 @@ fn rolling_update_refuses_no_client() {
     let nodes = MACHINES.into_iter().zip(world.lab.sites.iter().map(Site::public));
     let (_haproxy, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
-    let (served, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let served = AtomicUsize::new(0);
+    let over = AtomicBool::new(false);
     let deferred = Mutex::default();
     let clients = Clients::start(Region { proxy, authority, subject, served, deferred, over });
 
@@ -84,7 +85,8 @@ fn rolling_update_refuses_no_client() {
 pub(super) fn configure(lab: &Lab, machine: usize, certificates: &Path) {
     let operations = lab.sites[machine].public().replace(":8443", ":9090");
     let file = |name: &str| certificates.join(name).display().to_string();
-    let (certificate, key) = (file("tls.pem"), file("tls.key"));
+    let certificate = file("tls.pem");
+    let key = file("tls.key");
     let tls = format!("tls = {{ certificate = \"{certificate}\", private_key = \"{key}\" }}");
     let replacements = [("127.0.0.1:0", operations), ("plain_http = true", tls)];
     lab.edit(machine, |text| replaced(text, &replacements));
@@ -167,11 +169,13 @@ impl Drop for Clients {
 impl Region {
     /// Returns whether the machine stands still for more than a second before the test ends.
     fn has_paused(&self) -> bool {
-        let (mut last, mut has_paused) = (wall_seconds(), false);
+        let mut last = wall_seconds();
+        let mut has_paused = false;
         while !has_paused && !self.over.load(Ordering::Relaxed) {
             pause();
             let now = wall_seconds();
-            (last, has_paused) = (now, now > last + 1);
+            has_paused = now > last + 1;
+            last = now;
         }
         has_paused
     }

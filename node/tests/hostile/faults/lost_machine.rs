@@ -60,7 +60,8 @@ fn a_refresh_token_yields_tokens_until_its_person_is_logged_out() {
     assert_eq!(first.status, 200, "{first:?}");
     let first = first.member("refresh_token");
     let answer = refresh(&lab, first);
-    let (token, next) = (answer.member("access_token"), answer.member("refresh_token"));
+    let token = answer.member("access_token");
+    let next = answer.member("refresh_token");
     assert_eq!(answer.status, 200, "{answer:?}");
     assert!(lab.is_active(token) && next != first);
 

@@ -130,7 +130,8 @@ fn service_requiring_rsa_gets_rsa_tokens() {
         let key = keys.find(|key| key["kid"] == kid(token).as_str()).unwrap();
         key["alg"].as_str().unwrap().to_owned()
     };
-    let (mail, orders) = (for_mail(&lab), lab.issued());
+    let mail = for_mail(&lab);
+    let orders = lab.issued();
     assert_eq!(
         (algorithm(&lab, &mail), algorithm(&lab, &orders)),
         ("RS256".into(), "ES256".into())

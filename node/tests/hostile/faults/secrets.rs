@@ -139,7 +139,8 @@ fn a_backup_keeps_pseudonyms_after_a_loss() {
 
 #[test]
 fn a_backup_of_other_or_fewer_secrets_is_noticed() {
-    let (mut lab, staging) = (Lab::start(), Lab::start());
+    let mut lab = Lab::start();
+    let staging = Lab::start();
     let outdated = back_up(&lab);
     succeed(&lab, &["keys", "rotate", "digest"]);
     lab.stop();
@@ -166,8 +167,10 @@ fn a_node_refuses_another_value_of_a_secret_that_it_has_used() {
 #[test]
 fn a_revoked_key_stays_revoked_with_a_new_ledger_and_a_restored_key_store() {
     let mut lab = Lab::start();
-    let (stolen, file) = (lab.issued(), lab.directory().join("keys.sealed"));
-    let (kid, backup) = (header_of(&stolen)["kid"].clone(), fs::read(&file).unwrap());
+    let stolen = lab.issued();
+    let file = lab.directory().join("keys.sealed");
+    let kid = header_of(&stolen)["kid"].clone();
+    let backup = fs::read(&file).unwrap();
     let is_destroyed = |lab: &Lab| {
         ask(lab, &["keys", "list", "--", kid.as_str().unwrap()]).2.contains("has no key")
     };

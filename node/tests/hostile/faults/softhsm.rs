@@ -24,7 +24,8 @@ fn issuance_stops_without_the_hsm_and_recovers() {
     program::initialise(command(&lab, "init"));
     assert!(!hsm.objects().is_empty());
     let mut process = program::run(&lab, command(&lab, "run"));
-    let (token, revoked) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let revoked = lab.issued();
     let keys = HttpRequest::new("GET", "/jwks").send(lab.operations()).body;
     let unavailable = (503, "signing_unavailable");
 

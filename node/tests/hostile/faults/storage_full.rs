@@ -30,7 +30,8 @@ fn issuance_stops_on_a_full_disk_and_recovers() {
     fs::create_dir(lab.directory().join("small")).unwrap();
     let mut process = program::run(&lab, on_a_small_file_system(&lab));
     let small = process.sees(&lab.directory().join("small"));
-    let (token, ended) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let ended = lab.issued();
     let mut issued = 2;
 
     fill(&small.join("filler"));

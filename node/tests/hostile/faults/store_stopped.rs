@@ -14,7 +14,8 @@ fn issuance_stops_without_the_database_and_recovers() {
     let mut lab = Lab::prepare_at(LabClock::running(), variation);
     lab.initialise();
     lab.run();
-    let (token, ended) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let ended = lab.issued();
     let unavailable = (503, "audit_unavailable");
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
     let unused = exchange(&lab).assertion(&assertion);

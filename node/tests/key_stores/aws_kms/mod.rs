@@ -314,7 +314,8 @@ fn a_key_that_is_not_visible_yet_is_not_absent() {
 #[test]
 fn the_next_command_finds_a_new_key() {
     let account = Account::new();
-    let [store, next] = [account.open(), account.open()];
+    let store = account.open();
+    let next = account.open();
     account.kms.state().empty_listings = 3;
     create(&store).unwrap();
     assert_eq!(count(&next), 1);
@@ -354,7 +355,8 @@ fn a_listing_has_every_page_or_fails() {
 #[test]
 fn two_machines_agree_on_one_wrapping_key_and_one_identity() {
     let account = Account::new();
-    let [first, second] = [account.open(), account.open()];
+    let first = account.open();
+    let second = account.open();
     first.wrap_secret(&SECRET).unwrap();
     account.kms.state().empty_listings = 2;
     let wrapped = second.wrap_secret(&SECRET).unwrap();
@@ -415,7 +417,8 @@ fn another_process_finishes_an_interrupted_destruction() {
 fn a_key_is_held_and_reported_until_kms_confirms_its_destruction() {
     for step in ["DisableKey", "ScheduleKeyDeletion"] {
         let account = Account::new();
-        let [store, other] = [account.open(), account.open()];
+        let store = account.open();
+        let other = account.open();
         let key = create(&store).unwrap();
         let alias = account.kms.state().aliases.keys().next().unwrap().clone();
         create(&store).unwrap();

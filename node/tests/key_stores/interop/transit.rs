@@ -135,7 +135,8 @@ fn signing_moves_to_a_standby_when_the_active_server_hangs() {
 #[test]
 fn a_redirect_is_followed_only_to_a_configured_address() {
     let vault = Vault::start(2);
-    let (active, standby) = (vault.addresses[0].clone(), &vault.addresses[1]);
+    let active = vault.addresses[0].clone();
+    let standby = &vault.addresses[1];
     let location =
         format!("/ {{ proxy_pass {standby}; proxy_set_header X-Vault-No-Request-Forwarding 1; }}");
     let (_nginx, standby) = proxy(&vault, &location);
@@ -342,9 +343,10 @@ fn the_doctor_names_each_capability_that_the_policy_lacks() {
     let (store, _) = with_key(config(&vault));
     store.wrapper().wrap_secret(&SECRET).unwrap();
     let faults = || {
-        let (Seams { entropy, clock, .. }, mut progress) = (Seams::system(), |_: &_| ());
-        let (mut examination, expected) =
-            (Examination::new(&mut progress), [(Purpose::Response, Algorithm::Es256)]);
+        let Seams { entropy, clock, .. } = Seams::system();
+        let mut progress = |_: &_| ();
+        let mut examination = Examination::new(&mut progress);
+        let expected = [(Purpose::Response, Algorithm::Es256)];
         examine_transit(&mut examination, &config(&vault), &expected, &entropy, &clock);
         let checks = examination.into_report().checks.into_iter();
         checks.filter(|check| !check.ok).map(|check| check.detail).collect::<String>()
@@ -356,8 +358,8 @@ fn the_doctor_names_each_capability_that_the_policy_lacks() {
             let (before, after) = kit::Vault::POLICY.split_at(at);
             vault.set_policy(&format!("{before}{}", after.replacen(word, "\"patch\"", 1)));
             let path = before.rsplit("path \"").next().unwrap().split('"').next().unwrap();
-            let (said, expected) =
-                (faults(), format!("…denies `{capability}` on `{}`…", path.replace('+', "…")));
+            let said = faults();
+            let expected = format!("…denies `{capability}` on `{}`…", path.replace('+', "…"));
             assert!(matches(&expected, &said), "{expected}: {said}");
             tried += 1;
         }

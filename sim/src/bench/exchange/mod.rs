@@ -147,7 +147,8 @@ impl Arguments {
         let windows = run.pace.windows(traffic, &servers, prepare).await?;
         let (floor, nodes) = windows.split_at(1);
         let (nodes, others) = nodes.split_at(plain.len());
-        let (floor, plain_rates) = (rates(floor).concat(), rates(nodes));
+        let floor = rates(floor).concat();
+        let plain_rates = rates(nodes);
         let to_floor: Vec<_> = plain_rates.iter().map(|node| ratios(node, &floor)).collect();
         let report = &mut run.report;
         report.add(traffic.row, &plain_rates);
@@ -194,7 +195,8 @@ impl Fixture {
         std::fs::write(&keys, self.key_client.key().to_jwk_set().to_string())?;
         let tables = Some(variant.tables(&run.parties.client, self.key_client.id(), &keys));
         let mut labs = run.form(|| {
-            let (tables, database) = (tables.clone(), self.create_database()?);
+            let tables = tables.clone();
+            let database = self.create_database()?;
             Ok(Setup { tables, database, core: Some(NODE_CORE), ..Setup::default() })
         })?;
         for lab in &mut labs {

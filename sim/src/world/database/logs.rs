@@ -55,11 +55,14 @@ impl AuditLogStore for Connection {
                 return Err(StoreError::Behind);
             }
             let log = tables.logs.entry(id).or_insert(Log { predecessor, mac, ..Log::default() });
-            (log.epoch, log.claims) = (writer.epoch, log.claims + stage.increment());
+            log.epoch = writer.epoch;
+            log.claims = log.claims + stage.increment();
             if stage == ClaimStage::Confirmed && server.timeline.is_some() {
-                (log.timeline, log.loss) = (server.timeline, None);
+                log.timeline = server.timeline;
+                log.loss = None;
             }
-            (writer.log, writer.claims) = (id, log.claims);
+            writer.log = id;
+            writer.claims = log.claims;
             if stage != ClaimStage::Repairing {
                 writer.server = server;
             }
@@ -94,7 +97,8 @@ impl AuditLogStore for Connection {
         self.change(move |tables| {
             let log = tables.logs.entry(stored.log).or_default();
             if log.claims == stored.claims {
-                (log.timeline, log.loss) = (None, loss);
+                log.timeline = None;
+                log.loss = loss;
             }
             Ok(())
         })

@@ -15,7 +15,8 @@ pub(super) struct Row {
 impl Row {
     pub(super) const fn new(row: &OutboxRow, changed: u64) -> Self {
         let OutboxRow { key, revoke, mac, lease, .. } = row;
-        let (state, holder) = (OutboxState::Pending, lease.holder);
+        let state = OutboxState::Pending;
+        let holder = lease.holder;
         let stored = StoredRow { key: *key, revoke: *revoke, mac: *mac, state, holder };
         Self { stored, expires_at: revoke.expires_at, lease: *lease, changed }
     }

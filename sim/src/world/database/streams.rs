@@ -15,7 +15,8 @@ use super::Connection;
 impl StreamStore for Connection {
     fn tile(&self, log: LogId, index: u64) -> BoxFuture<'_, Result<LogTile, StoreError>> {
         self.transact(move |tables| {
-            let (mut base, mut records) = (Frontier::empty(), Vec::new());
+            let mut base = Frontier::empty();
+            let mut records = Vec::new();
             for stored in tables.logs.get(&log).iter().flat_map(|log| &log.records) {
                 if stored.seq / TILE_WIDTH < index {
                     base.push(stored.sealed.leaf);

@@ -144,8 +144,10 @@ impl Tables {
 
     /// Deletes the rows that a node considers expired at `now`. `truth` is the real time.
     pub(super) fn purge(&mut self, now: UnixTime, truth: UnixTime) -> PurgeCounts {
-        let (replays, outbox) = (self.replays.len(), self.outbox.len());
-        let (tokens, stored_tokens) = (self.issued.len(), self.stored_tokens.len());
+        let replays = self.replays.len();
+        let outbox = self.outbox.len();
+        let tokens = self.issued.len();
+        let stored_tokens = self.stored_tokens.len();
         let ends = self.replays.values().copied();
         let ends = ends.chain(self.outbox.values().map(|row| row.expires_at));
         let ends = ends.chain(self.issued.values().map(|token| token.expires_at));

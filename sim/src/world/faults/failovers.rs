@@ -48,7 +48,8 @@ pub(crate) fn failovers(seed: u64, machines: usize, until: Duration) -> Vec<Plan
 fn add_failover(table: &mut Timetable, draws: &mut SmallRng, region: usize, from: u64) -> u64 {
     let lag = draws.random_range(LAG_MS.0..LAG_MS.1);
     let outage = draws.random_range(OUTAGE_MS.0..OUTAGE_MS.1);
-    let (crash, behind) = (from + lag, Fault::CommitsLost { region });
+    let crash = from + lag;
+    let behind = Fault::CommitsLost { region };
     let end = match draws.random_range(0..8_u32) {
         // Nothing is lost.
         0 => {
@@ -108,7 +109,9 @@ mod tests {
     #[test]
     fn failover_plans_include_single_crash_and_double() {
         let until = Duration::from_secs(60);
-        let (mut alone, mut with_crash, mut in_a_row) = (0, 0, 0);
+        let mut alone = 0;
+        let mut with_crash = 0;
+        let mut in_a_row = 0;
         for seed in 0..20 {
             let planned = failovers(seed, 3, until);
             assert!(planned.iter().all(|p| p.from < p.until && p.until <= until), "{planned:?}");

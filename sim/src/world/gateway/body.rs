@@ -40,7 +40,8 @@ pub(super) fn place_in_list(token: &str) -> Option<(String, u64)> {
 pub(super) fn is_marked(list: &str, place: u64) -> Option<bool> {
     let jws = UnverifiedJws::parse(list).ok()?;
     let list = jws.payload().get("status_list")?;
-    let (bits, text) = (list.get("bits")?.as_u64()?, list.get("lst")?.as_str()?);
+    let bits = list.get("bits")?.as_u64()?;
+    let text = list.get("lst")?.as_str()?;
     let statuses = StatusArray::decode(bits, text, ARRAY_BYTES_MAX).ok()?;
     Some(statuses.status(place)? != 0)
 }

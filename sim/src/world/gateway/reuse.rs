@@ -42,7 +42,8 @@ impl Gateway {
         let mut draws = SmallRng::seed_from_u64(!self.seed);
         let mut promotions = failovers.promotions(self.region);
         promotions.extend(failovers.promotions(neighbour(self.region, *regions)));
-        let (mut spent, mut doomed) = (Vec::new(), Vec::new());
+        let mut spent = Vec::new();
+        let mut doomed = Vec::new();
         // Each login has a user of its own, whom no operator logs out.
         let mut number = PEOPLE;
         while elapsed() < self.until && *regions > 1 {
@@ -73,7 +74,8 @@ impl Gateway {
 
     /// Waits until a machine of this region issues a token, for a few seconds at most.
     async fn wait_for_service(&self, number: u64) -> Result<(), WorldError> {
-        let (mut login, end) = (self.log_in(number)?, elapsed() + SAVED_AGAIN_WITHIN);
+        let mut login = self.log_in(number)?;
+        let end = elapsed() + SAVED_AGAIN_WITHIN;
         while elapsed() < end && self.get_token(number, &mut login).await.is_none() {
             tokio::time::sleep(READY_BEFORE).await;
         }
@@ -82,8 +84,12 @@ impl Gateway {
 
     /// Logs a user in, and uses the first two refresh tokens.
     async fn spend_refresh_token(&self, number: u64) -> Result<Option<SpentValue>, WorldError> {
-        let (login, client, host) = (self.log_in(number)?, &self.shared.client, self.host());
-        let (region, person, session) = (self.region, (self.region, number), login.session);
+        let login = self.log_in(number)?;
+        let client = &self.shared.client;
+        let host = self.host();
+        let region = self.region;
+        let person = (self.region, number);
+        let session = login.session;
         let issuer = format!("https://{host}");
         let target = Target { host: &host, issuer: &issuer, resource: RESOURCE };
         let refresh = |body: &[u8]| {
@@ -95,7 +101,8 @@ impl Gateway {
             let request = refresh(&body)?;
             let (token, body) = self.obtain(region, person, &session, &request).await?;
             let (next, _) = self.obtain(region, person, &session, &refresh(&body)?).await?;
-            let (session, next) = (session.clone(), Some(self.issuance(next)?));
+            let session = session.clone();
+            let next = Some(self.issuance(next)?);
             Some(SpentValue { person, session, region, request, token, next })
         };
         Ok(chain.await)
@@ -103,13 +110,15 @@ impl Gateway {
 
     /// Gets a border grant, and redeems it in the next region.
     async fn spend_grant(&self, number: u64) -> Result<Option<SpentValue>, WorldError> {
-        let (login, client) = (self.log_in(number)?, &self.shared.client);
+        let login = self.log_in(number)?;
+        let client = &self.shared.client;
         let region = neighbour(self.region, self.shared.regions);
         let issuer = format!("https://{}", host(region));
         let answer = self.send(&client.ask_for_grant(&self.host(), &issuer, &login.token)).await;
         let Ok(Answer { status: 200, body, .. }) = answer else { return Ok(None) };
         let request = client.redeem(&host(region), RESOURCE, &token_in(&body));
-        let (person, session) = ((self.region, number), login.session);
+        let person = (self.region, number);
+        let session = login.session;
         let got = self.obtain(region, person, &session, &request).await;
         Ok(got.map(|(token, _)| SpentValue { person, session, region, request, token, next: None }))
     }
@@ -149,7 +158,8 @@ impl Gateway {
             self.check_grant(*person, &[*token, again]);
             return None;
         };
-        let (first, second) = (self.issuance(*token)?, self.issuance(again)?);
+        let first = self.issuance(*token)?;
+        let second = self.issuance(again)?;
         let is_excused = [first, next].iter().any(|used| failovers.may_repeat(*used, second));
         if let Some(seen) = one_refresh::check(*token, again, is_excused) {
             trace.violated(&one_refresh::IS, elapsed(), seen);

@@ -27,10 +27,12 @@ impl Gateway {
             self.report_unserved("exchange elsewhere", &answer);
             return None;
         };
-        let (person, session) = ((self.region, person), login.session.clone());
+        let person = (self.region, person);
+        let session = login.session.clone();
         tokens.was_due(machine, person, login, asked, trace);
         let token = tokens.issued(other, person, session, token_in(&body), homes.len());
-        let (name, home) = (self.shared.host(machine), self.name());
+        let name = self.shared.host(machine);
+        let home = self.name();
         trace.note(format_args!("{name} issued token {token} in place of {home}"));
         trace.count("issued by a stand-in");
         Some(token)

@@ -33,7 +33,8 @@ pub(in super::super) fn check<'a>(
         (log.witnessed < *anchored).then_some((log, anchored))
     });
     late.map(|(log, anchored)| {
-        let (region, witnessed) = (&log.region, log.witnessed);
+        let region = &log.region;
+        let witnessed = log.witnessed;
         format!("witnesses have confirmed {witnessed} of {anchored} records of {region}")
     })
 }

@@ -29,8 +29,8 @@ pub(in super::super) fn check(
     let applied = |of: &LedgerView| {
         RevocationView::combine(region, &of.ledger, Arc::default(), Arc::default())
     };
-    let (lacking, overlay) =
-        (applied(before).delta_since(&applied(now)), now.overlay.pending().delta());
+    let lacking = applied(before).delta_since(&applied(now));
+    let overlay = now.overlay.pending().delta();
     // The revocation of a client or a region has no keys.
     let forgotten = lacking.keys.difference(&overlay.keys).count();
     (forgotten > 0 && !overlay.everything).then(|| {

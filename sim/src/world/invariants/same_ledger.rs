@@ -21,7 +21,8 @@ pub(in super::super) fn check(
     view: &LedgerView,
     known: &mut BTreeMap<(u32, u64), Digest>,
 ) -> Option<String> {
-    let (index, digest) = (view.applied?.index, view.ledger.digest());
+    let index = view.applied?.index;
+    let digest = view.ledger.digest();
     let epoch = view.ledger.id().map_or(pinned, |id| id.epoch);
     let other = *known.entry((epoch, index)).or_insert(digest) != digest;
     other.then(|| format!("{region} has a different ledger after entry {index}"))

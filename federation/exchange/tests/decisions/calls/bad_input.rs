@@ -215,7 +215,8 @@ const ROWS: &[Row] = &[
     ("35 a changed token", "subject_token_untrusted", |r| {
         let token = r.first();
         let mut parts = token.split('.');
-        let (header, signature) = (parts.next().unwrap(), parts.next_back().unwrap());
+        let header = parts.next().unwrap();
+        let signature = parts.next_back().unwrap();
         let payload = with(&Value::Object(r.eu.payload(&token)), &json!({"scope": "orders:write"}));
         let changed = format!("{header}.{}.{signature}", base64url(payload.to_string().as_bytes()));
         r.eu.refusal("orders-api", &changed, |_| ())

@@ -18,7 +18,8 @@ use super::{
 
 fn bucket_in(region: &Region, client: &str, grant_input: &GrantInput<'_>) -> u16 {
     let policy = &region.world.policy;
-    let (key, version) = (PairwiseKey::new(&[3; 32]), RulesVersion::from_policy(policy));
+    let key = PairwiseKey::new(&[3; 32]);
+    let version = RulesVersion::from_policy(policy);
     rollout_subject(policy, client, grant_input, &key, &version).bucket()
 }
 

@@ -167,14 +167,16 @@ fn a_chain_ends_when_its_first_client_is_no_longer_registered() {
     let mut regions = Regions::new();
     let token = regions.chain(&[("orders-api", NOTES)]).unwrap();
     let judged = |region: &Region| {
-        let (world, found) = (&region.world, region.find(&token));
+        let world = &region.world;
+        let found = region.find(&token);
         let caller = world.client("notes-api");
         let answer =
             introspect(&world.policy, &caller, found.as_ref(), &world.revocations, world.now);
         (answer.is_active(), region.call("notes-api", &token, BILLING).err())
     };
     assert_eq!(judged(&regions.eu), (true, None));
-    let (gateway, policy) = (ClientId::new("gateway-eu"), &mut regions.eu.world.policy);
+    let gateway = ClientId::new("gateway-eu");
+    let policy = &mut regions.eu.world.policy;
     assert!(policy.clients.remove(&gateway).is_some());
     assert!(policy.client_numbers.remove(&gateway.number()));
     assert_eq!(judged(&regions.eu), (false, Some("subject_token_revoked")));

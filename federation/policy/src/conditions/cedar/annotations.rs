@@ -22,7 +22,8 @@ impl Effect {
         policy: &Policy,
         names: Option<&Vocabulary>,
     ) -> (Self, Vec<AnnotationError>) {
-        let (mut effect, mut mistakes) = (Self::default(), Vec::new());
+        let mut effect = Self::default();
+        let mut mistakes = Vec::new();
         for (name, value) in policy.annotations() {
             let duration = |mistakes: &mut Vec<AnnotationError>| match Ttl::parse(value) {
                 Ok(ttl) if ttl.seconds() > 0 => Some(ttl),

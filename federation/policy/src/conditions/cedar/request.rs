@@ -57,7 +57,8 @@ pub(super) struct ReadFacts<'a> {
 impl<'a> ReadFacts<'a> {
     pub(super) fn new(facts: &Facts<'a>, reads: &'a Reads) -> Self {
         let text = |name, text| if reads.contains(name) { text } else { "" };
-        let (LoginFacts { class, age, methods }, now) = (facts.authentication, facts.now.seconds());
+        let LoginFacts { class, age, methods } = facts.authentication;
+        let now = facts.now.seconds();
         let has_login = reads.contains("authentication");
         let facts = Facts {
             client: text("client", facts.client),
@@ -118,7 +119,8 @@ impl<'a> ReadFacts<'a> {
         };
         let unreadable = self.facts.claims.unreadable();
         let claims = (self.claims().collect::<Vec<_>>(), unreadable);
-        let (login, network) = ((class, age, methods), network.map(|address| address.0));
+        let login = (class, age, methods);
+        let network = network.map(|address| address.0);
         let all =
             (principal, claims, client, target, scope, purpose, login, now, network, view_age);
         serde_json::to_vec(&all).ok().map(|text| sha256(&text))

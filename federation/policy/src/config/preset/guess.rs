@@ -32,7 +32,8 @@ pub fn preset_for_token(claims: &Map<String, Value>) -> Option<&'static str> {
 pub fn preset_for_claims(claims: &Map<String, Value>) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().all(|name| claims.contains_key(*name));
     let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
-    let (issuer, subject) = (text("iss"), text("sub"));
+    let issuer = text("iss");
+    let subject = text("sub");
     let of_microsoft = ["1.0", "2.0"].contains(&text("ver"));
     let user_flow = [text("tfp"), text("acr")].map(str::to_ascii_lowercase);
     let signs = [

@@ -72,7 +72,8 @@ fn appends_and_responses_round_trip() {
 
 #[test]
 fn single_and_stream_responses_convert_both_ways() {
-    let (before, last) = (Some(to_log_id(&id(4, 6))), Some(to_log_id(&id(5, 8))));
+    let before = Some(to_log_id(&id(4, 6)));
+    let last = Some(to_log_id(&id(5, 8)));
     for answer in [
         AppendEntriesResponse::Success,
         AppendEntriesResponse::PartialSuccess(before),

@@ -81,7 +81,8 @@ impl<C: PeerConnector> Forwarder<C> {
             .await
             .and_then(|answer| Ok(read_forwarded(answer, batch.len() as usize)?));
         answer.map_err(|error| {
-            let (node, reason) = (leader, error.to_string());
+            let node = leader;
+            let reason = error.to_string();
             let refused = matches!(
                 &error,
                 CallError::Refused(status) if matches!(
@@ -232,7 +233,8 @@ impl<C: PeerConnector> Forwarder<C> {
     /// # Errors
     /// The node does not answer, or refuses.
     pub async fn subject(&self, node: NodeId, json: Bytes) -> Result<Bytes, ControlError> {
-        let (lane, request) = (self.lanes.lane(node, Purpose::Forward), SubjectMessage { json });
+        let lane = self.lanes.lane(node, Purpose::Forward);
+        let request = SubjectMessage { json };
         let answer =
             lane.call(SEARCHED_WITHIN, async |mut client| client.subject(request).await).await;
         answer.map(|answer| answer.json).map_err(|error| {

@@ -213,7 +213,8 @@ fn channel<C: PeerConnector>(
 ) -> Channel {
     let limits = dialer.limits;
     let connector = tower::service_fn(move |_: Uri| {
-        let (dialer, connected) = (Arc::clone(&dialer), connected.upgrade());
+        let dialer = Arc::clone(&dialer);
+        let connected = connected.upgrade();
         async move {
             let silence =
                 dialer.greeter.silence_toward(node).filter(|_| purpose != Purpose::StandIn);

@@ -41,8 +41,11 @@ pub(super) async fn send<C: PeerConnector>(
     snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
     patience: Duration,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
-    let (meta, snapshot) = (snapshot.meta, snapshot.snapshot);
-    let (digest, length, lane) = (snapshot.digest, snapshot.length, &connection.lane);
+    let meta = snapshot.meta;
+    let snapshot = snapshot.snapshot;
+    let digest = snapshot.digest;
+    let length = snapshot.length;
+    let lane = &connection.lane;
     let offer = Offer { vote, digest, length, meta };
     let offer = wire_offer(&offer).map_err(|error| {
         CallError::from(Status::internal(format!("the membership has no record: {error}")))
@@ -87,7 +90,8 @@ impl Transfer {
         report: impl Fn(u64),
     ) -> Result<VoteOf<TypeConfig>, CallError> {
         let length = snapshot.length;
-        let (mut sent, mut received): (u64, u64) = (0, 0);
+        let mut sent: u64 = 0;
+        let mut received: u64 = 0;
         let mut started = false;
         loop {
             let end = length.min(sent.saturating_add(CHUNK_BYTES));
@@ -113,7 +117,8 @@ impl Transfer {
                             received = offset;
                             report(received);
                             if !started {
-                                (started, sent) = (true, received);
+                                started = true;
+                                sent = received;
                             }
                         }
                     }

@@ -72,7 +72,8 @@ pub(super) fn answers<SM>(raft: &Raft<TypeConfig, SM>, appends: Appends) -> Answ
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
 {
-    let (gate, leader) = (appends.gate.clone(), appends.leader);
+    let gate = appends.gate.clone();
+    let leader = appends.leader;
     let refused = Arc::new(Mutex::new(None));
     let refusal = Arc::clone(&refused);
     let input = stream::unfold((appends, FIRST_APPEND), move |(mut appends, limit)| {

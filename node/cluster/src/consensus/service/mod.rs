@@ -187,7 +187,8 @@ where
 {
     /// Creates the service with its limits. Compression and reflection are disabled.
     pub fn calls(parts: Parts<SM, P>) -> PeerCalls<SM, P> {
-        let (own, contact) = (parts.raft.clone(), Arc::clone(&parts.contact));
+        let own = parts.raft.clone();
+        let contact = Arc::clone(&parts.contact);
         let leads_here = Arc::new(move || contact.leads_here(&own));
         let room = Arc::clone(&parts.room);
         let incoming = Arc::new(IncomingSnapshot::new(parts.snapshots, parts.read_snapshot, room));
@@ -269,7 +270,8 @@ where
             .map_err(|error| refuse_from_leader(&self.older, leader.node, &error))?;
         self.gate.leads(leader, &append.vote)?;
         refuse_without_room(&append, &self.room)?;
-        let (previous, last) = (append.prev_log_id, last_appended(&append));
+        let previous = append.prev_log_id;
+        let last = last_appended(&append);
         let answer =
             self.raft.append_entries(append).await.map_err(|error| stopped_status(&error))?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {

@@ -142,7 +142,8 @@ impl IncomingSnapshot {
             partial.restart(Some((offered.clone(), Arc::clone(&file))));
             file
         });
-        let (call, missing) = (partial.call, length.saturating_sub(partial.received));
+        let call = partial.call;
+        let missing = length.saturating_sub(partial.received);
         drop(partial);
         if !(self.room)(missing) {
             return Err(Status::resource_exhausted(format!(
@@ -264,7 +265,8 @@ impl Transfer {
             partial.restart(None);
             return Err(not_stored(&error));
         }
-        (partial.received, partial.touched) = (end, Some(Instant::now()));
+        partial.received = end;
+        partial.touched = Some(Instant::now());
         Ok(())
     }
 
@@ -274,7 +276,8 @@ impl Transfer {
     {
         // The file belongs to this call from now on.
         self.partial()?.restart(None);
-        let (read, offered) = (Arc::clone(&self.incoming.read), self.offered.clone());
+        let read = Arc::clone(&self.incoming.read);
+        let offered = self.offered.clone();
         let read = move |bytes: &dyn SnapshotBytes| read(bytes, &offered);
         let accepted = self.incoming.snapshots.accept(Arc::clone(&self.file), read).await;
         let snapshot = accepted.map_err(|error| {

@@ -224,7 +224,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let cause = format!("it ends at {:?}, not at {:?}", head.last, meta.last_log_id);
             return Err(self.failed(refused(cause)));
         }
-        let (offered, applied) = (entries_covered(head), entries_covered(&self.head));
+        let offered = entries_covered(head);
+        let applied = entries_covered(&self.head);
         if offered < applied {
             return Err(self.failed(StorageFault::OldSnapshot { offered, applied }));
         }

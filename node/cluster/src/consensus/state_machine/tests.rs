@@ -151,7 +151,8 @@ fn batch(client: u32) -> Batch {
 async fn single_node_restarts_from_snapshot_and_purged_log() {
     let (disk, _) = fresh();
     let found = start(&disk);
-    let (shared, snapshots) = (found.machine.shared(), found.snapshots.clone());
+    let shared = found.machine.shared();
+    let snapshots = found.snapshots.clone();
     let running = raft(found).await;
     let member =
         RaftMember(Member { region: RegionNumber::new(1).unwrap(), key: FixedBytes([7; 32]) });
@@ -354,14 +355,19 @@ async fn snapshot_interrupted_by_a_crash_is_ignored() {
 
 #[tokio::test]
 async fn snapshots_of_equal_entries_are_equal_bytes_and_can_be_installed_elsewhere() {
-    let (one, two, three) = (fresh().0, fresh().0, fresh().0);
-    let (mut first, mut second, mut third) = (start(&one), start(&two), start(&three));
+    let one = fresh().0;
+    let two = fresh().0;
+    let three = fresh().0;
+    let mut first = start(&one);
+    let mut second = start(&two);
+    let mut third = start(&three);
     for index in 0..10 {
         commit(&mut first, revoke(1, index, 5)).await;
     }
     let entries = (0..10).map(|index| revoke(1, index, 5)).collect();
     apply(&mut second.machine, entries).await.unwrap();
-    let (made, same) = (snapshot(&mut first).await, snapshot(&mut second).await);
+    let made = snapshot(&mut first).await;
+    let same = snapshot(&mut second).await;
     assert_eq!(bytes_of(&made.snapshot).await.unwrap(), bytes_of(&same.snapshot).await.unwrap());
     assert_eq!(made.snapshot.digest, same.snapshot.digest);
     let received = sent(&made.snapshot, &third.snapshots).await.unwrap();
@@ -377,8 +383,10 @@ async fn snapshots_of_equal_entries_are_equal_bytes_and_can_be_installed_elsewhe
 
 #[tokio::test]
 async fn damaged_or_mislabelled_snapshot_is_not_installed() {
-    let (disk, other) = (fresh().0, fresh().0);
-    let (mut first, mut second) = (start(&disk), start(&other));
+    let disk = fresh().0;
+    let other = fresh().0;
+    let mut first = start(&disk);
+    let mut second = start(&other);
     commit(&mut first, revoke(1, 0, 5)).await;
     let early = snapshot(&mut first).await;
     commit(&mut first, revoke(1, 1, 5)).await;
@@ -397,8 +405,10 @@ async fn damaged_or_mislabelled_snapshot_is_not_installed() {
 
 #[tokio::test]
 async fn a_snapshot_that_is_older_than_the_ledger_stops_the_node() {
-    let (disk, other) = (fresh().0, fresh().0);
-    let (mut first, mut second) = (start(&disk), start(&other));
+    let disk = fresh().0;
+    let other = fresh().0;
+    let mut first = start(&disk);
+    let mut second = start(&other);
     commit(&mut first, revoke(1, 0, 5)).await;
     let made = snapshot(&mut first).await;
     commit(&mut second, revoke(1, 0, 5)).await;
@@ -423,7 +433,8 @@ async fn snapshot_captures_its_start_state_and_needs_disk_space() {
     assert_eq!(made.meta.last_log_id, Some(log_id(1, 0)));
     let current = found.machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!((&current.meta, current.snapshot.digest), (&made.meta, made.snapshot.digest));
-    let (current, made) = (bytes_of(&current.snapshot).await, bytes_of(&made.snapshot).await);
+    let current = bytes_of(&current.snapshot).await;
+    let made = bytes_of(&made.snapshot).await;
     assert_eq!(current.unwrap(), made.unwrap());
     disk.set_capacity(Some(0));
     assert!(found.machine.try_create_snapshot_builder(false).await.is_none());

@@ -80,7 +80,8 @@ async fn a_node_renews_its_certificate_before_the_end_and_tries_again() {
     world.use_identity(1, Arc::<RemoteKey>::clone(&key));
     let hands = Arc::new(HandClock::default());
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(&hands);
-    let (files, metrics) = (world.credential_files(1), Arc::new(Metrics::new()));
+    let files = world.credential_files(1);
+    let metrics = Arc::new(Metrics::new());
     let mut watch = CredentialWatch::open(files, clock, metrics).await.unwrap();
     let first = watch.current().load();
     assert!(!watch.reload_if_changed().await.unwrap());

@@ -116,8 +116,8 @@ async fn carry(mut client: TcpStream, mut route: watch::Receiver<Route>) -> io::
     let address = route.borrow().server;
     let mut server = TcpStream::connect(address).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((mut requests, mut to_client), (mut answers, mut to_server)) =
-        (client.split(), server.split());
+    let (mut requests, mut to_client) = client.split();
+    let (mut answers, mut to_server) = server.split();
     let (delayed, mut due) = mpsc::unbounded_channel();
     let receive = async move {
         let mut buffer = vec![0; 64 * 1_024];

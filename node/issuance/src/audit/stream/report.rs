@@ -36,7 +36,8 @@ struct WatchedStream {
 
 impl StreamReport {
     pub(super) fn new(streams: Vec<Arc<Progress>>, parts: &StreamParts) -> Self {
-        let (log, clock) = (parts.log.clone(), Arc::clone(&parts.clock));
+        let log = parts.log.clone();
+        let clock = Arc::clone(&parts.clock);
         let goal = (log.head().size, clock.monotonic());
         let streams =
             streams.into_iter().map(|progress| WatchedStream { progress, goal }).collect();
@@ -59,7 +60,8 @@ impl StreamReport {
 
     /// Updates the metrics, and describes the streams that are late, cannot write, or cannot prove records.
     pub(super) fn poll(&mut self) -> Vec<String> {
-        let (size, now) = (self.log.head().size, self.clock.monotonic());
+        let size = self.log.head().size;
+        let now = self.clock.monotonic();
         self.streams.iter_mut().filter_map(|stream| stream.poll(size, now)).collect()
     }
 }

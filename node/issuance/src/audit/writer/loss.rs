@@ -271,7 +271,8 @@ impl AuditWriter {
         self.compare().await?;
         let was_halted = self.halt.is_some() || self.suspension.is_some();
         if let Some(HaltedLog { why, displaced }) = &self.halt {
-            let (mut gap, displaced) = (why.gap, displaced.clone());
+            let mut gap = why.gap;
+            let displaced = displaced.clone();
             gap.lost_until = gap.lost_until.max(self.losses()?.clock.now());
             let stored = timed(self.store.log_state()).await?.stored;
             self.continue_log(&stored, gap, displaced).await?;
@@ -380,7 +381,9 @@ impl AuditWriter {
     ) -> Result<(), AuditFault> {
         let first = self.loss_item(stored, gap, continued).await?;
         let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
-        (self.predecessor, self.log, self.halt) = (Some(stored.log), next, None);
+        self.predecessor = Some(stored.log);
+        self.log = next;
+        self.halt = None;
         self.restart_at(Frontier::empty());
         if let Some(end) = &mut self.end {
             end.set_trusted(true);

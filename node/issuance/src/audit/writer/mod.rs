@@ -140,7 +140,8 @@ pub async fn open_log(
     let AuditLogState { server, stored, .. } = store.log_state().await?;
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
     let (commanding, commands) = mpsc::channel(1);
-    let (head, history) = (Head::from(&stored.edge), LogHistory { log: stored.log, repairs: 0 });
+    let head = Head::from(&stored.edge);
+    let history = LogHistory { log: stored.log, repairs: 0 };
     let (state, watched) = watch::channel(State {
         head,
         history,

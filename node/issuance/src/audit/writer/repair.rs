@@ -127,7 +127,9 @@ impl AuditWriter {
         server: ServerIdentity,
         stage: ClaimStage,
     ) -> Result<Frontier, AuditFault> {
-        let (log, predecessor, mac) = (self.log, self.predecessor, RowMac::default());
+        let log = self.log;
+        let predecessor = self.predecessor;
+        let mac = RowMac::default();
         timed(self.store.claim_log(LogClaim { log, predecessor, mac, server, stage })).await
     }
 
@@ -269,7 +271,8 @@ impl AuditWriter {
         let halt = self.halt.as_ref().map(|halted| halted.why).or(self.suspension);
         self.state.send_modify(|state| {
             state.head = Head::from(self.kept.edge());
-            (state.history.log, state.history.repairs) = (self.log, self.repairs);
+            state.history.log = self.log;
+            state.history.repairs = self.repairs;
             state.halt = halt;
         });
     }

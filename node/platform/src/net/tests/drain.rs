@@ -21,8 +21,10 @@ use crate::net::tls::Tls;
 
 /// Returns a handler that reports its start and ends when the test permits it.
 pub(super) fn gated() -> (Router, Arc<Semaphore>, Arc<Semaphore>) {
-    let (begun, may_end) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
-    let (begins, ends) = (Arc::clone(&begun), Arc::clone(&may_end));
+    let begun = Arc::new(Semaphore::new(0));
+    let may_end = Arc::new(Semaphore::new(0));
+    let begins = Arc::clone(&begun);
+    let ends = Arc::clone(&may_end);
     let handler = move || async move {
         begins.add_permits(1);
         let _permit = ends.acquire().await.unwrap();

@@ -132,7 +132,8 @@ async fn requests_on_one_connection_run_concurrently() {
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
     let get = || Request::get("http://eu.example/").body(Empty::new()).unwrap();
-    let (one, two) = (sender.send_request(get()), sender.send_request(get()));
+    let one = sender.send_request(get());
+    let two = sender.send_request(get());
     let (one, two) = tokio::join!(one, two);
     for answer in [one.unwrap(), two.unwrap()] {
         assert_eq!(answer.status(), StatusCode::OK);
@@ -148,7 +149,8 @@ async fn abandoned_body_ends_only_its_request() {
     let mut sender = connect::<BoxBody<Bytes, Infallible>>(&server, &mut tasks).await;
     let silent = || StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let post = || Request::post("http://eu.example/").body(silent().boxed()).unwrap();
-    let (one, two) = (sender.send_request(post()), sender.send_request(post()));
+    let one = sender.send_request(post());
+    let two = sender.send_request(post());
     let (Either::Left((answer, _other)) | Either::Right((answer, _other))) =
         select(Box::pin(one), Box::pin(two)).await;
     assert_eq!(answer.unwrap().status(), StatusCode::REQUEST_TIMEOUT);

@@ -168,7 +168,8 @@ async fn handlers_see_the_client_certificate() {
 
 #[tokio::test]
 async fn new_certificate_applies_only_to_new_connections() {
-    let (old, new) = (self_signed(), self_signed());
+    let old = self_signed();
+    let new = self_signed();
     let mut served = TlsServer::start(patient(), &old).await;
     let roots = [old.0.as_str(), new.0.as_str()];
     let mut before = connect(&served.server, client(&roots)).await;
@@ -194,7 +195,8 @@ fn dated(from: i32, until: i32) -> (String, String) {
 
 #[tokio::test]
 async fn invalid_pair_is_reported_once_and_not_used() {
-    let (good, other) = (self_signed(), self_signed());
+    let good = self_signed();
+    let other = self_signed();
     let mut served = TlsServer::start(patient(), &good).await;
     let cases: &[(&str, (String, String))] = &[
         ("does not match certificate", (good.0.clone(), other.1.clone())),
@@ -231,7 +233,8 @@ async fn certificate_expiry_is_a_metric() {
     install(&directory, &dated(2020, 2100));
     let path = directory.path();
     let files = PairFiles { certificates: path.join("tls.crt"), key: path.join("tls.key") };
-    let (clock, metrics) = (Arc::new(SystemClock::start()), metrics());
+    let clock = Arc::new(SystemClock::start());
+    let metrics = metrics();
     let _watch = CertificateWatch::open(files, clock.clone(), Arc::clone(&metrics)).await.unwrap();
     let start_of_2100 = UnixTime::from_seconds(4_102_444_800);
     let shown = metrics.certificate_not_after_seconds.get();

@@ -219,7 +219,8 @@ mod tests {
         let credentials = credentials.headers_ref().unwrap()["authorization"].to_str().unwrap();
         let service: Router = route(&lab.facade).with_state(Arc::clone(&lab.facade));
         let mut client = AuthorizationClient::new(service);
-        let [new, old] = ["exequatur-authorization", "proxy-authorization"];
+        let new = "exequatur-authorization";
+        let old = "proxy-authorization";
         let cases: [(Option<&str>, &str, &[&'static str], &str); 9] = [
             (None, "Shop:8080", &[new], ""),
             (None, "shop", &[old], ""),

@@ -144,7 +144,8 @@ impl TokenLookup {
         let foreign =
             read.map(|read| find_foreign(call, text, read, &ledger.ledger)).transpose()?;
         let revocations = shared.revocations.current();
-        let (policy, ledger) = (call.policy(), &ledger.ledger);
+        let policy = call.policy();
+        let ledger = &ledger.ledger;
         let answer = match (self.token.as_deref(), foreign) {
             (token @ Some(_), _) => introspect(policy, client, token, &revocations, call.now),
             (None, Some(Ok(foreign))) => {
@@ -174,7 +175,8 @@ async fn sign_response(
     answer: &Introspection,
     as_of: UnixTime,
 ) -> Result<Vec<u8>, RequestRefusal> {
-    let (issuer, caller) = (&call.facade.issuer, client.client().id.as_str());
+    let issuer = &call.facade.issuer;
+    let caller = client.client().id.as_str();
     match issuer.sign_introspection(call.policy(), caller, answer, call.now, as_of).await {
         Ok(signed) => Ok(signed.as_str().as_bytes().to_vec()),
         Err(error) => Err(RequestRefusal::because(signing_refusal(&error), &error)),

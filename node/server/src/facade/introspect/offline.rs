@@ -57,8 +57,10 @@ pub(crate) async fn feed(
     let pieces = call.shared.feed.follow(&client.client().id, last);
     let pieces =
         pieces.map_err(|_| RequestRefusal::until(refusal::TOO_MANY_FEEDS, RETRY_AFTER_SECONDS))?;
-    let (view, clock) = (Arc::clone(&call.shared.revocations), Arc::clone(&call.shared.clock));
-    let (region, number) = (call.policy().region_number, client.client().id.number());
+    let view = Arc::clone(&call.shared.revocations);
+    let clock = Arc::clone(&call.shared.clock);
+    let region = call.policy().region_number;
+    let number = client.client().id.number();
     let memory = Arc::clone(&call.facade.memory);
     let is_allowed = move || {
         memory.latest().is_none_or(|latest| latest.policy.client_numbers.contains(&number))

@@ -189,7 +189,8 @@ impl Notice<'_> {
                     .ok_or_else(|| audit_refusal(&fault))?
             }
             None => {
-                let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+                let saved = Instant::now();
+                let mut delivery = outbox.deliver(draft);
                 if self.signal.is_some() {
                     delivery = delivery.within(SIGNAL_WAIT_MAX);
                 }
@@ -217,7 +218,8 @@ impl Notice<'_> {
         else {
             return Ok(());
         };
-        let (clock, to) = (call.shared.clock.as_ref(), &self.upstream.forward_logouts);
+        let clock = call.shared.clock.as_ref();
+        let to = &self.upstream.forward_logouts;
         let attempts = &call.facade.memory.forwarded_logouts;
         attempts.forward(fetch, clock, to, form, self.replay.key).await.map_err(|wait| {
             let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);

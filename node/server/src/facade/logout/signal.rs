@@ -43,7 +43,8 @@ async fn accept_for_streams(
     let jws =
         UnverifiedJws::parse(token).map_err(|_| SignalFault::Malformed.refusal(protocol, None))?;
     let streams = streams(call.policy(), &jws).map_err(|fault| fault.refusal(protocol, None))?;
-    let (mut accepted, mut faults) = (Vec::new(), Vec::new());
+    let mut accepted = Vec::new();
+    let mut faults = Vec::new();
     for stream in streams {
         let keys = transmitter_keys(call, stream, &jws).await?;
         match decide(call, stream, protocol, jws.clone(), &keys) {
@@ -73,7 +74,8 @@ fn decide<'p>(
     jws: UnverifiedJws,
     keys: &JwkSet,
 ) -> Result<(Signal<'p>, Vec<Revoke>), SignalFault> {
-    let (token, now) = (stream.verify(protocol, jws, keys)?, present(call));
+    let token = stream.verify(protocol, jws, keys)?;
+    let now = present(call);
     let signal = stream.read(protocol, token.claims().members(), now)?;
     let revocations =
         signal.revocations(&call.facade.seal, &call.shared.revocations.current(), now.latest)?;

@@ -35,7 +35,8 @@ pub(crate) async fn answer(
     if let Some(woke) = facade.shared.view_age.recent_wake_time() {
         facade.shared.lists.wait_for(woke).await;
     }
-    let (lists, view) = (&facade.shared.lists, facade.shared.view_age.facts());
+    let lists = &facade.shared.lists;
+    let view = facade.shared.view_age.facts();
     let found = match ListId::from_hex(&id) {
         Some(list) if view.as_of().is_some() => lists.find_dated(list).await,
         Some(list) => lists.find(list),

@@ -144,7 +144,8 @@ async fn send(
         delivery.propose().await;
         delivery.end(saved).await
     } else {
-        let (audit, age) = (&call.shared.audit, &call.shared.view_age);
+        let audit = &call.shared.audit;
+        let age = &call.shared.view_age;
         let sent = Box::pin(outbox.send(&draft, item, Requester::Client, audit, age)).await;
         sent.map_err(|e| audit_refusal(&e))?
     };

@@ -191,7 +191,8 @@ impl Facade {
         reason: Option<&str>,
         store: &dyn Store,
     ) -> Result<RevocationReceipt, RevokeError> {
-        let (measure, facade) = (revocation.measure, self.for_home(revocation.home)?);
+        let measure = revocation.measure;
+        let facade = self.for_home(revocation.home)?;
         let shared = &facade.shared;
         let outbox = shared.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
         let found;
@@ -348,7 +349,8 @@ async fn deliver(
     // A lift grants access, so it needs its record first, like a token.
     let sent = if is_lift {
         shared.audit.record(item).await?;
-        let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+        let saved = Instant::now();
+        let mut delivery = outbox.deliver(draft);
         delivery.propose().await;
         delivery.end(saved).await
     } else {

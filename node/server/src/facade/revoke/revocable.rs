@@ -69,7 +69,8 @@ pub(super) async fn find_revocable(
     if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
         return confirm_unknown(facade).await;
     }
-    let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
+    let issuer = &facade.policy.issuer;
+    let keys = facade.issuer.keys();
     let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
         return Ok(Nothing(NotRevocableError::Unknown));
     };

@@ -158,7 +158,8 @@ where
     };
     // Documents have a separate limit, because they must be available even if all other requests
     // wait.
-    let (documents, others) = (limited(Arc::clone(&routes)), limited(routes));
+    let documents = limited(Arc::clone(&routes));
+    let others = limited(routes);
     // Every response has an id and the security headers, even if a layer rejects the request.
     service_fn(move |mut request: Request<B>| {
         let id = RequestId::draw(entropy.as_ref()).ok();

@@ -192,8 +192,10 @@ async fn without_entropy_nothing_reaches_a_handler() {
 
 #[tokio::test]
 async fn excess_load_is_shed_and_capacity_returns() {
-    let (begun, may_end) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
-    let (begins, ends) = (Arc::clone(&begun), Arc::clone(&may_end));
+    let begun = Arc::new(Semaphore::new(0));
+    let may_end = Arc::new(Semaphore::new(0));
+    let begins = Arc::clone(&begun);
+    let ends = Arc::clone(&may_end);
     let gated = post(|| async move {
         begins.add_permits(1);
         let _permit = ends.acquire().await.unwrap();

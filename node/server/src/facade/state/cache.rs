@@ -123,7 +123,9 @@ mod tests {
 
     #[test]
     fn token_is_cached_on_second_use() {
-        let (cache, digest, token) = (cache(), sha256(b"a"), Arc::new(1));
+        let cache = cache();
+        let digest = sha256(b"a");
+        let token = Arc::new(1);
         cache.keep(&digest, &token);
         assert_eq!(cache.find(&digest), None);
         cache.keep(&digest, &token);

@@ -160,7 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn repeated_logout_is_forwarded_only_where_missing() {
-        let (neighbours, clock) = (Neighbours::default(), HandClock::default());
+        let neighbours = Neighbours::default();
+        let clock = HandClock::default();
         let forwarded = ForwardedLogouts::default();
         let region = |name| RegionId::new(name).unwrap();
         let to = [(region("near"), NEAR.to_owned()), (region("far"), FAR.to_owned())].into();

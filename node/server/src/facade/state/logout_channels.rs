@@ -204,8 +204,10 @@ mod tests {
 
     #[test]
     fn a_fault_is_shown_until_the_provider_sends_an_acceptable_logout_token() {
-        let (health, refused) = (Health::new(), LogoutChannels::default());
-        let (one, other) = (upstream("https://a"), upstream("https://b"));
+        let health = Health::new();
+        let refused = LogoutChannels::default();
+        let one = upstream("https://a");
+        let other = upstream("https://b");
         refused.add(&one, LogoutFault::Nonce, None);
         refused.show_in(Some(health.condition("logouts")));
         let shown = || {

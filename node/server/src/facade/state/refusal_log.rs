@@ -111,7 +111,8 @@ impl RefusalLog {
             std::mem::take(&mut *window)
         };
         for ((client, id), count) in ended.unlogged {
-            let (client, error_id) = (client.as_ref().map(ClientId::as_str), id.as_str());
+            let client = client.as_ref().map(ClientId::as_str);
+            let error_id = id.as_str();
             tracing::info!(client, error_id, count, "refused more requests in the last minute");
         }
     }
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn first_refusals_are_logged_and_the_rest_counted() {
-        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let log = RefusalLog::default();
+        let lines = LogLines::default();
         let _listening = lines.listen();
         let gateway = ClientId::new("gateway");
         let expired = SUBJECT_TOKEN_EXPIRED.because("`exp` has passed");
@@ -185,7 +187,8 @@ mod tests {
 
     #[test]
     fn client_fault_without_a_cause_is_logged() {
-        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let log = RefusalLog::default();
+        let lines = LogLines::default();
         let _listening = lines.listen();
         let gateway = ClientId::new("gateway");
         log.add(by("stranger", None), &PARAMETER_MISSING.into(), START);
@@ -197,7 +200,8 @@ mod tests {
 
     #[test]
     fn strangers_cannot_fill_the_log() {
-        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let log = RefusalLog::default();
+        let lines = LogLines::default();
         let _listening = lines.listen();
         // Anyone can name every registered client, and each has a cause of its own.
         for number in 0..10_000 {
@@ -210,7 +214,8 @@ mod tests {
 
     #[test]
     fn strangers_cannot_hide_an_internal_fault() {
-        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let log = RefusalLog::default();
+        let lines = LogLines::default();
         let _listening = lines.listen();
         for number in 0..STRANGERS_LINES_MAX {
             let refusal = CLIENT_AUTHENTICATION_FAILED.because(format!("client {number}"));

@@ -168,7 +168,8 @@ mod tests {
     async fn requests_with_one_token_take_turns_and_share_a_refusal() {
         let tokens = SwappedTokens::new(Metrics::new().cache("test"));
         let turn = |key| tokens.turn(key).unwrap();
-        let (first, second) = (turn(KEY), turn(KEY));
+        let first = turn(KEY);
+        let second = turn(KEY);
         let mut exchanging = first.begin().await;
         assert!(second.begin().now_or_never().is_none(), "the second one waits");
         assert!(turn([2; 32]).begin().now_or_never().is_some(), "another token does not");
@@ -183,7 +184,8 @@ mod tests {
     fn cancelled_exchange_releases_its_turn() {
         let tokens = SwappedTokens::new(Metrics::new().cache("test"));
         let turn = |key| tokens.turn(key).unwrap();
-        let (first, second) = (turn(KEY), turn(KEY));
+        let first = turn(KEY);
+        let second = turn(KEY);
         drop(first);
         assert_eq!(lock(&tokens.turns).len(), 1, "another request waits");
         drop(second);

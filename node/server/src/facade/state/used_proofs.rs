@@ -124,7 +124,8 @@ mod tests {
     const NOW: UnixTime = UnixTime::from_seconds(1_000);
 
     fn proof(number: usize, expires: u64) -> Replay {
-        let (key, expires) = (sha256(&number.to_be_bytes()), UnixTime::from_seconds(expires));
+        let key = sha256(&number.to_be_bytes());
+        let expires = UnixTime::from_seconds(expires);
         Replay { key, made_at: None, expires, refusal: refusal::PROOF_REPLAYED }
     }
 

@@ -48,7 +48,8 @@ fn decide(lab: &Lab) {
 async fn a_blocked_client_can_only_revoke() {
     let lab = Lab::start().await;
     lab.confirm();
-    let (opaque, global) = (lab.token(PAYROLL).await, lab.provider_token("1"));
+    let opaque = lab.token(PAYROLL).await;
+    let global = lab.provider_token("1");
     let requests: [(Endpoint, &[(&str, &str)]); 6] = [
         (Endpoint::Introspect, &[("token", &opaque)]),
         (Endpoint::Introspect, &[("token", "junk")]),

@@ -98,7 +98,8 @@ async fn undecryptable_token_is_an_error_not_inactive() {
     lab.confirm();
     let token = lab.token(PAYROLL).await;
     let other = SealKeys { own: Versions::only(ReaderKey::new(&[9; 32])), ..seal_keys() };
-    let (store, entropy) = (Arc::clone(&lab.store), Arc::new(SystemEntropy::default()));
+    let store = Arc::clone(&lab.store);
+    let entropy = Arc::new(SystemEntropy::default());
     lab.facade_mut().shared.stored_tokens = Arc::new(StoredTokens::new(store, other, entropy));
     let said = lab.introspect(&token).await;
     assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
@@ -139,7 +140,8 @@ async fn a_fault_is_logged_when_it_begins_and_when_it_ends() {
         let entropy = Arc::new(SystemEntropy::default());
         Arc::new(StoredTokens::new(Arc::<FaultyStore>::clone(&lab.store), keys, entropy))
     };
-    let (wrong, right) = (stored(other), stored(seal_keys()));
+    let wrong = stored(other);
+    let right = stored(seal_keys());
     let lines = LogLines::default();
     let _listening = lines.listen();
     lab.facade_mut().shared.stored_tokens = wrong;

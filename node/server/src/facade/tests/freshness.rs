@@ -168,7 +168,8 @@ async fn a_wall_clock_that_is_set_makes_the_view_stale_until_the_next_probe() {
 #[tokio::test]
 async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_a_client() {
     let mut lab = Lab::start().await;
-    let (wrong, right) = (lab.clock.now(), lab.clock.now().plus(Ttl::from_seconds(600)));
+    let wrong = lab.clock.now();
+    let right = lab.clock.now().plus(Ttl::from_seconds(600));
     lab.facade_mut().issuance_gate =
         lab.gate(SharedLedger::with_times([wrong, right, right, right]));
     lab.confirm();

@@ -128,8 +128,10 @@ impl SlowSigner {
     fn new(clock: &Arc<HandClock>) -> Arc<Self> {
         let key = Key::ec();
         let public = key.public();
-        let (id, clock) = (public.thumbprint(), Arc::clone(clock));
-        let (takes_seconds, is_overloaded) = (AtomicU64::default(), AtomicBool::default());
+        let id = public.thumbprint();
+        let clock = Arc::clone(clock);
+        let takes_seconds = AtomicU64::default();
+        let is_overloaded = AtomicBool::default();
         let failing = Mutex::default();
         Arc::new(Self { key, public, id, clock, takes_seconds, is_overloaded, failing })
     }
@@ -240,8 +242,10 @@ impl Lab {
         let clock = Arc::new(HandClock::default());
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
         let entropy = Arc::new(SystemEntropy::default());
-        let (metrics, policy) = (Arc::new(Metrics::new()), Arc::new(policy()));
-        let (signer, provider) = (SlowSigner::new(&clock), Key::ec());
+        let metrics = Arc::new(Metrics::new());
+        let policy = Arc::new(policy());
+        let signer = SlowSigner::new(&clock);
+        let provider = Key::ec();
         let held = [KeyPurpose::AccessToken, KeyPurpose::Response].map(|purpose| {
             let made_at = UnixTime::default();
             (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
@@ -261,7 +265,8 @@ impl Lab {
                 .unwrap();
         let mut writing = JoinSet::new();
         writing.spawn(async move { writer.run().await.unwrap() });
-        let (own, feeds) = (Arc::<SystemEntropy>::clone(&entropy), metrics.status_lists.clone());
+        let own = Arc::<SystemEntropy>::clone(&entropy);
+        let feeds = metrics.status_lists.clone();
         let feed = Feed::new(&policy.issuer, own, feeds);
         let client_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&time)).unwrap();
         let served = ServedRegion {
@@ -316,7 +321,8 @@ impl Lab {
     pub(crate) fn install(&mut self, policy: RegionPolicy, trial: Option<(RegionPolicy, u16)>) {
         let (served, signers) = self.parts.clone();
         let served = ServedRegion { policy: Arc::new(policy), ..served };
-        let (gate, shared) = (self.facade.issuance_gate(), self.facade.shared.clone());
+        let gate = self.facade.issuance_gate();
+        let shared = self.facade.shared.clone();
         let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
         let trial = trial
             .map(|(policy, share)| Arc::new(Trial::new(Arc::new(policy), share, limits, None)));
@@ -341,7 +347,8 @@ impl Lab {
     /// Makes the next signature fail. The first channel reports that it has begun, and the second
     /// one ends it.
     pub(crate) fn next_signature_fails(&self) -> (oneshot::Receiver<()>, oneshot::Sender<()>) {
-        let ((begins, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
+        let (begins, begun) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
         *self.signer.failing.lock().unwrap() = Some((begins, ended));
         (begun, end)
     }
@@ -434,7 +441,8 @@ impl Lab {
     pub(crate) fn gate(&self, ledger: SharedLedger) -> IssuanceGate {
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&self.clock);
         let drills = Arc::new(Drills::new(Arc::clone(&time)));
-        let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), FixedBytes([0; 32]));
+        let keys = Arc::clone(self.facade.issuer.keys());
+        let policy = FixedBytes([0; 32]);
         IssuanceGate::for_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
     }
 

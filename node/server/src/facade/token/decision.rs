@@ -94,21 +94,25 @@ fn compare_later(
     subject: RolloutSubject,
 ) {
     trial.compare_later(|| {
-        let (client, request, facts) =
-            (DetachedClient::new(client), request.clone(), facts.clone());
-        let (candidate, request_id) = (Arc::clone(&trial.candidate), call.request_id.clone());
+        let client = DetachedClient::new(client);
+        let request = request.clone();
+        let facts = facts.clone();
+        let candidate = Arc::clone(&trial.candidate);
+        let request_id = call.request_id.clone();
         // The state owns the queue, which must not keep it alive.
         let facade = Arc::downgrade(call.facade);
         Box::new(move || {
             let facade = facade.upgrade()?;
             let timed = |policy: &RegionPolicy| {
-                let (facts, started) = (facts.clone(), facade.shared.clock.monotonic());
+                let facts = facts.clone();
+                let started = facade.shared.clock.monotonic();
                 let client = client.attach(policy);
                 let decided =
                     client.and_then(|it| decide_by(&facade, policy, &it, &request, facts));
                 (decided, facade.shared.clock.monotonic().saturating_sub(started))
             };
-            let (in_force, candidate) = (timed(&facade.policy), timed(&candidate));
+            let in_force = timed(&facade.policy);
+            let candidate = timed(&candidate);
             let client = client.id().to_string();
             Some(ComparedRequest { request_id, client, subject, in_force, candidate })
         })

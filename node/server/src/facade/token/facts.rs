@@ -68,7 +68,8 @@ pub(super) fn gather<'f>(
     proved: Option<ProvedKey>,
     keeps_login: bool,
 ) -> Result<(Facts, ReservedIndexes<'f>), Refusal> {
-    let (facade, shared) = (call.facade, call.shared);
+    let facade = call.facade;
+    let shared = call.shared;
     // Read the age of the view first, then the ledger position for the new token, then the
     // revocations. A revocation that arrives in between has a later position than the token, and so
     // applies to it.
@@ -89,7 +90,9 @@ pub(super) fn gather<'f>(
     let token_id = TokenId::new(
         draw(shared.entropy.as_ref()).map_err(internal_fault("draw the id of the token"))?,
     );
-    let (now, network, status) = (call.now, call.network, indexes.0.reference());
+    let now = call.now;
+    let network = call.network;
+    let status = indexes.0.reference();
     let facts = Facts {
         tokens,
         proved,
@@ -168,7 +171,8 @@ fn signing_key(
     facade: &Facade,
     grant: &RequestedGrant<'_>,
 ) -> Result<(KeyId, Algorithm), RefusalId> {
-    let (keys, purpose) = (facade.issuer.keys(), grant.key_purpose());
+    let keys = facade.issuer.keys();
+    let purpose = grant.key_purpose();
     let signing = if grant.is_for_external_server() {
         keys.signing_kept(purpose)
     } else {

@@ -202,7 +202,8 @@ fn audit_item(
     authorization: &Authorization,
     opaque: Option<&OpaqueToken>,
 ) -> Result<AuditItem, RequestRefusal> {
-    let (facade, shared) = (call.facade, call.shared);
+    let facade = call.facade;
+    let shared = call.shared;
     if opaque.is_none() && facade.issuer.sheds(authorization) {
         return Err(refusal::OVERLOADED.into());
     }
@@ -313,7 +314,8 @@ async fn record_undelivered(
     authorization: &Authorization,
     refused: RequestRefusal,
 ) -> RequestRefusal {
-    let (audit, now) = (&call.shared.audit, call.shared.clock.now());
+    let audit = &call.shared.audit;
+    let now = call.shared.clock.now();
     let record = AuditRecord::new(now, Some(call.request_id.clone()), event);
     let item = match AuditItem::from_record(&record) {
         Ok(item) => item,

@@ -114,7 +114,8 @@ async fn a_later_list_is_restored_after_its_loss() {
     maintenance.provide_list().await;
     let used = maintenance.indexes.reserve().unwrap().reference().list;
 
-    let (noted, empty) = (EarlierLists::read(directory.path()).unwrap(), FaultyStore::new().await);
+    let noted = EarlierLists::read(directory.path()).unwrap();
+    let empty = FaultyStore::new().await;
     assert!(!noted.restore(maintenance.store.as_ref(), NOW).await.unwrap());
     assert!(noted.restore(empty.as_ref(), NOW).await.unwrap());
     let restored = empty.status_lists(NOW).await.unwrap();
@@ -131,8 +132,12 @@ fn a_provider_without_keys_fails_its_condition_and_the_node_stays_in_rotation() 
         (Some(700), true, error.clone(), true, true),
         (Some(90_000), false, error, false, true),
     ] {
-        let (health, issuer) = (Health::new(), "https://login.example".to_owned());
-        let (keys, fetches, failures, sets_refused) = (1, 1, 0, 0);
+        let health = Health::new();
+        let issuer = "https://login.example".to_owned();
+        let keys = 1;
+        let fetches = 1;
+        let failures = 0;
+        let sets_refused = 0;
         let status = IssuerStatus {
             issuer,
             keys,

@@ -26,7 +26,8 @@ pub async fn check_machine(
     let settings = &configured.compiled.settings;
     let fault =
         |key, value, message| FileFault { key, value, kind: FileFaultKind::Unusable, message };
-    let (mut faults, database) = (Vec::new(), open_database(configured).await);
+    let mut faults = Vec::new();
+    let database = open_database(configured).await;
     if files.is_empty()
         && let (Some(tls), Ok(node)) = (&settings.cluster.tls, node_id(configured))
         && let Err(error) = check_peer_certificate(configured, node, Arc::clone(&seams.clock)).await

@@ -29,7 +29,8 @@ fn bound(lab: &Lab, request: &OAuthRequest, key: &Key) -> String {
 
 /// The service `signer` authenticates with a key, and proves another one than its caller.
 fn bound_token_is_exchanged_under_the_service_key(lab: &Lab) {
-    let (of_gateway, of_service) = (Key::ec(), Key::ec());
+    let of_gateway = Key::ec();
+    let of_service = Key::ec();
     let first = lab.exchange(&lab.subject_token());
     let parent = bound(lab, &first, &of_gateway);
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
@@ -47,7 +48,8 @@ fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
     let from_before = lab.issued();
     lab.restart(Variation { calls: true, ..Variation::default() });
     bound_token_is_exchanged_under_the_service_key(&lab);
-    let [token, revoked] = [lab.issued(), lab.issued()];
+    let token = lab.issued();
+    let revoked = lab.issued();
     assert_eq!(lab.send(&lab.revoke(&revoked)).status, 200);
     let call = |client: &str, token: &str, target: &str| -> OAuthRequest {
         let request = lab.exchange(token).remove("audience").set("resource", target);

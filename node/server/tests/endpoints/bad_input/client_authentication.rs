@@ -55,7 +55,8 @@ fn client_rotates_its_published_keys() {
     let publish = |lab: &Lab, key: &Key, kid: &str| {
         lab.pages.put("/publisher/jwks", &json!({"keys": [key.published(kid, "ES256")]}));
     };
-    let (first, second) = (&Key::ec(), &Key::ec());
+    let first = &Key::ec();
+    let second = &Key::ec();
     publish(&lab, first, "one");
     lab.initialise();
     lab.run();
@@ -190,7 +191,8 @@ fn one_of_fifty_concurrent_assertion_uses_succeeds() {
     let mut lab = Lab::start();
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
     let request = request(&lab).assertion(&assertion).http();
-    let (address, barrier) = (lab.public(), Barrier::new(AT_ONCE));
+    let address = lab.public();
+    let barrier = Barrier::new(AT_ONCE);
     let answers: Vec<_> = std::thread::scope(|scope| {
         let send = || {
             barrier.wait();

@@ -34,7 +34,8 @@ fn lab() -> (Lab, Authority, Pair) {
     let variation = Variation { certificates: true, ..Variation::default() };
     let mut lab = Lab::prepare(variation);
     certificate::write(lab.directory());
-    let (authority, pinned) = (Authority::new("clients"), self_signed());
+    let authority = Authority::new("clients");
+    let pinned = self_signed();
     let put = |name: &str, text: &str| std::fs::write(lab.directory().join(name), text).unwrap();
     put("clients-ca.pem", &authority.pem);
     put("pinned.pem", &pinned.certificate.pem());

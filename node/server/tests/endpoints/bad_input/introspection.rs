@@ -28,7 +28,8 @@ fn invalid_or_foreign_tokens_are_only_inactive() {
 #[test]
 fn a_living_token_is_active_until_it_is_revoked_or_expires() {
     let lab = Lab::start();
-    let (kept, revoked) = (lab.issued(), lab.issued());
+    let kept = lab.issued();
+    let revoked = lab.issued();
     let ask = |token: &str| lab.send(&lab.introspect(token)).json;
     for token in [&kept, &revoked] {
         let answer = ask(token);

@@ -128,7 +128,9 @@ fn logouts_sharing_a_jti_are_not_replays() {
 #[test]
 fn a_late_logout_ends_only_the_logins_before_it() {
     let lab = running();
-    let (none, unnamed, other) = (json!({}), json!({"sid": null}), json!({"sid": "other"}));
+    let none = json!({});
+    let unnamed = json!({"sid": null});
+    let other = json!({"sid": "other"});
     // The changes of the logout token, of the earlier login and of the later one.
     let cases = [
         ("every session", &unnamed, &none, &other),

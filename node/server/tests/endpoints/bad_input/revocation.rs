@@ -41,7 +41,8 @@ fn failed_revocation_leaves_the_token_active() {
 #[test]
 fn a_revocation_stands_over_a_restart_and_a_repetition() {
     let mut lab = Lab::start();
-    let (token, other) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let other = lab.issued();
     for _ in 0..2 {
         assert_eq!(lab.send(&lab.revoke(&token)).status, 200);
         assert_eq!(lab.send(&lab.introspect(&token)).body, r#"{"active":false}"#);
@@ -75,7 +76,8 @@ fn revocation_tolerates_white_space_and_scheme_prefix() {
 #[test]
 fn a_token_under_an_unknown_key_ends_if_the_region_has_recorded_it() {
     let lab = Lab::start();
-    let (token, other) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let other = lab.issued();
     let signed = |changes: &Value| {
         let jwt = Jwt { header: header_of(&token), payload: payload_of(&token) };
         jwt.header("kid", "unknown").with(changes).sign_as("ES256", &lab.keys.unknown_es)

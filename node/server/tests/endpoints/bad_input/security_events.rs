@@ -85,7 +85,8 @@ fn a_revoked_session_ends_alone_unless_it_is_all_or_unknown() {
         (r#"{ audience = ["stream"], session_ids = false }"#, "a hash", false),
     ] {
         let lab = running(table);
-        let (first, grace) = (login(&lab, "ada", 60), login(&lab, "grace", 60));
+        let first = login(&lab, "ada", 60);
+        let grace = login(&lab, "grace", 60);
         let second = Session::begin(&lab, "ada", 60, &json!({"sid": "second"}));
         let session = json!({"format": "opaque", "id": id});
         let subject = json!({"format": "complex", "user": user(&lab, "ada"), "session": session});
@@ -101,7 +102,8 @@ fn no_time_keeps_a_user_from_logging_in_again() {
     let now = lab.now();
     let times = [now, now * 1_000, now + DAY, (now + DAY) * 1_000, 0, u64::MAX].map(Value::from);
     let events = times.into_iter().chain([json!("now"), json!(-1), Value::Null]).map(|time| {
-        let (name, members) = (time.to_string(), json!({"event_timestamp": time}));
+        let name = time.to_string();
+        let members = json!({"event_timestamp": time});
         let before = login(&lab, &name, 60);
         let event = event(&lab, "caep/event-type/credential-change", &user(&lab, &name), &members);
         accept(&lab, &event);
@@ -125,7 +127,9 @@ fn no_time_keeps_a_user_from_logging_in_again() {
 #[test]
 fn a_disabled_account_is_blocked_until_it_is_enabled() {
     let mut lab = running(STRICT);
-    let (now, earlier, later) = (lab.now(), login(&lab, "ada", 60), login(&lab, "ada", 0));
+    let now = lab.now();
+    let earlier = login(&lab, "ada", 60);
+    let later = login(&lab, "ada", 0);
     let disabled = dated(&lab, DISABLED, "ada", now - 30);
     accept(&lab, &disabled);
     assert_eq!([earlier.lives(&lab), later.lives(&lab)], [[false; 2]; 2]);
@@ -143,7 +147,8 @@ fn a_disabled_account_is_blocked_until_it_is_enabled() {
 #[test]
 fn the_time_of_account_events_decides_and_not_their_order() {
     let lab = running(STRICT);
-    let (now, ada) = (lab.now(), login(&lab, "ada", 0));
+    let now = lab.now();
+    let ada = login(&lab, "ada", 0);
     accept(&lab, &dated(&lab, ENABLED, "ada", now - 20));
     for age in [30, 30 * DAY] {
         accept(&lab, &dated(&lab, DISABLED, "ada", now - age));
@@ -167,7 +172,9 @@ fn the_time_of_account_events_decides_and_not_their_order() {
 #[test]
 fn an_event_that_cannot_be_carried_out_is_refused_with_its_remedy() {
     let lab = running(STRICT);
-    let (now, ada, grace) = (lab.now(), login(&lab, "ada", 500 * DAY), login(&lab, "grace", 60));
+    let now = lab.now();
+    let ada = login(&lab, "ada", 500 * DAY);
+    let grace = login(&lab, "grace", 60);
     let good = || dated(&lab, DISABLED, "ada", now);
     let about = |subject: Value| good().claim("sub_id", subject);
     let both = event(&lab, DISABLED, &user(&lab, "ada"), &json!({"subject": user(&lab, "grace")}));
@@ -205,7 +212,8 @@ fn an_event_that_cannot_be_carried_out_is_refused_with_its_remedy() {
 #[test]
 fn a_transmitter_speaks_only_of_the_users_of_its_upstream() {
     let lab = running(STRICT);
-    let (ada, partner) = (login(&lab, "ada", 60), lab.provider("/partner"));
+    let ada = login(&lab, "ada", 60);
+    let partner = lab.provider("/partner");
     let send = |event: Jwt| lab.send(&request(&event.sign(&lab.keys.partner_es)));
     let event = || dated(&lab, DISABLED, "ada", lab.now());
     let forged = send(event());
@@ -272,7 +280,9 @@ fn verifications_and_unknown_events_are_acknowledged_and_counted() {
 #[test]
 fn the_token_of_a_global_revocation_ends_the_logins_of_one_user() {
     let lab = running(STRICT);
-    let (now, ada, grace) = (lab.now(), login(&lab, "ada", 60), login(&lab, "grace", 60));
+    let now = lab.now();
+    let ada = login(&lab, "ada", 60);
+    let grace = login(&lab, "grace", 60);
     let token = |changes: Value| {
         let header = json!({"alg": "ES256", "typ": "global-token-revocation+jwt", "kid": "es"});
         let payload = json!({

@@ -158,7 +158,8 @@ fn keys_of_lists_and_grants_have_their_own_sets_and_leave_the_first_on_request()
 #[test]
 fn revocation_appears_in_feed_and_list() {
     let lab = Lab::start();
-    let (token, other) = (lab.issued(), lab.issued());
+    let token = lab.issued();
+    let other = lab.issued();
     let (path, uri, index) = reference(&token);
     let (_, _, untouched) = reference(&other);
     let before = HttpRequest::new("GET", &path).send(lab.public());

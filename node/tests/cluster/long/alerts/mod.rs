@@ -276,7 +276,8 @@ impl Drill {
 
     /// Two regions revoke the key for status lists of a third one, which has lost its key store.
     fn revoke_irreplaceable_key(&mut self) {
-        let (sites, region) = (&self.world.lab.sites, REGIONS[HOME].name);
+        let sites = &self.world.lab.sites;
+        let region = REGIONS[HOME].name;
         let keys = sites[HOME].exequatur(&["--output", "json", "keys", "list"]).done();
         let keys: Vec<Value> = serde_json::from_str(&keys).unwrap();
         let key =
@@ -299,7 +300,8 @@ impl Drill {
     /// The backup is from before the node's last run.
     fn restore_backup(&mut self) {
         let site = &self.world.lab.sites[EXPIRING];
-        let (database, backup) = (site.path("region.db"), site.path("backup.db"));
+        let database = site.path("region.db");
+        let backup = site.path("backup.db");
         for (from, to) in [(&database, &backup), (&backup, &database)] {
             self.lab().stop(EXPIRING);
             fs::copy(from, to).unwrap();
@@ -354,7 +356,8 @@ impl Drill {
         lab.stop(EXPIRING);
         let end = date_time_ymd(1970, 1, 1) + Duration::from_secs(wall_seconds() + 7 * 86_400);
         let shorten = |params: &mut CertificateParams| params.not_after = end;
-        let (site, authority) = (&lab.sites[EXPIRING], &lab.authorities[EXPIRING]);
+        let site = &lab.sites[EXPIRING];
+        let authority = &lab.authorities[EXPIRING];
         authority.sign_after("localhost", shorten).write(site.directory(), "tls");
         authority.sign_after(&site.uri(), shorten).write(site.directory(), "peer");
         lab.edit(EXPIRING, |text| {

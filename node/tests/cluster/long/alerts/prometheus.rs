@@ -71,7 +71,8 @@ impl MetricsSample {
         among: &str,
         expected: &[&str],
     ) -> Result<(), String> {
-        let (rules, series) = (root().join(RULES), self.continued(before));
+        let rules = root().join(RULES);
+        let series = self.continued(before);
         let sample = |name: &&str| format!("{{ labels: '{{alertname=\"{name}\"}}', value: 1 }}");
         let samples = expected.iter().map(sample).collect::<Vec<_>>().join(", ");
         let test = format!(

@@ -27,7 +27,9 @@ fn each_host_and_each_address_of_a_name_is_tried_and_proves_its_own_name() {
     let mut machines = Machines::start(&server.url(), 1);
     machines.wait_for_first_anchor();
     machines.world.lab.stop(0);
-    let (authority, data, port) = (Authority::new("db"), server.data(), server.address().port());
+    let authority = Authority::new("db");
+    let data = server.data();
+    let port = server.address().port();
     authority.sign("db.example").write(&data, "tls");
     chown(data.join("tls.key"), Some(data.metadata().unwrap().uid()), None).unwrap();
     set(&server, "ssl_cert_file = 'tls.pem'");
@@ -83,7 +85,8 @@ struct Vault {
 impl Vault {
     /// Starts it with the role of the documentation.
     fn start(server: &PostgresServer) -> Self {
-        let (address, directory) = (free_port().unwrap().to_string(), tempfile::tempdir().unwrap());
+        let address = free_port().unwrap().to_string();
+        let directory = tempfile::tempdir().unwrap();
         let mut command = Command::new(programs::vault());
         command.args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root"]);
         command.arg(format!("-dev-listen-address={address}")).current_dir(&directory);
@@ -141,7 +144,8 @@ mod interop {
         let vault = Vault::start(&server);
         let [first, _] = vault.lease();
         // The lab writes the text between the quotes of `url`.
-        let (address, files) = (server.address(), vault.directory.path().display());
+        let address = server.address();
+        let files = vault.directory.path().display();
         let store = format!(
             "postgres://{address}/postgres\"\nuser_file = \"{files}/username\"\n\
              password_file = \"{files}/password"

@@ -30,7 +30,8 @@ fn only(region: &ReplicatedRegion, event: &str) -> Value {
 fn a_node_that_died_with_the_primary_records_the_loss_and_continues() {
     let mut region = ReplicatedRegion::start(1, "");
     let (_, spent) = region.world.exchange_and_keep(0, "ada");
-    let (standby, from) = (region.lagging_standby(), wall_seconds());
+    let standby = region.lagging_standby();
+    let from = wall_seconds();
     let lost = ["grace", "joan"].map(|person| region.world.exchange(0, person));
     region.refresh(0, &spent);
     region.wait_for_anchor(0);
@@ -42,7 +43,8 @@ fn a_node_that_died_with_the_primary_records_the_loss_and_continues() {
     region.assert_issues(0);
     lost.iter().for_each(|token| region.wait_until_ended(token));
     assert_eq!(region.try_refresh(0, &spent).error_id(), "refresh_token_unacceptable");
-    let (first, log) = (only(&region, "log_continued"), region.first_log(0));
+    let first = only(&region, "log_continued");
+    let log = region.first_log(0);
     assert_eq!(
         (&first["predecessor"], &first["cause"]),
         (&log.as_str().into(), &"failover".into())
@@ -106,7 +108,8 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
     region.world.lab.kill(2);
     region.fail_over(standby);
 
-    let (recorded, log) = (only(&region, "records_lost"), region.first_log(2));
+    let recorded = only(&region, "records_lost");
+    let log = region.first_log(2);
     assert!(recorded["of_log"] == log.as_str() && recorded["lost_records"].as_u64() >= Some(1));
     region.wait_until_ended(&lost);
     assert_eq!(region.try_refresh(1, &spent).error_id(), "refresh_token_unacceptable");
@@ -251,12 +254,14 @@ fn truncation_cannot_disguise_a_changed_record() {
         region.world.lab.stop(0);
         let records = region.primary.query("SELECT size - 1 FROM audit_log").unwrap();
         let forged = seal(b"{}".to_vec(), None, &Salts { record: [0; 32], personal: [0; 32] });
-        let (all, mut edge) = (vec![&forged; records.parse().unwrap()], Frontier::empty());
+        let all = vec![&forged; records.parse().unwrap()];
+        let mut edge = Frontier::empty();
         all.iter().for_each(|record| edge.push(record.leaf));
         let bytes = |bytes: &[u8]| format!("'\\x{}'", hex::encode(bytes));
-        let (entries, times) =
-            (bytes(&write_entries(&all).unwrap()), bytes(&vec![0; 8 * all.len()]));
-        let (tip, edge) = (tip(&edge), bytes(&edge.to_bytes()));
+        let entries = bytes(&write_entries(&all).unwrap());
+        let times = bytes(&vec![0; 8 * all.len()]);
+        let tip = tip(&edge);
+        let edge = bytes(&edge.to_bytes());
         let rewrite = format!(
             "DELETE FROM audit_segment WHERE first_seq > 0; UPDATE audit_segment SET \
              records = {records}, tip = {tip}, entries = {entries}, times = {times}, \

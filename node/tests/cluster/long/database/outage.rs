@@ -236,7 +236,8 @@ fn end_sessions(server: &PostgresServer) {
 fn machines_serve_reads_without_the_database() {
     let server = PostgresServer::start_primary().unwrap();
     let region = BalancedRegion::start([&server.url(); 3], None);
-    let (token, stored) = (region.token(ORDERS), region.token(FILES));
+    let token = region.token(ORDERS);
+    let stored = region.token(FILES);
     server.crash().unwrap();
     region.machines.iter().for_each(|it| region.wait_for_refusal(*it, "audit_unavailable"));
     region.keeps_reading(&token, "audit_log");
@@ -271,7 +272,8 @@ fn machines_serve_reads_with_a_silent_database() {
     way.set_delay(std::time::Duration::MAX);
     std::thread::scope(|scope| {
         for machine in region.machines {
-            let (address, login) = (region.public(machine), region.login("ada"));
+            let address = region.public(machine);
+            let login = region.login("ada");
             let form = [&exchange_of(&login)[..], &[("resource", ORDERS)]].concat();
             let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
             let mut curl = request(address, &region.authority, "/token", &["--data", &body]);
@@ -290,7 +292,8 @@ fn machines_serve_reads_with_halted_audit_logs() {
     let mut standby = primary.start_standby().unwrap();
     let name = Relay::start(primary.address()).unwrap();
     let mut region = BalancedRegion::start([&url_at(name.address()); 3], None);
-    let (lab, first) = (&region.world.lab, region.machines[0]);
+    let lab = &region.world.lab;
+    let first = region.machines[0];
     lab.edit(first, |text| format!("{text}\n[audit]\non_loss = \"halt\"\n"));
     lab.apply(first);
     let token = region.token(ORDERS);
@@ -343,7 +346,8 @@ fn a_machine_that_cannot_issue_leaves_rotation_only_while_another_one_can() {
     let way = Relay::start(server.address()).unwrap();
     let urls = [&server.url(), &server.url(), &url_at(way.address())];
     let mut region = BalancedRegion::start(urls.map(String::as_str), None);
-    let ([first, second, cut_off], token) = (region.machines, region.token(ORDERS));
+    let [first, second, cut_off] = region.machines;
+    let token = region.token(ORDERS);
     way.move_to(free_port().unwrap());
     end_sessions(&server);
     region.wait_for_refusal(cut_off, "audit_unavailable");
@@ -376,7 +380,8 @@ fn the_only_machine_serves_keys_and_lists_without_the_database() {
     let server = PostgresServer::start_primary().unwrap();
     let mut world = World::single_region(&server.url());
     world.lab.start(0);
-    let (issued, node) = (world.exchange(0, "ada"), world.lab.addresses(0));
+    let issued = world.exchange(0, "ada");
+    let node = world.lab.addresses(0);
     server.crash().unwrap();
     let readiness = wait_for("an unknown view", || {
         Some(node.readiness()).filter(|it| it.body.contains("neither issued nor introspected"))

@@ -56,8 +56,8 @@ impl Pooler {
         let (_, settings) = PAGE.split_once("; /etc/pgbouncer/pgbouncer.ini\n").unwrap();
         let (settings, _) = settings.split_once("```").unwrap();
         let settings = settings.replace("= session", &format!("= {mode}"));
-        let (Self { address, server, .. }, file) =
-            (self, self.directory.path().join("pgbouncer.ini"));
+        let Self { address, server, .. } = self;
+        let file = self.directory.path().join("pgbouncer.ini");
         let text = format!(
             "[databases]\npostgres = host={} port={} user=exequatur\n{settings}\
              listen_addr = {}\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n\

@@ -129,9 +129,11 @@ fn machines_choose_the_newer_of_two_primaries() {
 #[test]
 fn a_node_starts_while_the_first_host_is_read_only_or_down() {
     let (primary, standby) = pair();
-    let (first, second) = (standby.address(), primary.address());
+    let first = standby.address();
+    let second = primary.address();
     let mut machines = Machines::start(&url_with(first, second), 1);
-    let (hosts, ports) = ([first.ip(), second.ip()], [first.port(), second.port()]);
+    let hosts = [first.ip(), second.ip()];
+    let ports = [first.port(), second.port()];
     let as_parameters = format!(
         "postgres:///postgres?user=exequatur&host={},{}&port={},{}",
         hosts[0], hosts[1], ports[0], ports[1]
@@ -167,13 +169,16 @@ fn a_failover_to_a_synchronous_standby_under_load_loses_nothing() {
     let revoked = machines.world.exchange(0, "grace");
     assert_eq!(machines.world.revoke_until_acknowledged(0, &revoked.token).status, 200);
 
-    let (subject, got, stop) = (machines.subject_token(), Mutex::default(), AtomicBool::new(false));
+    let subject = machines.subject_token();
+    let got = Mutex::default();
+    let stop = AtomicBool::new(false);
     let got: &Mutex<Vec<_>> = &got;
     thread::scope(|clients| {
         let _stop = StopOnDrop(&stop);
         for machine in 0..3 {
             let address = machines.world.lab.sites[machine].public();
-            let (form, stop) = (exchange_of(&subject), &stop);
+            let form = exchange_of(&subject);
+            let stop = &stop;
             clients.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let answer = post(&address, "/token", &form).unwrap();

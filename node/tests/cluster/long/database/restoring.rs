@@ -20,7 +20,8 @@ fn two_failovers_to_standbys_that_lag_lose_nothing() {
     let issued = [0, 1, 2].map(|machine| region.world.exchange(machine, "grace"));
     let (_, successor) = region.refresh(1, &spent);
     let (refreshed, newest) = region.refresh(2, &successor);
-    let (revoked, of_joan) = (region.world.exchange(0, "ida"), region.world.exchange(1, "joan"));
+    let revoked = region.world.exchange(0, "ida");
+    let of_joan = region.world.exchange(1, "joan");
     assert_eq!(region.world.revoke_until_acknowledged(2, &revoked.token).status, 200);
     region.world.operate(0, "joan", &OF_PERSON).done();
     (0..3).for_each(|machine| region.wait_for_anchor(machine));

@@ -63,8 +63,8 @@ impl Scene {
         until: &str,
         meanwhile: impl FnOnce(),
     ) -> Value {
-        let (site, url) =
-            (&self.world.lab.sites[HOME], format!("http://{}/orders?x=1", gateway.address));
+        let site = &self.world.lab.sites[HOME];
+        let url = format!("http://{}/orders?x=1", gateway.address);
         // A refused drill has no effect.
         wait_until("room for the drill", || {
             site.exequatur(&[&start(&url)[..], options, &["--dry-run"]].concat()).code == Some(0)
@@ -132,7 +132,8 @@ mod interop {
 }
 
 fn require_failover_of(names: &[&'static str]) {
-    let (mut scene, home) = (Scene::new(), REGIONS[HOME].name);
+    let mut scene = Scene::new();
+    let home = REGIONS[HOME].name;
     let gateways: Vec<_> = names.iter().map(|name| scene.gateway(name, Some(STAND_IN))).collect();
     let plain: Vec<_> = names.iter().map(|name| scene.gateway(name, None)).collect();
     let before = scene.token(HOME);
@@ -219,7 +220,8 @@ fn a_drill_passes_only_if_the_gateway_follows() {
 #[test]
 fn no_drill_begins_with_a_probe_that_proves_nothing() {
     let scene = Scene::new();
-    let (gateway, site) = (scene.gateway("nginx", Some(STAND_IN)), &scene.world.lab.sites[HOME]);
+    let gateway = scene.gateway("nginx", Some(STAND_IN));
+    let site = &scene.world.lab.sites[HOME];
     gateway.serves(&scene.token(HOME), &scene.service);
     let at = |path: &str| format!("http://{}{path}", gateway.address);
     let wrong = SECRET.replace('A', "Z");

@@ -87,7 +87,8 @@ impl Region {
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let mut nonce = String::new();
         retry(path, || {
-            let (mut curl, url) = (Command::new("curl"), format!("{}{path}", self.issuer));
+            let mut curl = Command::new("curl");
+            let url = format!("{}{path}", self.issuer);
             curl.args(["--disable", "--silent", "--show-error", "--http1.1", "--include"]);
             curl.args(["--cacert", &self.authority, "--user", &format!("{CLIENT}:{SECRET}")]);
             curl.args(["--data-raw", &form, &url]);

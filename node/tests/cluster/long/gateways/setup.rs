@@ -25,14 +25,16 @@ fn outage(start: Duration, successes: &[Duration]) -> f64 {
 #[test]
 fn service_is_served_in_the_drill_and_after_a_loss() {
     let (mut tutorial, failures) = Tutorial::set_up();
-    let (host, service) = (tutorial.host, start_service());
+    let host = tutorial.host;
+    let service = start_service();
     let recipe = Recipe::without_tls(
         [HOME, STAND_IN].map(|port| (host, port).into()),
         CREDENTIALS,
         &service,
     );
     let gateway = Gateway::start("nginx", recipe);
-    let (address, now) = (gateway.address, || SystemClock::start().moment().boottime);
+    let address = gateway.address;
+    let now = || SystemClock::start().moment().boottime;
     // The client keeps its token until the gateway refuses it.
     let mut token = String::new();
     let mut call = move || {
@@ -46,14 +48,16 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     };
     wait_until("the service", || call().is_some());
 
-    let (client, start) = (Load::start(call.clone()), now());
+    let client = Load::start(call.clone());
+    let start = now();
     let report = tutorial.run_drill();
     let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
     let in_drill = outage(start, &successes);
 
     wait_until("the service", || call().is_some());
     drop(tutorial.jobs.remove(&tutorial.path("eu")).unwrap());
-    let (client, start) = (Load::start(call.clone()), now());
+    let client = Load::start(call.clone());
+    let start = now();
     // The tutorial's region fails over by itself.
     wait_until("the service", || call().is_some());
     let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();

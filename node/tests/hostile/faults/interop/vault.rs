@@ -76,8 +76,8 @@ fn recovers(lab: &Lab) -> String {
 
 #[test]
 fn the_commands_of_the_guide_lead_to_a_region() {
-    let (vault, page) =
-        (Vault::start_empty(1), fs::read_to_string(root().join("node/docs/vault.md")).unwrap());
+    let vault = Vault::start_empty(1);
+    let page = fs::read_to_string(root().join("node/docs/vault.md")).unwrap();
     fs::copy(root().join("node/packaging/vault-policy.hcl"), vault.path("vault-policy.hcl"))
         .unwrap();
     fs::copy(vault.ca_file(), vault.path("vault-ca.pem")).unwrap();
@@ -106,7 +106,8 @@ fn the_commands_of_the_guide_lead_to_a_region() {
 #[test]
 fn a_sealed_vault_stops_only_issuing() {
     let (vault, lab, _node) = start();
-    let [kept, revoked] = [token(&lab), token(&lab)];
+    let kept = token(&lab);
+    let revoked = token(&lab);
     vault.seal().unwrap();
     reports(&lab, "Vault is sealed");
     assert_eq!(outcome(&lab.send(&exchange(&lab))), (503, "signing_unavailable"));
@@ -141,7 +142,8 @@ fn a_new_key_is_published_before_it_signs() {
 #[test]
 fn a_snapshot_does_not_bring_a_revoked_key_back() {
     let (vault, lab, mut node) = start();
-    let (stolen, path) = (token(&lab), vault.key_paths("access_token").remove(0));
+    let stolen = token(&lab);
+    let path = vault.key_paths("access_token").remove(0);
     let is_destroyed = || !vault.key_paths("access_token").contains(&path);
     vault.run("vault operator raft snapshot save snapshot");
     succeed(&lab, &["keys", "revoke", "--", &kid(&stolen)]);
@@ -229,7 +231,8 @@ fn a_planted_exportable_key_is_reported_and_stops_nothing() {
 #[test]
 fn a_region_that_has_lost_its_identity_moves_to_a_new_mount() {
     let (vault, lab, mut node) = start();
-    let (before, backup) = (token(&lab), back_up(&lab));
+    let before = token(&lab);
+    let backup = back_up(&lab);
     vault.delete(&vault.key_paths("identity")[0]);
     assert!(refused_init(&lab).contains("identity key"));
     node.terminate();

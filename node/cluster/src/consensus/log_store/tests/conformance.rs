@@ -46,7 +46,8 @@ impl RaftStateMachine<TypeConfig> for LenientStateMachine {
         let mut next = applied.map_or(0, |id| id.index + 1);
         let mut without_gaps = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
-            let (term, index) = (entry.log_id.committed_leader_id().term, entry.log_id.index);
+            let term = entry.log_id.committed_leader_id().term;
+            let index = entry.log_id.index;
             without_gaps.extend((next..index).map(|missing| Ok((blank(term, missing), None))));
             without_gaps.push(Ok((entry, responder)));
             next = index + 1;

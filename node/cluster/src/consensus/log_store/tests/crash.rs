@@ -92,7 +92,8 @@ impl Run {
         match step {
             Step::Append { entries, new_term } => {
                 model.term += u64::from(*new_term);
-                let (term, next) = (model.term, model.next());
+                let term = model.term;
+                let next = model.next();
                 let new: Vec<_> = (next..next + entries).map(|i| revoke(term, i, 5)).collect();
                 model.entries.extend(new.clone());
                 let (done, answer) = TypeConfig::oneshot();

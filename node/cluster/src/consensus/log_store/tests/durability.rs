@@ -391,7 +391,8 @@ async fn concurrent_readers_see_a_consistent_log() {
         }
         assert!(most > 0);
     });
-    let (mut next, mut purged) = (0, 0);
+    let mut next = 0;
+    let mut purged = 0;
     for term in 1..200 {
         // Write 40 KiB at a time, so that durable entries are removed from memory repeatedly.
         let entries = (next..next + 300).map(|index| revoke(term, index, 5)).collect();

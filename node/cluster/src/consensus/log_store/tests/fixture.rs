@@ -127,7 +127,8 @@ pub(crate) async fn bytes_of(snapshot: &SnapshotFile) -> io::Result<Bytes> {
 /// Sends a snapshot to another node in parts, and returns what that node has received.
 pub(crate) async fn sent(snapshot: &SnapshotFile, to: &Snapshots) -> io::Result<SnapshotFile> {
     let name = to.name_incoming();
-    let (bytes, mut at) = (bytes_of(snapshot).await?, 0);
+    let bytes = bytes_of(snapshot).await?;
+    let mut at = 0;
     for part in bytes.chunks(100) {
         to.receive(Arc::clone(&name), at, Bytes::copy_from_slice(part)).await?;
         at += part.len() as u64;

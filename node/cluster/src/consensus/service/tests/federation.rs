@@ -254,7 +254,8 @@ pub(super) fn raft_id(number: u64) -> RaftId {
 async fn start(node: TestNode, listener: TcpListener, proxy: Proxy, heartbeat_ms: u64) -> Member {
     let id: NodeId = node.id;
     let network = Network::new(id, node.dialer());
-    let (forwarder, followers) = (network.forwarder(), network.followers());
+    let forwarder = network.forwarder();
+    let followers = network.followers();
     let machine = Machine::default();
     let log = MemoryLog::default();
     let durable = log.clone();

@@ -95,7 +95,8 @@ async fn leaderless_node_follows_member_not_known_as_voter() {
     let federation = Federation::start(&[1, 2, 3]).await;
     let old = federation.leader().await;
     federation.write(0).await;
-    let (new, behind) = (old % 3 + 1, (old + 1) % 3 + 1);
+    let new = old % 3 + 1;
+    let behind = (old + 1) % 3 + 1;
     federation.members[&behind].node.local_peer_state.change(|known| {
         known.voters.remove(&node_id(new));
     });

@@ -141,7 +141,8 @@ async fn invalid_entry_sequences_are_refused() {
 #[tokio::test]
 async fn malformed_call_is_refused_and_node_keeps_serving() {
     let federation = waiting().await;
-    let (node, to) = (&federation.members[&2].node, node_id(3));
+    let node = &federation.members[&2].node;
+    let to = node_id(3);
     let good = append(5, 2, &[]).encode_to_vec();
     let large = vec![0; 4 * 1024 * 1024 + 1];
     let none = HeaderMap::new;
@@ -192,7 +193,8 @@ async fn malformed_call_is_refused_and_node_keeps_serving() {
 #[tokio::test]
 async fn large_headers_are_refused_and_any_timeout_is_harmless() {
     let federation = waiting().await;
-    let (node, to) = (&federation.members[&2].node, node_id(3));
+    let node = &federation.members[&2].node;
+    let to = node_id(3);
     let good = || framed(false, &append(5, 2, &[]).encode_to_vec());
     let with = |name: &'static str, value: &str| {
         let mut headers = HeaderMap::new();

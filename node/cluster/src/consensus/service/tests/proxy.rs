@@ -51,7 +51,8 @@ impl Proxy {
             let mut connections = JoinSet::new();
             loop {
                 let (near, _) = listener.accept().await.unwrap();
-                let (paths, mut breaks) = (paths.clone(), breaks.clone());
+                let paths = paths.clone();
+                let mut breaks = breaks.clone();
                 let count = Arc::clone(&count);
                 breaks.borrow_and_update();
                 connections.spawn(async move {

@@ -206,7 +206,8 @@ async fn invalid_snapshot_chunks_are_refused() {
 #[tokio::test]
 async fn new_snapshot_replaces_a_partial_one() {
     let federation = Federation::start(&[1]).await;
-    let (one, other) = (b"a snapshot in pieces", b"another one in piece");
+    let one = b"a snapshot in pieces";
+    let other = b"another one in piece";
     let mut first = Call::begin(&federation, offer(one)).await;
     first.received().await;
     first.send(0, &one[..5]).await;

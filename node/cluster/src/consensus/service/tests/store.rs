@@ -39,7 +39,8 @@ pub(super) fn snapshots() -> Snapshots {
 /// Returns a snapshot with these bytes, which need not be a ledger's. Their SHA-256 is in place of
 /// the ledger's digest.
 async fn snapshot_of(bytes: Bytes) -> SnapshotFile {
-    let (snapshots, digest) = (snapshots(), FixedBytes(sha256(&bytes)));
+    let snapshots = snapshots();
+    let digest = FixedBytes(sha256(&bytes));
     let name = snapshots.name_incoming();
     snapshots.receive(Arc::clone(&name), 0, bytes).await.unwrap();
     snapshots

@@ -46,7 +46,8 @@ async fn ten_thousand_streams_on_one_connection_harm_that_connection_alone() {
         let _cut = write.write_all(&flood).await;
         let _cut = write.flush().await;
     };
-    let (mut answers, mut resets) = (0_u32, 0_u32);
+    let mut answers = 0_u32;
+    let mut resets = 0_u32;
     // Read until the server closes the connection. Its GOAWAY frame may be lost, together with data
     // that the server has not read.
     let reading = async {

@@ -72,9 +72,11 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     let received = lab.token(RELAY).await;
     let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
     let drills = Arc::new(Drills::new(Arc::clone(&time)));
-    let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), FixedBytes([0; 32]));
+    let keys = Arc::clone(lab.facade.issuer.keys());
+    let policy = FixedBytes([0; 32]);
     // By a ledger without entries, no region may issue tokens.
-    let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
+    let ledger = SharedLedger::empty();
+    let region = RegionNumber::FIRST;
     let gate = IssuanceGate::for_member(ledger, region, keys, policy, time, Arc::clone(&drills));
     lab.facade_mut().issuance_gate = gate;
     let plan = DrillPlan {
@@ -122,7 +124,8 @@ async fn predicted_interruptions_are_counted_during_a_drill() {
     for interruption in Interruption::ALL {
         assert!(!interruption.affected(&lab.facade.policy).is_empty(), "{interruption:?}");
     }
-    let (global, border_grant) = (lab.provider_token("drill"), grant(TYP_BORDER_GRANT));
+    let global = lab.provider_token("drill");
+    let border_grant = grant(TYP_BORDER_GRANT);
     let refresh =
         [("grant_type", GRANT_REFRESH_TOKEN), ("refresh_token", "one"), ("resource", ORDERS)];
     let cases: [(&[(&str, &str)], Interruption); 5] = [

@@ -74,7 +74,8 @@ async fn a_new_revision_refills_no_rate_limit() {
 async fn a_request_that_was_routed_before_a_revision_is_decided_by_it() {
     let mut lab = Lab::start().await;
     lab.confirm();
-    let (routed, mut without) = (Arc::clone(&lab.facade), policy());
+    let routed = Arc::clone(&lab.facade);
+    let mut without = policy();
     without.clients.remove(&ClientId::new("gateway"));
     lab.install(without, None);
     let _latest = std::mem::replace(&mut lab.facade, routed);
