@@ -4,6 +4,7 @@
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
+.PHONY: ci version sign push announce mutants
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
@@ -23,7 +24,8 @@ test-long: ## the slow tests of real processes: before a release, and when CONTR
 	.ci/test.sh --long $(ARGS)
 
 check: ## the read-only gate: format, lints, tidy, documentation, dependencies, scripts
-	.ci/install.sh shellcheck nextest deny
+	.ci/install.sh rust-linters shellcheck nextest deny interpreters go
+	.ci/version.py
 	cargo fmt --all --check
 	cargo fmt --check --manifest-path sim/fuzz/Cargo.toml
 	cargo lint
@@ -32,7 +34,11 @@ check: ## the read-only gate: format, lints, tidy, documentation, dependencies, 
 	@# Advisories are not judged here: their database cannot be reached from every machine.
 	cargo deny --locked check bans licenses sources
 	shellcheck .ci/run .ci/*.sh findings/*.sh
+	target/go/bin/go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 	.ci/lint-sdk.sh
+
+ci: ## `make check` and `make test`, with the settings for a clean clone
+	.ci/run
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all
@@ -53,6 +59,15 @@ cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
 
+version: ## writes VERSION=1.2.3 into Cargo.toml, and into its copies in manifests and pages
+	.ci/version.py "$(VERSION)"
+
+sign: ## signs the checksums in target/packages; this and the next two are for the workflow of a tag
+push: ## pushes the image and the chart to REGISTRY, and signs both
+announce: ## creates the release on GitHub, with the files in target/packages
+sign push announce:
+	@.ci/publish.sh $@
+
 sdk: ## only the SDK, for Python, TypeScript, Java and Go, in target/packages
 	.ci/sdk.sh
 
@@ -65,6 +80,9 @@ keep-release: ## keeps a region of this release, which later programs must open;
 
 fuzz: ## every fuzz target for one minute (needs a nightly toolchain)
 	.ci/fuzz.sh
+
+mutants: ## changes the code that verifies tokens in 200 places, and checks that a test notices each change
+	.ci/mutants.sh $(ARGS)
 
 sim-campaign: ## simulated worlds under faults, SEEDS=1..10000 WORLD=faults DURATION=120; it continues where it was interrupted
 	cargo build --profile sim -p exequatur-sim

@@ -8,8 +8,10 @@
 # - hsms: what the modules of .ci/hsms.sh need
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
+# - publish: Buildah, and cosign and Helm from conda-forge in target/publish
+# - rust-linters: rustfmt and Clippy
 # - shellcheck: the linter of the scripts in .ci
-# - nextest, deny, fuzz: cargo subcommands
+# - nextest, deny, fuzz, mutants: cargo subcommands
 # - python: .venv with the pinned packages of node/tests/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - previous-release: the program of the previous release in target/previous, for `make test-long`
@@ -30,6 +32,7 @@ declare -rA GO_SHA256=(
     [arm64]=02b36b6787b3ac767668f630e2998df45a3b1f9ffee08d1bf3ef6487cd658d99
 )
 readonly VAULT=2.0.1
+readonly HELM=kubernetes-helm==3.19.0
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
 # Ends the wait for an apt that hangs.
 readonly APT_WAIT_SECONDS=1800
@@ -168,7 +171,17 @@ install_release_tests() {
     command -v mmdebstrap >/dev/null || missing+=(mmdebstrap)
     command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
     apt_install "${missing[@]}"
-    install_from_conda target/helm kubernetes-helm==3.19.0
+    install_from_conda target/helm "$HELM"
+}
+
+install_publish() {
+    command -v buildah >/dev/null || apt_install buildah
+    install_from_conda target/publish cosign==3.0.4 "$HELM"
+}
+
+install_rust_linters() {
+    cargo fmt --version &>/dev/null && cargo clippy --version &>/dev/null && return
+    rustup component add rustfmt clippy
 }
 
 install_shellcheck() {
@@ -324,10 +337,13 @@ for what in "$@"; do
         kryoptic) install_kryoptic ;;
         release) install_release ;;
         release-tests) install_release_tests ;;
+        publish) install_publish ;;
+        rust-linters) install_rust_linters ;;
         shellcheck) install_shellcheck ;;
         nextest) install_cargo_subcommand cargo-nextest 0.9.151 0.9.132 ;;
         deny) install_cargo_subcommand cargo-deny 0.20.2 0.19.0 ;;
         fuzz) install_cargo_subcommand cargo-fuzz 0.13.2 ;;
+        mutants) install_cargo_subcommand cargo-mutants 27.1.0 ;;
         python) install_python ;;
         schemathesis) install_venv target/schemathesis schemathesis.txt ;;
         previous-release) .ci/previous-release.sh ;;

@@ -1,0 +1,9 @@
+# Actions are pinned to commits, so they get repairs only through these proposals.
+version: 2
+updates:
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
