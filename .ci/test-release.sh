@@ -11,8 +11,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly PACKAGES=$PWD/target/packages PAGE=node/docs/install.md
 # What the new system needs besides apt: the commands of the page, and jq to read answers.
 readonly INCLUDED=ca-certificates,curl,dbus,jq,sudo,systemd
-# The page updates to this version.
-readonly NEXT=0.2.1
+# The page updates to the next patch release.
+NEXT=$(awk -F '[".]' '/^version = / { print $2 "." $3 "." $4 + 1 }' Cargo.toml)
+readonly NEXT
 
 say() { printf '%s\n' "test-release: $*" >&2; }
 

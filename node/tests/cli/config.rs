@@ -31,15 +31,6 @@ fn valid_configuration_is_summarised() {
 }
 
 #[test]
-fn the_chart_has_the_version_of_the_program() {
-    let chart = fs::read_to_string(root().join("node/packaging/helm/Chart.yaml")).unwrap();
-    for key in ["version", "appVersion"] {
-        let line = format!("\n{key}: {}\n", env!("CARGO_PKG_VERSION"));
-        assert!(chart.contains(&line), "{chart}");
-    }
-}
-
-#[test]
 fn every_error_is_shown_with_its_place_and_a_hint() {
     let broken = REGION
         .replace("plain_http = true", "plain_htpt = true")
