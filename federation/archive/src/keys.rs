@@ -158,7 +158,7 @@ impl Keys {
 
     pub(crate) fn anchored_size(&self, log: &LogPath) -> u64 {
         let sizes = self.anchored.iter().filter(|(of, _)| of == log);
-        sizes.map(|(_, it)| it.records).max().unwrap_or_default()
+        sizes.map(|(_, anchor)| anchor.records).max().unwrap_or_default()
     }
 
     /// Checks that a log has signed a checkpoint, and that enough witnesses have cosigned it: `quorum`,

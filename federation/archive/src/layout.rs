@@ -106,7 +106,7 @@ impl Tile {
             let levels =
                 (has_records && level == 0).then_some(None).into_iter().chain([Some(level)]);
             let tiles =
-                move |index| levels.clone().filter_map(move |it| Self::new(it, index, size));
+                move |index| levels.clone().filter_map(move |level| Self::new(level, index, size));
             indexes.flat_map(tiles).chain(partial)
         })
     }
@@ -164,11 +164,13 @@ impl Tile {
         }
         let records = entries.iter().map(Entry::record);
         let is_thinned = records.clone().any(|record| record.is_none());
-        if is_thinned && (self.width < TILE_WIDTH || records.clone().all(|it| it.is_none())) {
+        if is_thinned && (self.width < TILE_WIDTH || records.clone().all(|record| record.is_none()))
+        {
             return Some(FilePart::Deleted);
         }
-        let bundle =
-            write_bundle(records.map(|it| it.map_or_else(Vec::new, SealedRecord::to_entry)))?;
+        let bundle = write_bundle(
+            records.map(|record| record.map_or_else(Vec::new, SealedRecord::to_entry)),
+        )?;
         let mut file = GzEncoder::new(Vec::new(), Compression::fast());
         let file = file.write_all(&bundle).and_then(|()| file.finish()).ok()?;
         Some(FilePart::Bytes(Self { is_thinned, ..self }, file))

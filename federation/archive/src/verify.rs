@@ -502,7 +502,8 @@ impl Verifier<'_> {
         read: &mut dyn FnMut(ProvenRecord<'_>),
     ) -> Result<LogFindings, Fault> {
         let signed = self.keys.map(|keys| keys.verify(log, note, self.quorum)).transpose()?;
-        let (cosigners, witnesses) = signed.map(|it| (it.times, it.witnesses)).unwrap_or_default();
+        let (cosigners, witnesses) =
+            signed.map(|cosigned| (cosigned.times, cosigned.witnesses)).unwrap_or_default();
         let mut tree = Tree::open(files, log, head)?;
         let mut found = LogFindings {
             path: log.clone(),
