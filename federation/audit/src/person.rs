@@ -251,11 +251,11 @@ impl PersonalData {
         let actor = self.actor.as_ref();
         let subject = [
             Some(PersonName::at_provider(&self.issuer, &self.subject)),
-            guest.map(|it| PersonName::of_guest(&it.home, &it.subject)),
+            guest.map(|guest| PersonName::of_guest(&guest.home, &guest.subject)),
         ];
         let actor = [
-            actor.map(|it| PersonName::at_provider(&it.issuer, &it.subject)),
-            guest.and_then(|it| Some(PersonName::of_guest(&it.home, it.actor.as_ref()?))),
+            actor.map(|actor| PersonName::at_provider(&actor.issuer, &actor.subject)),
+            guest.and_then(|guest| Some(PersonName::of_guest(&guest.home, guest.actor.as_ref()?))),
         ];
         let subject = subject.into_iter().flatten().map(|name| (name, PersonRole::Subject));
         subject.chain(actor.into_iter().flatten().map(|name| (name, PersonRole::Actor)))
