@@ -50,7 +50,8 @@ pub(crate) fn guest(context: &IssueContext<'_>, origin: &Origin) -> Option<Guest
         (Origin::Grant(grant), _) => Some(visitor(&grant.region, &grant.subject)),
         (Origin::Call(call), None) => {
             let subject = call.party.subject()?;
-            let (home, _) = policy.region_issuers.iter().find(|(_, it)| *it == subject.issuer)?;
+            let (home, _) =
+                policy.region_issuers.iter().find(|(_, issuer)| *issuer == subject.issuer)?;
             Some(visitor(home, subject.value))
         }
         (Origin::Call(call), Some((home, host))) => {

@@ -99,22 +99,22 @@ pub fn asserted_client<'policy>(
 ) -> Option<&'policy Client> {
     let upstream = token.issuer().and_then(|issuer| policy.upstreams.get(issuer));
     let clients =
-        || policy.clients.values().filter(|it| named.is_none_or(|id| it.id.as_str() == id));
+        || policy.clients.values().filter(|client| named.is_none_or(|id| client.id.as_str() == id));
     let is_exchanged = |upstream: &Upstream| {
         let audience = elements(token.payload().get("aud").unwrap_or(&Value::Null));
         upstream.profile.is_service(token.payload()) != Ok(true)
-            || audience.iter().any(|it| upstream.audience.iter().any(|ours| it == ours))
+            || audience.iter().any(|named| upstream.audience.iter().any(|ours| named == ours))
     };
     let is_svid = token.issuer().is_none();
-    if clients().any(|it| it.grants.contains(&Grant::TokenExchange))
+    if clients().any(|client| client.grants.contains(&Grant::TokenExchange))
         && upstream.map_or(!is_svid, is_exchanged)
     {
         return None;
     }
     let workloads = clients().filter(|client| client.grants.contains(&Grant::ClientCredentials));
     let workloads = workloads.filter_map(|client| Some((client, client.workload()?)));
-    let own =
-        workloads.filter(|(_, it)| upstream.is_none_or(|upstream| upstream.name == it.upstream));
+    let own = workloads
+        .filter(|(_, workload)| upstream.is_none_or(|upstream| upstream.name == workload.upstream));
     // If none accepts the token, the rehearsal with any of them gives the cause.
     own.min_by_key(|(_, workload)| !workload.accepts(token.payload())).map(|(client, _)| client)
 }
@@ -181,8 +181,8 @@ fn rehearse_own(
 ) -> Result<Authorization, Refusal> {
     let policy = context.policy;
     let client = context.client.client();
-    let token =
-        subject.map_err(|it| refusal::CLIENT_AUTHENTICATION_FAILED.because(it.to_string()))?;
+    let token = subject
+        .map_err(|fault| refusal::CLIENT_AUTHENTICATION_FAILED.because(fault.to_string()))?;
     let client = workload::rehearse(policy, token, client, keys.as_deref(), now)?;
     let asked = precheck(policy, &client, request, None)?;
     decide(asked, GrantInput::Nothing, request_context(context, request))

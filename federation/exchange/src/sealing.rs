@@ -46,7 +46,8 @@ pub(crate) fn seal_for_login(
         }
     };
     let others = numbers(context, others).chain(there);
-    let subject = subject.map(|it| (Identity::from_token(it), login_time(it, context.now)));
+    let subject =
+        subject.map(|admitted| (Identity::from_token(admitted), login_time(admitted, context.now)));
     seal_for_resident(context, subject, acting, login.into_iter().collect(), rule, others)
 }
 

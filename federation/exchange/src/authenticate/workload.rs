@@ -117,7 +117,8 @@ fn admit<'policy>(
     let subject = payload.get("sub").and_then(Value::as_str).unwrap_or_default();
     // Without `iss`, only a subject that names its trust domain says who has issued the token.
     let may = |workload: &Workload| workload.is_spiffe() || payload.contains_key("iss");
-    let found = clients(policy, upstream, subject).find(|(_, it)| may(it) && it.accepts(payload));
+    let found = clients(policy, upstream, subject)
+        .find(|(_, workload)| may(workload) && workload.accepts(payload));
     let found = found.filter(|_| upstream.first_unmet_claim(payload).is_none());
     let (client, workload) = found.ok_or_else(|| {
         let cause = unmet_condition(policy, upstream, subject, payload);
@@ -173,7 +174,8 @@ fn check(
     now: UnixTime,
 ) -> Result<(), Refusal> {
     let AssertionRules { audience, age_max } = &upstream.client_assertion;
-    let is_listed = sole_audience(jws).is_some_and(|sole| audience.iter().any(|it| it == sole));
+    let is_listed =
+        sole_audience(jws).is_some_and(|sole| audience.iter().any(|listed| listed == sole));
     if !is_listed && !audience_fits(jws, policy, workload.audience) {
         let issuer = &policy.issuer;
         let listed = cause::format_names(audience);

@@ -76,7 +76,8 @@ impl Reach {
         if details.is_empty() {
             return Ok(Self::Unrestricted);
         }
-        let is_free = |service: &&Resource| !details.iter().any(|it| concerns(policy, it, service));
+        let is_free =
+            |service: &&Resource| !details.iter().any(|detail| concerns(policy, detail, service));
         let free = policy.resources.values().filter(|_| is_free(&first)).filter(is_free);
         Ok(Self::Only(free.map(|service| service.id.clone()).collect()))
     }
@@ -127,7 +128,8 @@ impl Reach {
 /// Returns whether a detail may be meant for `resource`. An access token or ID token is meant for
 /// several services, and so are its details.
 fn concerns(policy: &RegionPolicy, detail: &Value, resource: &Resource) -> bool {
-    let defines = |service: &Resource| service.details.iter().any(|(it, _)| it == kind(detail));
+    let defines =
+        |service: &Resource| service.details.iter().any(|(defined, _)| defined == kind(detail));
     let is_of_other_service = !defines(resource) && policy.resources.values().any(defines);
     // `locations` says more than the type does. The region's issuer stands for all of its services.
     match detail.get("locations") {
@@ -183,7 +185,8 @@ fn is_located_elsewhere(detail: &Value, resource: &Resource) -> bool {
         url.trim_end_matches('/').to_owned()
     };
     let is_plain = |url: &&str| {
-        url.contains("://") && !["%", "/.", "./", "@", "?", "#"].iter().any(|it| url.contains(it))
+        url.contains("://")
+            && !["%", "/.", "./", "@", "?", "#"].iter().any(|part| url.contains(part))
     };
     let id = normal(&resource.id);
     let is_other = |location: &Value| {

@@ -169,7 +169,7 @@ pub(crate) fn precheck<'policy>(
     }
     let mut targets = request.resource.iter().chain(&request.audience);
     if matches!(subject, RegionalSubject::BorderGrant)
-        && targets.any(|it| is_external_issuer(policy, it))
+        && targets.any(|target| is_external_issuer(policy, target))
     {
         return Err(refusal::SECOND_BORDER.into());
     }
@@ -354,7 +354,7 @@ impl Parent<'_> {
     fn orders<'p>(&self, policy: &'p RegionPolicy) -> impl Iterator<Item = &'p [String]> {
         let own = self.upstream;
         let all = policy.upstreams.values();
-        let all = all.filter(move |it| own.is_none_or(|own| own.issuer == it.issuer));
+        let all = all.filter(move |upstream| own.is_none_or(|own| own.issuer == upstream.issuer));
         all.map(|upstream| upstream.acr_order.as_slice())
     }
 

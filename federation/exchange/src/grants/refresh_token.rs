@@ -45,7 +45,7 @@ pub(crate) fn keeps(
     actor: Option<&AdmittedToken<'_>>,
 ) -> bool {
     let logs_out = !subject.upstream.logout_audience.is_empty()
-        || subject.upstream.transmitter.as_ref().is_some_and(|it| it.session_ids);
+        || subject.upstream.transmitter.as_ref().is_some_and(|transmitter| transmitter.session_ids);
     // Under a stale view, the login may already be revoked.
     let is_known_to_stand = match target {
         TokenTarget::Resource(resource) => {

@@ -31,7 +31,8 @@ pub enum RevokeDecision {
 pub fn bare_token(text: &str) -> &str {
     let is_foreign = |c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_';
     let text = text.trim_matches(is_foreign);
-    let is_scheme = |word: &str| ["bearer", "dpop"].iter().any(|it| word.eq_ignore_ascii_case(it));
+    let is_scheme =
+        |word: &str| ["bearer", "dpop"].iter().any(|scheme| word.eq_ignore_ascii_case(scheme));
     let token = text.split_once(' ').filter(|(word, _)| is_scheme(word));
     token.map_or(text, |(_, token)| token.trim_start_matches(is_foreign))
 }

@@ -50,7 +50,8 @@ impl NotRevocableError {
         }
         let is_elsewhere = match OpaqueOrigin::read(text) {
             Some(origin) => {
-                let is_known = |region| policy.region_numbers.values().any(|it| *it == region);
+                let is_known =
+                    |region| policy.region_numbers.values().any(|number| *number == region);
                 origin != own && is_known(origin.region) && is_known(origin.home)
             }
             // The opaque tokens of a provider have no known form.

@@ -488,7 +488,7 @@ impl RevocationView {
         }
         let cut = cut.map(|cut| (Mode::Cutoff, ended_at(Mode::Cutoff, cut.expires_at)));
         // The time for which a logout is kept does not matter here.
-        let ended = self.ended_login(owner, &target).map(|it| (Mode::Logout(1), it.ended_at));
+        let ended = self.ended_login(owner, &target).map(|login| (Mode::Logout(1), login.ended_at));
         if cut.into_iter().chain(ended).any(|(mode, at)| logged_out(mode, at)) {
             RevocationStatus::LoggedOut
         } else {

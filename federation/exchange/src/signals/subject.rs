@@ -40,9 +40,9 @@ impl<'a> EventSubject<'a> {
             for identifier in user.map(aliases).unwrap_or_default() {
                 agree(&mut found.user, user_id(identifier, upstream, transmitter)?)?;
             }
-            let session =
-                session.filter(|it| transmitter.session_ids && format(it) == Some("opaque"));
-            agree(&mut found.session, session.and_then(|it| text(it, "id")))?;
+            let session = session
+                .filter(|session| transmitter.session_ids && format(session) == Some("opaque"));
+            agree(&mut found.session, session.and_then(|session| text(session, "id")))?;
         }
         found.session = found.session.filter(|id| *id != ALL_SESSIONS);
         Ok(found)
@@ -65,7 +65,8 @@ fn user_id<'a>(
         return Ok(None);
     }
     let issuer = identifier.get("iss").and_then(Value::as_str);
-    let is_own = issuer.is_some_and(|it| it == transmitter.issuer || upstream.is_named(it));
+    let is_own =
+        issuer.is_some_and(|issuer| issuer == transmitter.issuer || upstream.is_named(issuer));
     if format == SubjectFormat::IssSub && !is_own {
         return Err(SignalFault::ForeignSubject);
     }

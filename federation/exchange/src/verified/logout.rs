@@ -304,7 +304,8 @@ fn accept<'policy>(
     let reach = logout_reach(policy, upstream);
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
     let events = payload.get("events").ok_or(LogoutFault::Event)?;
-    let is_listed = events.as_array().is_some_and(|all| all.iter().any(|it| it == LOGGED_OUT));
+    let is_listed =
+        events.as_array().is_some_and(|all| all.iter().any(|event| event == LOGGED_OUT));
     if events.get(LOGGED_OUT).is_none() && !is_listed {
         return Err(LogoutFault::Event);
     }

@@ -28,7 +28,8 @@ fn refusal(world: &World, change: &Value) -> &'static str {
         client_id: None,
         published: world.keys.get(PARTNER).cloned().map(Into::into),
     };
-    authenticate(&world.policy, &credentials, world.now).map_or_else(|it| it.id.as_str(), |_| "")
+    authenticate(&world.policy, &credentials, world.now)
+        .map_or_else(|refusal| refusal.id.as_str(), |_| "")
 }
 
 #[test]

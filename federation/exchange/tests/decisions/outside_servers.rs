@@ -134,7 +134,7 @@ fn with_the_server_as_audience_a_resource_is_a_service_behind_it() {
     let listing = |resources: &[&str]| {
         let mut world = world();
         let rule = world.policy.transfers.get_mut("payroll").unwrap();
-        rule.resources = resources.iter().map(|it| (*it).to_owned()).collect();
+        rule.resources = resources.iter().map(|resource| (*resource).to_owned()).collect();
         world
     };
     for (listed, named, expected) in [
