@@ -295,7 +295,9 @@ impl Ledger {
         let rows = self.revoked_keys(region).filter_map(|kid| self.key(region, kid));
         let states =
             rows.filter(|row| row.purpose.is_at_jwks_uri(separate_sets)).map(|row| row.state);
-        states.filter_map(|it| if let KeyState::Revoked(at) = it { Some(at) } else { None }).max()
+        states
+            .filter_map(|state| if let KeyState::Revoked(at) = state { Some(at) } else { None })
+            .max()
     }
 
     /// Returns a key, in any state.

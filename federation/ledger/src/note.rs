@@ -214,7 +214,9 @@ impl VerifierKey {
     }
 
     fn verify(&self, message: &str, signature: &[u8]) -> bool {
-        signature.try_into().is_ok_and(|it| self.key.verify(message.as_bytes(), &FixedBytes(it)))
+        signature
+            .try_into()
+            .is_ok_and(|bytes| self.key.verify(message.as_bytes(), &FixedBytes(bytes)))
     }
 }
 

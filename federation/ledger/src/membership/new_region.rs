@@ -330,11 +330,11 @@ mod tests {
         assert_eq!(invite.check(before), Ok(()));
         assert_eq!(invite.check(later), Err(RegionInviteError::Expired { seconds: 0 }));
         let changes: [fn(&mut RegionInvitation); 5] = [
-            |it| it.region = new_region(3),
-            |it| it.identity = Region::new(1).identity(),
-            |it| it.federation.push('\n'),
-            |it| it.nodes.clear(),
-            |it| it.expires_at = UnixTime::from_seconds(1_000),
+            |invitation| invitation.region = new_region(3),
+            |invitation| invitation.identity = Region::new(1).identity(),
+            |invitation| invitation.federation.push('\n'),
+            |invitation| invitation.nodes.clear(),
+            |invitation| invitation.expires_at = UnixTime::from_seconds(1_000),
         ];
         for change in changes {
             let mut changed = invite.clone();
