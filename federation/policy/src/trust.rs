@@ -401,9 +401,10 @@ fn written(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::String(text) => Some(text.into()),
         Value::Bool(flag) => Some(flag.to_string().into()),
-        Value::Number(number) if number.is_f64() => {
-            number.as_f64().filter(|it| it.abs() < EXACT_BELOW).map(|it| it.to_string().into())
-        }
+        Value::Number(number) if number.is_f64() => number
+            .as_f64()
+            .filter(|float| float.abs() < EXACT_BELOW)
+            .map(|float| float.to_string().into()),
         Value::Number(number) => Some(number.to_string().into()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     }

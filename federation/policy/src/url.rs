@@ -167,7 +167,7 @@ pub fn is_same_resource(one: &str, other: &str) -> bool {
         let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let scheme = scheme.to_ascii_lowercase();
         let (_, port) =
-            [("https", ":443"), ("http", ":80")].into_iter().find(|it| it.0 == scheme)?;
+            [("https", ":443"), ("http", ":80")].into_iter().find(|default| default.0 == scheme)?;
         let host = authority.strip_suffix(port).unwrap_or(authority).to_ascii_lowercase();
         Some((format!("{scheme}://{host}"), rest.strip_prefix('/').unwrap_or(rest)))
     }

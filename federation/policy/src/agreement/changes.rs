@@ -131,7 +131,7 @@ impl Agreements {
                     .federation
                     .regions
                     .get(by)
-                    .is_some_and(|it| names_here(&it.roles));
+                    .is_some_and(|region| names_here(&region.roles));
                 let link = self.link(facts.compiled, by);
                 let has_approved =
                     link.is_some_and(|link| link.approved().receives.stand_in.is_some());
@@ -147,8 +147,11 @@ impl Agreements {
             .staged
             .iter()
             .filter(|(by, change)| *by != facts.here() && self.may_propose(facts, by, change));
-        let decided =
-            self.decisions.iter().filter(|it| it.is_own && it.approves).map(|it| &it.change);
+        let decided = self
+            .decisions
+            .iter()
+            .filter(|decision| decision.is_own && decision.approves)
+            .map(|decision| &decision.change);
         let mut changes = self.own_changes(facts);
         changes.extend(decided.chain(others.map(|(_, change)| change)).cloned());
         changes.retain(|change| change.apply(document) != Ok(None));
@@ -175,7 +178,7 @@ impl Agreements {
         let is_valid = |change: &DocumentChange| change.apply(&facts.compiled.federation).is_ok();
         self.proposed_changes(facts)
             .into_iter()
-            .find(|it| is_valid(it) && !self.lacks_approval(facts, it))
+            .find(|change| is_valid(change) && !self.lacks_approval(facts, change))
     }
 
     /// Returns the changes that are not in force.
@@ -190,7 +193,9 @@ impl Agreements {
         let document = &facts.compiled.federation;
         let id = change.id(document);
         let mut words = change.describe(document);
-        words.extend(change.fingerprint().map(|it| format!("its fingerprint is {it}")));
+        words.extend(
+            change.fingerprint().map(|fingerprint| format!("its fingerprint is {fingerprint}")),
+        );
         let is_rejected = self.decision(id) == Some(false);
         let others = facts.active.iter().filter(|region| *region != facts.here());
         let has_rejected = |region: &&RegionId| {
@@ -214,8 +219,9 @@ impl Agreements {
             },
             waits_for: others
                 .clone()
-                .filter(|it| {
-                    change.needs_approval_of(document, it) && facts.staged.get(*it) != Some(change)
+                .filter(|region| {
+                    change.needs_approval_of(document, region)
+                        && facts.staged.get(*region) != Some(change)
                 })
                 .cloned()
                 .collect(),
@@ -249,7 +255,9 @@ impl Agreements {
             change.apply(document).map_err(|error| error.to_string())?;
         } else {
             // Statements tell the others.
-            for other in document.regions.keys().filter(|it| **it != facts.compiled.policy.region) {
+            for other in
+                document.regions.keys().filter(|region| **region != facts.compiled.policy.region)
+            {
                 self.open_link(facts.compiled, other)?;
             }
         }

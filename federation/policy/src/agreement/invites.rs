@@ -107,10 +107,11 @@ impl OpenInvite {
 
     /// Returns whether the document has the region with the key of one of the requests.
     fn is_used(&self, region: &RegionId, compiled: &CompiledConfig) -> bool {
-        let known = compiled.federation.regions.get(region).and_then(|it| it.identity);
+        let known =
+            compiled.federation.regions.get(region).and_then(|description| description.identity);
         self.requests
             .iter()
-            .any(|it| matches!(it, DocumentChange::Admit(_, new) if new.identity == known))
+            .any(|change| matches!(change, DocumentChange::Admit(_, new) if new.identity == known))
     }
 }
 
@@ -188,8 +189,11 @@ impl Agreements {
     /// Returns the number of a region, or else one that neither the document nor an invite has.
     fn number_for(&self, facts: &ChangeFacts<'_>, name: &RegionId) -> Option<RegionNumber> {
         let document = &facts.compiled.federation;
-        let others =
-            self.invites.iter().filter(|(other, _)| *other != name).map(|(_, it)| it.region.number);
+        let others = self
+            .invites
+            .iter()
+            .filter(|(other, _)| *other != name)
+            .map(|(_, invite)| invite.region.number);
         let joining = facts.staged.values().filter_map(|change| {
             let DocumentChange::Admit(_, new) = change else { return None };
             Some(new.number)
@@ -250,10 +254,10 @@ impl Agreements {
     ) -> Result<(), String> {
         let has_level_2 = self.has_level_2();
         let again = "ask for another one, and run `exequatur init --invite FILE` with it";
-        let is_its = |it: &OpenInvite| {
-            (&it.region, it.expires_at) == (&applicant.region, applicant.expires_at)
+        let is_answered = |invite: &OpenInvite| {
+            (&invite.region, invite.expires_at) == (&applicant.region, applicant.expires_at)
         };
-        let found = self.invites.iter_mut().find(|(_, invite)| is_its(invite));
+        let found = self.invites.iter_mut().find(|(_, invite)| is_answered(invite));
         let (name, invite) =
             found.ok_or_else(|| format!("the invite was used, replaced or withdrawn: {again}"))?;
         let described = serde_json::from_str::<RegionDescription>(&applicant.description);
@@ -303,8 +307,9 @@ impl Agreements {
     /// Returns the regions that ask to join, and about which no operator has decided.
     #[must_use]
     pub fn applicants(&self, facts: &ChangeFacts<'_>) -> Vec<RegionId> {
-        let waits = |it: &OpenInvite| {
-            !it.requests.is_empty() && !it.requests.iter().any(|it| self.has_decided(facts, it))
+        let waits = |invite: &OpenInvite| {
+            !invite.requests.is_empty()
+                && !invite.requests.iter().any(|request| self.has_decided(facts, request))
         };
         self.invites
             .iter()
@@ -316,9 +321,9 @@ impl Agreements {
     /// Returns the request of a region that has this fingerprint.
     #[must_use]
     pub fn request(&self, region: &RegionId, fingerprint: &str) -> Option<&DocumentChange> {
-        let has_it = |it: &&DocumentChange| {
-            it.fingerprint().is_some_and(|it| it.eq_ignore_ascii_case(fingerprint.trim()))
+        let has_fingerprint = |change: &&DocumentChange| {
+            change.fingerprint().is_some_and(|known| known.eq_ignore_ascii_case(fingerprint.trim()))
         };
-        self.invites.get(region)?.requests.iter().find(has_it)
+        self.invites.get(region)?.requests.iter().find(has_fingerprint)
     }
 }

@@ -379,7 +379,8 @@ impl Agreements {
         self.settle_decisions(facts);
         self.invites.retain(|region, invite| invite.is_open(region, facts));
         self.invites.values_mut().for_each(|invite| invite.settle(&facts.compiled.federation));
-        let rejected = self.decisions.iter().filter(|it| !it.approves).map(|it| it.id);
+        let rejected =
+            self.decisions.iter().filter(|decision| !decision.approves).map(|decision| decision.id);
         for (other, link) in &mut self.links {
             link.settle(facts, other, self.has_logins);
             link.rejected_changes = rejected.clone().collect();
@@ -403,10 +404,12 @@ impl Agreements {
         let new = Link::new(binding);
         let link = self.link(compiled, other).unwrap_or(&new);
         let outgoing = Some(Terms::wanted(compiled, other, self.has_logins))
-            .filter(|it| link.offers(it) != *it);
+            .filter(|wanted| link.offers(wanted) != *wanted);
         let accepted = link.accepted.consented(compiled, other);
-        let incoming =
-            link.theirs().map(|theirs| theirs.offers.clone()).filter(|it| !it.is_within(&accepted));
+        let incoming = link
+            .theirs()
+            .map(|theirs| theirs.offers.clone())
+            .filter(|offers| !offers.is_within(&accepted));
         let sent = outgoing.iter().flat_map(|terms| terms.describe(&policy.region, other, policy));
         let received =
             incoming.iter().flat_map(|terms| terms.describe(other, &policy.region, policy));
@@ -550,8 +553,11 @@ impl Agreements {
     /// Lets the next statement for a region follow the one that it has, which this region has lost, or
     /// has made while its clock was ahead.
     pub fn overtake(&mut self, compiled: &CompiledConfig, to: &RegionId, theirs: &SignedStatement) {
-        let identity =
-            compiled.federation.regions.get(&compiled.policy.region).and_then(|it| it.identity);
+        let identity = compiled
+            .federation
+            .regions
+            .get(&compiled.policy.region)
+            .and_then(|description| description.identity);
         let Some(link) = self.links.get_mut(to) else { return };
         let known = theirs.statement();
         let own = link.sent.as_ref().map(SignedStatement::statement);

@@ -22,12 +22,14 @@ impl Terms {
     pub fn from_config(compiled: &CompiledConfig, to: &RegionId) -> Self {
         let policy = &compiled.policy;
         let transfers = policy.transfers.values().filter(|rule| rule.to.region() == Some(to));
-        let read = policy.resources.values().filter(|it| it.introspect_in.contains(to));
+        let read = policy.resources.values().filter(|resource| resource.introspect_in.contains(to));
         Self {
             transfers: transfers
                 .map(|rule| (rule.id.clone(), TransferTerms::new(policy, rule)))
                 .collect(),
-            introspection: read.map(|it| (it.id.clone(), set(&it.scopes))).collect(),
+            introspection: read
+                .map(|resource| (resource.id.clone(), set(&resource.scopes)))
+                .collect(),
             stand_in: policy.stand_ins.contains(to).then(|| StandInTerms::from_config(compiled)),
         }
     }
@@ -138,7 +140,7 @@ impl Terms {
             rule.limits.expires = rule.limits.expires.min(terms.expires);
         }
         let closed = policy.resources.values_mut();
-        for resource in closed.filter(|it| !self.introspection.contains_key(&it.id)) {
+        for resource in closed.filter(|resource| !self.introspection.contains_key(&resource.id)) {
             resource.introspect_in.retain(|reader| reader != to);
         }
     }
@@ -269,12 +271,15 @@ impl StandInTerms {
         let providers = settings.upstreams.values().flat_map(Self::provider_hosts);
         let clients = policy.clients.keys().filter_map(|id| policy.published_keys(id)).map(host);
         let resources = || policy.resources.values();
-        let algorithms = resources().filter_map(|it| it.rsa_algorithm(settings.keys.algorithm));
+        let algorithms =
+            resources().filter_map(|resource| resource.rsa_algorithm(settings.keys.algorithm));
         let mut methods = policy.clients.values().map(|client| &client.auth);
         Self {
             providers: settings.upstreams.keys().cloned().collect(),
             hosts: providers.chain(clients).collect(),
-            classes: resources().flat_map(|it| Self::resource_classes(policy, it)).collect(),
+            classes: resources()
+                .flat_map(|resource| Self::resource_classes(policy, resource))
+                .collect(),
             provider_ids: resources()
                 .filter(|resource| resource.provider_ids.is_some())
                 .map(|resource| resource.id.clone())
@@ -287,7 +292,8 @@ impl StandInTerms {
 
     /// Returns the hosts that a node calls for a provider.
     pub(crate) fn provider_hosts(fetch: &UpstreamFetch) -> impl Iterator<Item = String> {
-        let endpoint = fetch.introspection.as_ref().map(|it| it.endpoint.as_str());
+        let endpoint =
+            fetch.introspection.as_ref().map(|introspection| introspection.endpoint.as_str());
         endpoint.into_iter().chain(fetch.keys.url().filter(|_| fetch.needs_keys)).map(host)
     }
 

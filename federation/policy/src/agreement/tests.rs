@@ -247,11 +247,17 @@ impl World {
         self.regions[at].agreements.proposal(&self.compiled(at), &self.name(other))
     }
 
-    fn decide(&mut self, at: usize, other: usize, it: &Proposal, yes: bool) -> Result<(), String> {
+    fn decide(
+        &mut self,
+        at: usize,
+        other: usize,
+        proposal: &Proposal,
+        yes: bool,
+    ) -> Result<(), String> {
         let compiled = self.compiled(at);
         let other = self.name(other);
         let facts = self.facts(&compiled);
-        self.regions[at].agreements.decide(&facts, &other, it.id, yes)?;
+        self.regions[at].agreements.decide(&facts, &other, proposal.id, yes)?;
         self.talk();
         Ok(())
     }
@@ -717,8 +723,9 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
         users: users.to_owned(),
         tiebreaker: false,
     };
-    let check =
-        |it: &InvitedRegion| world.with_staged(EU, &[], |a, facts| a.check_invite(facts, it));
+    let check = |invited: &InvitedRegion| {
+        world.with_staged(EU, &[], |a, facts| a.check_invite(facts, invited))
+    };
     assert!(check(&invited("us-east", "br")).unwrap_err().contains("is a region in service"));
     assert!(check(&invited("sa-east", "us")).unwrap_err().contains("belong to `us-east`"));
     let new = invited("sa-east", "br");
@@ -735,12 +742,14 @@ fn invite_keeps_four_requests_and_a_fingerprint_selects_one() {
     assert!(refusal(request("US", "br")).contains("must have the jurisdiction BR"));
     assert!(refusal(request("BR", "eu")).contains("could have the same users"));
     let requests = [(); 5].map(|()| request("BR", "br"));
-    let kept = requests.each_ref().map(|it| agreements.receive_request(&compiled, it).is_ok());
+    let kept =
+        requests.each_ref().map(|request| agreements.receive_request(&compiled, request).is_ok());
     assert_eq!(kept, [true, true, true, true, false]);
     agreements.receive_request(&compiled, &requests[0]).unwrap();
 
-    let fingerprints =
-        requests.each_ref().map(|it| exequatur_ledger::membership::fingerprint(&it.identity));
+    let fingerprints = requests
+        .each_ref()
+        .map(|request| exequatur_ledger::membership::fingerprint(&request.identity));
     let selected = agreements.request(&new.name, &fingerprints[2]).unwrap();
     assert_eq!(selected.fingerprint().as_ref(), Some(&fingerprints[2]));
     assert_eq!(agreements.request(&new.name, &fingerprints[4]), None);

@@ -105,8 +105,9 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
     for home in compiled.homes.keys() {
         sentences.push((Topic::Border, format!("this region may stand in for {home}")));
     }
-    sentences
-        .extend(compiled.settings.audit.archives.iter().map(|it| (Topic::Border, archive(it))));
+    sentences.extend(
+        compiled.settings.audit.archives.iter().map(|target| (Topic::Border, archive(target))),
+    );
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
@@ -117,7 +118,9 @@ fn archive(AuditArchive { to, jurisdiction, content, legal_basis, .. }: &AuditAr
     };
     let place = match to {
         ArchiveTarget::Folder(path) => format!("{path:?}"),
-        ArchiveTarget::Bucket(it) => format!("s3://{}/{} at {}", it.name, it.prefix, it.endpoint),
+        ArchiveTarget::Bucket(bucket) => {
+            format!("s3://{}/{} at {}", bucket.name, bucket.prefix, bucket.endpoint)
+        }
     };
     let basis = legal_basis.map(|code| format!(" ({})", code.as_str())).unwrap_or_default();
     format!("{what} go to {place} in {jurisdiction}{basis}")
@@ -190,7 +193,12 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
     for audience in audience {
         say(format!("tokens of {issuer} for {audience} can authenticate clients"));
     }
-    if policy.clients.values().filter_map(Client::workload).any(|it| it.upstream == upstream.name) {
+    if policy
+        .clients
+        .values()
+        .filter_map(Client::workload)
+        .any(|workload| workload.upstream == upstream.name)
+    {
         say(format!("a token of {issuer} authenticates a client for {} s", age_max.seconds()));
     }
     if upstream.audience_optional {

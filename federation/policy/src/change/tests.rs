@@ -189,7 +189,10 @@ fn keys_that_widen_access_have_a_sentence() {
         let [old, new] = [narrow, wide]
             .map(|line| summary(&REGION.replacen(table, &format!("{table}\n{line}\n"), 1)));
         let Difference { permits, changed, .. } = old.difference(&new);
-        assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
+        assert!(
+            permits.iter().any(|permit| permit.text.contains(sentence)),
+            "{sentence}: {permits:#?}"
+        );
         assert_eq!(changed.len(), 1, "{changed:?}");
     }
 }
@@ -223,6 +226,9 @@ fn new_credentials_and_stronger_logins_have_a_sentence() {
     ] {
         let new = summary(&region.replace(from, to));
         let permits = old.difference(&new).permits;
-        assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
+        assert!(
+            permits.iter().any(|permit| permit.text.contains(sentence)),
+            "{sentence}: {permits:#?}"
+        );
     }
 }

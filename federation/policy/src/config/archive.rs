@@ -116,10 +116,13 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
     let to = table.to.text()?;
     let folder = to.value.strip_prefix("file:").map(|path| path.strip_prefix("//").unwrap_or(path));
     let place = to.value.strip_prefix("s3://").map(|place| place.trim_end_matches('/'));
-    let hint = match (folder, place.filter(|it| uri::is_plain_path(it)), table.s3.at()) {
+    let hint = match (folder, place.filter(|path| uri::is_plain_path(path)), table.s3.at()) {
         (Some(path), _, None) if !path.is_empty() => {
             return Some(ArchiveTarget::Folder(
-                path.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(path).to_owned(),
+                path.strip_suffix('/')
+                    .filter(|trimmed| !trimmed.is_empty())
+                    .unwrap_or(path)
+                    .to_owned(),
             ));
         }
         (_, Some(place), Some(s3)) => {

@@ -71,7 +71,7 @@ fn value_text(value: &DeValue<'_>, kind: Option<&Kind>) -> String {
         DeValue::Array(items) => {
             let item = kind.map(Kind::item);
             let mut texts: Vec<String> =
-                items.iter().map(|it| value_text(it.get_ref(), item)).collect();
+                items.iter().map(|element| value_text(element.get_ref(), item)).collect();
             if kind.and_then(Kind::tables).is_some() {
                 texts.sort();
             }

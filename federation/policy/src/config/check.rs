@@ -182,7 +182,10 @@ fn read_scalar(
         let number = integer(value);
         (number.map(Value::from), number.is_some_and(|number| (*min..=*max).contains(&number)))
     } else {
-        let day = value.as_datetime().filter(|it| it.time.is_none()).and_then(|it| it.date);
+        let day = value
+            .as_datetime()
+            .filter(|datetime| datetime.time.is_none())
+            .and_then(|datetime| datetime.date);
         let read = day.map(|day| Value::from(day.to_string())).or(value.as_bool().map(Value::from));
         let is_valid = read.is_some();
         (read, is_valid)

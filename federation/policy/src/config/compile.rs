@@ -58,8 +58,10 @@ pub(super) fn compile_with(
         let homes =
             stand_in::compile(stand_ins, table.has_peers(), &policy.region, &shared, report);
         let own = settings.keys.algorithm;
-        let of_homes =
-            homes.values().flat_map(|home| home.algorithms.iter().copied()).filter(|it| *it != own);
+        let of_homes = homes
+            .values()
+            .flat_map(|home| home.algorithms.iter().copied())
+            .filter(|algorithm| *algorithm != own);
         settings.keys.of_resources = resource::algorithms(&mut policy, own);
         settings.keys.of_resources.extend(of_homes);
         let name = table.region.get()?.federation.string()?;

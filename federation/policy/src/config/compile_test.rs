@@ -1205,7 +1205,7 @@ fn a_region_without_others_grows_with_a_peer_port_alone() {
     ] {
         let address = format!("address = \"{address}\"");
         let found = compiled_with(&region("sqlite:region.db", &address), FEDERATION).unwrap_err();
-        assert!(found.iter().any(|it| it.message.contains(fault)), "{found:?}");
+        assert!(found.iter().any(|diagnostic| diagnostic.message.contains(fault)), "{found:?}");
     }
 }
 
@@ -1330,7 +1330,10 @@ fn an_empty_list_of_countries_is_an_error() {
     let rule = "[[claim]]\nfrom = \"/address\"\nclass = \"location\"\nto = \"country\"\n\
                 action = { coarsen = \"country\", countries = [] }\n";
     let found = complaints(rule);
-    assert!(found.iter().any(|it| it.contains("`countries` is missing or empty")), "{found:?}");
+    assert!(
+        found.iter().any(|message| message.contains("`countries` is missing or empty")),
+        "{found:?}"
+    );
 }
 
 /// Returns the place of the keys of each `iss` of an upstream with these lines.
@@ -1353,7 +1356,7 @@ fn a_transmitter_whose_events_would_match_nobody_is_an_error() {
         let table = "[upstream.security_events]\naudience = [\"a\"]";
         let found =
             key_locations(&format!("issuer = \"https://a\"\n{upstream}\n{table}\n{events}"));
-        assert!(found.as_ref().is_err_and(|it| it.contains(error)), "{error}: {found:?}");
+        assert!(found.as_ref().is_err_and(|message| message.contains(error)), "{error}: {found:?}");
     }
 }
 
@@ -1368,7 +1371,7 @@ fn only_what_is_fetched_needs_https() {
     let found =
         key_locations("issuer = \"a\"\nissuer_aliases = [\"https://b\"]\njwks_file = \"k.json\"");
     assert_eq!(found, Ok(vec![of("a", &file), of("https://b", &file)]));
-    let [a, b] = ["https://a", "https://b"].map(|it| KeyLocation::Discovery(it.to_owned()));
+    let [a, b] = ["https://a", "https://b"].map(|url| KeyLocation::Discovery(url.to_owned()));
     let aliases = format!("[\"{name}\", \"http://localhost\", \"https://b\"]");
     let found = key_locations(&format!("issuer = \"https://a\"\nissuer_aliases = {aliases}"));
     let expected = [(name, &a), ("http://localhost", &a), ("https://a", &a), ("https://b", &b)];
@@ -1432,7 +1435,7 @@ fn findings_about_jobs(upstream: &str, auths: &[&str]) -> String {
         "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{upstream}\n{clients}"
     );
     compiled_with(&text, FEDERATION)
-        .map_or_else(|found| rendered(&found), |it| rendered(&it.warnings))
+        .map_or_else(|found| rendered(&found), |compiled| rendered(&compiled.warnings))
 }
 
 #[test]

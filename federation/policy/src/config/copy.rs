@@ -49,8 +49,10 @@ impl StandInCopy {
     #[must_use]
     pub fn new(content: &RevisionContent) -> Self {
         let file: Table = content.region.parse().unwrap_or_default();
-        let algorithm = file.get("keys").and_then(|it| it.get("access_token")?.get("algorithm"));
-        let rsa = algorithm.filter(|it| matches!(it.as_str(), Some("PS256" | "RS256"))).cloned();
+        let algorithm =
+            file.get("keys").and_then(|keys| keys.get("access_token")?.get("algorithm"));
+        let rsa =
+            algorithm.filter(|name| matches!(name.as_str(), Some("PS256" | "RS256"))).cloned();
         let mut selection = Selection { named: &content.files, files: BTreeMap::new() };
         let mut tables = selection.root(file);
         let resources = tables.get_mut("resource").and_then(Value::as_array_mut);
@@ -69,7 +71,7 @@ impl StandInCopy {
             let calls = resource.get_mut("calls").and_then(Value::as_array_mut);
             calls
                 .into_iter()
-                .for_each(|it| it.retain(|call| !call.get("to").is_some_and(is_region)));
+                .for_each(|calls| calls.retain(|call| !call.get("to").is_some_and(is_region)));
         }
         let mut tables = serde_json::to_value(tables).unwrap_or_default();
         tables.sort_all_objects();
@@ -109,7 +111,9 @@ impl StandInCopy {
 
 impl Selection<'_> {
     fn root(&mut self, mut file: Table) -> Table {
-        file.retain(|key, _| find(&REGION, key).is_some_and(|it| it.marks.contains(&Mark::InCopy)));
+        file.retain(|key, _| {
+            find(&REGION, key).is_some_and(|field| field.marks.contains(&Mark::InCopy))
+        });
         self.table(&mut file, &REGION);
         file
     }
@@ -119,7 +123,7 @@ impl Selection<'_> {
             // The compilation refuses a key of a later release.
             let Some(field) = find(fields, key) else { return true };
             let is_left_out =
-                field.marks.iter().any(|it| [Mark::Machine, Mark::NotInCopy].contains(it));
+                field.marks.iter().any(|mark| [Mark::Machine, Mark::NotInCopy].contains(mark));
             if is_left_out && field.is_required {
                 *value = WITHHELD.into();
             }

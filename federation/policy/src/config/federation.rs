@@ -113,21 +113,22 @@ impl Federation {
         report: &mut Report<'_>,
     ) -> Self {
         let mut federation = Self { document: document.cloned(), ..Self::default() };
-        for (name, RegionDescription { profile, .. }) in document.iter().flat_map(|it| &it.regions)
+        for (name, RegionDescription { profile, .. }) in
+            document.iter().flat_map(|document| &document.regions)
         {
             let jurisdiction = profile.jurisdiction.clone();
             let issuer = profile.issuer.clone();
             federation.regions.insert(name.clone(), SharedRegion { jurisdiction, issuer });
         }
         let Some(table) = table else { return federation };
-        let here = table.name.text().and_then(|it| parsed(&it, RegionId::new, report));
+        let here = table.name.text().and_then(|name| parsed(&name, RegionId::new, report));
         let jurisdiction =
-            table.jurisdiction.text().and_then(|it| parsed(&it, Jurisdiction::new, report));
+            table.jurisdiction.text().and_then(|code| parsed(&code, Jurisdiction::new, report));
         let issuer = table.own_issuer(&table.location, report);
         let (Some(here), Some(jurisdiction), Some(issuer)) = (here, jurisdiction, issuer) else {
             return federation;
         };
-        if document.is_some_and(|it| !it.regions.contains_key(&here)) {
+        if document.is_some_and(|document| !document.regions.contains_key(&here)) {
             let names = federation.region_names().join("`, `");
             let message = format!("the federation has no region `{here}`, but `{names}`");
             report.error(
@@ -135,14 +136,16 @@ impl Federation {
                 message,
                 Some("a region cannot be renamed".to_owned()),
             );
-        } else if let Some((other, _)) =
-            federation.regions.iter().find(|(name, it)| **name != here && it.issuer == issuer)
+        } else if let Some((other, _)) = federation
+            .regions
+            .iter()
+            .find(|(name, region)| **name != here && region.issuer == issuer)
         {
             report.error(&table.issuer.location, format!("`{other}` has this issuer"), None);
         }
         if let Some(name) = document
-            .map(|it| &it.name)
-            .filter(|it| table.federation.is_set && table.federation.as_str() != Some(it))
+            .map(|document| &document.name)
+            .filter(|name| table.federation.is_set && table.federation.as_str() != Some(name))
         {
             let hint = format!("write federation = \"{name}\", or remove the key");
             report.error(
@@ -221,7 +224,7 @@ impl Federation {
         let profile = RegionProfile { jurisdiction, issuer, users, max_rtt_ms, tiebreaker };
         let known = self.document.as_ref().and_then(|document| document.regions.get(here));
         let (number, identity) =
-            known.map_or((RegionNumber::FIRST, None), |it| (it.number, it.identity));
+            known.map_or((RegionNumber::FIRST, None), |region| (region.number, region.identity));
         if let Some(document) = &self.document
             && let Err(fault) =
                 DocumentChange::Profile(here.clone(), profile.clone()).apply(document)
@@ -251,7 +254,7 @@ impl Federation {
             else {
                 continue;
             };
-            match self.regions.get(&region).map(|it| &it.jurisdiction) {
+            match self.regions.get(&region).map(|description| &description.jurisdiction) {
                 _ if self.here.as_ref() == Some(&region) => {
                     report.error(&text.location, "a region cannot stand in for itself", None);
                 }
@@ -284,7 +287,8 @@ fn authorities(
         if text.contains("PRIVATE KEY") {
             Err("it contains a private key".to_owned())
         } else if pem.is_empty()
-            || CertificateDer::pem_slice_iter(pem.as_bytes()).any(|it| it.is_err())
+            || CertificateDer::pem_slice_iter(pem.as_bytes())
+                .any(|certificate| certificate.is_err())
         {
             Err("expected PEM blocks `CERTIFICATE`".to_owned())
         } else {

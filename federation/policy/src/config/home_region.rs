@@ -126,7 +126,7 @@ fn warn_of_chosen_home(table: &HomeTable, report: &mut Report<'_>) {
 pub(super) fn people(issuer: &str, own: Option<&Users>, federation: &Federation) -> UserHome {
     let others = federation
         .others()
-        .filter_map(|(name, it)| Some((name, it.profile.users.get(issuer)?.clone())));
+        .filter_map(|(name, region)| Some((name, region.profile.users.get(issuer)?.clone())));
     let mut regions: BTreeMap<&RegionId, Users> = others.collect();
     let own = match federation.approved() {
         Some(approved) => own.and_then(|own| own.intersect(approved.profile.users.get(issuer)?)),

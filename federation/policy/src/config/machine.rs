@@ -114,7 +114,8 @@ impl ConfigPart {
     #[must_use]
     pub fn from_key(key: &str) -> Self {
         let is_below = |path: &String| {
-            key.strip_prefix(path.as_str()).is_some_and(|it| it.is_empty() || it.starts_with('.'))
+            key.strip_prefix(path.as_str())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         match key.strip_prefix("content of ").and_then(|rest| rest.split(' ').next()) {
             Some("file" | "ca_file") => Self::Revision,

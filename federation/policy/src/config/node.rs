@@ -380,7 +380,7 @@ pub(super) fn audit(
         check_order(("minimum", minimum), named_requests);
     }
     let keep = keep.value.min(requests.value);
-    let minimum = minimum.map(|it| it.value);
+    let minimum = minimum.map(|minimum| minimum.value);
     let requests = requests.value;
     let changes = changes.value;
     let guests = BTreeMap::new();

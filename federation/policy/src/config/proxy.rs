@@ -53,7 +53,8 @@ fn is_address(url: &Uri) -> bool {
     let authority = url.authority();
     matches!(url.scheme_str(), Some("http" | "https"))
         && !host.is_empty()
-        && (url.port_u16().is_some() || authority.is_some_and(|it| it.as_str() == host))
+        && (url.port_u16().is_some()
+            || authority.is_some_and(|authority| authority.as_str() == host))
         && url.path_and_query().is_none_or(|rest| rest == "/")
 }
 

@@ -247,7 +247,9 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
     let scopes: Vec<&str> = of_services.map(String::as_str).collect();
     for (table, rule) in &tables.imports {
         // Such a scope is dropped, so a region can approve a border before it has the service.
-        for scope in table.scopes.texts().iter().filter(|it| !scopes.contains(&it.value.as_str())) {
+        for scope in
+            table.scopes.texts().iter().filter(|scope| !scopes.contains(&scope.value.as_str()))
+        {
             let message =
                 format!("`{}` is not a scope of any resource in this region", scope.value);
             report.warning(&scope.location, message, meant(&scope.value, &scopes));

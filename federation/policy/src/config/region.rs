@@ -54,7 +54,7 @@ pub(super) fn compile(
     let users = tables
         .upstreams
         .iter()
-        .filter_map(|(table, it)| table.issuer.string().zip(it.users.clone()));
+        .filter_map(|(table, upstream)| table.issuer.string().zip(upstream.users.clone()));
     let own = root
         .region
         .at()

@@ -88,7 +88,8 @@ pub(super) enum Kind {
 }
 
 pub(super) fn derive<T: JsonSchema>() -> Value {
-    let settings = SchemaSettings::draft2020_12().with(|it| it.inline_subschemas = true);
+    let settings =
+        SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let generator = settings.with_transform(RecursiveTransform(normalise)).into_generator();
     generator.into_root_schema_for::<T>().to_value()
 }
@@ -292,7 +293,8 @@ mod tests {
     #[test]
     fn keys_that_name_files_have_a_file_type() {
         for (path, field) in all().filter(|(_, field)| field.kind.format() == Some(Format::Text)) {
-            let is_file = ["File with", "File or", "PEM"].map(|it| field.description.contains(it));
+            let is_file =
+                ["File with", "File or", "PEM"].map(|phrase| field.description.contains(phrase));
             assert!(!path.ends_with("file") && !is_file.contains(&true), "{path}");
         }
     }

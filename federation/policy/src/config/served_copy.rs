@@ -114,7 +114,7 @@ impl ServedCopy {
     fn restrict_clients(&mut self, terms: &StandInTerms) {
         let is_approved = |client: &&Client| {
             let may_call =
-                self.policy.published_keys(&client.id).is_none_or(|it| terms.may_call(it));
+                self.policy.published_keys(&client.id).is_none_or(|url| terms.may_call(url));
             may_call
                 && (terms.certificate_clients || !matches!(client.auth, ClientAuth::Certificate(_)))
         };
@@ -143,9 +143,9 @@ impl ServedCopy {
                     other.region, self.policy.region
                 ));
             }
-            let may_sign = |it: Algorithm| {
-                terms.algorithms.contains(it.as_str())
-                    && (it == own || rule.algorithms.contains(&it))
+            let may_sign = |algorithm: Algorithm| {
+                terms.algorithms.contains(algorithm.as_str())
+                    && (algorithm == own || rule.algorithms.contains(&algorithm))
             };
             let classes = StandInTerms::resource_classes(&self.policy, resource);
             // With pseudonyms in their place, the service would open second accounts.
@@ -154,8 +154,11 @@ impl ServedCopy {
                 may_name && classes.is_subset(&terms.classes) && algorithm.is_none_or(may_sign);
             (!is_approved).then(|| self.unapproved())
         };
-        let left_out =
-            self.policy.resources.values().filter_map(|it| Some((it.id.clone(), fault(it)?)));
+        let left_out = self
+            .policy
+            .resources
+            .values()
+            .filter_map(|resource| Some((resource.id.clone(), fault(resource)?)));
         for (id, why) in left_out.collect::<Vec<_>>() {
             self.faults.push(format!("the resource {id:?} is not served: {why}"));
             self.policy.resources.remove(&id);

@@ -77,7 +77,8 @@ pub(super) fn compile(
 ) -> BTreeMap<RegionId, StandInRule> {
     let mut homes = BTreeMap::new();
     for table in tables {
-        let Some(home) = table.region.text().and_then(|it| federation.region(&it, report)) else {
+        let Some(home) = table.region.text().and_then(|name| federation.region(&name, report))
+        else {
             continue;
         };
         let introspection = table.introspection.get().and_then(|own| {

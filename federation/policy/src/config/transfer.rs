@@ -118,7 +118,9 @@ pub(super) fn compile(
         let hint = "remove it: the other region decides about its own services".to_owned();
         report.error(&table.resources.location, message, Some(hint));
     }
-    for resource in table.resources.items().iter().filter(|it| !uri::is_resource_uri(it)) {
+    for resource in
+        table.resources.items().iter().filter(|resource| !uri::is_resource_uri(resource))
+    {
         let message = format!("`{}` is not an absolute URI without fragment", resource.value);
         report.error(&resource.location, message, None);
     }

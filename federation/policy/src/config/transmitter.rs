@@ -40,7 +40,7 @@ pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mu
             "write `aud` of the stream",
         ),
         (
-            table.issuer.as_str().is_some_and(|it| it.contains(TENANT) != has_tenants),
+            table.issuer.as_str().is_some_and(|issuer| issuer.contains(TENANT) != has_tenants),
             &table.issuer.location,
             "`tenants` and `{tenant}` in `issuer` must be used together",
             "each tenant needs a transmitter of its own",

@@ -68,8 +68,10 @@ pub(super) fn compile(
         let own = server(&names.first()?.1);
         for (iss, keys) in names {
             // The server of an alias could use the token at the issuer's.
-            let is_own =
-                own.as_ref().zip(server(&keys)).is_some_and(|(own, it)| own.has_origin_of(&it));
+            let is_own = own
+                .as_ref()
+                .zip(server(&keys))
+                .is_some_and(|(own, other)| own.has_origin_of(&other));
             let fetch = UpstreamFetch {
                 name: template.name.clone(),
                 keys,
@@ -232,8 +234,9 @@ fn forward_logouts(
     let mut addresses = BTreeMap::new();
     for (name, address) in table.forward_logouts.entries() {
         let named = address.with(name.clone());
-        let region =
-            federation.region(&named, report).filter(|it| federation.regions.contains_key(it));
+        let region = federation
+            .region(&named, report)
+            .filter(|region| federation.regions.contains_key(region));
         if let (Some(region), Some(_)) = (region, uri::url(address, report)) {
             addresses.insert(region, address.value.clone());
         }

@@ -64,7 +64,7 @@ pub(super) fn issuers(table: &At<UpstreamTable>, report: &mut Report<'_>) -> Vec
 fn is_discoverable(alias: &str, keys: &KeyLocation) -> bool {
     let issuer = keys.url().and_then(|url| RemoteUrl::issuer(url).ok());
     RemoteUrl::issuer(alias).is_ok()
-        && issuer.is_some_and(|it| RemoteUrl::named_by(&it, alias).is_ok())
+        && issuer.is_some_and(|issuer| RemoteUrl::named_by(&issuer, alias).is_ok())
 }
 
 fn location(

@@ -179,14 +179,17 @@ fn each_file_of_the_schema_is_named_if_its_content_changes() {
         };
         let changed = old.difference(&summary(file)).changed;
         assert!(!changed.is_empty(), "{path}");
-        assert!(changed.iter().all(|it| it.key.contains(&format!("{file:?}"))), "{changed:?}");
+        assert!(
+            changed.iter().all(|change| change.key.contains(&format!("{file:?}"))),
+            "{changed:?}"
+        );
     }
 }
 
 #[test]
 fn an_unreadable_file_is_never_unchanged() {
-    let [readable, unreadable] =
-        [true, false].map(|it| Summary::new(&with_all_files("ca_file", it).policy));
+    let [readable, unreadable] = [true, false]
+        .map(|is_readable| Summary::new(&with_all_files("ca_file", is_readable).policy));
     assert_eq!(readable.difference(&unreadable).changed.len(), 1);
     let difference = unreadable.difference(&unreadable);
     assert!(!difference.is_empty() && difference.changed.is_empty());

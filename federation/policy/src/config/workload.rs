@@ -39,7 +39,9 @@ pub(super) fn assertion_rules(
                 .strip_prefix(issuer)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        if let Some((region, _)) = federation.regions.iter().find(|(_, it)| is_below(&it.issuer)) {
+        if let Some((region, _)) =
+            federation.regions.iter().find(|(_, description)| is_below(&description.issuer))
+        {
             let message = format!("`{}` is an address of the region `{region}`", audience.value);
             let hint = "remove it: each region accepts its own issuer, and no other region's";
             report.error(&audience.location, message, Some(hint.to_owned()));
@@ -147,7 +149,9 @@ pub(super) fn compile(
         }
         (true, false) => exact_subject(table.subject.text()?, report),
         (false, true) => subject_prefix(table.subject_prefix.text()?, report)?,
-        (false, false) if required_claims.iter().any(|it| identifying_claim(it).is_some()) => {
+        (false, false)
+            if required_claims.iter().any(|claim| identifying_claim(claim).is_some()) =>
+        {
             WorkloadSubject::Any
         }
         (false, false) => {
@@ -190,7 +194,7 @@ pub(super) fn values(prefix: &str) -> Vec<&str> {
 fn subject_prefix(prefix: At<String>, report: &mut Report<'_>) -> Option<WorkloadSubject> {
     let text = prefix.as_str();
     let parts = values(text);
-    let shared = 1 + usize::from(parts.first().is_some_and(|it| LONG_PREAMBLES.contains(it)));
+    let shared = 1 + usize::from(parts.first().is_some_and(|first| LONG_PREAMBLES.contains(first)));
     let (message, hint) = if text.contains('*') {
         ("`subject_prefix` is no pattern".to_owned(), "write only the text before `*`".to_owned())
     } else if parts.len() <= shared {

@@ -73,7 +73,9 @@ fn check_selection(
         return;
     }
     if let WorkloadSubject::Prefix(prefix) = &workload.subject
-        && values(prefix).iter().all(|part| upstream.issuer.split('/').any(|it| it == *part))
+        && values(prefix)
+            .iter()
+            .all(|part| upstream.issuer.split('/').any(|segment| segment == *part))
     {
         let message = format!("`{prefix}` only repeats the issuer, so it selects all of its jobs");
         report.warning(location, message, Some("continue it with a project".to_owned()));

@@ -178,19 +178,25 @@ impl Interruption {
     pub fn affected(self, policy: &RegionPolicy) -> Vec<&str> {
         let clients = policy.clients.values();
         match self {
-            Self::StoredLogins => {
-                clients.filter(|it| it.refresh_for.is_some()).map(|it| it.id.as_str()).collect()
-            }
-            Self::BorderCrossings => {
-                clients.filter(|it| !it.transfers.is_empty()).map(|it| it.id.as_str()).collect()
-            }
+            Self::StoredLogins => clients
+                .filter(|client| client.refresh_for.is_some())
+                .map(|client| client.id.as_str())
+                .collect(),
+            Self::BorderCrossings => clients
+                .filter(|client| !client.transfers.is_empty())
+                .map(|client| client.id.as_str())
+                .collect(),
             Self::Arrivals => policy.imports.keys().map(|region| region.as_str()).collect(),
             Self::ForeignIntrospection => {
-                let read = policy.resources.iter().filter(|(_, it)| !it.introspect_in.is_empty());
+                let read = policy
+                    .resources
+                    .iter()
+                    .filter(|(_, resource)| !resource.introspect_in.is_empty());
                 read.map(|(id, _)| id.as_str()).collect()
             }
             Self::Calls => {
-                let calling = policy.resources.iter().filter(|(_, it)| !it.calls.is_empty());
+                let calling =
+                    policy.resources.iter().filter(|(_, resource)| !resource.calls.is_empty());
                 calling.map(|(id, _)| id.as_str()).collect()
             }
         }

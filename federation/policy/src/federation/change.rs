@@ -40,7 +40,9 @@ impl DocumentChange {
             }
         });
         let mut changes = removed.cloned().map(Self::Remove).chain(changed);
-        changes.find(|change| change.apply(document).is_ok_and(|it| it.as_ref() == Some(next)))
+        changes.find(|change| {
+            change.apply(document).is_ok_and(|changed| changed.as_ref() == Some(next))
+        })
     }
 
     /// Returns the region that changes.
@@ -59,7 +61,8 @@ impl DocumentChange {
     #[must_use]
     pub fn id(&self, document: &FederationDocument) -> Fingerprint {
         let known = document.regions.get(self.region());
-        let known = known.map(|it| (it.identity.map(|key| key.to_string()), &it.profile));
+        let known =
+            known.map(|region| (region.identity.map(|key| key.to_string()), &region.profile));
         Fingerprint::of_json(&(&document.name, known, self))
     }
 
@@ -259,17 +262,20 @@ impl RegionProfile {
                 "{name} is no longer a tiebreaker: it can then get users, borders and stand-ins"
             ));
         }
-        if let Some(old) = old.map(|it| &it.jurisdiction).filter(|old| *old != jurisdiction) {
+        if let Some(old) = old.map(|region| &region.jurisdiction).filter(|old| *old != jurisdiction)
+        {
             sentences.push(format!(
                 "{name} moves from the jurisdiction {old} to {jurisdiction}. Its borders and \
                  stand-ins need new approvals"
             ));
         }
-        if let Some(old) = old.map(|it| &it.issuer).filter(|old| *old != issuer) {
+        if let Some(old) = old.map(|region| &region.issuer).filter(|old| *old != issuer) {
             sentences.push(format!("{name} gets the issuer {issuer} in place of {old}"));
         }
         let before = |provider| old.and_then(|old| old.users.get(provider));
-        for (provider, users) in users.iter().filter(|(it, users)| before(*it) != Some(*users)) {
+        for (provider, users) in
+            users.iter().filter(|(provider, users)| before(*provider) != Some(*users))
+        {
             sentences.push(format!("{name} gets {}", users.describe(provider)));
         }
         let dropped = old.into_iter().flat_map(|old| old.users.keys());
@@ -279,7 +285,7 @@ impl RegionProfile {
         if old.is_none() && users.is_empty() {
             sentences.push(format!("no user belongs to {name}"));
         }
-        let longest = document.regions.values().map(|it| it.profile.max_rtt_ms).max();
+        let longest = document.regions.values().map(|region| region.profile.max_rtt_ms).max();
         if old.map_or(Some(*max_rtt_ms) > longest, |old| old.max_rtt_ms != *max_rtt_ms) {
             sentences.push(format!(
                 "{name} declares a round trip of up to {max_rtt_ms} ms. Each node times elections \

@@ -174,7 +174,7 @@ impl FederationDocument {
     /// Returns the identity keys of the regions.
     #[must_use]
     pub fn identities(&self) -> BTreeMap<RegionNumber, IdentityKey> {
-        self.regions.values().filter_map(|it| Some((it.number, it.identity?))).collect()
+        self.regions.values().filter_map(|region| Some((region.number, region.identity?))).collect()
     }
 
     /// Returns the Raft timing, which the longest round trip of any region determines.
@@ -214,7 +214,8 @@ impl FederationDocument {
         for RegionDescription { number, identity, roles, .. } in self.regions.values() {
             let Some(identity) = *identity else { continue };
             let stand_ins = roles.stand_ins.iter().filter_map(|name| self.regions.get(name));
-            let stand_ins = stand_ins.filter(|it| it.identity.is_some()).map(|it| it.number);
+            let stand_ins =
+                stand_ins.filter(|region| region.identity.is_some()).map(|region| region.number);
             let stand_ins = List::new(stand_ins.collect())?;
             let witness = roles.witness;
             entries.push(RegionEntry { region: *number, identity, stand_ins, witness });
@@ -247,7 +248,7 @@ impl FederationDocument {
 
     fn fault(&self, name: &RegionId, region: &RegionDescription) -> Option<&'static str> {
         let RegionDescription { profile, roles, .. } = region;
-        let is_other = |it: &RegionId| it != name && self.regions.contains_key(it);
+        let is_other = |region: &RegionId| region != name && self.regions.contains_key(region);
         let mut claims = profile.users.values().filter_map(Users::claim);
         if RemoteUrl::issuer(&profile.issuer).is_err() || profile.issuer.ends_with('/') {
             Some("an issuer that is no https URL, or that ends in a slash")

@@ -49,16 +49,16 @@ fn users_overlap_unless_one_claim_separates_them() {
 #[test]
 fn next_document_must_have_exactly_one_change() {
     let document = federation();
-    let change = profile("us-east", |it| it.max_rtt_ms = 400);
+    let change = profile("us-east", |profile| profile.max_rtt_ms = 400);
     let next = change.apply(&document).unwrap().unwrap();
     assert_eq!(DocumentChange::between(&document, &next).as_ref(), Some(&change));
     assert_eq!(change.apply(&next), Ok(None));
 
     let hidden: [fn(&mut FederationDocument); 4] = [
-        |it| it.version += 1,
-        |it| it.retired = 9,
-        |it| it.name.push('x'),
-        |it| it.regions.get_mut(&name("eu-central")).unwrap().roles.witness ^= true,
+        |document| document.version += 1,
+        |document| document.retired = 9,
+        |document| document.name.push('x'),
+        |document| document.regions.get_mut(&name("eu-central")).unwrap().roles.witness ^= true,
     ];
     for hide in hidden {
         let mut wider = next.clone();
@@ -70,16 +70,21 @@ fn next_document_must_have_exactly_one_change() {
 #[test]
 fn only_fewer_users_need_no_approval() {
     let needs = |change: DocumentChange| change.needs_approval(&federation());
-    assert!(!needs(profile("us-east", |it| it.users.clear())));
-    assert!(needs(profile("us-east", |it| drop(it.users.insert("other".into(), Users::All)))));
-    assert!(needs(profile("us-east", |it| it.issuer.push('x'))));
-    assert!(needs(profile("us-east", |it| it.jurisdiction = Jurisdiction::new("CA").unwrap())));
+    assert!(!needs(profile("us-east", |profile| profile.users.clear())));
+    assert!(needs(profile("us-east", |profile| drop(
+        profile.users.insert("other".into(), Users::All)
+    ))));
+    assert!(needs(profile("us-east", |profile| profile.issuer.push('x'))));
+    assert!(needs(
+        profile("us-east", |profile| profile.jurisdiction = Jurisdiction::new("CA").unwrap())
+    ));
     assert!(needs(DocumentChange::Remove(name("us-east"))));
 }
 
 #[test]
 fn region_cannot_take_the_issuer_of_another() {
-    let change = profile("us-east", |it| it.issuer = "https://eu-central.id.example".to_owned());
+    let change =
+        profile("us-east", |profile| profile.issuer = "https://eu-central.id.example".to_owned());
     let error = change.apply(&federation()).unwrap_err();
     assert!(matches!(error, DocumentError::Shared { what: "issuer", .. }), "{error}");
 }
@@ -95,16 +100,17 @@ fn other_jurisdiction_ends_a_stand_in() {
     let mut document = federation();
     let home = name("eu-central");
     document.regions.get_mut(&home).unwrap().roles.stand_ins = [name("us-east")].into();
-    let change = profile("us-east", |it| it.jurisdiction = Jurisdiction::new("CA").unwrap());
+    let change =
+        profile("us-east", |profile| profile.jurisdiction = Jurisdiction::new("CA").unwrap());
     assert!(change.apply(&document).unwrap().unwrap().regions[&home].roles.stand_ins.is_empty());
 }
 
 #[test]
 fn words_are_lines_of_ascii() {
     let users = claim("/a\n", &["\u{1b}[2K\u{202e}"], false);
-    let change = profile("us-east", |it| drop(it.users.insert("\r".to_owned(), users)));
+    let change = profile("us-east", |profile| drop(profile.users.insert("\r".to_owned(), users)));
     let words = change.describe(&federation()).concat();
-    assert!(words.contains("us-east gets") && words.bytes().all(|it| (32..127).contains(&it)));
+    assert!(words.contains("us-east gets") && words.bytes().all(|byte| (32..127).contains(&byte)));
 }
 
 /// Returns the document of the examples with the tiebreaker `third`.

@@ -156,7 +156,7 @@ impl AcceptedTransfer {
     pub fn take(&self, payload: &Map<String, Value>) -> RegionalClaims {
         let marked = payload.get(UNREADABLE_CLAIM).map_or(&[][..], elements);
         let is_marked =
-            |name: &&str| marked.iter().any(|it| it.as_str().is_none_or(|it| it == *name));
+            |name: &&str| marked.iter().any(|mark| mark.as_str().is_none_or(|mark| mark == *name));
         let names = self.claims.iter().map(String::as_str);
         let mut unreadable: Vec<&str> = names.chain(["auth_time"]).filter(is_marked).collect();
         let mut taken = Map::new();

@@ -91,6 +91,11 @@ fn fingerprints(client: &Client) -> (&'static str, Vec<Fingerprint>) {
 #[cfg(test)]
 impl Credentials {
     pub(super) fn from_words(words: &[&str]) -> Self {
-        Self(words.iter().map(|it| (Fingerprint::new(it.as_bytes()), (*it).to_owned())).collect())
+        Self(
+            words
+                .iter()
+                .map(|word| (Fingerprint::new(word.as_bytes()), (*word).to_owned()))
+                .collect(),
+        )
     }
 }

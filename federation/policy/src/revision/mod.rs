@@ -123,9 +123,14 @@ impl History<'_> {
     /// it may have been stolen.
     #[must_use]
     pub fn restored(self, added: &Credentials) -> Vec<(String, u64)> {
-        let removals = self.0.iter().flat_map(|it| it.removed.iter().map(|gone| (gone, it.number)));
+        let removals = self
+            .0
+            .iter()
+            .flat_map(|header| header.removed.iter().map(|gone| (gone, header.number)));
         let removals: BTreeMap<&Fingerprint, u64> = removals.collect();
-        let restored = added.iter().filter_map(|(it, owner)| Some((owner, *removals.get(it)?)));
+        let restored = added
+            .iter()
+            .filter_map(|(credential, owner)| Some((owner, *removals.get(credential)?)));
         restored.map(|(owner, number)| (owner.to_owned(), number)).collect()
     }
 
@@ -134,11 +139,13 @@ impl History<'_> {
     /// only files that still equal an earlier revision are recognised.
     #[must_use]
     pub fn overwritten(self, values: Fingerprint, matched: Option<u64>) -> Vec<u64> {
-        let equal = self.0.iter().rfind(|header| header.values == values).map(|it| it.number);
+        let equal =
+            self.0.iter().rfind(|header| header.values == values).map(|header| header.number);
         let Some(base) = matched.max(equal) else { return Vec::new() };
         // A rollback to the same revision or an earlier one has nothing that the files' author has
         // not seen. One to a later revision follows a revision that counts.
-        let later = self.0.iter().filter(|it| it.number > base && it.rollback_to.is_none());
+        let later =
+            self.0.iter().filter(|header| header.number > base && header.rollback_to.is_none());
         later.map(|header| header.number).collect()
     }
 
@@ -198,16 +205,17 @@ pub fn changed_tables(difference: &Difference) -> Vec<String> {
         table(&a.key).is_some_and(|name| table(&b.key) == Some(name))
     };
     let is_id = |keys: &[ChangedValue], is_missing: fn(&ChangedValue) -> bool| {
-        keys.iter()
-            .any(|it| (it.key.ends_with("].id") || it.key.ends_with("].name")) && is_missing(it))
+        keys.iter().any(|change| {
+            (change.key.ends_with("].id") || change.key.ends_with("].name")) && is_missing(change)
+        })
     };
     let describe = |keys: &[ChangedValue]| {
         let first = &keys.first()?.key;
         Some(match table(first) {
-            Some(name) if is_id(keys, |it| it.old.is_none()) => {
+            Some(name) if is_id(keys, |change| change.old.is_none()) => {
                 format!("added {name}")
             }
-            Some(name) if is_id(keys, |it| it.new.is_none()) => {
+            Some(name) if is_id(keys, |change| change.new.is_none()) => {
                 format!("removed {name}")
             }
             Some(name) if keys.len() > 1 => name,

@@ -76,7 +76,10 @@ impl Evaluation {
         let set = if request.unreadable.is_empty() { all } else { guarded };
         let applying = evaluate(set, &request)?;
         let policies = policies.iter().enumerate();
-        Ok(policies.filter(|(_, it)| applying.contains(&it.name)).map(|(at, _)| at).collect())
+        Ok(policies
+            .filter(|(_, policy)| applying.contains(&policy.name))
+            .map(|(at, _)| at)
+            .collect())
     }
 
     /// Returns what the policies read.
