@@ -275,8 +275,9 @@ fn certificate_digests(jwk: &Map<String, Value>) -> Vec<String> {
 /// Returns a JWK in the notation of RFC 7517: without members that are `null` or empty, and with
 /// base64url in place of other forms of base64.
 fn normalise(jwk: &Map<String, Value>) -> Map<String, Value> {
-    let is_empty =
-        |it: &Value| it.is_null() || it == "" || it.as_array().is_some_and(Vec::is_empty);
+    let is_empty = |value: &Value| {
+        value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty)
+    };
     let members = jwk.iter().filter(|(_, value)| !is_empty(value)).map(|(name, value)| {
         let text = value.as_str().filter(|_| ENCODED.contains(&name.as_str()));
         let encoded = text.and_then(decode_loosely).map(|bytes| base64url(&bytes).into());
