@@ -169,14 +169,12 @@ impl Source {
                 };
             }
             Origin::Grant(RedemptionOrigin { digest, region, issuer, subject, .. }) => {
-                let issuer = issuer.clone();
-                let subject = subject.clone();
                 return Self {
                     parent: Some(*digest),
                     from: Some(region.clone()),
                     personal: Some(PersonalData {
-                        issuer,
-                        subject,
+                        issuer: issuer.clone(),
+                        subject: subject.clone(),
                         regional_subject,
                         actor: None,
                         guest,

@@ -126,10 +126,10 @@ impl Actors {
     /// in the region with this issuer.
     pub(crate) fn for_grant(client: Option<&ClientId>, issuer: &str, last: Option<&str>) -> Self {
         let client = client.map(|client| KnownParty::Client(client.clone()));
-        let last = last.map(|name| {
-            let issuer = issuer.to_owned();
-            let value = name.to_owned();
-            KnownParty::Person { issuer, tenant: None, value }
+        let last = last.map(|name| KnownParty::Person {
+            issuer: issuer.to_owned(),
+            tenant: None,
+            value: name.to_owned(),
         });
         Self(client.into_iter().chain(last).collect())
     }

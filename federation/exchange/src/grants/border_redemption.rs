@@ -248,9 +248,11 @@ pub(crate) fn redeem(
     let claims = grant.accepted.take(payload);
     // The last token of a chain names it too, although it cannot be exchanged.
     let chain = (!resource.calls.is_empty() || grant.calls() > 0).then(|| {
-        let issuer = grant.issuer.to_owned();
-        let value = grant.subject.clone();
-        let party = KnownParty::Person { issuer, tenant: None, value };
+        let party = KnownParty::Person {
+            issuer: grant.issuer.to_owned(),
+            tenant: None,
+            value: grant.subject.clone(),
+        };
         let chain = StoredSubject::new(party, actors, context.token_id);
         Box::new(StoredSubject {
             acr: login.acr.map(str::to_owned),
