@@ -199,19 +199,17 @@ impl CompiledConfig {
 
 impl Link {
     fn new(binding: Fingerprint) -> Self {
-        let (offered, accepted, rejected, sent, received, key, rejected_changes, package) =
-            Default::default();
         Self {
             binding,
-            offered,
-            accepted,
+            offered: (Terms::default(), UnixTime::default()),
+            accepted: Terms::default(),
             inherited: None,
-            rejected,
-            sent,
-            received,
-            key,
-            rejected_changes,
-            package,
+            rejected: None,
+            sent: None,
+            received: None,
+            key: None,
+            rejected_changes: Vec::new(),
+            package: None,
             copy: None,
             onward: OnwardStatement::default(),
         }

@@ -69,15 +69,14 @@ pub(super) fn compile_with(
             let regions = [(policy.region.clone(), description.clone())].into();
             FederationDocument { name, version: 1, retired: 0, regions }
         });
-        let (files, warnings) = Default::default();
         Some(CompiledConfig {
             policy,
             settings,
             federation,
             description,
             homes,
-            files,
-            warnings,
+            files: Vec::new(),
+            warnings: Vec::new(),
             other_digest,
         })
     });

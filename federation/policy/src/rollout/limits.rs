@@ -127,8 +127,8 @@ impl SubjectWindow {
             refused += u64::from(effect.is_refused);
             failed += u64::from(effect.has_failed);
             slow += u64::from(new.saturating_sub(old) > limit_us);
-            old_us = old_us + old;
-            new_us = new_us + new;
+            old_us += old;
+            new_us += new;
         }
         let is_over = |count: u64, share: u16| {
             count >= AFFECTED_MIN && count * u64::from(BUCKETS) > subjects * u64::from(share)
