@@ -39,6 +39,7 @@ const TOO_LARGE: &str = "too large";
 pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, JsonError> {
     let mut values_left = JSON_VALUES_MAX;
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
+    // The reservation follows from the size of the input, so a short text allocates little.
     let reserved = RESERVED_MAX.min(bytes.len() / MEMBER_BYTES);
     let seed =
         StrictVisitor { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left, reserved };
@@ -52,6 +53,7 @@ pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, JsonError> {
     }
 }
 
+/// Recovers the cause from the message, because serde carries a visitor's error only as text.
 fn classify(error: &serde_json::Error) -> JsonError {
     let text = error.to_string();
     if text.starts_with(DUPLICATE) {

@@ -110,6 +110,7 @@ impl PublicKey {
     fn ec(curve: Curve, x: &[u8], y: &[u8]) -> Result<Self, JwkError> {
         let length = curve.coordinate_bytes();
         let mut point = Vec::with_capacity(1 + 2 * length);
+        // The prefix of an uncompressed point (SEC 1 section 2.3.3).
         point.push(0x04);
         for number in [digits(x), digits(y)] {
             let zeros = length.checked_sub(number.len()).ok_or(JwkError::Malformed)?;
@@ -195,8 +196,11 @@ impl PublicKey {
     /// The modulus has fewer than 2048 or more than 4096 bits, or the exponent is even, 1, or
     /// longer than 32 bits.
     pub fn rsa(n: &[u8], e: &[u8]) -> Result<Self, JwkError> {
+        // A leading zero would give the key a second thumbprint (RFC 7638 section 7), and would
+        // count towards its size.
         let minimal = |bytes: &[u8]| bytes.first().is_some_and(|b| *b != 0);
         let odd = |bytes: &[u8]| bytes.last().is_some_and(|b| b % 2 == 1);
+        // With the exponent 1, the padded digest of a message is its own signature.
         let exponent_fits = e.len() <= 4 && e != [1];
         let sized = RSA_MODULUS_BYTES.contains(&n.len());
         if !(minimal(n) && odd(n) && sized && minimal(e) && odd(e) && exponent_fits) {
@@ -209,7 +213,8 @@ impl PublicKey {
         Ok(Self(Arc::new(Material::Rsa { n: n.to_vec(), e: e.to_vec(), pkcs1, pss })))
     }
 
-    /// Reads the public members of a JWK.
+    /// Reads a public key from a JWK. A JWK with a private member is refused, because every reader
+    /// of it could sign.
     pub fn from_jwk(jwk: &Map<String, Value>) -> Result<Self, JwkError> {
         if is_secret(jwk) { Err(JwkError::Private) } else { Self::from_public_members(jwk) }
     }
@@ -278,6 +283,7 @@ impl PublicKey {
         let algorithm: VerifiableAlgorithm = algorithm.into();
         let (n, e, pkcs1, pss) = match &*self.0 {
             Material::Ec { parsed, .. } | Material::Ed25519 { parsed, .. } => {
+                // A parsed key is bound to one algorithm, so the library ignores the requested one.
                 return self.fits(algorithm) && parsed.verify_sig(message, signature).is_ok();
             }
             Material::Rsa { n, e, pkcs1, pss } => (n, e, pkcs1, pss),

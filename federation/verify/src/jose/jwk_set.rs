@@ -2,8 +2,8 @@
 //!
 //! A set that is fetched from a global issuer is untrusted. Unusable keys are ignored, as the
 //! standard requires, and reported with the reason. A set without any usable key is an error, so
-//! the caller keeps its previous set. Loose notation is accepted, because an operator cannot mend the
-//! provider.
+//! the caller keeps its previous set. Loose notation is accepted, because an operator cannot change
+//! what the provider publishes.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::{
@@ -124,6 +124,7 @@ impl JwkSet {
     /// # Errors
     /// See [`JwkSetError`]. The whole set is then unusable.
     pub fn parse(bytes: &[u8]) -> Result<Self, JwkSetError> {
+        // A parser may ignore a byte order mark (RFC 8259 section 8.1).
         let object = parse_object(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
         let Some(Value::Array(entries)) = object.get("keys") else {
             return Err(JwkSetError::Malformed("`keys` is not an array".to_owned()));
@@ -137,6 +138,7 @@ impl JwkSet {
             let entry = entry.as_object().map(normalise);
             match entry.as_ref().ok_or(JwkError::Malformed).and_then(read_entry) {
                 Ok(key) => set.add(key),
+                // A set may also contain encryption keys, which are no fault to report.
                 Err(JwkError::Purpose) => {}
                 Err(cause) => {
                     let secret = entry.as_ref().filter(|_| cause == JwkError::Private);
@@ -188,6 +190,7 @@ impl JwkSet {
         allowed: &[VerifiableAlgorithm],
     ) -> Result<(&PublicKey, VerifiableAlgorithm), VerificationError> {
         let algorithm = jws.claimed_algorithm();
+        // The sender chooses `alg`, so the caller's list decides (RFC 8725 section 3.1).
         if !allowed.contains(&algorithm) {
             return Err(VerificationError::Algorithm);
         }
@@ -200,6 +203,8 @@ impl JwkSet {
         let fitting = fitting.clone().filter(is_named).chain(fitting.filter(|jwk| !is_named(jwk)));
         let mut cause = VerificationError::KeyUnknown;
         for (tried, jwk) in fitting.enumerate() {
+            // A token without `kid` fits many keys, and anyone can send one. The limit bounds the
+            // number of signature checks that a request can cause.
             if tried == KEYS_TRIED_MAX {
                 return Err(VerificationError::TooManyKeys);
             }
@@ -255,6 +260,7 @@ fn read_entry(jwk: &Map<String, Value>) -> Result<Jwk, JwkError> {
         }
     };
     let key = PublicKey::from_jwk(jwk)?;
+    // `Jwk::verifies` relies on a declared algorithm fitting the type of the key.
     if declared.is_some_and(|alg| !key.fits(alg)) {
         return Err(JwkError::Malformed);
     }

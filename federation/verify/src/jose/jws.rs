@@ -93,6 +93,8 @@ impl UnverifiedJws {
         };
         let bytes = |part| from_base64url(part).ok_or_else(|| unreadable(text, JwsError::Encoding));
         let header_object = parse_object(&bytes(header)?)?;
+        // `b64` changes the signing input (RFC 7797 section 3). It is refused even if `crit` does
+        // not list it, because another reader might obey it.
         if header_object.contains_key("crit") || header_object.contains_key("b64") {
             return Err(JwsError::Critical);
         }
@@ -200,7 +202,9 @@ impl UnverifiedJws {
         algorithm: impl Into<VerifiableAlgorithm>,
     ) -> Result<(), JwsError> {
         let algorithm: VerifiableAlgorithm = algorithm.into();
+        // The signature covers the text as it was sent, not a new encoding (RFC 7515 section 5.2).
         let signed = self.text.get(..self.signed_bytes).ok_or(JwsError::Signature)?;
+        // The caller chooses the algorithm, and the header must agree (RFC 8725 section 3.1).
         if self.algorithm == algorithm && key.verify(algorithm, signed.as_bytes(), &self.signature)
         {
             Ok(())

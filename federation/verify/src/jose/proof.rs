@@ -58,6 +58,8 @@ impl Proof {
             },
             text: error.to_string(),
         })?;
+        // Another JWT that the same key has signed must not count as a proof (RFC 9449
+        // section 11.5).
         if jws.short_typ().as_deref() != Some(TYP) {
             return Err(ProofError::new("`typ`", format!("is not `{TYP}`")));
         }
@@ -83,6 +85,8 @@ impl Proof {
         if text("htu").is_none_or(|url| !is_same_uri(url, request.url)) {
             return Err(ProofError::new("`htu`", "is not the URL of the request"));
         }
+        // `ath` keeps a captured proof from being used with another token of the same key (RFC 9449
+        // section 7).
         if request.token.is_some_and(|token| text("ath") != Some(base64url(token).as_str())) {
             return Err(ProofError::new("`ath`", "is not the digest of the access token"));
         }
@@ -93,6 +97,8 @@ impl Proof {
             let text = format!("differs from this node's clock by more than {apart_max} s");
             return Err(ProofError::new("`iat`", text));
         }
+        // The caller remembers the `jti` to detect a replay, so its size is limited (RFC 9449
+        // section 11.1).
         let jti = self.jws.payload().get("jti").and_then(Value::as_str);
         let jti = jti.filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
         let fault = || format!("is not a text of 1 to {JTI_BYTES_MAX} bytes");

@@ -10,6 +10,7 @@ const DELIMITERS: &[u8] = b"/?#:@!$&'()*+,;=%\\";
 /// takes `/orders/1` and `/orders%2F1` to different resources.
 pub(super) fn is_same_uri(one: &str, other: &str) -> bool {
     let one = normal(one);
+    // Two texts that are no HTTP URIs must not count as equal.
     one.is_some() && one == normal(other)
 }
 

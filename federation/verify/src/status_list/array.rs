@@ -148,6 +148,7 @@ impl StatusArray {
         let packed = from_base64url(lst).ok_or(StatusListError::Encoding)?;
         let mut decoder = ZlibDecoder::new(packed.as_slice());
         let mut bytes = Vec::new();
+        // One further byte shows that the list is too large, without unpacking the rest of it.
         let limit = u64::try_from(bytes_max).unwrap_or(u64::MAX).saturating_add(1);
         let read = decoder.by_ref().take(limit).read_to_end(&mut bytes);
         read.map_err(|_| StatusListError::Zlib)?;

@@ -104,6 +104,8 @@ impl StatusReference {
         let index = u32::try_from(status_list.get("idx")?.as_u64()?).ok()?;
         let uri = status_list.get("uri")?.as_str()?;
         let (publisher, list) = uri.rsplit_once("/statuslists/")?;
+        // The list must be the issuer's own, or that of the region which runs the stand-in.
+        // Otherwise the index would be looked up in a list that has nothing to do with the token.
         let below = issuer.strip_prefix(publisher)?;
         if !below.is_empty() && !below.starts_with(STAND_IN_PATH) {
             return None;
