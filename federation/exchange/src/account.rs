@@ -135,6 +135,7 @@ impl AccountFacts {
             Self::NotAsked => now,
             Self::Unanswered(since) => since,
         };
+        // The node's own time begins anew at a restart, so the earlier of the two counts.
         let since = since.min(login.unconfirmed_since.unwrap_or(now));
         if now < since.plus(api.outage_max) {
             return Ok(Some(since));

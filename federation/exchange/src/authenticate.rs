@@ -230,7 +230,7 @@ pub struct DetachedClient {
 }
 
 impl DetachedClient {
-    /// Keeps what a client has proved.
+    /// Copies the result of a client's authentication.
     #[must_use]
     pub fn new(client: &AuthenticatedClient<'_>) -> Self {
         let AuthenticatedClient { client, replay, bound_to, instance } = client.clone();
@@ -369,6 +369,8 @@ fn by_certificate<'policy>(
     if let Some(cause) = unknown {
         return Err(authentication_failure(cause).with_party(client.id.as_str()));
     }
+    // The client has proved the certificate's key, so its tokens are bound to the certificate
+    // (RFC 8705 section 3).
     let bound_to = Some(Confirmation::from_certificate_digest(&certificate.sha256));
     Ok(AuthenticatedClient { client, replay: None, bound_to, instance: None })
 }
@@ -389,9 +391,11 @@ fn by_secret<'policy>(
         )
         | None => None,
     };
+    // The hash is computed before an unknown client is refused: see `NO_SECRET`.
     let hashes = registered.unwrap_or(&[NO_SECRET]);
     let form = check_secret(secret);
-    // Compare every hash, even after a match.
+    // Every hash is compared, even after a match, so the duration does not show which one has
+    // matched.
     let matches = hashes.iter().filter(|hash| hash.matches(secret)).count();
     let Some(client) = client else { return Err(authentication_failure(UNKNOWN_CLIENT)) };
     let refusal = match (registered, form) {
@@ -433,6 +437,7 @@ fn by_assertion<'policy>(
         .clients
         .get(&ClientId::new(iss))
         .ok_or_else(|| authentication_failure(UNKNOWN_CLIENT))?;
+    // If `client_id` is sent, it must name the same client (RFC 7521 section 4.2).
     if client_id.is_some_and(|id| id != iss) {
         return Err(authentication_failure("`client_id` is not `iss` of the assertion")
             .with_party(client.id.as_str()));
@@ -450,6 +455,7 @@ fn wrong_subject(policy: &RegionPolicy, jws: &UnverifiedJws) -> Option<Refusal> 
     else {
         return None;
     };
+    // The cause is disclosed to the sender, so the signature must show that it is the client.
     let is_wrong = jws.payload().get("sub") != jws.payload().get("iss")
         && workload::claimed_provider(policy, jws.payload()).is_none()
         && keys.verify(jws, algorithms).is_ok();
@@ -493,12 +499,15 @@ fn check_signed(
     jws: &UnverifiedJws,
     now: UnixTime,
 ) -> Result<Replay, Refusal> {
+    // The client's key may sign other JWTs too, such as DPoP proofs (RFC 8725 section 3.11).
     if !typ_fits(jws) {
         let accepted = cause::format_names(ASSERTION_TYP);
         return Err(authentication_failure(format!(
             "`typ` of the assertion is none of {accepted}"
         )));
     }
+    // Another server that has received an assertion of this client must not be able to use it here.
+    // So this region must be the only audience.
     if !audience_fits(jws, policy, audience) {
         let remedy = if audience_fits(jws, policy, AssertionAudience::IssuerOrTokenEndpoint) {
             "It is the token endpoint, which needs `assertion_audience` in `auth` of the client"
@@ -511,6 +520,7 @@ fn check_signed(
     let expires = check_times(jws.payload(), now, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
     let expires = expires
         .map_err(|fault| out_of_time(fault, refusal::CLIENT_ASSERTION_TIME, of_time(fault)))?;
+    // The replay entry is kept until `exp`, so `exp` is limited also if there is no `iat`.
     if expires > now.plus(ASSERTION_LIFETIME_MAX).plus(ASSERTION_SLACK) {
         let text = format!("`exp` is more than {ASSERTION_LIFETIME_MAX} in the future");
         return Err(refusal::CLIENT_ASSERTION_TIME.because(text));
@@ -523,6 +533,8 @@ fn check_signed(
             "`jti` of the assertion is not a text of 1 to {JTI_BYTES_MAX} bytes"
         ))
     })?;
+    // The key includes the client, so one client cannot use up the `jti` of another. It omits the
+    // endpoint, so an assertion cannot be used again at another one.
     let key = replay_key("client_assertion", client.id.as_str(), jti);
     // `iat` is optional (RFC 7523 section 3). Without it, the assertion is as old as it can be.
     let not_before = || jws.payload().get("nbf").and_then(exequatur_verify::jose::numeric_date);

@@ -105,6 +105,8 @@ pub fn prove(proofs: &[&str], facts: &ProofFacts<'_>) -> Result<Option<ProvedKey
         let text = if is_url { format!("`htu` is not `{uri}`") } else { fault.to_string() };
         refusal::PROOF_INVALID.because(text)
     })?;
+    // The nonce shows that the proof was not made in advance (RFC 9449 section 11.2). The proof is
+    // useless once its nonce has expired, so the replay entry can expire then too.
     let expires = proof.nonce().and_then(|nonce| nonce_expiry(nonce, nonces, now));
     Ok(Some(proved_key(&proof.key, jti, issued, expires.ok_or(refusal::PROOF_NONCE_NEEDED)?)))
 }
@@ -129,6 +131,7 @@ fn read(proofs: &[&str]) -> Result<Option<Proof>, Refusal> {
     let proof = match proofs {
         [] => return Ok(None),
         [proof] => Proof::read(proof),
+        // RFC 9449 section 4.3 allows only one.
         _ => return Err(refusal::PROOF_INVALID.because("the request has several `DPoP` headers")),
     };
     proof.map(Some).map_err(|fault| refusal::PROOF_INVALID.because(fault.to_string()))
@@ -136,6 +139,7 @@ fn read(proofs: &[&str]) -> Result<Option<Proof>, Refusal> {
 
 /// Returns the key that a proof has proved. The proof is refused from `expires` on.
 fn proved_key(thumbprint: &KeyId, jti: &str, issued: UnixTime, expires: UnixTime) -> ProvedKey {
+    // The thumbprint is part of the key, so one sender cannot use up the `jti` of another.
     let key = replay_key("dpop", thumbprint.as_str(), jti);
     let replay =
         Some(Replay { key, made_at: Some(issued), expires, refusal: refusal::PROOF_REPLAYED });
@@ -163,6 +167,8 @@ pub(crate) fn nonce_expiry(
     let made = UnixTime::from_seconds(u64::from_be_bytes(*time));
     let expires = made.plus(NONCE_TTL);
     let in_time = now < expires && made <= now.plus(CLIENT_CLOCK_SLACK);
+    // Another node may have made the nonce with an older key. The comparison takes constant time,
+    // because the tag is an HMAC.
     let ours = keys.all().any(|key| verify_slices_are_equal(&key.nonce(*time), tag).is_ok());
     (in_time && ours).then_some(expires)
 }
@@ -219,6 +225,7 @@ impl KeyBinding {
         match self {
             Self::No => true,
             Self::To(confirmation) => proved.is_some_and(|key| key.confirmation == *confirmation),
+            // A binding that cannot be checked must not turn the token into a bearer token.
             Self::Otherwise => false,
         }
     }

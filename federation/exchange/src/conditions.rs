@@ -70,6 +70,7 @@ pub(crate) fn restrict(
         view_age: context.view.age().map(|age| age.as_secs()),
     };
     let applying = conditions.applying(&facts);
+    // A condition that cannot be evaluated might have refused the request, so it is not skipped.
     let applying = applying.map_err(|fault| {
         refusal::CONDITION_NOT_MET.because_of_error(fault.to_string(), fault.unreadable)
     })?;
@@ -101,6 +102,7 @@ fn apply_effect(
     if let Some(lifetime) = effect.lifetime {
         let latest = context.now.plus(lifetime);
         content.expires = content.expires.min(latest);
+        // The limit must also reach the access token that the other region issues for the grant.
         if let TokenKind::BorderGrant { until, .. } = &mut content.kind {
             *until = latest.min(*until);
         }
@@ -139,6 +141,7 @@ impl<'a> Subject<'a> {
                 principal: Principal::Person,
                 login: Login::from_authentication(&redeemed.authentication, CLOCK_SLACK),
                 methods: None,
+                // A grant does not name the provider, so every provider's order must agree.
                 orders: policy.upstreams.values().map(|of| of.acr_order.as_slice()).collect(),
             },
             Origin::Call(called) => {

@@ -156,8 +156,11 @@ pub(crate) fn exchange(
 ) -> Result<Authorization, Refusal> {
     actor::check_may_act(context.client.client(), &subject, actor.as_ref())?;
     requester::check_tenants(context.client, &asked.target, subject.upstream.tenant.as_ref())?;
+    // The actor is checked too, because its revocation ends what it does for others.
     revocation_check::check(context, std::iter::once(&subject).chain(&actor))?;
     let keeps = refresh_token::keeps(context, &asked.target, &subject, actor.as_ref());
+    // Whether a login is stored must be known before the token is sealed, because the token names
+    // the login as an ancestor.
     let context = &IssueContext { login: context.login.filter(|_| keeps), ..*context };
     match asked.target {
         TokenTarget::Resource(resource) => {

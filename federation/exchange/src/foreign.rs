@@ -90,12 +90,16 @@ impl ForeignToken {
         let kid = jws.kid().and_then(from_base64url).and_then(|kid| kid.try_into().ok());
         let kid =
             FixedBytes(kid.ok_or(invalid("`kid` is missing or is not the thumbprint of a key"))?);
+        // The key is looked up under the region that `iss` names, so no region can sign for
+        // another.
         if ledger.key(source, kid).is_none() {
             let may_be_new = may_have_new_key(jws, policy, now);
             let unknown = invalid("`kid` is not a key of the issuing region");
             return Err(if may_be_new { ForeignTokenError::KeyUnknown } else { unknown });
         }
         let row = ledger.verifying_key(source, kid, now).ok_or(invalid(KEY_ENDED))?;
+        // The purpose is in the ledger, so a key for access tokens cannot sign a border grant,
+        // whatever `typ` says.
         if !purposes.contains(&row.purpose) {
             return Err(invalid("the key in `kid` signs another kind of token"));
         }

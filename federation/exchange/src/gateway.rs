@@ -97,6 +97,7 @@ impl<'policy> GatewayConditions<'policy> {
         let resource = policy.resource(resource);
         let resource = resource.filter(|resource| may_ask(gateway.client(), resource));
         let resource = resource.ok_or(refusal::GATEWAY_NOT_ALLOWED)?;
+        // No token can have such a scope. The gateway's configuration is at fault, not its caller.
         if scopes.iter().any(|scope| !resource.scopes.contains(scope)) {
             let known = cause::format_names(&resource.scopes);
             let text = format!("the scopes of the resource are {known}");
@@ -138,6 +139,8 @@ impl<'policy> GatewayConditions<'policy> {
                 refusal::ACCESS_TOKEN_INVALID.because("`iss` of the token is another region")
             );
         }
+        // A gateway may introspect the tokens of several services, so an active token may be for
+        // another one.
         if token.text("aud") != self.resource.id {
             let text = "`aud` of the token is not the `id` of the `[[resource]]`";
             return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
@@ -206,10 +209,12 @@ fn check_binding(
             }
             Ok(proved.and_then(|key| key.replay))
         }
+        // A thief would send a bound token as a bearer token (RFC 9449 section 7.2).
         (KeyBinding::To(Confirmation::Key(_)), Presentation::Bearer) => {
             let text = "the token is bound to a key, but it was sent as `Bearer`";
             Err(refusal::ACCESS_TOKEN_BOUND.because(text))
         }
+        // The region does not see the TLS connection between the gateway and its caller.
         (KeyBinding::To(Confirmation::Certificate(_)) | KeyBinding::Otherwise, _) => {
             let text = "the token is bound to a certificate, or in a way that is not supported";
             Err(refusal::ACCESS_TOKEN_BOUND.because(text))
@@ -217,8 +222,8 @@ fn check_binding(
     }
 }
 
-/// Returns whether a text claims to be a token of a region of this federation, or of a stand-in. A gateway exchanges
-/// only other tokens. Nothing is verified.
+/// Returns whether a text claims to be a token of a region of this federation, or of a stand-in. A
+/// gateway exchanges only other tokens. Nothing is verified.
 #[must_use]
 pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
     if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
@@ -244,8 +249,8 @@ pub fn may_be_of_stand_in(policy: &RegionPolicy, text: &str, read: Option<&Unver
     policy.stand_in_issuers.iter().any(|issuer| is_opaque || claimed == Some(issuer.as_str()))
 }
 
-/// Checks that an issuer may call a token invalid that it does not know. A region and its stand-in
-/// each know only their own tokens, so one that may not be the serving one leaves the decision to the
+/// Checks that an issuer may report an unknown token as invalid. A region and its stand-in each
+/// know only their own tokens, so one that may not be the serving one leaves the decision to the
 /// other. `out_of_service` is the refusal that a token request would get.
 ///
 /// # Errors
@@ -270,6 +275,7 @@ pub fn reusable_until(issued: &Authorization) -> UnixTime {
     let token = &issued.token;
     let Origin::Exchange(exchanged) = &issued.origin else { return token.issued };
     let ends = exchanged.subject_token.claims().members().get("exp").and_then(numeric_date);
+    // The global token ends then too, so another exchange would yield no longer token.
     if ends.is_some_and(|ends| ends <= token.expires) {
         return token.expires;
     }

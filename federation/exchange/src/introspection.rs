@@ -157,9 +157,12 @@ pub fn introspect(
 ) -> Introspection {
     let Some(token) = token else { return Introspection::inactive("the token is not known") };
     let resource = policy.resources.get(token.audience());
+    // The answer is the same as for an unknown token, so the caller learns nothing about the tokens
+    // of other services (RFC 7662 section 2.2).
     if !resource.is_some_and(|resource| may_ask(caller.client(), resource)) {
         return Introspection::inactive(OTHER_AUDIENCE);
     }
+    // The removal of a client ends its tokens at once, before its revocation is in the ledger.
     if !has_registered_clients(policy, token) {
         let cause = "the client that got the token, or one before it, is no longer registered";
         return Introspection::inactive(cause);
@@ -196,6 +199,7 @@ pub fn introspect_foreign(
     let Some(resource) = resource.filter(|resource| may_ask(caller.client(), resource)) else {
         return Introspection::inactive(OTHER_AUDIENCE);
     };
+    // The token may come from a cache, and its key may have been revoked since.
     if !token.has_valid_key(ledger, now) {
         return Introspection::inactive(KEY_ENDED);
     }

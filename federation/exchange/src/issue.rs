@@ -57,6 +57,8 @@ impl IssueContext<'_> {
         data_scope: DataScope,
         origin: Origin,
     ) -> Result<Authorization, Refusal> {
+        // A login stores the scopes from before the conditions, because these apply again at each
+        // refresh.
         let granted = self.login.map(|_| content.scope.clone());
         let (content, conditions) = conditions::restrict(self, target, content, &origin)?;
         let (form, typ, audience, client) = match target {
@@ -72,6 +74,7 @@ impl IssueContext<'_> {
             TokenTarget::Beyond(crossing) => (&crossing.rule.claims, crossing.resource),
         };
         let unreadable = content.claims.unreadable().iter().cloned().collect();
+        // This comes after the conditions, which may read claims that the target does not get.
         let claims = content.claims.only(given);
         let txn = content.chain.as_ref().map(|chain| chain.txn);
         // The last token of a chain cannot be exchanged, so nothing is stored for it.

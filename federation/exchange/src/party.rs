@@ -221,6 +221,7 @@ pub(crate) fn digests(
     identity: &Identity<'_>,
 ) -> (SubjectDigest, Option<SessionDigest>) {
     let Identity { subject, is_service, session } = *identity;
+    // A service has its own digest, so revoking a person of the same name does not affect it.
     if is_service {
         let session = session.map(|value| key.session(reader, &Subject { value, ..subject }));
         return (key.service(reader, &subject), session);

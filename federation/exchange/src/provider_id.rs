@@ -26,7 +26,7 @@ pub(crate) fn of_resident(
     if is_given && is_usable_id(person.value) {
         return Ok(Some(person.value.to_owned()));
     }
-    // Beside a pseudonym, the id can be left out: the user then has no earlier account.
+    // If `sub` is a pseudonym, the id can be left out: the user then has no earlier account.
     if resource.subject != SubjectForm::Provider {
         return Ok(None);
     }

@@ -104,7 +104,7 @@ pub fn refusal_record(
     AuditRecord::new(at, Some(request_id.to_owned()), event)
 }
 
-/// Returns [`PersonalData::began`].
+/// Returns the time of the exchange from which the token derives: [`PersonalData::began`].
 fn began(authorization: &Authorization) -> Option<UnixTime> {
     let began = match &authorization.origin {
         Origin::Exchange(exchanged) => exchanged.login_began,

@@ -199,6 +199,8 @@ fn refresh<'policy>(
     client: &AuthenticatedClient<'policy>,
     request: &ExchangeRequest,
 ) -> Result<RequestedGrant<'policy>, Refusal> {
+    // RFC 6749 section 5.2 has different errors for a grant type that the server lacks and one that
+    // the client may not use.
     if policy.clients.values().all(|client| client.refresh_for.is_none()) {
         return Err(refusal::GRANT_TYPE_UNSUPPORTED.into());
     }

@@ -41,6 +41,8 @@ impl Replay {
 pub(crate) fn replay_key(kind: &str, issuer: &str, id: &str) -> [u8; 32] {
     let mut input = Vec::with_capacity(kind.len() + issuer.len() + id.len() + 16);
     for part in [kind, issuer, id] {
+        // The sender chooses `id`. The lengths keep it from forming the key of another kind or
+        // issuer.
         input.extend_from_slice(&(part.len() as u64).to_be_bytes());
         input.extend_from_slice(part.as_bytes());
     }

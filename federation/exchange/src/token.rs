@@ -56,7 +56,7 @@ pub const GRANT_PROFILE: &str = "border-grant";
 pub struct TokenId([u8; 22]);
 
 impl TokenId {
-    /// Takes 128 random bits.
+    /// Creates an id from 128 random bits.
     #[must_use]
     pub fn new(bytes: [u8; 16]) -> Self {
         let mut text = [0; 22];
@@ -263,6 +263,8 @@ impl RegionalToken {
     }
 
     fn verify_typ(jws: &UnverifiedJws, keys: &JwkSet, typs: &[&str], issuer: &str) -> Option<Self> {
+        // A region's own keys always have `kid` and `alg`, so the header does not choose the
+        // algorithm.
         let jwk = keys.select(Some(jws.kid()?))?;
         Self::verified(jws, &jwk.key, jwk.declared?, typs, issuer)
     }
@@ -300,6 +302,9 @@ impl RegionalToken {
 
     /// Reads a JWS whose signature was verified, or is verified before the result is returned.
     fn read(jws: &UnverifiedJws, typs: &[&str], issuer: &str) -> Option<Self> {
+        // `typ` keeps the other JWTs of a region from counting as this kind (RFC 8725
+        // section 3.11). `iss` separates a region's own tokens from those that it signs as a
+        // stand-in.
         if !typs.contains(&jws.typ()?) || jws.issuer() != Some(issuer) {
             return None;
         }
@@ -325,6 +330,7 @@ impl RegionalToken {
             client_id: text("client_id")?,
             audience: text("aud")?,
             token_id: text("jti")?,
+            // The revocation of a border grant must outlast the tokens that were issued for it.
             expires: time("exp")?.max(time("exq_until").unwrap_or_default()),
             status: StatusReference::from_claim(payload.get("status")?, issuer)?,
             payload,

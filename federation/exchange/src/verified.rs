@@ -295,6 +295,7 @@ pub(crate) fn admit_kept(
     let upstream = policy.upstreams.get(token.issuer());
     let upstream =
         upstream.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
+    // A stored login outlives its global token, so the token's times are not checked.
     let service = check_addressing(policy, &ids, kind, upstream, &token, |_| Ok(()))?;
     let party = party(upstream, token.claims(), service);
     let party = party.map_err(|cause| ids.claims.because(cause))?;
@@ -357,6 +358,7 @@ fn admit_verified<'policy>(
     now: UnixTime,
 ) -> Result<AdmittedToken<'policy>, Refusal> {
     let service = check_addressing(policy, ids, kind, upstream, &token, |claims| {
+        // Only `exp` may be read before the home region is known: see `admit`.
         check_expiry(claims.members(), now)
             .map(drop)
             .map_err(|fault| ids.time_refusal(fault, upstream))
@@ -407,6 +409,7 @@ fn verify<'policy>(
     }
     let issuer = presented.issuer().unwrap_or_default();
     let upstream = policy.upstreams.get(issuer).ok_or_else(untrusted)?;
+    // A valid signature must not get round the provider's answer that the token is not active.
     if upstream.introspected {
         let text = "the provider's tokens are accepted by introspection, not by their signature";
         return Err(ids.untrusted.because(text));
@@ -416,6 +419,7 @@ fn verify<'policy>(
     };
     match presented {
         PresentedToken::Known(token) | PresentedToken::Verified(token) => {
+            // The token may come from a cache, and the provider may have withdrawn its key since.
             let checked = token.check_key(upstream, keys);
             let because = |fault| cause::for_key(fault, &upstream.algorithms);
             checked.map_err(|fault| ids.signature_refusal(fault, because(fault)))?;
@@ -492,6 +496,8 @@ fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Pa
         })
     };
     let profile = &upstream.profile;
+    // The tenants of a provider may share its keys, so the token must name the tenant of its
+    // issuer.
     if let (Some(at), Some(tenant)) = (&profile.tenant, &upstream.tenant)
         && claims.at(at).and_then(Value::as_str) != Some(tenant)
     {

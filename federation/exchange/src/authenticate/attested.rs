@@ -113,6 +113,7 @@ fn attested_key(
             published.ok_or_else(|| authentication_failure("its attester publishes no keys"))?
         }
     };
+    // The attester's key may sign other JWTs too, which must not count as attestations.
     if attestation.short_typ().as_deref() != Some(TYP_ATTESTATION) {
         return Err(authentication_failure(format!(
             "`typ` of the attestation is not `{TYP_ATTESTATION}`"
@@ -122,6 +123,7 @@ fn attested_key(
         authentication_failure(cause::for_signature(fault, attestation, algorithms, keys))
     })?;
     let of_time = |fault| cause::for_time(fault, ATTESTER_SLACK, ATTESTATION_LIFETIME_MAX);
+    // Without `iat`, the lifetime of the attestation cannot be limited.
     if !attestation.payload().contains_key("iat") {
         return Err(authentication_failure(of_time(TimeFault::Missing("iat"))));
     }
@@ -144,6 +146,7 @@ fn proved(
     let unreadable =
         |fault: JwsError| authentication_failure(format!("the instance's proof: {fault}"));
     let proof = UnverifiedJws::parse(&brought.proof).map_err(unreadable)?;
+    // The header can select only among the algorithms of the attested key's type.
     proof.verify(key, proof.claimed_algorithm()).map_err(unreadable)?;
     if proof.short_typ().as_deref() != Some(TYP_PROOF) {
         return Err(authentication_failure(format!(
@@ -172,6 +175,9 @@ fn proved(
             "`jti` of the instance's proof is not a text of 1 to {JTI_BYTES_MAX} bytes"
         ))
     })?;
+    // The challenge shows that the proof was not made in advance, and limits the time for which its
+    // `jti` must be remembered. It is checked last, because a new challenge does not help a proof
+    // with another fault.
     let expires = brought.challenged_until.ok_or(refusal::ATTESTATION_CHALLENGE_NEEDED)?;
     Ok(Replay {
         key: replay_key("client_attestation", key.thumbprint().as_str(), jti),

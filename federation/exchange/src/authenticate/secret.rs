@@ -51,6 +51,7 @@ pub fn check_secret(secret: &str) -> Result<(), SecretFault> {
     if !LENGTHS.contains(&secret.len()) {
         return Err(SecretFault::Length);
     }
+    // All bytes are ASCII by now, so each has its own bit among 128.
     let used = secret.bytes().fold(0_u128, |used, byte| used | (1_u128 << byte));
     if used.count_ones() < DIFFERENT_MIN {
         return Err(SecretFault::Repetitive);

@@ -40,6 +40,7 @@ pub(super) fn claimed_provider<'policy>(
         let upstream = policy.upstreams.get(issuer)?;
         return clients(policy, upstream, subject).next().map(|_| upstream);
     }
+    // A JWT-SVID need not have `iss`. Its SPIFFE ID names the trust domain.
     let mut workloads = policy.clients.values().filter_map(Client::workload);
     let workload = workloads.find(|known| known.is_spiffe() && known.subject.matches(subject))?;
     policy.upstreams.values().find(|upstream| upstream.name == workload.upstream)
@@ -138,6 +139,7 @@ fn admit<'policy>(
     if claims.members().contains_key("cnf") {
         return Err(about(authentication_failure("the token is bound to a key (`cnf`)")));
     }
+    // The same keys sign ID tokens and the tokens of people, which must not authenticate a client.
     if !is_token_of_service(upstream, typ.as_deref(), &claims) {
         let text =
             "by `profile` of the `[[upstream]]`, the token is not an access token of a service";
@@ -195,6 +197,8 @@ fn check(
     let issued = issued_at(jws.payload());
     let issued =
         issued.ok_or_else(|| authentication_failure(of_time(TimeFault::Missing("iat"))))?;
+    // The token can be used repeatedly, so its age limits the use of a stolen one, however late its
+    // platform has set `exp`.
     if issued.plus(*age_max) < now {
         let text = format!(
             "the token was issued more than {age_max} ago (`client_assertion.age_max` of the \

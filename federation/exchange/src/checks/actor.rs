@@ -1,7 +1,8 @@
 //! The actor of a request, which acts for the subject (RFC 8693 sections 4.1 and 4.4).
 //!
 //! Only the outermost `act` and the top-level claims of a token grant anything; inner ones are
-//! history, although [their revocation](super::acting) ends the token. `may_act` restricts the actor token's party or, without an actor token, the client.
+//! history, although [their revocation](super::acting) ends the token. `may_act` restricts the
+//! actor token's party or, without an actor token, the client.
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
@@ -30,6 +31,7 @@ pub(crate) fn check_may_act(
     subject: &AdmittedToken<'_>,
     actor: Option<&AdmittedToken<'_>>,
 ) -> Result<(), Refusal> {
+    // `may_act` is optional. Without it, the provider does not restrict the actors.
     let Some(may_act) = subject.token.claims().members().get("may_act") else { return Ok(()) };
     let Some(actor) = actor else { return check_client(client, subject.upstream, may_act) };
     let is_same = actor.upstream.issuer == subject.upstream.issuer;

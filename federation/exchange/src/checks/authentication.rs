@@ -65,6 +65,7 @@ impl<'a> Login<'a> {
 
     /// Returns the age of the login in seconds, or `None` if its time is unknown or in the future.
     pub(crate) fn age(&self, now: UnixTime) -> Option<u64> {
+        // A time in the future would have the age zero, and so satisfy every requirement.
         let time = self.time.filter(|time| *time <= now.plus(self.clock_slack))?;
         Some(now.since(time))
     }
@@ -130,6 +131,7 @@ impl<'a> Floor<'a> {
         if strong && recent {
             return Ok(());
         }
+        // The hint has both requirements, so that one new login can meet them (RFC 9470 section 3).
         let hint = Hint::Authentication {
             acr_values: self.acr.map(str::to_owned),
             max_age: self.age_max.map(Ttl::seconds),

@@ -67,6 +67,7 @@ pub(crate) fn find_crossing<'policy>(
     let (rule, client, purpose) = match (purpose, ways.as_slice()) {
         (_, []) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
         (None, [only]) => *only,
+        // The purpose selects the rule and its legal basis, so the region does not guess it.
         (None, _) => return Err(refusal::PURPOSE_MISSING.into()),
         (Some(wanted), ways) => {
             let found = ways.iter().find(|(_, _, purpose)| *purpose == wanted);

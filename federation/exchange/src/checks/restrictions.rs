@@ -161,6 +161,7 @@ fn all<'t>(token: &'t AdmittedToken<'_>) -> Result<&'t [Value], Refusal> {
     match token.token.claims().members().get(CLAIM) {
         None | Some(Value::Null) => Ok(&[]),
         Some(Value::Array(details)) => Ok(details),
+        // A restriction that cannot be read must not count as absent.
         Some(_) => Err(unsupported("`authorization_details` of the token is not an array")),
     }
 }
@@ -188,6 +189,8 @@ fn is_located_elsewhere(detail: &Value, resource: &Resource) -> bool {
         url.contains("://")
             && !["%", "/.", "./", "@", "?", "#"].iter().any(|part| url.contains(part))
     };
+    // Each doubt counts as "may mean the resource", because the token then carries the detail or is
+    // refused. The opposite mistake would drop a restriction.
     let id = normal(&resource.id);
     let is_other = |location: &Value| {
         location

@@ -32,6 +32,7 @@ pub(crate) fn check<'a, 'policy: 'a>(
     let IssueContext { policy, client, now, status, revocations, .. } = *context;
     let here = policy.region_number;
     let of_client = revocations.client(here, client.client().id.number(), now);
+    // A token in a list that is revoked as a whole would be invalid from the start.
     let of_list = revocations.list(status.list, now);
     let logins = parties.into_iter().map(|party| token_status(context, party));
     match logins.fold(of_client.max(of_list), RevocationStatus::max) {
@@ -108,6 +109,7 @@ pub(crate) fn check_border(
     let IssueContext { now, revocations, .. } = *context;
     let RuleReference { region, number } = crossing.rule_reference();
     match revocations.rule(region, number, now) {
+        // A cut-off ends only the tokens that were issued before it.
         RevocationStatus::Free | RevocationStatus::LoggedOut => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),
         RevocationStatus::Blocked => return Err(refusal::TRANSFER_SUSPENDED.into()),

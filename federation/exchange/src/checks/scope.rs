@@ -46,6 +46,7 @@ pub(crate) fn narrow(
         }
         carried.retain(|name| is_named(name, requested));
     }
+    // Only a service that defines no scopes gets tokens without any.
     if carried.is_empty() && !known.is_empty() {
         let text = format!(
             "the request may get none of the target's scopes: {}",
@@ -58,6 +59,7 @@ pub(crate) fn narrow(
 
 /// Returns the refusal of a requested scope. The cause names the scope only if the target has it.
 fn not_granted(requested: &str, known: &[String], carried: &[&str]) -> Refusal {
+    // The cause is logged, so it takes the name from the configuration and not from the request.
     match known.iter().find(|name| *name == requested) {
         Some(name) => refusal::SCOPE_NOT_ALLOWED.because(format!(
             "`{name}` was requested; the subject token or the client allows {}",

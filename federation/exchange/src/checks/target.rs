@@ -111,6 +111,8 @@ fn resource<'policy>(
     let Some(first) = found.next() else { return only(policy, client, request) };
     let unknown = || refusal::TARGET_UNKNOWN.because(choices(client));
     let first = first.ok_or_else(unknown)?;
+    // All names are read before the ambiguity is reported, so that a forbidden or unknown one
+    // always gets the same answer.
     let is_one = found.try_fold(true, |is_one, other| Some(other?.id == first.id && is_one));
     let is_one = is_one.ok_or_else(unknown)?;
     if is_one { Ok(first) } else { Err(refusal::TARGET_AMBIGUOUS.into()) }

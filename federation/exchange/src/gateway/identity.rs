@@ -88,6 +88,7 @@ pub fn identify(
              a certificate with a URI",
         ));
     }
+    // Each client lists its own proxies, so the proxy of one client cannot speak for another.
     let is_vouched = |client: &Client| match presented.proxy {
         Some(proxy) => client.certificate_forwarded_by.contains(&proxy),
         None => {
@@ -146,6 +147,7 @@ fn from_proxy(
     let is_trusted = |address: &IpAddr| {
         policy.clients.values().any(|client| client.certificate_forwarded_by.contains(address))
     };
+    // A dual-stack listener reports an IPv4 peer as an IPv4-mapped IPv6 address.
     let proxy = address.map(|address| address.to_canonical());
     let proxy = proxy.filter(|address| !values.is_empty() && is_trusted(address));
     if proxy.is_none() {

@@ -97,6 +97,7 @@ impl PathQuestion {
                 "scope" => requirements.scopes.extend(value.split(' ').map(str::to_owned)),
                 "role" => requirements.roles.push(value),
                 "swap" => set_once(&mut swap, "swap", value)?,
+                // A misspelt parameter must not drop a requirement.
                 _ => {
                     return Err(not_accepted(
                         "only `scope`, `role`, `swap` and `client_id` may follow the resource in the path",

@@ -92,6 +92,8 @@ pub(crate) fn permit<'o>(
     }
     let freshness = context.check_freshness(&context.policy.freshness, DataScope::Border)?;
     Floor { acr: rule.limits.acr.as_deref(), age_max: None }.check(login, orders, context.now)?;
+    // The regions have approved the classes by name. A later change of `acr_order` must not let
+    // further ones cross.
     if let Some(approved) = &rule.limits.approved_acr
         && !login.acr.is_some_and(|class| approved.contains(class))
     {
@@ -118,10 +120,13 @@ pub(crate) fn grant_content(
     may_act: Option<&Value>,
 ) -> TokenContent {
     let rule = crossing.rule;
+    // No token at the target may outlive the presented tokens or the last day of the rule.
     let ends = ends.min(rule.limits.expires);
     let until = ends.min(context.now.plus(rule.limits.ttl));
     // Other regions cannot check `may_act`, so their services cannot call others for the user.
     let calls = if may_act.is_some() { CALLS_MAX } else { calls };
+    // A region limits its own token by `exq_until`, so the grant itself can be short-lived. An
+    // outside server reads only `exp`.
     let (kind, expires) = match crossing.there {
         Some(_) => {
             let kind = TokenKind::BorderGrant { until, calls };
@@ -153,6 +158,7 @@ pub(crate) fn outermost(
     actors: &Actors,
 ) -> Option<Value> {
     let name = actors.latest(pseudonyms)?;
+    // The name of a service or client is plain text, so every name becomes a pseudonym here.
     let party = Subject { issuer, tenant: None, value: &name };
     Some(json!({ "sub": pseudonyms.person(&party) }))
 }

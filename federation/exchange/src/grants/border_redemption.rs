@@ -88,6 +88,7 @@ pub(crate) fn accept<'a>(
     })?;
     let payload = token.token().payload();
     let text = |name: &str| payload.get(name).and_then(Value::as_str);
+    // Each region has its own replay entries, so a grant must be valid in only one of them.
     if text("aud") != Some(&policy.issuer) {
         return Err(unacceptable.because("`aud` is not this region"));
     }
@@ -96,6 +97,7 @@ pub(crate) fn accept<'a>(
     }
     let expires = check_times(payload, now, CLOCK_SLACK, GRANT_TTL)
         .map_err(|fault| unacceptable.because(cause::for_time(fault, CLOCK_SLACK, GRANT_TTL)))?;
+    // A grant that has leaked is of no use to another client.
     if token.token().client_id() != context.client.client().id.as_str() {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
@@ -117,6 +119,8 @@ pub(crate) fn accept<'a>(
         return Err(missing(SEALED_CLAIM));
     }
     let trailer = trailer.clone();
+    // The home region could sign any grant, so this region compares the grant with the transfer
+    // that its own operators have approved.
     let claimed = ClaimedTransfer {
         rule: trailer.rule.ok_or_else(|| missing(SEALED_CLAIM))?.number,
         home_client: trailer.client.number,
@@ -132,6 +136,7 @@ pub(crate) fn accept<'a>(
     if context.revocations.is_revoked(&revocable, now) {
         return Err(unacceptable.because("the grant, its login or its region is revoked"));
     }
+    // A `jti` is unique only for its issuer (RFC 7519 section 4.1.7).
     let key = replay_key("border_grant", issuer, token.token().token_id());
     let made_at = issued_at(token.token().payload()).or(Some(expires.minus(GRANT_TTL)));
     Ok(Grant {
@@ -238,6 +243,7 @@ pub(crate) fn redeem(
     provider_id::admit_visitor(resource)?;
     let floor = Floor::for_resource(resource);
     let login = Login::from_grant(payload, CLOCK_SLACK);
+    // A grant does not name the provider, so every provider's order must agree.
     let orders = context.policy.upstreams.values().map(|upstream| upstream.acr_order.as_slice());
     floor.check(&login, orders, context.now)?;
     let scope = scope::narrow(context.scope, &resource.scopes, grant.scopes(&resource.scopes))?;

@@ -167,6 +167,8 @@ pub(crate) fn precheck<'policy>(
     if request.actor_token_type.is_some() {
         return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
     }
+    // A grant is refused in any case. If it is sent on to another region, the refusal names the
+    // rule that forbids this.
     let mut targets = request.resource.iter().chain(&request.audience);
     if matches!(subject, RegionalSubject::BorderGrant)
         && targets.any(|target| is_external_issuer(policy, target))
@@ -184,6 +186,7 @@ pub(crate) fn precheck<'policy>(
         TokenTarget::Beyond(_) => TokenType::Jwt,
     };
     request.check_requested_type(issued.urn())?;
+    // Only a token that has crossed a border has a transfer rule in its trailer.
     let is_visitor = token.sealed().is_ok_and(|trailer| trailer.rule.is_some());
     Ok(RequestedCall { caller, call, target, is_visitor })
 }
@@ -246,6 +249,8 @@ fn target<'policy>(
     let details = request.authorization_details.as_deref();
     match &call.to {
         Callee::Resource(id) => {
+            // No type of detail is known here, because a detail would grant what the presented
+            // token does not.
             DetailTypes::default().read(details)?;
             Ok(TokenTarget::Resource(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?))
         }
@@ -291,6 +296,7 @@ pub(crate) fn issue(
     revocation_check::check_token(context, token, &subject.acting)?;
     check_bound(context, token)?;
     let upstream = upstream(policy, &subject, trailer)?;
+    // `may_act` of the global token restricts every client of the chain, not only the first.
     if let Some((upstream, may_act)) = upstream.zip(subject.may_act.as_ref()) {
         actor::check_client(client.client(), upstream, may_act)?;
     }
@@ -330,6 +336,7 @@ fn upstream<'policy>(
     subject: &StoredSubject,
     trailer: &Trailer,
 ) -> Result<Option<&'policy Upstream>, Refusal> {
+    // The issuer of a visitor is the home region, which is no provider.
     let Some(party) = subject.party.subject().filter(|_| trailer.rule.is_none()) else {
         return Ok(None);
     };
@@ -397,6 +404,7 @@ impl Parent<'_> {
     }
 }
 
+/// Issues an access token for the next service of this region.
 fn for_service(
     context: &IssueContext<'_>,
     asked: &RequestedCall<'_>,
@@ -425,10 +433,13 @@ fn for_service(
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         provider_subject,
+        // A service must not be able to extend its access by exchanging the token.
         expires: context.expiry(resource, freshness).min(token.accepted_until()),
         scope,
         actor: actors.claim(&pseudonyms),
         authentication: floor.disclosed(&login),
+        // These are the claims of the presented token. The caller receives the next token, and must
+        // not read more in it than in its own.
         claims: subject.claims.clone(),
         // The purpose with which a user of another region came stays in every token.
         purpose: token
@@ -446,6 +457,8 @@ fn for_service(
     context.issue(asked.target, content, sealed, freshness, data_scope, parent.origin(None))
 }
 
+/// Issues a border grant with which a service calls another region for the user. The transfer rule
+/// applies as if the user's own client had asked for the grant.
 fn for_region(
     context: &IssueContext<'_>,
     asked: &RequestedCall<'_>,
@@ -455,16 +468,25 @@ fn for_region(
     let Parent { token, trailer, subject, .. } = *parent;
     let rule = crossing.rule;
     revocation_check::check_border(context, &crossing)?;
+    // A person crosses one border at most, so that the rules of the home region name every region
+    // that gets the person's data.
     if asked.is_visitor {
         return Err(refusal::SECOND_BORDER.into());
     }
+    // A grant carries no authorization details of the global token, so it would lift the
+    // restriction that they express.
     subject.reach.check_border()?;
     let login = parent.login();
+    // Only people cross a border: `permit` refuses services and a client's own token.
     let is_person = matches!(subject.party, KnownParty::Person { .. });
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;
+    // The sector is that of a direct grant, so the other region knows the person by one `sub`,
+    // whichever way the request has taken.
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::for_destination(&sector, context.pairwise);
     let identity = subject.party.identity(subject.session.as_deref());
+    // The presented token becomes an ancestor, so its revocation also ends the tokens that the
+    // other region issues.
     let sealed =
         sealing::seal_for_call(context, token, trailer, identity, &subject.acting, asked.target)?;
     let ends = token.expires();
@@ -473,6 +495,7 @@ fn for_region(
         subject: pseudonyms.known(&subject.party),
         scope: parent.scope(context, asked, &rule.scopes)?,
         actor: outermost(&pseudonyms, &context.policy.issuer, &subject.actors),
+        // Only the claims that both the presented token and the rule have leave the region.
         claims: subject.claims.clone(),
         ..grant_content(context, &crossing, &login, ends, subject.calls + 1, may_act)
     };

@@ -111,12 +111,15 @@ pub(crate) fn refresh(
         return Err(UNACCEPTABLE.because("no login is stored for the token, or it has expired"));
     };
     account.check_not_left()?;
+    // This comes before the check for reuse, which ends the login. A sender without the client's
+    // credentials and key must not be able to cause that.
     let subject = accept(context, &login)?;
     if used.is_some_and(|used| used.is_next_used || used.at.plus(ASKED_AGAIN) < now) {
         return Err(refusal::REFRESH_TOKEN_REUSED.into());
     }
     let unconfirmed_since = account.check_outage(subject.upstream, &login, now)?;
     let (first, granted) = &login.granted;
+    // The stored scopes and details are those of the first resource, and mean nothing at another.
     let is_first = *first == resource.id;
     let context = &IssueContext {
         login: Some(LoginIds { reference: login.reference, ..drawn }),
@@ -136,8 +139,11 @@ pub(crate) fn refresh(
     if let Some(stored) = &mut token.stored {
         stored.began = Some(login.began);
     }
+    // The check of freshness after the signature must be as strict as the one above.
     token.data_scope = DataScope::Border;
     let refresh_token = login.next.clone();
+    // A repeated request gets the same next token and stores nothing, so that a login never has two
+    // valid successors.
     let login = used.is_none().then(|| {
         token.replays.push(login.used());
         let [next, _] = drawn.refresh_tokens.clone();

@@ -71,9 +71,12 @@ pub(crate) fn issue(
     let mut details = resource.details.grant(&details, carried_details(&subject))?;
     // A request for authorization details alone does not grant all scopes.
     let mut grants_scopes = details.is_empty() || context.scope.is_some();
+    // Scopes must not leave behind the authorization details that restrict them: see
+    // `restrictions`.
     let restrictions = match scopes {
         Scopes::Named(granted) => {
             let restrictions = restrictions::of_assertion(&subject, resource)?;
+            // An assertion with details and without scopes grants only the details.
             grants_scopes &=
                 restrictions.is_empty() || !granted.is_empty() || context.scope.is_some();
             restrictions
@@ -109,6 +112,7 @@ pub(crate) fn issue(
     let acting = ActingParty::for_exchange(context.policy, &subject, actor.as_ref(), context.now);
     let sealed = sealing::seal_for_login(context, Some(&subject), &acting, target)?;
     let actor_claim = actors.claim(&pseudonyms);
+    // The subject is personal data, so it is stored only if the service may exchange the token.
     let chain = if resource.calls.is_empty() {
         None
     } else {

@@ -27,7 +27,7 @@ pub struct RevocationDelta {
 }
 
 impl RevocationDelta {
-    /// Returns the news that concern every token.
+    /// Returns the delta that concerns every token.
     #[must_use]
     pub fn all_tokens() -> Self {
         Self { everything: true, keys: BTreeSet::new() }
@@ -39,7 +39,7 @@ impl RevocationDelta {
         !self.everything && self.keys.is_empty()
     }
 
-    /// Adds other news.
+    /// Adds the tokens of another delta.
     pub fn extend(&mut self, other: &Self) {
         self.everything |= other.everything;
         self.add(other.keys.iter().copied());
@@ -86,6 +86,7 @@ impl RevocationDelta {
         let nothing = Arc::new(Owner::default());
         for (region, owner) in now.owners.iter() {
             let before = before.owners.get(region).unwrap_or(&nothing);
+            // Views share their unchanged tables, so the same address means the same content.
             if !Arc::ptr_eq(owner, before) {
                 self.add_owner(owner, before);
             }

@@ -270,8 +270,9 @@ pub fn order(
     })
 }
 
-/// Returns what a provider's word needs besides [`order`] if the home region cannot look up the tokens
-/// that have crossed a border: the revocations of the digests that other regions read.
+/// Returns what a provider's logout or event needs besides [`order`] if the home region cannot look
+/// up the tokens that have crossed a border: the revocations of the digests that other regions
+/// read.
 pub fn order_abroad(
     policy: &RegionPolicy,
     keys: &SealKeys,
@@ -349,8 +350,9 @@ struct Users<'a> {
     /// The home region.
     owner: RegionNumber,
     now: UnixTime,
-    /// True if a provider's word also revokes the digests that other regions read, because the tokens
-    /// that have crossed a border cannot be looked up. A stand-in never has that database.
+    /// True if a provider's logout or event also revokes the digests that other regions read,
+    /// because the tokens that have crossed a border cannot be looked up. A stand-in never has that
+    /// database.
     names_abroad: bool,
 }
 

@@ -119,6 +119,7 @@ impl PendingRevocations {
     /// Marks a revocation as refused by the ledger. It still covers what was issued before `at`.
     pub fn refuse(&mut self, revoke: &Revoke, at: LedgerPosition) {
         if !matches!(revoke.target, Target::Status(_)) {
+            // An undecided mark stops all new tokens for its target, so it gets a position instead.
             self.take(revoke);
             self.push(revoke, Some(at));
         }

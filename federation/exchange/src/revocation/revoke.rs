@@ -56,6 +56,7 @@ pub fn revoke(
             return RevokeDecision::Refused(refusal::TOKEN_UNCONFIRMED);
         }
     };
+    // A client may revoke only its own tokens (RFC 7009 section 2.1).
     if !token.is_issued_to(&caller.client().id) {
         return RevokeDecision::Refused(refusal::TOKEN_OF_ANOTHER_CLIENT);
     }

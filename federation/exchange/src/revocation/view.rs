@@ -23,7 +23,8 @@ use super::{
 };
 
 /// The share of the operators' tables of sessions and persons that providers may fill, in rows of a
-/// shard. The other half covers what is on its way to the ledger, and belongs to operators.
+/// shard. The other half covers the revocations that are not committed yet, and belongs to
+/// operators.
 const PROVIDER_ROWS_PER_SHARD_MAX: usize = ROWS_PER_SHARD_MAX / 2;
 /// The number of ended logins that providers may cause. An operator's revocation needs a row of this
 /// table for each other region, and a million rows remain for that.
@@ -234,6 +235,8 @@ impl RevocationView {
         let Revoke { owner, target, mode: Mode::Block(_), .. } = revoke else { return revoke };
         let agreed = self.cut(owner, &target).and_then(|cut| cut.block);
         let last = self.proposed_blocks(owner, target).map(|(id, _)| id).chain(agreed).max();
+        // A lift names a block by its id. So ids must rise even if the clock goes back, or the lift
+        // of an earlier block would end this one.
         let next = last.and_then(|last| last.number.checked_add(1)).unwrap_or_default();
         let number = u64::try_from(wall.as_micros()).unwrap_or_default().max(next);
         Revoke { mode: Mode::Block(BlockId { number }), ..revoke }
@@ -306,9 +309,9 @@ impl RevocationView {
         }
     }
 
-    /// Returns whether the ledger has gone past an old revocation of an operator: a later block of its
-    /// target was lifted or has replaced the one that it lifts, or its client was cut off since. The events
-    /// of an account need no such test, because the ledger orders them itself.
+    /// Returns whether the ledger has superseded an old revocation of an operator: a later block of
+    /// its target was lifted or has replaced the one that it lifts, or its client was cut off
+    /// since. The events of an account need no such test, because the ledger orders them itself.
     #[must_use]
     pub fn has_overtaken(&self, revoke: &Revoke) -> bool {
         let Revoke { owner, target, mode, expires_at } = *revoke;

@@ -79,7 +79,7 @@ impl fmt::Display for KeyVersion {
 }
 
 impl ReaderKey {
-    /// Takes 32 secret bytes.
+    /// Creates the key from 32 secret bytes.
     #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
         Self(Zeroizing::new(*bytes))
@@ -153,13 +153,13 @@ impl Head {
         if got == VERSION { Ok(()) } else { Err(UnsealError::Version { got }) }
     }
 
-    /// Reads the head of a block.
+    /// Reads the header of a block.
     pub(super) fn from_block(block: &[u8; BLOCK_BYTES]) -> Result<Self, UnsealError> {
         let [version, r0, r1, k0, k1, ..] = *block;
         Self::from_bytes([version, r0, r1, k0, k1])
     }
 
-    /// Reads a head.
+    /// Reads a header, and checks its version.
     pub(super) fn from_bytes(bytes: [u8; HEAD_BYTES]) -> Result<Self, UnsealError> {
         let [version, r0, r1, k0, k1] = bytes;
         Self::check_version(version)?;

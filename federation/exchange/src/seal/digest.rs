@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 pub struct DigestKey(hmac::Key);
 
 impl DigestKey {
-    /// Takes 32 secret bytes.
+    /// Creates the key from 32 secret bytes.
     #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
@@ -123,6 +123,8 @@ impl DigestKey {
     fn tag(&self, parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
         let mut context = hmac::Context::with_key(&self.0);
         for part in parts {
+            // Without the lengths, bytes could move from one part to the next, and two subjects
+            // would have the same digest.
             context.update(&(part.len() as u64).to_be_bytes());
             context.update(part);
         }

@@ -178,6 +178,8 @@ fn open_trailer(
     for block in blocks {
         let bytes = block.as_str().and_then(from_base64url).ok_or(UnsealError::Malformed)?;
         let version = *bytes.first().ok_or(UnsealError::Malformed)?;
+        // The version comes before the length, so that a block of a later release is reported as
+        // such and not as malformed.
         Head::check_version(version)?;
         let block = <[u8; BLOCK_BYTES]>::try_from(bytes).map_err(|_| UnsealError::Malformed)?;
         let head = Head::from_block(&block)?;

@@ -21,7 +21,8 @@ use crate::{
 
 /// The time for which an unlisted client is reported after its last exchange.
 const UNLISTED_FOR: Ttl = Ttl::from_seconds(24 * 3_600);
-/// The number of unlisted clients that are remembered. With dynamic registration there is no end of them.
+/// The number of unlisted clients that are remembered. With dynamic client registration, their
+/// number has no bound.
 const UNLISTED_MAX: usize = 32;
 
 /// The contacts of a region's machines with providers. Each key begins with the region whose users are
@@ -73,8 +74,8 @@ pub fn unlisted_client<'a>(
 }
 
 impl Contacts {
-    /// Notes the token of a transmitter. Its own time counts, because anybody who has seen it can send
-    /// it again.
+    /// Notes the token of a transmitter. Its own time counts, because a captured token can be sent
+    /// again.
     pub fn note_signal(&mut self, signal: &Signal<'_>, now: UnixTime) {
         let key = stream_key(signal.stream);
         // A time that is ahead would outweigh the announcements that follow it.
@@ -116,7 +117,7 @@ impl Contacts {
     ) {
         let key = key(policy, upstream, &sanitise(client));
         if self.unlisted_clients.len() < UNLISTED_MAX || self.unlisted_clients.contains_key(&key) {
-            // Whole hours, so that exchanges do not keep the machine writing its note.
+            // Whole hours, so that not every exchange makes the machine save its contacts.
             self.unlisted_clients
                 .insert(key, UnixTime::from_seconds(now.seconds() / 3_600 * 3_600));
         }

@@ -57,7 +57,7 @@ pub enum Protocol<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Stream<'policy> {
     policy: &'policy RegionPolicy,
-    /// The provider whose users the transmitter speaks of.
+    /// The provider whose users the events concern.
     pub upstream: &'policy Upstream,
     /// The transmitter.
     pub transmitter: &'policy Transmitter,
@@ -84,6 +84,7 @@ pub struct Signal<'policy> {
 
 /// Returns the streams of a region.
 pub fn all_streams(policy: &RegionPolicy) -> impl Iterator<Item = Stream<'_>> {
+    // An alias of an issuer has an entry of its own, which must not count as another stream.
     let upstreams = policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer);
     upstreams.filter_map(move |upstream| {
         Some(Stream { policy, upstream, transmitter: upstream.transmitter.as_ref()? })
@@ -231,6 +232,7 @@ impl<'policy> Stream<'policy> {
             return Err(SignalFault::Client);
         }
         let valid_at = |now| check_times(payload, now, upstream.clock_slack, REQUEST_LIFETIME_MAX);
+        // Either bound of the present may be the right one, and the request only takes access away.
         let expires = valid_at(present.latest).or_else(|_| valid_at(present.earliest));
         let expires = expires.map_err(|_| SignalFault::Expired)?.plus(REQUEST_LIFETIME_MAX);
         let id = text("jti").filter(|id| !id.is_empty()).ok_or(SignalFault::Id)?;
@@ -271,7 +273,7 @@ impl Signal<'_> {
     }
 
     /// Returns the replay entry by which a repetition is recognised. It depends on the region's
-    /// key, so nobody else can compare it with a user's id.
+    /// key, so a reader of the database cannot confirm a guess of the user.
     #[must_use]
     pub fn replay(&self, keys: &SealKeys) -> Replay {
         let (identity, expires) = &self.identity;

@@ -67,6 +67,8 @@ fn user_id<'a>(
     let issuer = identifier.get("iss").and_then(Value::as_str);
     let is_own =
         issuer.is_some_and(|issuer| issuer == transmitter.issuer || upstream.is_named(issuer));
+    // A `sub` is unique only for its issuer, so that of another issuer may equal the id of an
+    // unrelated user here.
     if format == SubjectFormat::IssSub && !is_own {
         return Err(SignalFault::ForeignSubject);
     }

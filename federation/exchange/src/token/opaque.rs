@@ -61,13 +61,13 @@ impl OpaqueUse {
 }
 
 impl OpaqueToken {
-    /// Takes the bytes from [`OpaqueOrigin::mark`].
+    /// Creates a token from the result of [`OpaqueOrigin::mark`].
     #[must_use]
     pub fn new(used: OpaqueUse, bytes: &[u8; 32]) -> Self {
         Self(Zeroizing::new(format!("{}{}", used.prefix(), base64url(bytes))))
     }
 
-    /// Takes a text that has the form of an opaque token; `None` for any other text.
+    /// Reads an opaque token; `None` for a text of another form.
     #[must_use]
     pub fn parse(used: OpaqueUse, text: &str) -> Option<Self> {
         Self::is_well_formed(used, text).then(|| Self(Zeroizing::new(text.to_owned())))
@@ -80,7 +80,8 @@ impl OpaqueToken {
         bytes.is_some_and(|bytes| bytes.len() == 32)
     }
 
-    /// Returns the key of the stored data: SHA-256 of the token.
+    /// Returns the key of the stored data: SHA-256 of the token, so that the database contains no
+    /// usable token.
     #[must_use]
     pub fn stored_id(&self) -> [u8; 32] {
         sha256(self.0.as_bytes())

@@ -56,6 +56,8 @@ impl UnsignedToken {
             }
             TokenForm::Wrapped => BTreeMap::from([(STORED_CLAIM, Flag(true))]),
         };
+        // The registered claims are added after the released ones, so that no rule can replace
+        // them.
         members.extend([
             ("iss", Text(&self.issuer)),
             ("sub", Text(&self.subject)),

@@ -94,11 +94,13 @@ pub(crate) fn admit_assertion<'a>(
         let text = format!("`aud_tenant` is not the tenant of `{}`: {expected}", resource.id);
         return Err(unacceptable.because(text));
     }
+    // An assertion that has leaked is of no use to another client.
     if text("client_id") != Some(client.as_str()) {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
     let slack = upstream.clock_slack;
     let of_time = |fault| unacceptable.because(cause::for_time(fault, slack, LIFETIME_MAX));
+    // Without `iat`, the lifetime of the assertion cannot be limited.
     if !members.contains_key("iat") {
         return Err(of_time(TimeFault::Missing("iat")));
     }

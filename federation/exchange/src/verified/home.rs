@@ -1,6 +1,6 @@
 //! Checks whether this region is the home region of a token's subject. It reads only the claim that
-//! names the home region and the marks of services and people, and records nothing. Then it checks
-//! the conditions on other claims.
+//! names the home region and the claims that distinguish services from people, and records nothing.
+//! Then it checks the conditions on other claims.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +70,7 @@ pub(super) fn at_home(
             return Err(refusal::HOME_REGION_UNKNOWN.because(text));
         }
     };
+    // `required_claims` reads further claims, which only the home region may do.
     if *home == policy.region {
         let unmet = cause::for_required_claims(upstream, claims.members());
         return unmet.map_or(Ok(()), |cause| Err(refusal::CLAIMS_NOT_ACCEPTED.because(cause)));
@@ -108,6 +109,8 @@ fn claimed_home<'p>(
 ) -> Result<&'p RegionId, HomeFault> {
     let region = |value: &str| map.get(value).ok_or(HomeFault::Unlisted);
     let values: Vec<&str> = match claims.at(from) {
+        // Only a claim that is certainly absent gets the default. One that cannot be read may name
+        // another region.
         None if from.is_absent(claims.members()) => return missing.ok_or(HomeFault::Missing),
         None => return Err(HomeFault::Unreadable),
         Some(Value::String(value)) => return region(value),

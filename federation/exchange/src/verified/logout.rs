@@ -275,6 +275,7 @@ pub fn logged_out<'policy>(
     };
     let token = signed_by(jws, upstream, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
+    // Users hold other tokens of the provider, and must not be able to cause alarms with them.
     let is_event = token.claims().members().contains_key("events");
     accept(policy, upstream, &token, present).map_err(|fault| {
         let audience = token.claims().members().get("aud");
@@ -331,6 +332,7 @@ fn accept<'policy>(
         (None, None) => return Err(LogoutFault::Nameless),
     };
     let remedy = upstream.remedies.session;
+    // These faults are only reported, because a refusal would leave the user logged in.
     let faults = [
         (text("sid").is_none() && !remedy.is_empty()).then_some(LogoutFault::NoSession(remedy)),
         token.typ().is_some_and(|typ| !TYPS.contains(&typ)).then_some(LogoutFault::Type),
