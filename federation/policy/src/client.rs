@@ -99,7 +99,7 @@ pub struct Client {
 
 impl Client {
     /// Returns whether the client authenticates with a key of its own, and not with a secret or a
-    /// bearer token. A stolen secret is sufficient to use it.
+    /// bearer token. Those can be stolen from a request, and a key cannot.
     #[must_use]
     pub const fn has_key(&self) -> bool {
         match self.auth {
@@ -266,6 +266,7 @@ impl UpstreamIds {
             Self::Listed(names) => Some(names),
             Self::ByProvider(providers) => match providers.get(upstream) {
                 Some(names) => names.at(upstream),
+                // `None` would accept every name, so an unlisted provider gets an empty list.
                 None => Some(&[]),
             },
         }

@@ -61,6 +61,7 @@ impl DetailTypes {
         let read = Detail::from_members(detail)?;
         let known = self.0.get(&read.kind)?;
         let within = |(name, values): (&String, &BTreeSet<String>)| {
+            // An empty list is a subset of every list, but grants nothing.
             known.get(name).is_some_and(|known| !values.is_empty() && values.is_subset(known))
         };
         read.members.iter().all(within).then_some(read)

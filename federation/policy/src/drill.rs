@@ -269,6 +269,7 @@ impl Drill {
         }
         match self {
             Self::LeaderLoss if !scene.leads => Some(Obstacle::NotLeader),
+            // The leader is among those heard, and the others must still be a majority without it.
             Self::LeaderLoss if heard <= voters / 2 + 1 => {
                 Some(Obstacle::NoMargin { heard, voters })
             }

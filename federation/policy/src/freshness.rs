@@ -92,6 +92,7 @@ pub enum Freshness {
 pub fn judge(bounds: &Bounds, data_scope: DataScope, facts: &ViewFacts) -> Freshness {
     let probed = match facts.as_of {
         ViewCompleteness::Alone => return Freshness::Fresh,
+        // A view of unknown age gets no local mode: see the module's description.
         ViewCompleteness::Unheld | ViewCompleteness::Never => return Freshness::Stale,
         ViewCompleteness::Probe(at) => at,
     };
@@ -103,6 +104,7 @@ pub fn judge(bounds: &Bounds, data_scope: DataScope, facts: &ViewFacts) -> Fresh
         return Freshness::Fresh;
     }
     match (data_scope, bounds.on_stale) {
+        // Another region can revoke what crosses a border, and a stale view would miss that.
         (DataScope::Border, _) | (DataScope::Resident, OnStale::Refuse) => Freshness::Stale,
         (DataScope::Resident, OnStale::Local { stale_ttl, local_max }) => {
             let left = length(local_max).saturating_sub(age);

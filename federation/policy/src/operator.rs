@@ -96,6 +96,7 @@ impl Person {
         let is_name = |name: &&str| {
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_graphic())
         };
+        // The process chooses this name, so it never replaces a login.
         let given = given.filter(is_name).map(|name| Self::Unverified(name.to_owned()));
         login.map(Self::Login).or(given)
     }

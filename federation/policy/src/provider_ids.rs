@@ -33,8 +33,8 @@ pub struct ProviderIds {
     /// The JSON Pointer of the id: the first of `profile.subject`. Only a preset may have further ones,
     /// which hold the same id.
     pub claim: String,
-    /// The first second at which new tokens lack the id, if it is only beside the pseudonym. `None`
-    /// if the id is `sub`.
+    /// The first second at which new tokens lack the id, if they have it in addition to the
+    /// pseudonym. `None` if the id is `sub`.
     pub until: Option<UnixTime>,
 }
 
@@ -46,7 +46,8 @@ impl ProviderIds {
         self.issuer == user.issuer && self.tenant.as_deref() == user.tenant
     }
 
-    /// Returns the last day on which tokens get the id beside the pseudonym (UTC), as `YYYY-MM-DD`.
+    /// Returns the last day on which tokens get the id in addition to the pseudonym (UTC), as
+    /// `YYYY-MM-DD`.
     #[must_use]
     pub fn last_day(&self) -> Option<String> {
         self.until.map(last_day)

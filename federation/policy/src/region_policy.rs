@@ -207,6 +207,7 @@ impl RegionPolicy {
         let base = other.certificate_base.as_ref();
         self.certificate_base = base.map(|base| stand_in_issuer(base, &self.region));
         self.stand_in_issuers.clear();
+        // Borders are approved between the home region and a third one, and not with the stand-in.
         self.imports.clear();
         self.transfers.clear();
         // This region may be in service again, and only other regions know it.

@@ -184,6 +184,7 @@ impl Survivors {
         answered: &BTreeMap<NodeId, Abilities>,
     ) -> Self {
         let follows = |node| answered.get(&node).is_some_and(|abilities| abilities.follows);
+        // The two faults have different remedies: start the voters, or add one.
         let quorum = if has_quorum_without(membership, home, follows) {
             Quorum::Remains
         } else if has_quorum_without(membership, home, |_| true) {

@@ -134,11 +134,13 @@ impl TransferTerms {
             legal_basis: self.legal_basis.clone(),
             acr: match (&self.acr, &other.acr) {
                 (Some(own), Some(theirs)) => Some(own & theirs),
+                // `None` permits any login, so the other side's classes are the narrower term.
                 (own, theirs) => own.as_ref().or(theirs.as_ref()).cloned(),
             },
         };
         let is_empty =
             both.purposes.is_empty() || both.acr.as_ref().is_some_and(BTreeSet::is_empty);
+        // Legal bases have no order, so another one is never a narrower term.
         (!is_empty && self.legal_basis == other.legal_basis).then_some(both)
     }
 }

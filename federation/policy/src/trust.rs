@@ -217,7 +217,7 @@ pub struct Profile {
     pub tenant: Option<Pointer>,
 }
 
-/// The marks of a token that do not decide whether its subject is a person or a service.
+/// The reason why the claims of a token do not show whether its subject is a person or a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ambiguity<'p> {
     /// The token has marks of both.
@@ -330,6 +330,7 @@ impl Marker {
             Self::StartsOtherwise(p, start) => {
                 text(p).is_some_and(|t| !t.starts_with(start.as_str()))
             }
+            // Two missing members must not count as equal.
             Self::Same(a, b) => {
                 let found = a.select(payload);
                 found.is_some() && found == b.select(payload)

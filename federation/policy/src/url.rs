@@ -57,6 +57,8 @@ impl RemoteUrl {
         }
         let uri: Uri = text.parse().map_err(|_| malformed())?;
         let authority = uri.authority().filter(|a| !a.host().is_empty()).ok_or_else(malformed)?;
+        // A password would appear wherever the URL does, and `a@b` can be misread as the host `a`
+        // (RFC 3986 section 7.6).
         if authority.as_str().contains('@') {
             return Err(UrlError::Credentials { host: sanitise(authority.host()) });
         }

@@ -132,7 +132,7 @@ impl UserFormat {
         let account: AccountDocument = serde_json::from_slice(document).unwrap_or_default();
         let (id_member, found) =
             if self == Self::Auth0 { ("user_id", account.user_id) } else { ("id", account.id) };
-        // A wrong URL may give the same document for everybody.
+        // A wrong URL may give the same document for every user.
         if found.is_none_or(|found| found != id) {
             return Err(UnreadableAccount::OtherAccount(id_member));
         }
@@ -154,6 +154,7 @@ impl UserFormat {
                     "ACTIVE" | "LOCKED_OUT" | "PASSWORD_EXPIRED" | "PROVISIONED" | "RECOVERY"
                     | "STAGED",
                 ) => Some(true),
+                // An unknown status neither ends the user's logins nor confirms them.
                 Some(_) | None => None,
             },
         };

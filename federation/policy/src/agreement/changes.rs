@@ -69,6 +69,8 @@ impl Agreements {
         let CompiledConfig { federation, policy, description, .. } = facts.compiled;
         self.decisions.retain(|ChangeDecision { change, id, at, .. }| {
             let is_withdrawn = matches!(change, DocumentChange::Profile(region, profile) if *region == policy.region && *profile != description.profile);
+            // The id includes the region's present entry, so a decision ends when that entry
+            // changes.
             change.id(federation) == *id && facts.now < at.plus(PROPOSAL_TTL) && !is_withdrawn
         });
     }
@@ -77,12 +79,13 @@ impl Agreements {
         self.decisions.iter().find(|decision| decision.id == id).map(|decision| decision.approves)
     }
 
-    /// Returns what the document lacks of this region's file. A region that is out of service keeps
-    /// its entry, because its stand-in depends on it.
+    /// Returns the changes that would make the document follow this region's file. A region that is
+    /// out of service keeps its entry, because its stand-in depends on it.
     fn own_changes(&self, facts: &ChangeFacts<'_>) -> Vec<DocumentChange> {
         let here = facts.here();
         let own = &facts.compiled.description;
         let mut roles = own.roles.clone();
+        // A change of roles needs no approval, so it may name only stand-ins that have agreed.
         roles.stand_ins.retain(|other| self.is_approved_stand_in(facts, other));
         let changes = [
             DocumentChange::Profile(here.clone(), own.profile.clone()),
@@ -118,8 +121,9 @@ impl Agreements {
         declared.filter(|(name, number)| !is_kept(name, number)).map(|(_, number)| number).collect()
     }
 
-    /// Returns whether another region may propose a change. Only a region describes itself, and it
-    /// cannot make this one its stand-in unasked.
+    /// Returns whether another region may propose a change. A region may change only its own
+    /// profile and roles, and may name this region as its stand-in only with this region's
+    /// approval.
     fn may_propose(&self, facts: &ChangeFacts<'_>, by: &RegionId, change: &DocumentChange) -> bool {
         let names_here = |roles: &RegionRoles| roles.stand_ins.contains(facts.here());
         match change {
@@ -155,13 +159,16 @@ impl Agreements {
         let mut changes = self.own_changes(facts);
         changes.extend(decided.chain(others.map(|(_, change)| change)).cloned());
         changes.retain(|change| change.apply(document) != Ok(None));
+        // All regions must choose the same change, so the order depends only on the document and
+        // the change. Those that need no approval come first.
         changes.sort_by_cached_key(|change| (change.needs_approval(document), change.id(document)));
         changes.dedup();
         changes
     }
 
-    /// Returns whether a change waits for an operator of this region. To give up users needs no other
-    /// region, but a decision here: a wrong file would otherwise lose them until all regions approve.
+    /// Returns whether a change waits for an operator of this region. A region that gives up users
+    /// needs no approval of other regions, but that of its own operator: a wrong file would
+    /// otherwise lose them until all regions approve.
     fn lacks_approval(&self, facts: &ChangeFacts<'_>, change: &DocumentChange) -> bool {
         let document = &facts.compiled.federation;
         let is_own = matches!(change, DocumentChange::Profile(region, _) if region == facts.here());
@@ -237,8 +244,8 @@ impl Agreements {
         changes.find(|change| change.id(&facts.compiled.federation) == id)
     }
 
-    /// Approves or rejects a change. `proposes` is true if no other region has to stage it first. To
-    /// reject what this region has proposed withdraws it.
+    /// Approves or rejects a change. `proposes` is true if no other region has to stage it first.
+    /// The rejection of this region's own proposal withdraws it.
     ///
     /// # Errors
     /// The document would not be valid with the change.
@@ -254,7 +261,8 @@ impl Agreements {
         if approves {
             change.apply(document).map_err(|error| error.to_string())?;
         } else {
-            // Statements tell the others.
+            // The other regions learn of a rejection from this region's statements, which need a
+            // link.
             for other in
                 document.regions.keys().filter(|region| **region != facts.compiled.policy.region)
             {

@@ -89,6 +89,7 @@ impl HeldCopy {
     /// Returns the copy to hold when `arrived`, which `needs` some terms, follows this one.
     fn followed_by(self, arrived: Self, needs: &StandInTerms) -> Self {
         let is_approved = arrived.terms.covers(needs);
+        // The copy is the same, so an operator's acceptance of it remains.
         if self.package == arrived.package {
             // The statement of the next revision comes before its copy, and may offer less.
             let terms =

@@ -1,7 +1,8 @@
 //! The regions that this one has invited, and their requests to join.
 //!
-//! Anyone who has read an invite can send a request. So a region keeps several, and never shows their
-//! fingerprints: an operator gets the right one from the new region, and selects the request with it.
+//! Anyone who has read an invite can send a request. So a region stores several requests, and never
+//! shows their fingerprints: an operator gets the right one from the new region, and selects the
+//! request with it.
 
 use exequatur_core::{
     issuer::tiebreaker_issuer,
@@ -156,6 +157,7 @@ impl Agreements {
     ) -> Result<NewRegion, String> {
         let InvitedRegion { name, jurisdiction, users, tiebreaker, .. } = invited;
         let document = &facts.compiled.federation;
+        // An invite for an existing name replaces that region's identity key.
         if *name == facts.compiled.policy.region || facts.active.contains(name) {
             return Err(format!(
                 "`{name}` is a region in service: choose another name. If it has lost its keys, run \
@@ -276,6 +278,8 @@ impl Agreements {
                 "the region file must have the jurisdiction {jurisdiction} and the issuer {issuer} of the invite"
             ));
         }
+        // The applicant has written the description. The number must be that of the invite, and the
+        // key the one whose signature was verified.
         new.number = *number;
         new.identity = Some(applicant.identity);
         // A stand-in that serves the users of a lost region goes on until that returns. It gets nothing
@@ -287,6 +291,8 @@ impl Agreements {
         let request = DocumentChange::Admit(name.clone(), Box::new(new));
         request.apply(&compiled.federation).map_err(|error| error.to_string())?;
         check_users(&request, &invite.region.users, &compiled.federation)?;
+        // A repeated request replaces its earlier form. A request with another key replaces none,
+        // so the thief of an invite cannot remove the true request.
         match invite.requests.iter().position(|known| known.fingerprint() == request.fingerprint())
         {
             Some(place) => drop(invite.requests.splice(place..=place, [request])),

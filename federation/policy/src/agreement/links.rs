@@ -30,7 +30,8 @@ pub const PROPOSAL_TTL: Ttl = Ttl::from_seconds(7 * 86_400);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Agreements {
-    /// What the last machine had that settled this. A machine that is behind must not undo that.
+    /// The progress of the last machine that has settled the agreements. A machine with older files
+    /// must not settle them, because it would drop newer approvals.
     pub(super) basis: Progress,
     /// True once a machine has seen [`AgreementFacts::has_logins`]. A machine whose ledger is behind
     /// then makes the same terms as the others.
@@ -127,7 +128,7 @@ pub struct Approved {
 pub struct AgreementFacts<'a> {
     /// The revision in force, with the policy in force.
     pub compiled: &'a CompiledConfig,
-    /// What the machine has.
+    /// The revision, the policy and the secrets that this machine has loaded.
     pub progress: Progress,
     /// True if the ledger has [`exequatur_ledger::Feature::LoginsInTerms`].
     pub has_logins: bool,
@@ -281,9 +282,12 @@ impl Link {
         self.offered.0 == self.outgoing() && self.awaited_keeping().is_some()
     }
 
+    /// Reduces the approvals to what the files and the other region's last statement still have.
     fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId, has_logins: bool) {
         let wanted = Terms::wanted(facts.compiled, other, has_logins);
         self.offered.0 = self.offers(&wanted);
+        // The part of an old offer that the other region has not accepted expires, so that a late
+        // approval opens no border that this region's operators no longer expect.
         if self.offered.1.plus(PROPOSAL_TTL) <= facts.now {
             self.offered.0 = self.outgoing();
             self.offered.0 = self.offers(&wanted);
@@ -299,14 +303,16 @@ impl Link {
             Some((terms, _)) => self.accepted = terms,
             None => {}
         }
+        // The result is stored, so terms that are withdrawn and offered again need a new approval.
         self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
+        // A rejection applies to exactly one offer.
         self.rejected = self.rejected.filter(|id| *id == offers.id());
         self.package = self.package.filter(|_| !self.accepted.is_empty());
         self.copy = self.copy.take().filter(|_| self.package.is_some());
     }
 
-    /// Returns the next statement, or `None` if the last one still says all. `key` and `package`
-    /// become the members of these names.
+    /// Returns the next statement, or `None` if nothing has changed since the last one. `key` and
+    /// `package` become the members of these names.
     #[must_use]
     pub fn next_statement(
         &self,
@@ -353,14 +359,15 @@ impl Agreements {
         Ok(self.links.entry(other.clone()).or_insert_with(|| Link::new(binding)))
     }
 
-    /// Returns whether a machine of the region has seen feature level 2. All machines go by this and not
-    /// by their own ledger, so that they make the same packages.
+    /// Returns whether a machine of the region has seen feature level 2. All machines use this
+    /// value and not their own ledger, so that they make the same packages.
     #[must_use]
     pub const fn has_level_2(&self) -> bool {
         self.has_logins
     }
 
-    /// Returns whether a machine has all that the last one had that settled the agreements.
+    /// Returns whether a machine is at least as up to date as the last one that has settled the
+    /// agreements.
     #[must_use]
     pub fn is_current(&self, progress: Progress) -> bool {
         let Progress { revision, policy, secrets } = self.basis;
@@ -372,6 +379,7 @@ impl Agreements {
         let was_level_1 = !self.has_level_2();
         // Classes of login only narrow terms, so those of an open border need no approval.
         self.has_logins |= facts.has_logins;
+        // A renewal must come before the next statement, which drops the links of an earlier key.
         self.renew_links(facts);
         self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
         self.settle_decisions(facts);
@@ -443,6 +451,7 @@ impl Agreements {
         id: Fingerprint,
         approves: bool,
     ) -> Result<Proposal, String> {
+        // The other region may have changed its offer since the operator read it.
         let proposal = self.proposal(compiled, other).filter(|proposal| proposal.id == id);
         let proposal = proposal.ok_or_else(|| {
             format!(
@@ -526,6 +535,8 @@ impl Agreements {
         if !identity.is_some_and(|identity| signed.verify(&identity)) {
             return Err("the identity key of its region has not signed the statement".to_owned());
         }
+        // The same key signs the statements for all regions, and those from before a change of this
+        // region's key or of a jurisdiction. None of those may count here.
         if (&statement.from, &statement.to, Some(statement.binding))
             != (from, here, compiled.binding(from))
         {
@@ -542,6 +553,7 @@ impl Agreements {
             );
         }
         let link = self.open_link(compiled, from)?;
+        // A replayed or delayed statement must not bring back terms that were withdrawn.
         if link.theirs().is_none_or(|known| known.sequence < statement.sequence) {
             link.received = Some(signed.clone());
         }
@@ -559,6 +571,8 @@ impl Agreements {
         let Some(link) = self.links.get_mut(to) else { return };
         let known = theirs.statement();
         let own = link.sent.as_ref().map(SignedStatement::statement);
+        // The other region returns the statement, so only this region's own signature makes it
+        // trustworthy.
         let is_own = identity.is_some_and(|key| theirs.verify(&key))
             && known.binding == link.binding
             && known.to == *to;

@@ -80,7 +80,7 @@ impl Permission {
         Self { permitted, rejected: None, edition: 0 }
     }
 
-    /// Drops what the host's latest statement no longer gives a reason for.
+    /// Reduces the permission to what the host's latest statement still needs.
     fn follow(&mut self, theirs: &HostTerms) {
         // The host has announced that all beyond `in_force` waits. It may have been without that in between.
         let is_new = theirs.edition > self.edition;
@@ -341,6 +341,8 @@ impl Agreements {
                 answers: permission.map_or(0, |permission| permission.edition),
             };
         }
+        // The result is stored, so a setting that is narrowed and widened again needs a new
+        // approval.
         for approved in self.hosted.values_mut() {
             *approved = approved.intersect(&wanted);
         }

@@ -108,8 +108,8 @@ fn parse_fingerprint(text: &str) -> Option<String> {
 }
 
 impl Agreements {
-    /// Renews the links whose new identity key is in force and approved, and drops the approvals of keys
-    /// that are used or over.
+    /// Renews the links whose new identity key is in force and approved, and drops the approvals of
+    /// keys that are used or have expired.
     pub(super) fn renew_links(&mut self, facts: &AgreementFacts<'_>) {
         let compiled = facts.compiled;
         if !self.has_level_2() {
@@ -208,8 +208,8 @@ impl Agreements {
         found.map_or(Renewal::Nothing, |approval| approval.renewal)
     }
 
-    /// Takes standing in out of the approvals that wait for an admission, for each region whose stand-in
-    /// `was_ended` since.
+    /// Removes the role of a stand-in from the approvals that wait for an admission, for each
+    /// region whose stand-in `was_ended` since.
     pub fn limit_renewals(&mut self, was_ended: impl Fn(&RegionId) -> bool) {
         for approval in &mut self.key_approvals {
             if approval.renewal == Renewal::All && was_ended(&approval.region) {
@@ -390,6 +390,8 @@ impl Agreements {
         change: &DocumentChange,
     ) -> bool {
         let Some((known, new)) = readmission(document, change) else { return false };
+        // The operator has seen only a fingerprint, so the request may change nothing else that
+        // grants trust.
         let keeps_the_rest = known.profile == new.profile
             && known.roles.stand_ins == new.roles.stand_ins
             && known.roles.ca == new.roles.ca;

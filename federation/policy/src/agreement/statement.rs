@@ -1,5 +1,5 @@
-//! What one region tells another: all that it proposes and approves now. Each statement replaces the
-//! one before it, so a region can send it any number of times.
+//! The signed message from one region to another, with all that the sender proposes and approves
+//! now. Each statement replaces the one before it, so a region can send it any number of times.
 
 use exequatur_core::{fixed::FixedBytes, region::RegionId};
 use exequatur_ledger::{IdentityKey, Signature};

@@ -98,6 +98,8 @@ impl Terms {
             consent.introspection =
                 resources.map(|id| (id.clone(), import.scopes.clone())).collect();
         }
+        // A `[[stand_in]]` in the file is the consent to stand in at all. Its terms come from the
+        // approval.
         consent.stand_in = self.stand_in.clone().filter(|_| compiled.homes.contains_key(home));
         self.intersect(&consent)
     }
@@ -131,6 +133,8 @@ impl Terms {
             let there = |here: &str| terms.clients.get(here).map(String::as_str);
             rule.clients.retain(|here, theirs| there(here.as_str()) == Some(theirs.as_str()));
             rule.purposes.retain(|purpose| terms.purposes.contains(purpose));
+            // A changed rule could put data of another class into an approved claim, so the name
+            // alone is not enough.
             rule.claims.retain(|claim| {
                 let classes = classes(&policy.rules, std::slice::from_ref(claim));
                 terms.claims.contains(claim) && classes.is_subset(&terms.classes)

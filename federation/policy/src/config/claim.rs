@@ -256,6 +256,7 @@ fn to(
         report.error(location, message, Some("name it with `to`".to_owned()));
         return None;
     }
+    // A rule could otherwise put a value of the provider's token into `cnf`, `act` or `scope`.
     if is_protocol_claim(&to) {
         let message = format!("`{to}` is a claim of the protocol, which rules cannot write");
         report.error(location, message, Some("choose another name in `to`".to_owned()));
@@ -308,6 +309,7 @@ fn check_linking(
     selector: &Selector,
     report: &mut Report<'_>,
 ) {
+    // Only a value that is released unchanged can link a person's records.
     if !action.carries_value() {
         return;
     }

@@ -67,6 +67,7 @@ impl StandInCopy {
                     *value = Value::String(day.to_string());
                 }
             }
+            // A stand-in has no borders, so calls to other regions are left out.
             let is_region = |to: &Value| to.as_str().is_some_and(|to| RegionId::new(to).is_ok());
             let calls = resource.get_mut("calls").and_then(Value::as_array_mut);
             calls
@@ -124,6 +125,7 @@ impl Selection<'_> {
             let Some(field) = find(fields, key) else { return true };
             let is_left_out =
                 field.marks.iter().any(|mark| [Mark::Machine, Mark::NotInCopy].contains(mark));
+            // The copy must still compile, so a required key stays, without its value.
             if is_left_out && field.is_required {
                 *value = WITHHELD.into();
             }
@@ -153,6 +155,8 @@ impl Selection<'_> {
                 Value::String(path),
                 Some(Format::PolicyFile | Format::File(FileContent::Authorities)),
             ) => {
+                // The digest replaces the path, so the copy shows no path of the home region, and
+                // names no file of the stand-in.
                 let text = self.named.get(path).cloned().unwrap_or_default();
                 let text = if is_condition { without_comments(&text) } else { text };
                 *path = Fingerprint::new(text.as_bytes()).to_string();

@@ -148,6 +148,7 @@ impl<'s> Report<'s> {
     }
 
     fn add(&mut self, severity: Severity, at: &Location, message: String, hint: Option<String>) {
+        // This comes before the limit, so that an error fails the file even if it is not listed.
         self.failed |= severity == Severity::Error;
         if self.diagnostics.len() >= FINDINGS_MAX {
             return;

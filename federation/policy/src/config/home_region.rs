@@ -128,6 +128,7 @@ pub(super) fn people(issuer: &str, own: Option<&Users>, federation: &Federation)
         .others()
         .filter_map(|(name, region)| Some((name, region.profile.users.get(issuer)?.clone())));
     let mut regions: BTreeMap<&RegionId, Users> = others.collect();
+    // Further users need the approval of every region, but the file alone can give users up.
     let own = match federation.approved() {
         Some(approved) => own.and_then(|own| own.intersect(approved.profile.users.get(issuer)?)),
         None => own.cloned(),

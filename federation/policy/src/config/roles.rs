@@ -1,7 +1,8 @@
 //! Reads the roles of operators: `[roles]` of a revision, and `admin.roles` of a machine.
 //!
-//! These are two tables, because release 0.2 has `admin.roles` in its revisions as a machine setting
-//! without effect. To give those lines an effect now would bring back whoever they once named.
+//! These are two tables, because release 0.2 has `admin.roles` in its revisions as a machine
+//! setting without effect. To give those lines an effect now would bring back every operator that
+//! they once named.
 
 use std::borrow::Cow;
 

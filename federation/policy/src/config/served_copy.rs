@@ -58,6 +58,8 @@ impl CompiledConfig {
             self.homes.get(home).zip(known).ok_or("this region has no `[[stand_in]]` for it")?;
         let content = copy.region_file(home, jurisdiction.as_str(), issuer);
         let source = SourceFile { name: home.to_string(), text: content.region };
+        // Only the copy's own files can be read, so the home region cannot name a file of this
+        // machine.
         let read = |name: &str| {
             let text = content.files.get(name).ok_or("the copy lacks it")?;
             Ok(text.clone().into_bytes())
@@ -66,6 +68,7 @@ impl CompiledConfig {
             compile_with(&source, Some(&self.federation), &read, true).map_err(|findings| {
                 let first =
                     findings.into_iter().find(|finding| finding.severity == Severity::Error);
+                // The message can quote the other region's text, so it is escaped.
                 let message = first.map(|finding| finding.message).unwrap_or_default();
                 format!("this release cannot compile the copy: {}", message.escape_debug())
             })?;
@@ -135,6 +138,8 @@ impl ServedCopy {
     ) {
         let fault = |resource: &Resource| {
             let Resource { id, algorithm, .. } = resource;
+            // A service that checks only the signature and `aud` would accept the tokens of both
+            // regions, so the home region could grant access to this region's service.
             let other = others.iter().find(|other| other.resource(id).is_some());
             if let Some(other) = other.filter(|_| !rule.shared_resources.contains(id)) {
                 return Some(format!(

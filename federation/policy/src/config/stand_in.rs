@@ -166,11 +166,15 @@ impl StandInRule {
             })?;
         }
         if let Some(url) = fetch.bearer_token_file.take().and(fetch.keys.url()) {
+            // The token is looked up by its URL, so it goes only to a server that this region's
+            // file names.
             let own = self.bearer_token_files.get(url).cloned();
             let own = own.ok_or_else(|| lacks(format!("bearer_token_files.{url:?} = \"PATH\"")))?;
             fetch.bearer_token_file = Some(own);
         }
         if let Some(UpstreamIntrospection { endpoint, post, .. }) = fetch.introspection.take() {
+            // The home region names the endpoint, and must not choose where this region's secret
+            // goes.
             let own = self.introspection.clone().filter(|own| own.endpoint == endpoint);
             let own = own.ok_or_else(|| {
                 lacks(format!(

@@ -161,6 +161,8 @@ fn destination(
     }
     uri::url(to, report)?;
     let mut regions = federation.regions.iter();
+    // A transfer to an outside server needs no approval and is not reached by revocations, so a
+    // region must not be named as one.
     if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to.value) {
         let hint = format!("write to = \"{region}\"");
         report.error(&to.location, "it is the issuer of a region", Some(hint));

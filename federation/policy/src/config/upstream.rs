@@ -293,6 +293,8 @@ pub(super) fn check_collisions(
                 let hint = format!("`{other}` has it already, and an issuer selects one upstream");
                 report.error(location, message, Some(hint));
             }
+            // A region's tokens would then be accepted as global ones, without a border and its
+            // approval.
             if federation.regions.values().any(|r| r.issuer == issuer) {
                 let message = format!("`{issuer}` is the issuer of a region, not a global one");
                 report.error(location, message, None);

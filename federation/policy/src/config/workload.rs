@@ -33,6 +33,7 @@ pub(super) fn assertion_rules(
     report: &mut Report<'_>,
 ) -> Option<AssertionRules> {
     let table = table.client_assertion.get()?;
+    // Another region receives the tokens that name it, and could use them to authenticate here.
     for audience in table.audience.items() {
         let is_below = |issuer: &str| {
             audience
@@ -195,6 +196,8 @@ fn subject_prefix(prefix: At<String>, report: &mut Report<'_>) -> Option<Workloa
     let text = prefix.as_str();
     let parts = values(text);
     let shared = 1 + usize::from(parts.first().is_some_and(|first| LONG_PREAMBLES.contains(first)));
+    // Other customers of a platform choose their own names, so a prefix must include the whole name
+    // of the owner.
     let (message, hint) = if text.contains('*') {
         ("`subject_prefix` is no pattern".to_owned(), "write only the text before `*`".to_owned())
     } else if parts.len() <= shared {

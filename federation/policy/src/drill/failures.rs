@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use exequatur_core::refusal::{self, RefusalId};
 use serde::{Deserialize, Serialize};
 
-/// The name for failures whose error id this program does not know, or was not told.
+/// The name for failures whose error id this program does not know, or did not receive.
 const UNKNOWN: &str = "unknown";
 
 /// The refusals with which a region sends clients to its stand-in, and the stand-in sends them back.
@@ -17,8 +17,8 @@ const OF_DRILL: [RefusalId; 2] = [refusal::REGION_OUT_OF_SERVICE, refusal::STAND
 pub struct FailedRequests(BTreeMap<String, u64>);
 
 impl FailedRequests {
-    /// Adds requests that got this error id, unless a drill causes it. The id may be another node's
-    /// word, so only those of the catalogue are kept.
+    /// Adds requests that got this error id, unless a drill causes it. The id may come from another
+    /// node, so only ids of the catalogue are kept.
     pub fn add(&mut self, error_id: &str, requests: u64) {
         let known = RefusalId::find(error_id);
         if requests == 0 || known.is_some_and(|id| OF_DRILL.contains(&id)) {

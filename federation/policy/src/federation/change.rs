@@ -1,5 +1,6 @@
 //! A change of the federation document. A region proposes it by staging the next document in the
-//! ledger. The others compare that with the one in force, and so derive the change and its words.
+//! ledger. The others compare that with the one in force, and so derive the change and its
+//! description.
 
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::fingerprint;
@@ -39,6 +40,8 @@ impl DocumentChange {
                 Some(old) => (old.roles != new.roles).then(|| Self::Roles(name, new.roles.clone())),
             }
         });
+        // The change must reproduce the staged document exactly. Otherwise a region could hide a
+        // second change behind the one that operators are shown.
         let mut changes = removed.cloned().map(Self::Remove).chain(changed);
         changes.find(|change| {
             change.apply(document).is_ok_and(|changed| changed.as_ref() == Some(next))
@@ -87,6 +90,7 @@ impl DocumentChange {
             (Self::Admit(_, new), Some(known)) if known.number != new.number => {
                 return Err(DocumentError::Joined(name.clone()));
             }
+            // The ledger and sealed tokens name regions by number, so a number is never used again.
             (Self::Admit(_, new), None) if new.number.number() <= document.retired => {
                 return Err(invalid("the number of a region that has left"));
             }
@@ -105,6 +109,7 @@ impl DocumentChange {
             (Self::Profile(_, profile), Some(known)) => {
                 let moves = known.profile.jurisdiction != profile.jurisdiction;
                 known.profile = profile.clone();
+                // The approvals of stand-ins are bound to both jurisdictions.
                 if moves {
                     next.end_standing_in(name);
                 }
@@ -136,6 +141,7 @@ impl DocumentChange {
                 let known = document.regions.get(name).map(|known| &known.profile);
                 document.regions.len() > 1 && !known.is_some_and(|old| new.narrows(old))
             }
+            // A new stand-in has already approved its role: see `RegionRoles`.
             Self::Roles(..) => false,
         }
     }

@@ -288,6 +288,7 @@ fn compare(
     if let Some((what, _)) = shared.into_iter().find(|(_, is_same)| *is_same) {
         return Err(DocumentError::Shared { one, other, what });
     }
+    // Each user has one home region, which alone may read the user's token.
     let overlaps = |(provider, users): &(&String, &Users)| {
         second.profile.users.get(*provider).is_some_and(|theirs| users.overlaps(theirs))
     };

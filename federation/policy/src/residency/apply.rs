@@ -28,6 +28,7 @@ type Element<'v> = Result<Cow<'v, Value>, DropCause>;
 pub(super) fn check_condition(rule: &ClaimRule, claims: &GlobalClaims) -> Result<(), DropCause> {
     let Some(RuleCondition { at, equals }) = &rule.when else { return Ok(()) };
     match read(at, claims)? {
+        // The provider holds the value elsewhere, so the condition may well be met.
         None if at.is_distributed(claims.members()) => Err(DropCause::Unreadable),
         Some(found) if discriminant(found) != discriminant(equals) => Err(DropCause::WrongType),
         Some(found) if found == equals => Ok(()),
@@ -69,7 +70,8 @@ pub(super) fn apply(
             SelectedValues::Many(values) => transform_all(rule, values, input, &mut defect),
         },
     });
-    // A defect outranks an omission.
+    // A claim that could not be read must not be reported as absent, because conditions treat the
+    // two differently.
     released.map(|value| ReleasedValue { value, defect }).map_err(|cause| defect.unwrap_or(cause))
 }
 
@@ -156,6 +158,7 @@ fn transform_all(
     for value in values {
         match value.and_then(|value| transform(rule, &value, input)) {
             Ok(value) if out.contains(&value) => {}
+            // A truncated list would pass for the complete one, so the whole claim is dropped.
             Ok(_) if out.len() >= rule.bounds.items_max => return Err(DropCause::TooLarge),
             Ok(value) => out.push(value),
             Err(reason) if reason.is_defect() => *defect = Some(reason),

@@ -41,6 +41,7 @@ fn birth(value: &Value) -> Result<BirthMonth, DropCause> {
     let text = value.as_str().ok_or(DropCause::WrongType)?;
     if text.len() == 4 {
         let year = text.parse().map_err(|_| DropCause::Unreadable)?;
+        // December is the latest possible month, so that no age is reached too early.
         return if year > 0 {
             Ok(BirthMonth { year, month: 12 })
         } else {
@@ -76,6 +77,7 @@ fn email_domain(
     domains: &[String],
     claims: &Map<String, Value>,
 ) -> Result<Value, DropCause> {
+    // A user can enter any address, so only a verified one says something about its domain.
     match claims.get("email_verified") {
         Some(Value::Bool(true)) => {}
         None | Some(Value::Bool(false) | Value::Null) => return Err(DropCause::Unverified),
@@ -85,9 +87,11 @@ fn email_domain(
     }
     let address = value.as_str().ok_or(DropCause::WrongType)?;
     let (local, domain) = address.split_once('@').ok_or(DropCause::Unreadable)?;
+    // With a second `@`, it is unclear which domain the provider has verified.
     if local.is_empty() || domain.is_empty() || domain.contains('@') {
         return Err(DropCause::Unreadable);
     }
+    // Only listed domains are released, because a rare one can identify a person.
     let listed = domains.iter().find(|d| d.eq_ignore_ascii_case(domain));
     Ok(json!(listed.map_or(OTHER, String::as_str)))
 }

@@ -1,8 +1,8 @@
 //! The claims that a region accepts from another region, under its own `[[import]]` rules.
 //!
 //! An `[[import]]` joins all transfers of a region, and only grows. It says nothing about clients,
-//! lifetimes or legal bases. So a node also checks each grant against the one transfer that the grant
-//! names, as operators of this region have approved it: the home region signs whatever it likes.
+//! lifetimes or legal bases. So a node also checks each grant against the one transfer that the
+//! grant names, as operators of this region have approved it: the home region can sign any grant.
 
 use std::collections::BTreeSet;
 
@@ -73,9 +73,9 @@ pub struct AcceptedTransfer {
 }
 
 impl ImportRule {
-    /// Checks a border grant against this rule and one approved transfer. Further claims and scopes and
-    /// a longer lifetime are cut off and not refused, because an honest grant has them if the terms
-    /// have narrowed while it was on its way.
+    /// Checks a border grant against this rule and one approved transfer. Further claims and scopes
+    /// and a longer lifetime are cut off and not refused, because an honest grant has them if the
+    /// terms have narrowed since it was issued.
     ///
     /// # Errors
     /// Returns [`refusal::IMPORT_NOT_ALLOWED`], with the term that the grant does not meet as its cause.
@@ -102,6 +102,8 @@ impl ImportRule {
             let is_its_pair = |(home, here): (&String, &String)| {
                 id_number(home) == grant.home_client && here == grant.client
             };
+            // The home region chooses `iat`, and must not extend the lifetime by a time in the
+            // future.
             let longest = grant.issued.min(now).plus(Ttl::from_seconds(terms.ttl));
             let has_class =
                 |classes: &BTreeSet<String>| grant.acr.is_some_and(|acr| classes.contains(acr));
@@ -155,6 +157,7 @@ impl AcceptedTransfer {
     #[must_use]
     pub fn take(&self, payload: &Map<String, Value>) -> RegionalClaims {
         let marked = payload.get(UNREADABLE_CLAIM).map_or(&[][..], elements);
+        // A mark that is not a text could mean any claim, so it marks all of them.
         let is_marked =
             |name: &&str| marked.iter().any(|mark| mark.as_str().is_none_or(|mark| mark == *name));
         let names = self.claims.iter().map(String::as_str);

@@ -110,6 +110,8 @@ fn walk<E>(
     let mut effects = Vec::with_capacity(rules.len());
     for (index, rule) in rules.iter().enumerate().filter(|(_, r)| r.is_for(input.upstream)) {
         let releases = rule.action != ClaimAction::Drop;
+        // The user has values that the token does not show. A token without them would say that the
+        // user has none.
         if releases && check_condition(rule, claims).is_ok() && reads_elsewhere(rule, claims) {
             on_fault(ProjectionFault::GroupOverage { rule: index })?;
         }

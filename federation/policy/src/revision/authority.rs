@@ -66,7 +66,7 @@ impl Succession<'_> {
     /// Checks what no author may do.
     ///
     /// # Errors
-    /// [`AuthorRefusal::DropsRoles`]. An empty table is the way to give nobody a role.
+    /// [`AuthorRefusal::DropsRoles`]. An empty table removes all roles.
     pub const fn check(self) -> Result<(), AuthorRefusal> {
         if self.old.settings.roles.is_some() && self.new.settings.roles.is_none() {
             return Err(AuthorRefusal::DropsRoles);
@@ -104,10 +104,13 @@ impl Succession<'_> {
         let before = self.old.settings.effective_roles();
         let after = self.new.settings.effective_roles();
         match author {
+            // The socket needs no role, so it is the way back if no admin is left.
             Author::Socket => return Ok(()),
-            // Nobody reads the plan of a watch, and an old file must not bring an operator back.
+            // No operator reads the plan of a watch, and an old file must not bring an operator
+            // back.
             Author::Watch if !after.is_within(&before) => return Err(AuthorRefusal::GrantByWatch),
             Author::Watch => {}
+            // The roles before the change decide, so a revision cannot authorise itself.
             Author::Certified(uri) => self.check_certified(&before, uri)?,
         }
         if before.has_admin() && !after.has_admin() {

@@ -1,4 +1,5 @@
-//! What lets a party be a client: secrets, keys, certificates, and the identities of workloads.
+//! The credentials that authenticate clients: secrets, keys, certificates, and the identities of
+//! workloads.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::{
     region_policy::RegionPolicy,
 };
 
-/// The credentials of a region's clients, each with words for it, such as "a secret of `billing`".
+/// The credentials of a region's clients, each with a description, such as "a secret of `billing`".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials(BTreeMap<Fingerprint, String>);
 
@@ -36,7 +37,7 @@ impl Credentials {
         Self(rest.map(|(fingerprint, words)| (*fingerprint, words.clone())).collect())
     }
 
-    /// Returns each fingerprint with its words.
+    /// Returns each fingerprint with its description.
     pub fn iter(&self) -> impl Iterator<Item = (&Fingerprint, &str)> {
         self.0.iter().map(|(fingerprint, words)| (fingerprint, words.as_str()))
     }

@@ -1,8 +1,8 @@
 //! Revisions of a region's configuration, and the rules for putting one in force.
 //!
 //! A revision has [content](RevisionContent) and a [header](RevisionHeader), which the region's
-//! identity key signs. Each header names its content and its parent by digest. The [`Head`] names the
-//! revision in force, so it vouches for the whole history.
+//! identity key signs. Each header names its content and its parent by digest. The [`Head`] names
+//! the revision in force, so its digest authenticates the whole history.
 
 mod authority;
 mod credentials;

@@ -1,4 +1,4 @@
-//! The words in which the audit log has a revision or a candidate.
+//! Describes a revision or a candidate for the audit log.
 
 use std::collections::BTreeMap;
 

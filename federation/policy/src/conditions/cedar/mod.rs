@@ -99,6 +99,8 @@ fn evaluate(
         let name: &str = id.as_ref();
         name.to_owned()
     };
+    // Cedar skips a policy that fails. A skipped `forbid` would permit the request, so every error
+    // refuses it.
     let fault = |error: &AuthorizationError| {
         let AuthorizationError::PolicyEvaluationError(error) = error;
         let (reason, unreadable) = reason(error.inner(), request);

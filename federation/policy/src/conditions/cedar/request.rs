@@ -96,6 +96,8 @@ impl<'a> ReadFacts<'a> {
 
     /// Returns a digest that is equal only for equal facts. `None` never occurs.
     pub(super) fn digest(&self) -> Option<[u8; 32]> {
+        // The pattern has no `..`, so that a new fact cannot be left out of the key of cached
+        // results.
         let Facts {
             principal,
             claims: _,
