@@ -1,4 +1,4 @@
-//! Tells records that a region has deleted on time from those that someone has removed.
+//! Distinguishes records that a region has deleted on time from those that an attacker has removed.
 //!
 //! A record can be replaced by its hash, and the tree stays the same. So only a `records_pruned` that
 //! names the record excuses its absence. Such a record could itself be planted to hide others. It is
@@ -98,6 +98,8 @@ impl Deletions {
             return Ok(Vec::new());
         }
         let Some(Cutoffs(named)) = self.logs.get(log) else { return Ok(Vec::from([run])) };
+        // The deleted record's own time is gone, but it is at most the margin older than the record
+        // before it.
         if let Some((&cutoff, before)) = named.get(&run.start).zip(before)
             && cutoff.plus(ORDER_MARGIN) <= before
         {

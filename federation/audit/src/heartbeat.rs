@@ -59,6 +59,8 @@ impl Heartbeat {
             event: &'a str,
         }
         let Heading { event } = serde_json::from_slice(json).ok()?;
+        // `EventKind::may_be` only finds the name somewhere in the record, such as in an operator's
+        // reason.
         (event == EventKind::Heartbeat.as_str()).then(|| serde_json::from_slice(json).ok())?
     }
 }

@@ -190,6 +190,7 @@ impl LogList {
             });
         }
         let earlier = |log: &u64| self.logs.get(log)?.predecessor;
+        // The limit ends the walk even if the predecessors form a cycle.
         let mut chain = std::iter::successors(Some(log), earlier).take(self.logs.len());
         if chain.any(|first| sighting.removed.contains(&first)) {
             return Some(StopCause::Removed);

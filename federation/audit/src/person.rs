@@ -284,6 +284,7 @@ impl PersonName {
     }
 
     fn new(kind: &str, authority: &str, value: &str) -> Self {
+        // The length marks where the authority ends, so two persons never have the same input.
         Self(sha256(format!("{kind} {} {authority}{value}", authority.len()).as_bytes()))
     }
 }
@@ -325,7 +326,7 @@ impl SubjectPage {
         }
     }
 
-    /// Returns the number of stored entries whose content the region has not told.
+    /// Returns the number of stored entries whose content the region has not sent.
     #[must_use]
     pub fn entries_without_claims(&self) -> u64 {
         let entries = self.refresh_tokens.saturating_add(self.stored_claims);

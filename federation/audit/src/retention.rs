@@ -255,6 +255,8 @@ impl Retention {
     pub fn retains(&self, record: &RecordFacts) -> Option<Retained> {
         let hold = self.holds.covering(record).map(|name| Retained::Hold(Some(name.to_owned())));
         let approved = self.guest_minimums.iter().filter(|(home, _)| record.user.may_be(home));
+        // If the record does not show the user's home region, the shortest period of all possible
+        // ones applies, because a longer one may lack that region's approval.
         let minimum = approved.map(|(_, minimum)| *minimum).fold(self.minimum, Ord::min);
         let until = minimum.map(|minimum| record.at.plus(minimum));
         hold.or_else(|| until.filter(|until| *until >= self.now).map(Retained::Minimum))
