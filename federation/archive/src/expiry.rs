@@ -28,7 +28,7 @@ const RAGGED_HEADS: usize = 576;
 /// The length of the time at the beginning of an edge.
 const TIME_BYTES: usize = 8;
 
-/// The right edge of a tree, as an archive has it beside each head.
+/// The right edge of a tree, which an archive stores with each head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Edge<'a> {
     /// The time at which the file was written. It is not signed.
@@ -182,6 +182,7 @@ pub fn head_of(name: &str) -> Option<(u64, u64)> {
     decimal(size).zip(decimal(signatures))
 }
 
+/// Reads a number without a sign or leading zeros, so that each number has only one file name.
 pub(crate) fn decimal(digits: &str) -> Option<u64> {
     digits.parse::<u64>().ok().filter(|number| number.to_string() == digits)
 }

@@ -48,7 +48,7 @@ pub struct AnchoredSize {
     pub at: UnixTime,
 }
 
-/// Keys that have been read.
+/// The parsed and checked keys, by log and by witness.
 #[derive(Debug, Default)]
 pub struct Keys {
     logs: BTreeMap<LogPath, Vec<VerifierKey>>,
@@ -70,7 +70,7 @@ pub enum KeysError {
     Shared { first: String, second: String },
 }
 
-/// Who has cosigned a checkpoint.
+/// The regions that have cosigned a checkpoint.
 pub(crate) struct Cosigners {
     /// The time of each region's latest cosignature.
     pub(crate) times: BTreeMap<String, UnixTime>,
@@ -128,6 +128,7 @@ impl Keys {
             }
             let region = row.region.clone();
             let first = owners.insert(*key.public_key(), region.clone());
+            // One signature would otherwise count for two regions, and could make a quorum alone.
             if let Some(first) = first.filter(|first| *first != region) {
                 return Err(KeysError::Shared { first, second: region });
             }
@@ -179,6 +180,7 @@ impl Keys {
         // A region that has left still has its keys, and can cosign anything with any time. So it
         // replaces a present witness only if the auditor chooses the quorum.
         let former = self.former_witnesses.iter().filter(|_| quorum.is_some());
+        // A region cannot witness its own log.
         let others: Vec<_> = self
             .witnesses
             .iter()
@@ -186,6 +188,8 @@ impl Keys {
             .filter(|(region, _)| **region != log.region)
             .collect();
         let of_others = others.iter().flat_map(|(_, keys)| keys.iter());
+        // A wrong signature of a known key shows that the note was changed, even if enough other
+        // signatures are valid.
         if own.iter().chain(of_others).any(|key| key.is_forged_in(note)) {
             return Err(Fault::WrongSignature);
         }

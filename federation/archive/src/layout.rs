@@ -17,7 +17,7 @@ use serde::Serialize;
 pub const CHECKPOINT: &str = "checkpoint";
 /// The beginning of the names of all checkpoints that an archive has got. The size follows.
 pub const HEADS: &str = "heads/";
-/// The name of the file for people, beside the regions.
+/// The name of the file for people, next to the folders of the regions.
 pub const README: &str = "README";
 /// The name of the file in a region's folder with which its nodes test a bucket.
 pub const PROBE: &str = "probe";
@@ -119,6 +119,7 @@ impl Tile {
         let digits = rest.split(".p/").next()?.replace(['x', '/'], "");
         let tile = Self::new(level, digits.parse().ok()?, size)?;
         let is_thinned = kind == "kept" && tile.width == TILE_WIDTH;
+        // Only the canonical path counts, so that no tile has two files.
         Some(Self { is_thinned, ..tile }).filter(|tile| tile.to_string() == path)
     }
 
@@ -238,6 +239,7 @@ pub(crate) fn is_object(json: &[u8]) -> bool {
 fn decompress(file: &[u8]) -> Option<Vec<u8>> {
     let mut decoder = GzDecoder::new(file);
     let mut content = Vec::new();
+    // The file is untrusted, and a short one can decompress to far more.
     (&mut decoder).take(FILE_BYTES_MAX).read_to_end(&mut content).ok()?;
     decoder.get_ref().is_empty().then_some(content)
 }

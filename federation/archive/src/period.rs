@@ -98,7 +98,7 @@ pub enum Obstacle {
     FalseEnd { log: String, records: u64, size: u64 },
 }
 
-/// What the files [`PERIOD`] of a bundle say.
+/// The period that the [`PERIOD`] files of a bundle claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimedPeriod {
     /// The time that the periods of the regions share. It is `None` if there is no such time, or if a region
@@ -270,6 +270,7 @@ impl PeriodCheck {
         if heartbeats.roster_at.is_none() {
             result.obstacles.push(Obstacle::NoRoster { known_at: heartbeats.latest });
         }
+        // Any log of the region may report the loss of another one.
         for loss in found.values().flat_map(|log| &log.losses) {
             self.check_loss(&loss.of_log, loss.gap.lost_from, loss.gap.lost_until, &mut result);
         }
@@ -428,6 +429,8 @@ impl Borders {
             self.opener = Some(seq);
         }
         self.closer = self.closer.filter(|(_, closed_at)| with_margin >= *closed_at);
+        // Requests overtake each other, so only a record that is later by the margin shows that no
+        // record of the period follows.
         if self.closer.is_none() && at >= period.end.plus(ORDER_MARGIN) {
             self.closer = Some((seq, at));
         }

@@ -58,6 +58,7 @@ impl<'a> Tree<'a> {
             return Ok(hashes.clone());
         }
         let hashes = self.read(tile)?;
+        // The recursion ends at a partial tile, which `open` has checked against the signed root.
         let mut above = (0..).zip(self.hashes(level + 1, index / TILE_WIDTH)?);
         let expected = above.find(|(at, _)| *at == index % TILE_WIDTH).map(|(_, hash)| hash);
         if expected != Some(tree_hash(hashes.iter().copied())) {

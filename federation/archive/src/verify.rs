@@ -388,6 +388,7 @@ impl Verifier<'_> {
                 Ok(None) => {
                     missing.insert(log.clone());
                 }
+                // An I/O error says nothing about the log, so it must not become a verdict on it.
                 Err(fault @ Fault::Unread { .. }) => {
                     return Err(VerifyError::Log { log: log.clone(), fault });
                 }
@@ -474,6 +475,8 @@ impl Verifier<'_> {
         let mut too_few = None;
         for ((size, _), file) in heads.into_iter().rev() {
             let (note, head) = read_head(files, log, file)?;
+            // The file name is not signed, so an old head could have been stored under a later
+            // size.
             if head.size != size {
                 return Err(Fault::Malformed { file: file.to_owned() });
             }
@@ -482,6 +485,8 @@ impl Verifier<'_> {
                     let unwitnessed_size = newest.filter(|newest| *newest > size);
                     return Ok(ChosenHead { note, head, unwitnessed_size });
                 }
+                // Witnesses may not have seen the newest head yet, so an older one is tried. Any
+                // other fault refuses the log.
                 Err(fault @ Fault::NoQuorum { .. }) => too_few = too_few.or(Some(fault)),
                 Err(fault) => return Err(fault),
             }
@@ -591,6 +596,7 @@ pub(crate) fn read_file(
     log: &LogPath,
     file: &str,
 ) -> Result<Vec<u8>, Fault> {
+    // One further byte distinguishes a file that is too long from one of the maximum length.
     let read = files.read(&format!("{log}/{file}"), FILE_BYTES_MAX + 1);
     let file = file.to_owned();
     match read {
