@@ -99,6 +99,7 @@ impl DatabaseUrl {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or(DatabaseUrlError::Scheme)?;
         let (base, query) = rest.split_once('?').unwrap_or((rest, ""));
+        // This check comes first, because the other errors quote parts of the URL.
         let has_password = |text: &str| text.rsplit_once('@').is_some_and(|(a, _)| a.contains(':'));
         let names = query.split('&').filter_map(|pair| decode(pair.split('=').next()?).ok());
         let mut names = names.map(|name| name.to_lowercase());

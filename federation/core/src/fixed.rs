@@ -44,6 +44,7 @@ impl<const N: usize> FixedBytes<N> {
     pub fn from_hex(text: &str) -> Option<Self> {
         let mut bytes = [0; N];
         hex::decode_to_slice(text, &mut bytes).ok()?;
+        // The library also accepts upper case, but each value must have only one text.
         (!text.bytes().any(|digit| digit.is_ascii_uppercase())).then_some(Self(bytes))
     }
 }

@@ -97,6 +97,7 @@ impl SlotName {
         let attributes = path.split(';').chain(query.split('&'));
         let attributes: Vec<(&str, &str)> =
             attributes.map(|part| part.split_once('=').unwrap_or((part, ""))).collect();
+        // The name is displayed as it was written, so it must not contain a secret.
         if attributes.iter().any(|(name, _)| *name == "pin-value") {
             return Err(SlotNameError::Pin);
         }

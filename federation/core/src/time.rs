@@ -105,6 +105,7 @@ impl Ttl {
             'd' => 86_400,
             _ => return Err(error()),
         };
+        // `parse` would also accept a leading `+`.
         if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
             return Err(error());
         }

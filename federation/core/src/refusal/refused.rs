@@ -74,7 +74,8 @@ impl Refusal {
         self
     }
 
-    /// Tells the client the cause. Only for a client that has proved who it is.
+    /// Copies the cause into the hint for the client. Use it only after the client has proved its
+    /// identity, because a cause contains values of the configuration.
     #[must_use]
     pub fn disclosed(self) -> Self {
         Self { hint: self.cause.as_ref().map(|cause| Hint::Fault(cause.to_string())), ..self }
