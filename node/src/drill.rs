@@ -375,14 +375,19 @@ impl PlanOutput<'_> {
 /// Returns what the stand-in of a region cannot do.
 fn lost(policy: &RegionPolicy) -> Vec<LostFeature<'_>> {
     let all = Interruption::ALL.into_iter();
-    let all = all.map(|it| LostFeature { what: it.as_str(), affected: it.affected(policy) });
+    let all = all
+        .map(|feature| LostFeature { what: feature.as_str(), affected: feature.affected(policy) });
     all.filter(|lost| !lost.affected.is_empty()).collect()
 }
 
 /// Refuses a region that the federation document does not name as a stand-in of this one.
 fn check_stand_in(compiled: &CompiledConfig, stand_in: &RegionId) -> Result<(), CliError> {
     let home = &compiled.policy.region;
-    if compiled.federation.regions.get(home).is_some_and(|it| it.roles.stand_ins.contains(stand_in))
+    if compiled
+        .federation
+        .regions
+        .get(home)
+        .is_some_and(|description| description.roles.stand_ins.contains(stand_in))
     {
         return Ok(());
     }

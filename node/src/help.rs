@@ -116,7 +116,8 @@ impl Help {
         }
         let mut program = Cli::command();
         program.build();
-        let command = self.topic.iter().try_fold(&program, |it, word| it.find_subcommand(word));
+        let command =
+            self.topic.iter().try_fold(&program, |parent, word| parent.find_subcommand(word));
         if let Some(command) = command {
             return output.text(|out| write!(out, "{}", command.clone().render_long_help()));
         }
@@ -139,10 +140,10 @@ pub(super) fn template() -> String {
     let commands = Command::augment_subcommands(clap::Command::new("exequatur"));
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (task, names) in GROUPS {
-        let _written = writeln!(text, "\n{task}:");
+        let _ = writeln!(text, "\n{task}:"); // Writing to a `String` cannot fail.
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let _written = writeln!(text, "  {:8}{about}", command.get_name());
+            let _ = writeln!(text, "  {:8}{about}", command.get_name());
         }
     }
     text + "\nOptions:\n{options}{after-help}"
@@ -197,7 +198,11 @@ fn paths(command: &clap::Command, path: &str, name: &str) -> Vec<String> {
         let path = format!("{path} {}", below.get_name());
         if below.get_name() == name { vec![path] } else { paths(below, &path, name) }
     };
-    command.get_subcommands().filter(|it| !it.is_hide_set()).flat_map(below).collect()
+    command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set())
+        .flat_map(below)
+        .collect()
 }
 
 fn explain_error(id: RefusalId, output: &mut Output<'_>) -> Result<(), CliError> {
@@ -236,7 +241,8 @@ mod tests {
     #[test]
     fn each_command_is_in_one_group() {
         let program = Cli::command();
-        let mut commands: Vec<&str> = program.get_subcommands().map(|it| it.get_name()).collect();
+        let mut commands: Vec<&str> =
+            program.get_subcommands().map(|subcommand| subcommand.get_name()).collect();
         let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
         commands.sort_unstable();
         grouped.sort_unstable();
@@ -246,17 +252,20 @@ mod tests {
     #[test]
     fn each_guess_is_no_command_and_leads_to_one() {
         let program = Cli::command();
-        let find =
-            |words: &[&str]| words.iter().try_fold(&program, |it, word| it.find_subcommand(word));
+        let find = |words: &[&str]| {
+            words.iter().try_fold(&program, |parent, word| parent.find_subcommand(word))
+        };
         for (guess, commands) in GUESSES {
             assert!(find(&Vec::from_iter(guess.split(' '))).is_none(), "{guess}");
-            for command in commands.split(", or ").filter_map(|it| it.strip_prefix("exequatur ")) {
+            for command in
+                commands.split(", or ").filter_map(|line| line.strip_prefix("exequatur "))
+            {
                 let (words, rest): (Vec<&str>, Vec<&str>) =
                     command.split(' ').partition(|word| word.starts_with(char::is_lowercase));
                 let found = find(&words).unwrap_or_else(|| panic!("{command}"));
                 for option in rest.iter().filter_map(|word| word.strip_prefix("--")) {
                     assert!(
-                        found.get_arguments().any(|it| it.get_long() == Some(option)),
+                        found.get_arguments().any(|argument| argument.get_long() == Some(option)),
                         "{command}"
                     );
                 }

@@ -123,7 +123,7 @@ impl Init {
         let file = invite
             .as_ref()
             .filter(|_| is_missing)
-            .map(|it| InvitedFile::write(it, &files.config, false))
+            .map(|invite| InvitedFile::write(invite, &files.config, false))
             .transpose()?;
         // The secret in it is lost if a later step fails.
         if output.format() == Format::Text {

@@ -21,7 +21,7 @@ const SHOWN_CHARS_MAX: usize = 500;
 
 /// Returns a text of another region as one line of ASCII.
 pub(super) fn printable(text: &str) -> String {
-    text.chars().filter(|it| (' '..='~').contains(it)).take(SHOWN_CHARS_MAX).collect()
+    text.chars().filter(|character| (' '..='~').contains(character)).take(SHOWN_CHARS_MAX).collect()
 }
 
 /// Returns the error for a request that the other region refuses.

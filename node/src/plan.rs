@@ -229,8 +229,9 @@ impl FilesPlan {
             check_on_node(&connection.files().read()?)?;
         }
         let warnings = configured.compiled.warnings.iter().filter(|_| plan.has_changes);
-        let warnings: Vec<_> =
-            warnings.map(|it| format!("{}, line {}: {}", it.file, it.line, it.message)).collect();
+        let warnings: Vec<_> = warnings
+            .map(|warning| format!("{}, line {}: {}", warning.file, warning.line, warning.message))
+            .collect();
         plan.warnings.extend(warnings);
         if !plan.is_own_file {
             plan.warnings.extend(unsent_files(&configured));

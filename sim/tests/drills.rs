@@ -173,12 +173,12 @@ fn render_in_browser(folder: &Path, page: &str, scheme: &str) -> Value {
 /// A script that writes measurements of the drawn page into its title.
 const LOOK: &str = r#"<script>
 const beyond = text => {
-  const [inner, outer] = [text, text.closest("svg")].map(it => it.getBoundingClientRect());
+  const [inner, outer] = [text, text.closest("svg")].map(element => element.getBoundingClientRect());
   return inner.left < outer.left - 1 || inner.right > outer.right + 1
     || inner.top < outer.top - 1 || inner.bottom > outer.bottom + 1;
 };
-const charts = [...document.querySelectorAll("svg")].filter(it => it.getBoundingClientRect().height > 50);
-const cut_off = [...document.querySelectorAll("svg text")].filter(beyond).map(it => it.textContent);
+const charts = [...document.querySelectorAll("svg")].filter(svg => svg.getBoundingClientRect().height > 50);
+const cut_off = [...document.querySelectorAll("svg text")].filter(beyond).map(text => text.textContent);
 const background = getComputedStyle(document.body).backgroundColor;
 document.title = JSON.stringify({ charts: charts.length, cut_off, background });
 </script></html>"#;

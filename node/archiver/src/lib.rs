@@ -217,7 +217,7 @@ impl Archiver {
         for archive in &self.archives {
             keeping.push(keep(archive, Finished::default()));
         }
-        let _never: Vec<Infallible> = join_all(keeping).await;
+        let _: Vec<Infallible> = join_all(keeping).await;
         std::future::pending().await
     }
 

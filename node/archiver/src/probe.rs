@@ -96,7 +96,7 @@ impl Archiver {
                 watches.push(self.watch_bucket(archive, settings, &probes, &condition));
             }
         }
-        let _never: Vec<Infallible> = join_all(watches).await;
+        let _: Vec<Infallible> = join_all(watches).await;
         std::future::pending().await
     }
 

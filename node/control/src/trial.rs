@@ -63,7 +63,7 @@ impl Trial {
         limits: StopLimits,
         earlier: Option<&Self>,
     ) -> Self {
-        let tally = earlier.map(|it| lock(&it.measurement).0.clone()).unwrap_or_default();
+        let tally = earlier.map(|earlier| lock(&earlier.measurement).0.clone()).unwrap_or_default();
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         Self {
             version: RulesVersion::from_policy(&candidate),
@@ -100,7 +100,8 @@ impl Trial {
     fn count(&self, request: &ComparedRequest) {
         let (in_force, old) = &request.in_force;
         let (candidate, new) = &request.candidate;
-        let [before, after] = [in_force, candidate].map(|it| it.as_ref().map(|it| &it.token));
+        let [before, after] =
+            [in_force, candidate].map(|outcome| outcome.as_ref().map(|decision| &decision.token));
         let found = differences(&request.client, before, after);
         let (tally, window) = &mut *lock(&self.measurement);
         tally.add(&request.request_id, found);

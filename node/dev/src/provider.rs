@@ -38,7 +38,9 @@ impl Arguments {
 }
 
 fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
-    let address =
-        text.parse().ok().filter(|it: &SocketAddr| it.ip().is_loopback() && it.port() > 0);
+    let address = text
+        .parse()
+        .ok()
+        .filter(|address: &SocketAddr| address.ip().is_loopback() && address.port() > 0);
     address.ok_or("expected a loopback address with a port, such as 127.0.0.1:8400")
 }

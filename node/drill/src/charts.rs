@@ -83,7 +83,8 @@ impl Charts<'_> {
         for (place, Traffic { region, issued, .. }) in self.traffic.iter().enumerate() {
             let y = place as f64 * ROW;
             let region = escape_markup(region);
-            let _written = writeln!(svg, "<text x=\"0\" y=\"{:.0}\">{region}</text>", y + 15.0);
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(svg, "<text x=\"0\" y=\"{:.0}\">{region}</text>", y + 15.0);
             for (second, requests) in issued.iter().enumerate() {
                 let class = match *requests {
                     (0, _) => continue,
@@ -93,7 +94,7 @@ impl Charts<'_> {
                 };
                 let wide = (WIDE - LEFT) / self.seconds.max(1.0) - 0.5;
                 let wide = wide.max(0.5);
-                let _written = writeln!(
+                let _ = writeln!(
                     svg,
                     "<rect class=\"{class}\" x=\"{:.1}\" y=\"{:.0}\" width=\"{wide:.1}\" height=\"12\"/>",
                     self.x_coordinate(second as f64),
@@ -116,7 +117,8 @@ impl Charts<'_> {
         self.shade(svg, HIGH);
         let slowest = self.traffic.iter().flat_map(|traffic| &traffic.slowest_ms);
         let most = slowest.copied().fold(2.0_f64, f64::max);
-        let _written = writeln!(
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
             svg,
             "<text x=\"0\" y=\"12\">{most:.0} ms</text><text x=\"0\" y=\"{HIGH}\">1 ms</text>"
         );
@@ -127,11 +129,11 @@ impl Charts<'_> {
             for (second, millis) in slowest_ms.iter().enumerate() {
                 let x = self.x_coordinate(second as f64 + 0.5);
                 let y = up(*millis);
-                let _written = write!(points, "{x:.1},{y:.1} ");
+                let _ = write!(points, "{x:.1},{y:.1} ");
             }
             let y = HIGH / 2.0 + place as f64 * 16.0;
             let region = escape_markup(region);
-            let _written = writeln!(
+            let _ = writeln!(
                 svg,
                 "<polyline class=\"line r{place}\" points=\"{points}\"/><text class=\"soft\" x=\"0\" \
                  y=\"{y:.0}\">{region}</text><line class=\"r{place}\" stroke-width=\"3\" x1=\"86\" x2=\"102\" \
@@ -147,7 +149,8 @@ impl Charts<'_> {
             let x = self.x_coordinate(*from);
             let wide = (self.x_coordinate(*until) - x).max(2.0);
             let what = escape_markup(what);
-            let _written = writeln!(
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(
                 svg,
                 "<rect class=\"fault\" x=\"{x:.1}\" y=\"0\" width=\"{wide:.1}\" height=\"{high:.0}\">\
                  <title>{what}</title></rect>"
@@ -162,7 +165,8 @@ impl Charts<'_> {
             let x = self.x_coordinate(at);
             let y = high + 15.0;
             let anchor = if part == 5 { "end" } else { "start" };
-            let _written = writeln!(
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(
                 svg,
                 "<text class=\"soft\" text-anchor=\"{anchor}\" x=\"{x:.0}\" y=\"{y:.0}\">{at:.0} s</text>"
             );
@@ -187,7 +191,8 @@ impl Timeline {
         rectangle(svg, "outage", [LEFT, 0.0, axis.x_coordinate(seconds) - LEFT, high]);
         let most =
             self.requests.iter().map(|period| period.iter().sum::<u64>()).max().unwrap_or(0).max(1);
-        let _written = writeln!(
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
             svg,
             "<text x=\"{:.0}\" y=\"15\">{}</text><text text-anchor=\"end\" x=\"{end}\" y=\"{:.0}\">{most}</text>\
              <text text-anchor=\"end\" x=\"{end}\" y=\"{floor}\">0</text><text y=\"85\">Token requests</text>\
@@ -201,8 +206,10 @@ impl Timeline {
         for (place, period) in self.requests.iter().enumerate() {
             let (x, wide) = column(place);
             let mut top = floor;
-            for (class, count) in
-                ["home", "stand-in", "refused"].into_iter().zip(period).filter(|(_, it)| **it > 0)
+            for (class, count) in ["home", "stand-in", "refused"]
+                .into_iter()
+                .zip(period)
+                .filter(|(_, count)| **count > 0)
             {
                 let part = ((floor - ROW) * *count as f64 / most as f64).max(1.5);
                 top -= part;
@@ -225,7 +232,7 @@ impl Timeline {
             ("refused", "refused or failed"),
         ];
         if !self.calls.is_empty() {
-            let _written = writeln!(svg, "<text y=\"{:.0}\">Service calls</text>", floor + 17.0);
+            let _ = writeln!(svg, "<text y=\"{:.0}\">Service calls</text>", floor + 17.0);
             entries.push(("served", "service answered"));
         }
         legend(svg, &entries, high + ROW + 15.0);
@@ -235,7 +242,8 @@ impl Timeline {
 
 /// Draws a rectangle at `x` and `y`, with a width and a height.
 fn rectangle(svg: &mut String, class: &str, [x, y, wide, high]: [f64; 4]) {
-    let _written = writeln!(
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(
         svg,
         "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{wide:.1}\" height=\"{high:.1}\"/>"
     );
@@ -246,7 +254,8 @@ fn legend(svg: &mut String, entries: &[(&str, &str)], y: f64) {
     for (place, (class, meaning)) in entries.iter().enumerate() {
         let x = LEFT + 195.0 * place as f64;
         rectangle(svg, class, [x, y - 11.0, 18.0, 12.0]);
-        let _written = writeln!(svg, "<text x=\"{:.0}\" y=\"{y:.0}\">{meaning}</text>", x + 24.0);
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(svg, "<text x=\"{:.0}\" y=\"{y:.0}\">{meaning}</text>", x + 24.0);
     }
 }
 
@@ -265,7 +274,8 @@ fn propagation(times: &[Duration], svg: &mut String) {
     let wide = (WIDE - LEFT) / BARS as f64;
     for (place, count) in bars.iter().enumerate() {
         let high = HIGH * f64::from(*count) / f64::from(most);
-        let _written = writeln!(
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
             svg,
             "<rect class=\"bar\" x=\"{:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{high:.1}\"/>",
             LEFT + wide * place as f64,
@@ -273,7 +283,7 @@ fn propagation(times: &[Duration], svg: &mut String) {
             wide - 1.0
         );
     }
-    let _written = writeln!(
+    let _ = writeln!(
         svg,
         "<text x=\"0\" y=\"12\">{most} tokens</text><text x=\"{LEFT}\" y=\"{0:.0}\">0</text><text \
          text-anchor=\"end\" x=\"{WIDE}\" y=\"{0:.0}\">{last:.0} ms</text></svg></figure>",
@@ -283,7 +293,8 @@ fn propagation(times: &[Duration], svg: &mut String) {
 
 fn open(svg: &mut String, title: &str, high: f64) {
     let high = high + 20.0;
-    let _written = writeln!(
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(
         svg,
         "<figure><h2>{title}</h2><svg role=\"img\" aria-label=\"{title}\" viewBox=\"0 0 {WIDE} {high:.0}\">"
     );

@@ -24,7 +24,7 @@ pub(super) enum Block {
 impl Block {
     pub(super) fn markdown(&self) -> String {
         let row = |cells: &[String]| {
-            let cells: Vec<String> = cells.iter().map(|it| it.replace('|', "\\|")).collect();
+            let cells: Vec<String> = cells.iter().map(|cell| cell.replace('|', "\\|")).collect();
             format!("| {} |\n", cells.join(" | "))
         };
         let text = match self {
@@ -33,7 +33,7 @@ impl Block {
             Self::Code(text) => format!("```sh\n{text}\n```\n"),
             Self::List(items) => items.iter().flat_map(|item| ["- ", item, "\n"]).collect(),
             Self::Facts(facts) => {
-                facts.iter().flat_map(|(name, it)| ["- ", name, ": ", it, "\n"]).collect()
+                facts.iter().flat_map(|(name, fact)| ["- ", name, ": ", fact, "\n"]).collect()
             }
             Self::Table(head, rows) => {
                 let rows: String = rows.iter().map(|cells| row(cells)).collect();
@@ -46,7 +46,8 @@ impl Block {
 
     pub(super) fn html(&self) -> String {
         let mut html = String::new();
-        let _written = match self {
+        // Writing to a `String` cannot fail.
+        let _ = match self {
             Self::Heading(text) => writeln!(html, "<h2>{text}</h2>"),
             Self::Paragraph(text) => writeln!(html, "<p>{}</p>", inline(text)),
             Self::Code(text) => writeln!(html, "<pre>{}</pre>", escape_markup(text)),
@@ -56,12 +57,13 @@ impl Block {
             }
             Self::Facts(facts) => {
                 let rows =
-                    facts.iter().map(|(name, it)| format!("<tr><th>{name}<td>{}", inline(it)));
+                    facts.iter().map(|(name, fact)| format!("<tr><th>{name}<td>{}", inline(fact)));
                 writeln!(html, "<table class=\"facts\">{}</table>", Vec::from_iter(rows).join("\n"))
             }
             Self::Table(head, rows) => {
-                let rows =
-                    rows.iter().map(|cells| cells.iter().map(|it| cell(it)).collect::<String>());
+                let rows = rows
+                    .iter()
+                    .map(|cells| cells.iter().map(|text| cell(text)).collect::<String>());
                 let head = head.join("<th>");
                 let rows = Vec::from_iter(rows).join("\n<tr>");
                 writeln!(html, "<table><thead><tr><th>{head}<tbody>\n<tr>{rows}</table>")

@@ -79,7 +79,8 @@ impl History {
                 let change =
                     before.map_or_else(String::new, |before| format!("{:+.1} s", back - before));
                 let known = past.visible_ms.map_or_else(String::new, |ms| format!("{} ms", ms.p99));
-                let _written = writeln!(
+                // Writing to a `String` cannot fail.
+                let _ = writeln!(
                     text,
                     "| {drill} | {} | {} | {back:.1} s | {change} | {known} |",
                     date(past.held_at),

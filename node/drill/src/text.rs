@@ -69,8 +69,9 @@ impl LiveReport {
                 ]
             },
         );
-        let gateways = self.gateways.iter().map(|it| {
-            let GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost } = it;
+        let gateways = self.gateways.iter().map(|figures| {
+            let GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost } =
+                figures;
             let counts =
                 [refused_at_home, allowed, denied, undecided, lost].map(ToString::to_string);
             [format!("`{gateway}`")].into_iter().chain(counts).collect()
@@ -92,7 +93,7 @@ impl LiveReport {
         let interrupted =
             self.did_not_survive.iter().map(|InterruptedFeature { what, affected, requests }| {
                 let requests =
-                    requests.map_or_else(|| "not counted".to_owned(), |it| it.to_string());
+                    requests.map_or_else(|| "not counted".to_owned(), |count| count.to_string());
                 vec![what.clone(), affected.join(", "), requests]
             });
         let machines =
@@ -183,7 +184,7 @@ impl Report {
     fn blocks(&self, charts: Option<&Charts<'_>>) -> Vec<Block> {
         let live = self.live.as_ref();
         let mut blocks = vec![
-            live.map_or_else(|| Block::Paragraph(self.hypothesis.clone()), |it| it.head(self)),
+            live.map_or_else(|| Block::Paragraph(self.hypothesis.clone()), |live| live.head(self)),
         ];
         let invalid = self.invalid_because.iter();
         blocks.extend(
@@ -215,8 +216,9 @@ impl Report {
             blocks.extend(section("Faults", &["Since", "Until", "Fault"], faults));
             blocks.push(Block::Paragraph(self.summary()));
         }
-        let requests = self.availability.iter().map(|it| {
-            let Availability { region, class, requests, failed, error_budget_used, .. } = it;
+        let requests = self.availability.iter().map(|availability| {
+            let Availability { region, class, requests, failed, error_budget_used, .. } =
+                availability;
             let used = format!("{:.1} %", error_budget_used * 100.0);
             vec![
                 region.clone(),
@@ -306,14 +308,15 @@ impl Report {
                 (true, false) => "<skipped/>".to_owned(),
                 (true, true) => String::new(),
             };
-            let _written = writeln!(
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(
                 xml,
                 "  <testcase classname=\"{name}\" name=\"{criterion}\">{found}</testcase>"
             );
         }
         for reason in &self.invalid_because {
             let reason = escape_markup(reason);
-            let _written = writeln!(
+            let _ = writeln!(
                 xml,
                 "  <testcase classname=\"{name}\" name=\"validity\"><error>{reason}</error></testcase>"
             );

@@ -52,7 +52,8 @@ impl RevokedKeys {
                 .await?
                 .into_iter()
                 .find(|note| note.name == REVOKED_KEYS_NOTE);
-            let (revision, mut value) = note.map(|it| (it.revision, it.value)).unwrap_or_default();
+            let (revision, mut value) =
+                note.map(|note| (note.revision, note.value)).unwrap_or_default();
             let listed: BTreeSet<_> = value.as_chunks().0.iter().copied().map(FixedBytes).collect();
             self.ring.set_revoked(listed);
             self.is_loaded.store(true, Ordering::Relaxed);

@@ -163,8 +163,12 @@ impl Secrets {
         generation: u64,
         sealed: &[u8],
     ) -> Result<Option<Self>, KeyStoreError> {
-        let parts = serde_json::from_slice(sealed).ok().and_then(|it: Envelope| {
-            Some((it.fingerprints, from_base64url(&it.key)?, from_base64url(&it.secrets)?))
+        let parts = serde_json::from_slice(sealed).ok().and_then(|envelope: Envelope| {
+            Some((
+                envelope.fingerprints,
+                from_base64url(&envelope.key)?,
+                from_base64url(&envelope.secrets)?,
+            ))
         });
         let Some((fingerprints, wrapped, body)) = parts else { return Ok(None) };
         let Some(key) = wrapper.unwrap_secret(&wrapped)? else { return Ok(None) };
@@ -179,7 +183,7 @@ impl Secrets {
     pub fn compare(&self, sealed: &[u8]) -> Differences {
         let own = self.fingerprints();
         let mut differences = Differences::default();
-        let theirs = serde_json::from_slice(sealed).map(|it: Envelope| it.fingerprints);
+        let theirs = serde_json::from_slice(sealed).map(|envelope: Envelope| envelope.fingerprints);
         for (name, fingerprint) in theirs.unwrap_or_default() {
             match own.get(&name) {
                 None => differences.missing.push(name.escape_debug().to_string()),
@@ -210,9 +214,11 @@ impl Secrets {
 
     /// Encrypts the secrets with a key that encrypts nothing else.
     pub(crate) fn encrypt(&self, key: &Secret32, context: &str) -> Option<Vec<u8>> {
-        let texts = self.iter().map(|(name, it)| (name, Zeroizing::new(base64url(it.expose()))));
+        let texts =
+            self.iter().map(|(name, secret)| (name, Zeroizing::new(base64url(secret.expose()))));
         let texts: Vec<_> = texts.collect();
-        let plain: BTreeMap<_, _> = texts.iter().map(|(name, it)| (name, it.as_str())).collect();
+        let plain: BTreeMap<_, _> =
+            texts.iter().map(|(name, text)| (name, text.as_str())).collect();
         // A growing buffer would leave copies in memory.
         let mut body = Zeroizing::new(Vec::with_capacity(BUFFER_BYTES));
         serde_json::to_writer(&mut *body, &plain).ok()?;

@@ -160,8 +160,9 @@ impl LoadedConfig {
     /// # Errors
     /// Returns the first error, as one line.
     pub fn recompile(&self, federation: Option<FederationDocument>) -> Result<Self, String> {
-        let compiled =
-            Sources { federation, ..self.sources() }.compile().map_err(|it| first_error(&it))?;
+        let compiled = Sources { federation, ..self.sources() }
+            .compile()
+            .map_err(|errors| first_error(&errors))?;
         Ok(Self { source: self.source.clone(), ..compiled })
     }
 
@@ -194,7 +195,9 @@ pub fn first_error(findings: &[Diagnostic]) -> String {
 /// The value is not an address. The text says why.
 pub fn address_in_environment() -> Result<Option<String>, String> {
     const NAME: &str = "EXEQUATUR_CLUSTER_ADDRESS";
-    let Some(value) = std::env::var_os(NAME).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(value) = std::env::var_os(NAME).filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
     let value = value.to_string_lossy();
     match address_fault(&value) {
         None => Ok(Some(value.into_owned())),

@@ -135,17 +135,17 @@ impl DocumentFollower {
         document: &FederationDocument,
     ) -> Result<(), String> {
         let policy = document.policy();
-        let regions = document.regions_table().map_err(|it| it.to_string())?;
+        let regions = document.regions_table().map_err(|error| error.to_string())?;
         let kept = within(
             DATABASE_MAX,
             store.keep_object(policy.digest.0, document.canonical().into_bytes()),
         )
         .await;
-        kept.map_err(|it| it.to_string())?.map_err(|it| with_causes(&it))?;
+        kept.map_err(|error| error.to_string())?.map_err(|error| with_causes(&error))?;
         self.consensus
             .stage_policy(StagedPolicy { policy, regions })
             .await
-            .map_err(|it| it.to_string())
+            .map_err(|error| error.to_string())
     }
 
     /// Follows the ledger. Never returns.
@@ -191,14 +191,15 @@ impl DocumentFollower {
             );
         }
         let staged = ledger.config(self.consensus.own().region).and_then(|row| row.staged.as_ref());
-        let staged = staged.map(|it| it.policy).filter(|it| it.version > applied.version);
+        let staged =
+            staged.map(|staged| staged.policy).filter(|policy| policy.version > applied.version);
         if staged != self.known.borrow().next.as_ref().map(|next| next.policy) {
             let next = match staged {
                 Some(policy) => Some(find(policy).await?),
                 None => None,
             };
             self.consensus.name_next_regions(
-                next.as_ref().map(|it| it.document.region_names()).unwrap_or_default(),
+                next.as_ref().map(|next| next.document.region_names()).unwrap_or_default(),
             );
             self.known.send_modify(|known| known.next = next);
             self.share();
@@ -208,8 +209,10 @@ impl DocumentFollower {
 
     fn share(&self) {
         let KnownDocuments { applied, next } = &*self.known.borrow();
-        let texts =
-            next.iter().chain([applied]).map(|it| (it.policy.digest, it.document.canonical()));
+        let texts = next
+            .iter()
+            .chain([applied])
+            .map(|known| (known.policy.digest, known.document.canonical()));
         self.registry.gossip().share_documents(texts.collect());
     }
 
@@ -218,7 +221,8 @@ impl DocumentFollower {
         let KnownDocument { policy, document } = self.known.borrow().applied.clone();
         if *saved != Some(policy) {
             let directory = self.directory.clone();
-            let write = move || save_document(&directory, &document).map_err(|it| with_causes(&it));
+            let write =
+                move || save_document(&directory, &document).map_err(|error| with_causes(&error));
             let written = blocking::run(Arc::clone(&self.blocking), write).await;
             let written = written.unwrap_or_else(|error| Err(error.to_string()));
             written.map_err(|cause| {

@@ -238,8 +238,8 @@ impl FoundingGuard {
             Box::pin(self.find_federation(configured, machine, keys, &known)).await?;
         let invitation = invite.as_ref().map(|invite| &invite.invitation);
         // Another machine cannot use an SQLite database, so the nodes of this region in it are gone.
-        known.nodes.retain(|it| {
-            self.is_shared || it.node.region() != configured.compiled.description.number
+        known.nodes.retain(|registration| {
+            self.is_shared || registration.node.region() != configured.compiled.description.number
         });
         let membership = Membership::from_config(&configured)?;
         // Decide before anything is created.
@@ -317,18 +317,26 @@ impl FoundingGuard {
         let own = &configured.compiled;
         let is_ours = own.description.identity == ours;
         let has_run = is_ours && Membership::from_config(configured)?.has_started()?;
-        let nodes = known.nodes.iter().filter(|it| ours.is_some_and(|key| it.verify(&key)));
+        let nodes = known
+            .nodes
+            .iter()
+            .filter(|registration| ours.is_some_and(|key| registration.verify(&key)));
         let nodes: Vec<&Registration> = nodes.collect();
-        let invite =
-            self.invite.take().map_or_else(|| saved_invite(configured), |it| Ok(Some(it)))?;
+        let invite = self
+            .invite
+            .take()
+            .map_or_else(|| saved_invite(configured), |invite| Ok(Some(invite)))?;
         if let Some(invite) = invite {
             let ledger = invited_ledger(&invite.invitation);
             let id = node_id(configured).ok();
-            let mut joined = nodes.iter().filter(|it| Some(it.node.ledger()) == ledger);
+            let mut joined =
+                nodes.iter().filter(|registration| Some(registration.node.ledger()) == ledger);
             if has_run && joined.clone().next().is_none() {
                 return Err(NewRegionFault::HasRun.into());
             }
-            if !has_run && !joined.any(|it| self.is_shared && Some(it.node.id()) != id) {
+            if !has_run
+                && !joined.any(|registration| self.is_shared && Some(registration.node.id()) != id)
+            {
                 let invited =
                     Box::pin(with_invitation(configured, &invite.invitation, ours)).await?;
                 // The request may have been approved before the invite expired.
@@ -342,17 +350,18 @@ impl FoundingGuard {
             if has_run { None } else { stored_document(configured, machine, &nodes, ours).await? };
         let recompile =
             |document| configured.recompile(document).map_err(NewRegionFault::RegionFile);
-        let configured = match stored.filter(|it| !is_ours || it.version > own.federation.version) {
-            Some(document) => recompile(Some(document))?,
-            // No other region knows the key that is lost.
-            None if !is_ours
-                && own.description.identity.is_some()
-                && own.federation.is_alone(&own.policy.region) =>
-            {
-                recompile(None)?
-            }
-            None => configured.clone(),
-        };
+        let configured =
+            match stored.filter(|document| !is_ours || document.version > own.federation.version) {
+                Some(document) => recompile(Some(document))?,
+                // No other region knows the key that is lost.
+                None if !is_ours
+                    && own.description.identity.is_some()
+                    && own.federation.is_alone(&own.policy.region) =>
+                {
+                    recompile(None)?
+                }
+                None => configured.clone(),
+            };
         Ok((with_own_identity(configured, keys)?, None))
     }
 
@@ -372,7 +381,8 @@ impl FoundingGuard {
         }
         // The invite of a region that has lost its keys may still name its old nodes.
         let invited = invitation.into_iter().flat_map(|invitation| invitation.nodes.clone());
-        nodes.extend(invited.filter(|it| it.node.region() != membership.number));
+        nodes
+            .extend(invited.filter(|registration| registration.node.region() != membership.number));
         let CompiledConfig { federation, .. } = &membership.configured().compiled;
         let arrival = Arrival {
             region: membership.number,
@@ -404,19 +414,19 @@ async fn stored_document(
             machine.read_object(&place, &log_binding(region, node.id()), node.policy.0).await?;
         let document =
             text.and_then(|text| FederationDocument::parse(&String::from_utf8_lossy(&text)).ok());
-        let is_own = |it: &FederationDocument| {
-            it.regions.get(region).is_some_and(|own| own.identity == identity)
+        let is_own = |document: &FederationDocument| {
+            document.regions.get(region).is_some_and(|own| own.identity == identity)
         };
         found.extend(
             document
-                .filter(|it| it.policy().digest == node.policy && is_own(it))
-                .map(|it| (node.epoch, node.registered_at, it)),
+                .filter(|document| document.policy().digest == node.policy && is_own(document))
+                .map(|document| (node.epoch, node.registered_at, document)),
         );
     }
     Ok(found
         .into_iter()
-        .max_by_key(|(epoch, at, it)| (*epoch, it.version, *at))
-        .map(|(_, _, it)| it))
+        .max_by_key(|(epoch, at, document)| (*epoch, document.version, *at))
+        .map(|(_, _, document)| document))
 }
 
 /// Returns the ledger that a region is invited to.

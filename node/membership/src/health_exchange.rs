@@ -61,7 +61,9 @@ impl HealthExchange {
             let answers = if has_fault { self.ask(true).await } else { Vec::new() };
             let ledger = consensus.ledger();
             rotation.heard.retain(|node, _| ledger.member(*node).is_some());
-            rotation.heard.extend(answers.iter().map(|(node, it)| (*node, (it.capability, asked))));
+            rotation
+                .heard
+                .extend(answers.iter().map(|(node, health)| (*node, (health.capability, asked))));
             health.set_replaced(rotation.decide(health.capability(), age.now().boottime));
         }
     }
@@ -84,7 +86,8 @@ impl HealthExchange {
         let own = self.consensus.own();
         let ledger = self.consensus.ledger();
         let members = ledger.members().filter(|(_, row)| !is_regional || row.region == own.region);
-        let others: Vec<_> = members.map(|(node, _)| node).filter(|it| *it != own.node).collect();
+        let others: Vec<_> =
+            members.map(|(node, _)| node).filter(|node| *node != own.node).collect();
         let answers = others.into_iter().map(|node| async move {
             Some((node, within(ANSWER_MAX, self.consensus.ask_health(node)).await.ok()??))
         });

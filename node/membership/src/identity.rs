@@ -351,8 +351,10 @@ pub fn with_own_identity(
     keys: &dyn KeyStore,
 ) -> Result<LoadedConfig, KeyStoreError> {
     let CompiledConfig { policy, federation, description, .. } = &mut configured.compiled;
-    if let Some(region) =
-        federation.regions.get_mut(&policy.region).filter(|it| it.identity.is_none())
+    if let Some(region) = federation
+        .regions
+        .get_mut(&policy.region)
+        .filter(|description| description.identity.is_none())
     {
         region.identity = own_identity(keys)?;
         description.identity = region.identity;

@@ -97,7 +97,8 @@ pub struct OwnConfiguration {
 
 impl OwnConfiguration {
     fn version(self, announced: Option<PolicyVersion>) -> PolicyVersion {
-        let next = announced.map_or(1, |it| it.version + u64::from(it.digest != self.digest));
+        let next = announced
+            .map_or(1, |announced| announced.version + u64::from(announced.digest != self.digest));
         PolicyVersion { digest: self.digest, version: self.revision.unwrap_or(next) }
     }
 }
@@ -143,8 +144,9 @@ impl RequiredProposals {
                 keys: &keys,
                 rotate_every,
                 overlap,
-                configuration: configuration
-                    .map(|it| it.version(ledger.config(region).and_then(|row| row.own))),
+                configuration: configuration.map(|configuration| {
+                    configuration.version(ledger.config(region).and_then(|row| row.own))
+                }),
                 now: self.clock.now(),
             };
             let hold = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());

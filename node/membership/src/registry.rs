@@ -305,7 +305,8 @@ impl Registry {
         }
         let (address, document) = lock(&self.registered).clone();
         let policy = lock(&self.policy).0;
-        let is_outdated = Registration::open(&document).is_ok_and(|it| it.node.policy != policy);
+        let is_outdated = Registration::open(&document)
+            .is_ok_and(|registration| registration.node.policy != policy);
         // The database may have been restored from a backup, or a failover has lost the last change.
         if is_outdated || !stored.iter().any(|stored| stored.document == document) {
             self.register(store, &address).await?;

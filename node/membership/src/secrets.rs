@@ -111,7 +111,8 @@ impl<'c> StoredSecrets<'c> {
                     sealed: sealed.to_vec(),
                 }
             });
-        let generation = |it: &Option<SealedSecrets>| it.as_ref().map(|it| it.generation);
+        let generation =
+            |sealed: &Option<SealedSecrets>| sealed.as_ref().map(|secrets| secrets.generation);
         let is_only_here = generation(&row) < generation(&copy);
         let (newest, other) = if is_only_here { (copy, row) } else { (row, copy) };
         let database = location(&configured.compiled.settings, &configured.directory);
@@ -130,8 +131,9 @@ impl<'c> StoredSecrets<'c> {
     /// There are none, the key store cannot decrypt them, or the two places disagree about one.
     pub fn open(&self, keys: &dyn KeyStore) -> Result<Secrets, SecretsError> {
         let region = &self.configured.compiled.policy.region;
-        let open =
-            |it: &SealedSecrets| Secrets::open(keys.wrapper(), region, it.generation, &it.sealed);
+        let open = |sealed: &SealedSecrets| {
+            Secrets::open(keys.wrapper(), region, sealed.generation, &sealed.sealed)
+        };
         let newest = self.newest.as_ref().ok_or(SecretsError::Missing)?;
         let secrets = open(newest)?.ok_or_else(|| SecretsError::Undecryptable {
             generation: newest.generation,

@@ -239,8 +239,8 @@ async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
         let sent = server.requests().pop().unwrap();
         assert_eq!(sent.headers()["authorization"], format!("Bearer {token}"));
     }
-    for it in [&server, &other] {
-        it.answer("/keys", Answer::Whole(403, Vec::new(), String::new()));
+    for host in [&server, &other] {
+        host.answer("/keys", Answer::Whole(403, Vec::new(), String::new()));
     }
     assert_eq!(
         fetcher.fetch(&url, FetchRequest::Get).await,

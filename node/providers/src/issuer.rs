@@ -169,7 +169,8 @@ impl Issuer {
                 }
             }
             let cached = self.fresh();
-            let cached = cached.filter(|it| request.is_met_by(&it.set) || it.fetch > arrived);
+            let cached =
+                cached.filter(|cached| request.is_met_by(&cached.set) || cached.fetch > arrived);
             if let Some(cached) = cached {
                 return Ok(Arc::clone(&cached.set));
             }

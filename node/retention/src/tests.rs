@@ -189,7 +189,10 @@ impl Lab {
     async fn later_records(&self) -> String {
         let store = self.0.store.as_ref();
         let records = read_records(&DatabaseLogs(store), store.log(), 520..600).await.unwrap();
-        records.iter().map(|it| String::from_utf8_lossy(&it.sealed.record).into_owned()).collect()
+        records
+            .iter()
+            .map(|stored| String::from_utf8_lossy(&stored.sealed.record).into_owned())
+            .collect()
     }
 }
 
@@ -393,7 +396,9 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     }
     let left = lab.serve(name, false).await.unwrap();
     let why = |page: SubjectPage| {
-        Vec::from_iter(page.records.into_iter().map(|it| (it.seq, it.retained.unwrap())))
+        Vec::from_iter(
+            page.records.into_iter().map(|stored| (stored.seq, stored.retained.unwrap())),
+        )
     };
     let minimum = (507, Retained::Minimum(at(657).plus(DAY)));
     assert_eq!(

@@ -271,7 +271,8 @@ impl Delivery {
                 });
                 let decided: Vec<_> = decided.collect();
                 // The others may not be saved, so the audit log's writer adds them.
-                let accepted = decided.iter().filter(|(.., it)| *it == DeliveryOutcome::Committed);
+                let accepted =
+                    decided.iter().filter(|(.., outcome)| *outcome == DeliveryOutcome::Committed);
                 self.outbox.view.hold(accepted.map(|(key, revoke, ..)| (*key, *revoke)));
                 if let Some(index) = last_cut(&decided) {
                     self.applied = self.is_applied(index).await;

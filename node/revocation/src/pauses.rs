@@ -71,7 +71,7 @@ impl Pauses {
         self.0.rcu(|state| {
             let mut state = **state;
             if let Some(waking) =
-                state.waking.as_mut().filter(|it| it.at.boottime <= asked.boottime)
+                state.waking.as_mut().filter(|waking| waking.at.boottime <= asked.boottime)
             {
                 match source {
                     Source::Ledger => waking.has_ledger = true,

@@ -66,7 +66,10 @@ impl Prober {
         let schedule = |limit: Duration| {
             let interval = INTERVAL_MAX.min(limit / PROBES);
             let room = limit.as_millis().checked_div(interval.as_millis());
-            (every(interval), room.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX))
+            (
+                every(interval),
+                room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX),
+            )
         };
         let (mut due, mut room) = schedule(*limits.borrow_and_update());
         let mut awaited = every(INTERVAL_AWAITED);

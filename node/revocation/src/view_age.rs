@@ -241,7 +241,7 @@ impl ViewAge {
         let now = self.now();
         let has_revisions = self.has_revisions.load(Ordering::Relaxed);
         let waking = self.pauses.observe(now);
-        waking.is_some_and(|it| it.is_behind(now) || has_revisions && !it.has_revision)
+        waking.is_some_and(|waking| waking.is_behind(now) || has_revisions && !waking.has_revision)
     }
 
     /// Returns a function to call once the node has loaded the revision that is in force now.

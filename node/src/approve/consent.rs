@@ -17,11 +17,12 @@ pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<
     let mut lines = String::new();
     let transfers = || terms.transfers.values();
     if terms.has_border() {
-        let scopes =
-            transfers().flat_map(|it| &it.scopes).chain(terms.introspection.values().flatten());
+        let scopes = transfers()
+            .flat_map(|transfer| &transfer.scopes)
+            .chain(terms.introspection.values().flatten());
         let lists = [
-            ("purposes", transfers().flat_map(|it| &it.purposes).collect()),
-            ("claims", transfers().flat_map(|it| &it.claims).collect()),
+            ("purposes", transfers().flat_map(|transfer| &transfer.purposes).collect()),
+            ("claims", transfers().flat_map(|transfer| &transfer.claims).collect()),
             ("scopes", scopes.collect()),
         ];
         lines += &extend(&mut document, "import", ("from", home.as_str()), &lists);
@@ -31,7 +32,7 @@ pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<
         lines += &extend(&mut document, "stand_in", ("region", home.as_str()), &lists);
     }
     let grant = "jwt-bearer".to_owned();
-    for client in transfers().flat_map(|it| it.clients.values()) {
+    for client in transfers().flat_map(|transfer| transfer.clients.values()) {
         // Another region's proposal creates no client.
         if find(&mut document, "client", ("id", client)).is_some() {
             lines +=
@@ -84,7 +85,7 @@ fn extend(
         };
         let missing: Vec<_> = names
             .iter()
-            .filter(|it| !array.iter().any(|known| known.as_str() == Some(it)))
+            .filter(|name| !array.iter().any(|known| known.as_str() == Some(name)))
             .collect();
         missing.iter().for_each(|name| array.push(name.as_str()));
         if !missing.is_empty() {

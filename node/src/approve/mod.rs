@@ -72,7 +72,7 @@ Examples:
   exequatur approve eu-central --reject")]
 pub(super) struct Approve {
     /// The region that the proposal is about. Without it, the command lists what waits, and changes nothing.
-    #[arg(value_name = "REGION", value_parser = |name: &str| RegionId::new(name).map_err(|it| it.to_string()))]
+    #[arg(value_name = "REGION", value_parser = |name: &str| RegionId::new(name).map_err(|error| error.to_string()))]
     region: Option<RegionId>,
     /// Reject the proposal, or end an invite. What is in force stays.
     #[arg(long, requires = "region", conflicts_with = "print")]
@@ -217,7 +217,7 @@ impl Approve {
         let proposals = open.iter().filter_map(|open| open.proposal.as_ref());
         let proposals = proposals
             .filter(|proposal| is_meant(proposal) && (self.reject || !proposal.is_approved));
-        proposals.min_by_key(|it| (it.is_rejected, it.is_approved))
+        proposals.min_by_key(|proposal| (proposal.is_rejected, proposal.is_approved))
     }
 
     fn describe_absence(&self, region: &RegionId, open: &[OpenAgreement]) -> String {
@@ -294,7 +294,7 @@ impl Deciding<'_> {
                 open.iter().try_for_each(|open| write_open(open, out))
             }
             open => writeln!(out, "approved here")
-                .and_then(|()| open.iter().try_for_each(|it| write_open(it, out))),
+                .and_then(|()| open.iter().try_for_each(|agreement| write_open(agreement, out))),
         })?;
         if open.iter().any(|open| is_on_its_way(open, has_terms)) {
             return Err(CliError::pending(

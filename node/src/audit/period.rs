@@ -98,7 +98,7 @@ mod tests {
     fn a_period_includes_its_last_day_or_second() {
         let seconds = |from, to| {
             let [from, to] = [from, to].map(|text| Moment::parse(text).ok());
-            period(from, to).ok().map(|it| it.start.seconds()..it.end.seconds())
+            period(from, to).ok().map(|period| period.start.seconds()..period.end.seconds())
         };
         assert_eq!(seconds("1970-01-02", "1970-01-02"), Some(86_400..172_800));
         assert_eq!(seconds("1970-01-01T01:00:07+01:00", "1970-01-01T00:00:09Z"), Some(7..10));

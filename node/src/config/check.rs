@@ -82,7 +82,10 @@ impl Check {
             warnings: of(Severity::Warning).map(finding).collect(),
             missing_files,
             policy_sha256: usable.as_ref().map(|c| base64url(&c.policy.digest)),
-            federation_sha256: sources.federation.as_ref().map(|it| it.policy().digest.to_string()),
+            federation_sha256: sources
+                .federation
+                .as_ref()
+                .map(|document| document.policy().digest.to_string()),
         };
         output.result(&checked, |out| {
             for finding in &findings {

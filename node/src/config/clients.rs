@@ -171,8 +171,8 @@ impl AddClient {
         }
         // The check of the file reports a name that no resource has.
         let resources = self.resources.iter();
-        let resources =
-            resources.map(|name| policy.resource(name).map_or(name, |it| &it.id).as_str());
+        let resources = resources
+            .map(|name| policy.resource(name).map_or(name, |resource| &resource.id).as_str());
         let lines = self.table(resources, secret.as_ref());
         let text = format!("{}\n\n{lines}", target.configured().content.region.trim_end());
         let new_file = self.jwks.clone().filter(|keys| !keys.contains("://"));
@@ -206,7 +206,7 @@ impl AddClient {
             lists
                 .into_iter()
                 .filter(|(_, list)| !list.is_empty())
-                .map(|(key, it)| (key, value(it))),
+                .map(|(key, list)| (key, value(list))),
         );
         format!("[[client]]\n{table}")
     }
@@ -381,7 +381,7 @@ impl<'a> EditTarget<'a> {
 impl<'a> EditOutput<'a> {
     fn new(secret: Option<&'a NewSecret>) -> Self {
         let (client_secret, secret_sha256) =
-            secret.map(|it| (it.0.as_str(), it.1.as_str())).unzip();
+            secret.map(|secret| (secret.0.as_str(), secret.1.as_str())).unzip();
         Self { client_secret, secret_sha256, ..Self::default() }
     }
 

@@ -42,7 +42,8 @@ impl RegionDrills {
 
     /// Returns the machines of the region, other than this one, that run a drill which can be stopped.
     pub(super) fn running(&self) -> Option<String> {
-        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own))?;
+        let region =
+            self.overview.regions.iter().find(|region| region.nodes.contains_key(&self.own))?;
         let drills = region.drills.iter().filter(|drill| drill.drill != Drill::LeaderLoss.as_str());
         let nodes = drills.flat_map(|drill| &drill.nodes).filter(|node| **node != self.own);
         Some(labels(nodes, &self.overview.names())).filter(|machines| !machines.is_empty())
@@ -50,7 +51,8 @@ impl RegionDrills {
 
     /// Returns the machines of the region that answer, and are not in its evacuation.
     pub(super) fn not_evacuated(&self) -> Option<String> {
-        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own))?;
+        let region =
+            self.overview.regions.iter().find(|region| region.nodes.contains_key(&self.own))?;
         let drill = region.drills.iter().find(|drill| drill.drill == Drill::Evacuation.as_str())?;
         let answering = region.nodes.iter().filter(|(_, answer)| answer.is_some());
         let others = answering.map(|(node, _)| node).filter(|node| !drill.nodes.contains(node));
@@ -64,7 +66,8 @@ impl RegionDrills {
         own: Option<&Figures>,
         commanded_at: Option<UnixTime>,
     ) -> Result<(), CliError> {
-        let region = self.overview.regions.iter().find(|it| it.nodes.contains_key(&self.own));
+        let region =
+            self.overview.regions.iter().find(|region| region.nodes.contains_key(&self.own));
         let mut drills = region.into_iter().flat_map(|region| &region.drills);
         let running = drills.find(|drill| {
             // This machine may have left an evacuation that goes on elsewhere.

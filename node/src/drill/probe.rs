@@ -126,7 +126,7 @@ impl ProbeArguments {
             url,
             client,
             credentials: authorization("Basic", &STANDARD.encode(pair))
-                .map_err(|it| CliError::new(Exit::Local, it))?,
+                .map_err(|error| CliError::new(Exit::Local, error))?,
             home: Issuer::new(&policy.region, &policy.issuer)?,
             stand_in: Issuer::new(stand_in, &stand_in_issuer(other, &policy.region))?,
             fetcher: fetcher(&Egress { ca_file: ca_file.as_deref(), proxy, ..egress })?,
@@ -188,7 +188,10 @@ impl Probe<'_> {
             Some(file) => form
                 .append_pair("grant_type", GRANT_TOKEN_EXCHANGE)
                 .append_pair("subject_token_type", TokenType::AccessToken.urn())
-                .append_pair("subject_token", &read_token_text(file).map_err(|it| it.to_string())?),
+                .append_pair(
+                    "subject_token",
+                    &read_token_text(file).map_err(|error| error.to_string())?,
+                ),
         };
         let options = [("resource", resource), ("scope", scope)];
         form.extend_pairs(options.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));

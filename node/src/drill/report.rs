@@ -123,8 +123,9 @@ impl Search {
     /// Returns the figures of the drill that `command` began. Those of the drill before it can be recorded
     /// after the command.
     fn finish(self, command: Option<Record>, now: UnixTime) -> Result<Figures, CliError> {
-        let is_last =
-            |figures: &Figures| command.as_ref().is_none_or(|it| figures.began_at >= it.at);
+        let is_last = |figures: &Figures| {
+            command.as_ref().is_none_or(|command| figures.began_at >= command.at)
+        };
         if let Some(figures) = self.figures.into_iter().find(is_last) {
             return Ok(figures);
         }
@@ -134,13 +135,15 @@ impl Search {
                         its records were deleted after `audit.records.changes`: repeat the drill";
             return Err(CliError::new(Exit::Local, text));
         };
-        let is_lost =
-            if command.target.as_ref().is_some_and(|it| it.starts_with(Drill::LeaderLoss.as_str()))
-            {
-                self.started_at.is_some_and(|at| at.plus(RECORDED_WITHIN) < now)
-            } else {
-                self.started_at.is_some()
-            };
+        let is_lost = if command
+            .target
+            .as_ref()
+            .is_some_and(|target| target.starts_with(Drill::LeaderLoss.as_str()))
+        {
+            self.started_at.is_some_and(|at| at.plus(RECORDED_WITHIN) < now)
+        } else {
+            self.started_at.is_some()
+        };
         let text = format!(
             "the drill that began at {} has no figures: wait until it has ended (`exequatur status`) \
              and the region has returned",
@@ -195,7 +198,8 @@ impl Report {
             report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;
         }
         let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
-        let failed = failed.map(|it| format!("{} Found: {}", it.requirement, it.finding));
+        let failed = failed
+            .map(|criterion| format!("{} Found: {}", criterion.requirement, criterion.finding));
         let faults = report.invalid_because.iter().cloned().chain(failed).collect();
         let drill = report.drill;
         let verdict = report.verdict;
@@ -306,8 +310,10 @@ impl ReportOutput {
 /// Returns another region that is in service and answers: the stand-in, if it does.
 fn choose_signer(figures: &Figures, change: &Change) -> Result<RegionId, CliError> {
     let overview: Overview = change.connection().send(&GetOverview {})?;
-    let can_sign = |it: &&RegionOverview| {
-        it.serves && it.region != figures.region && it.nodes.values().any(Option::is_some)
+    let can_sign = |region: &&RegionOverview| {
+        region.serves
+            && region.region != figures.region
+            && region.nodes.values().any(Option::is_some)
     };
     let stand_in = figures.stand_in.as_ref().and_then(|name| overview.region(name));
     let signer = stand_in.into_iter().chain(&overview.regions).find(can_sign).ok_or_else(|| {
@@ -368,7 +374,7 @@ mod tests {
             let log: Vec<Value> =
                 [start_record(10), outcome_record("done")].into_iter().chain(later).collect();
             let mut search = Search::default();
-            let commanded = log.iter().rev().find_map(|it| search.read(it));
+            let commanded = log.iter().rev().find_map(|record| search.read(record));
             let found = search
                 .finish(commanded, UnixTime::default())
                 .ok()
@@ -396,10 +402,11 @@ mod tests {
             log[1]["target"] = target.into();
             log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
             let mut search = Search::default();
-            let command = log.iter().rev().find_map(|it| search.read(it));
+            let command = log.iter().rev().find_map(|record| search.read(record));
             let found = search.finish(command, UnixTime::from_seconds(1_000)).ok();
-            let found =
-                found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));
+            let found = found.as_ref().map(|command| {
+                (command.drill.as_str(), command.planned_s, command.stand_in.as_deref())
+            });
             assert_eq!(found, expected, "{log:?}");
         }
     }

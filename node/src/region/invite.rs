@@ -121,7 +121,10 @@ impl Invite {
             write(&to, &frame).map_err(with_to)?;
         }
         let document = FederationDocument::parse(&invitation.federation)?;
-        let own = document.regions.iter().find(|(_, it)| it.identity == Some(invitation.identity));
+        let own = document
+            .regions
+            .iter()
+            .find(|(_, description)| description.identity == Some(invitation.identity));
         let here = own.map(|(name, _)| name.as_str()).unwrap_or_default();
         let has_users = !is_tiebreaker
             && own.is_some_and(|(_, region)| {

@@ -201,10 +201,15 @@ impl<'a> Borders<'a> {
         let events = events.flat_map(|upstream| upstream.forward_logouts.keys());
         let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
         let archives = compiled.settings.audit.archives.iter();
-        let archives = archives.filter(|it| it.content == ArchiveContent::Records).map(|it| {
-            let legal_basis = it.legal_basis.map(|code| code.as_str());
-            ArchiveEntry { name: &it.name, jurisdiction: it.jurisdiction.as_str(), legal_basis }
-        });
+        let archives =
+            archives.filter(|archive| archive.content == ArchiveContent::Records).map(|archive| {
+                let legal_basis = archive.legal_basis.map(|code| code.as_str());
+                ArchiveEntry {
+                    name: &archive.name,
+                    jurisdiction: archive.jurisdiction.as_str(),
+                    legal_basis,
+                }
+            });
         Self {
             archives: archives.collect(),
             streams: Keeping::from_config(compiled).streams,
@@ -359,12 +364,16 @@ impl<'a> Borders<'a> {
 /// Returns the stand-ins of the region, and the regions that it is a stand-in of.
 fn stand_ins(compiled: &CompiledConfig) -> Vec<StandInEntry<'_>> {
     let CompiledConfig { policy, federation, settings, .. } = compiled;
-    let jurisdiction =
-        |region| policy.region_jurisdictions.get(region).map_or("", |it| it.as_str());
+    let jurisdiction = |region| {
+        policy.region_jurisdictions.get(region).map_or("", |jurisdiction| jurisdiction.as_str())
+    };
     let mut entries = Vec::new();
     for (home, region) in &federation.regions {
-        for stand_in in
-            region.roles.stand_ins.iter().filter(|it| [home, it].contains(&&policy.region))
+        for stand_in in region
+            .roles
+            .stand_ins
+            .iter()
+            .filter(|stand_in| [home, stand_in].contains(&&policy.region))
         {
             entries.push(StandInEntry {
                 home: home.as_str(),

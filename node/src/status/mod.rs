@@ -171,7 +171,7 @@ fn shown_node(node: &NodeStatus, names: &MachineNames) -> Value {
         "matched_index": node.matched_index,
         "last_seen_ms": node.last_seen_ms,
         "build": node.build.map(|build| build.to_string()),
-        "levels": node.levels.map(|it| json!({ "highest": it.highest, "lowest": it.lowest })),
+        "levels": node.levels.map(|levels| json!({ "highest": levels.highest, "lowest": levels.lowest })),
         "problem": node.problem,
     })
 }

@@ -55,7 +55,7 @@ pub(super) fn write(
     overview: &Overview,
 ) -> io::Result<()> {
     let names = overview.names();
-    let width = overview.regions.iter().map(|it| it.region.len()).max().unwrap_or_default();
+    let width = overview.regions.iter().map(|region| region.region.len()).max().unwrap_or_default();
     for region in &overview.regions {
         writeln!(
             out,
@@ -74,7 +74,10 @@ pub(super) fn write(
     writeln!(out, "\nthis is {name}node {} of {}", status.node, printable(&status.region))?;
     write_faults(out, &overview.faults)?;
     overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
-    overview.configuration.iter().try_for_each(|it| write_configuration(out, it, &names))?;
+    overview
+        .configuration
+        .iter()
+        .try_for_each(|configuration| write_configuration(out, configuration, &names))?;
     let is_tiebreaker = overview.region(&status.region).is_some_and(|own| own.is_tiebreaker);
     match overview.backup.map(|backup| backup.made_at) {
         Some(Some(at)) => writeln!(out, "last backup at {}", rfc3339(at))?,
@@ -130,7 +133,8 @@ pub(super) fn write(
     let sum = |of: fn(&NodeSummary) -> u64| answers().map(of).fold(0, u64::saturating_add);
     let revocations = count_with_noun(sum(|node| node.pending_revocations), "revocation");
     let records = count_with_noun(sum(|node| node.unanchored_records), "audit record");
-    let is_complete = overview.regions.iter().flat_map(|it| it.nodes.values()).all(Option::is_some);
+    let is_complete =
+        overview.regions.iter().flat_map(|region| region.nodes.values()).all(Option::is_some);
     let rest = if is_complete { "" } else { ", and what silent nodes have" };
     writeln!(
         out,

@@ -31,7 +31,8 @@ pub fn admit<'a>(
     let mut admitted = AdmittedBatch::new(base, batch);
     let mut used = BTreeSet::new();
     for item in batch {
-        let is_used = |it: &&ReplayEntry| known.contains(&it.key) || used.contains(&it.key);
+        let is_used =
+            |entry: &&ReplayEntry| known.contains(&entry.key) || used.contains(&entry.key);
         if let Some(ReplayEntry { key, .. }) = item.replays.iter().find(is_used) {
             admitted.appended.outcomes.push(AppendOutcome::Replayed { key: *key });
             continue;

@@ -412,7 +412,7 @@ impl IssuedToken {
     /// which it was derived is revoked.
     #[must_use]
     pub fn search_keys(&self) -> BTreeSet<u64> {
-        Trailer::from_bytes(&self.trailer).map(|it| search_keys(&it)).unwrap_or_default()
+        Trailer::from_bytes(&self.trailer).map(|trailer| search_keys(&trailer)).unwrap_or_default()
     }
 }
 

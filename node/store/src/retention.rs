@@ -199,7 +199,7 @@ impl<B: Backend> RetentionStore for B {
         rules: &'a Retention,
     ) -> BoxFuture<'a, Result<Vec<u64>, StoreError>> {
         let [requests, changes] =
-            [rules.requests, rules.changes].map(|it| time(rules.now.minus(it)));
+            [rules.requests, rules.changes].map(|period| time(rules.now.minus(period)));
         let values = vec![log(of), seq(end), requests, changes];
         Box::pin(page(self, DUE_TILES, values, |(first_seq,)| column::to_seq(first_seq)))
     }

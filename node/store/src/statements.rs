@@ -103,7 +103,7 @@ impl<B: Backend> Store for B {
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<[u8; 32]>, StoreError>> {
         let range = (from, limit.min(LEAVES_PAGE));
-        Box::pin(read_page(self, self.own_log(), range, Parts::Public, |it| it.sealed.leaf))
+        Box::pin(read_page(self, self.own_log(), range, Parts::Public, |record| record.sealed.leaf))
     }
 
     fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {

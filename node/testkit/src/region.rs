@@ -180,7 +180,9 @@ impl Variation {
             files =
                 files.replace(&global, &format!("{global}logout_audience = [\"{AUDIENCE}\"]\n"));
         }
-        if let Some(table) = self.security_events.map(|it| it.replace("PROVIDERS", &providers)) {
+        if let Some(table) =
+            self.security_events.map(|table| table.replace("PROVIDERS", &providers))
+        {
             for issuer in [global, format!("issuer     = \"{providers}/partner\"\n")] {
                 files = files.replace(&issuer, &format!("{issuer}security_events = {table}\n"));
             }

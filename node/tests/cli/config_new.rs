@@ -26,7 +26,8 @@ fn issuer(path: &str, metadata: impl Fn(&str) -> Value) -> String {
     let base = path.trim_end_matches('/');
     let metadata = metadata(&url);
     pages.put(&format!("{base}/.well-known/openid-configuration"), &metadata);
-    if let Some(keys) = metadata["jwks_uri"].as_str().and_then(|it| it.strip_prefix(&pages.url("")))
+    if let Some(keys) =
+        metadata["jwks_uri"].as_str().and_then(|uri| uri.strip_prefix(&pages.url("")))
     {
         pages.put(keys, &key_set());
     }
@@ -81,7 +82,7 @@ fn generated_file_names_the_preset_and_passes_check() {
 }
 
 fn example(preset: &str, case: &str) -> Value {
-    let found = examples::EXAMPLES.iter().find(|it| (it.0, it.1) == (preset, case));
+    let found = examples::EXAMPLES.iter().find(|example| (example.0, example.1) == (preset, case));
     serde_json::from_str(found.unwrap().2).unwrap()
 }
 

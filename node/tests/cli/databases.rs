@@ -73,7 +73,7 @@ fn another_key_store_does_not_take_the_secrets_from_running_nodes() {
     let region = region(&url);
     let other = files(&url);
     let [copy, first, second] =
-        ["copy", "first", "second"].map(|it| region.path(it).display().to_string());
+        ["copy", "first", "second"].map(|name| region.path(name).display().to_string());
     region.run(&["backup", &copy, "--shares", &first, &second]).done();
     let restore = ["recover", &copy, "--shares", &first, &second, "--yes"];
     let mut node = region.serve();

@@ -158,7 +158,8 @@ fn a_start_that_fails_for_another_reason_does_not_touch_the_database() {
     let region = Region::new();
     region.run(&["init"]).done();
     let database = || {
-        ["region.db", "region.db-wal"].map(|it| std::fs::read(region.path(it)).unwrap_or_default())
+        ["region.db", "region.db-wal"]
+            .map(|name| std::fs::read(region.path(name)).unwrap_or_default())
     };
     let before = database();
     let public = format!("public     = \"{address}\"");

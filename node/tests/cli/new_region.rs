@@ -54,7 +54,7 @@ fn invited(invite: &Path, change: impl Fn(String) -> String) -> Region {
     let to = region.path("");
     crate::exequatur(["config", "new", "--invite", invite, "--to", to.to_str().unwrap()]).done();
     let is_port =
-        |line: &&str| ["public", "operations", "peer"].iter().any(|it| line.starts_with(it));
+        |line: &&str| ["public", "operations", "peer"].iter().any(|key| line.starts_with(key));
     let draft = fs::read_to_string(region.path("region.toml")).unwrap();
     let draft = draft.lines().filter(|line| !is_port(line)).collect::<Vec<_>>().join("\n");
     let ports = format!(
@@ -103,16 +103,17 @@ fn the_fingerprint_selects_one_of_the_regions_that_have_an_invite() {
     invite(&host, "us-east", ISSUER, &["--users", "us"]).done();
     let file = host.path("us-east.invite");
     let [thief, region] = [(); 2].map(|()| invited(&file, |text| text));
-    let [stolen, genuine] = [&thief, &region].map(|it| fingerprint(it, &file));
+    let [stolen, genuine] = [&thief, &region].map(|site| fingerprint(site, &file));
     assert_eq!(fingerprint(&region, &file), genuine);
     let mut waiting = region.start();
     waiting.wait_for_line("waits until all regions have approved");
 
-    let said =
-        [&["approve"][..], &["status"], &["approve", "us-east", "--yes"]].map(|it| host.run(it));
-    let said: Vec<String> = said.iter().map(|it| format!("{}{}", it.out, it.err)).collect();
+    let said = [&["approve"][..], &["status"], &["approve", "us-east", "--yes"]]
+        .map(|words| host.run(words));
+    let said: Vec<String> =
+        said.iter().map(|output| format!("{}{}", output.out, output.err)).collect();
     assert!(
-        said.iter().all(|it| it.contains("--fingerprint") && !it.contains(&stolen)),
+        said.iter().all(|text| text.contains("--fingerprint") && !text.contains(&stolen)),
         "{said:?}"
     );
     assert!(approve(&host, "us-east", "0000-0000").failed(3).contains("no request of `us-east`"));

@@ -312,7 +312,7 @@ fn plan_refuses_what_a_start_would_and_names_what_needs_a_restart() {
     let applied = applied.out;
     assert!(applied.contains("need a restart:\n  limits.connections: 4096 -> 7\n"), "{applied}");
     wait_until("the stream", || {
-        fs::read_to_string(lab.region.path("events")).is_ok_and(|it| !it.is_empty())
+        fs::read_to_string(lab.region.path("events")).is_ok_and(|events| !events.is_empty())
     });
     lab.wait_for_status("machine settings that need a restart");
 }

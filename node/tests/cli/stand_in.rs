@@ -44,7 +44,9 @@ fn hand_overs(shown: &Answer) -> Vec<String> {
             found.push(format!("{action} {target}"));
         }
         let members = value.as_object().into_iter().flat_map(|members| members.values());
-        members.chain(value.as_array().into_iter().flatten()).for_each(|it| collect(it, found));
+        members
+            .chain(value.as_array().into_iter().flatten())
+            .for_each(|member| collect(member, found));
     }
     let mut found = Vec::new();
     collect(&shown.json(), &mut found);

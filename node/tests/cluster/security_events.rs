@@ -46,7 +46,7 @@ fn deliver(world: &World, change: &str, age: u64) {
 }
 
 fn is_blocked(world: &World, node: usize) -> bool {
-    let answer = || Some(world.try_exchange(node, "ada", 0)).filter(|it| it.status != 503);
+    let answer = || Some(world.try_exchange(node, "ada", 0)).filter(|answer| answer.status != 503);
     wait_for("a final answer", answer).status != 200
 }
 
@@ -103,7 +103,11 @@ mod long {
         assert_eq!(push(&world, 0, &enabled).error_id(), "audit_unavailable");
         server.start().unwrap();
         wait_until("the record of the block", || {
-            server.audit_records().unwrap().iter().any(|it| it["signal"] == "account-disabled")
+            server
+                .audit_records()
+                .unwrap()
+                .iter()
+                .any(|record| record["signal"] == "account-disabled")
         });
         assert!(is_blocked(&world, 0));
         deliver(&world, "enabled", 3_000);

@@ -121,7 +121,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
     wait_until("a refusal", || {
         world
             .get_public(OTHER, &format!("{PATH}/in-service"))
-            .is_ok_and(|it| it.error_id() == "stand_in_outdated")
+            .is_ok_and(|answer| answer.error_id() == "stand_in_outdated")
     });
     assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_outdated");
     world.wait_for_status("the copy of its files is out of date");
@@ -383,7 +383,7 @@ mod long {
         };
         let run = |words: &[&str]| world.lab.sites[OTHER].exequatur(words);
         world.wait_for_status("us-east is ready to stand in");
-        wait_until("a condition that holds", || reason().is_some_and(|it| it.is_empty()));
+        wait_until("a condition that holds", || reason().is_some_and(|text| text.is_empty()));
 
         let evacuation = ["drill", "start", "evacuation", "--for", "1h"];
         wait_until("room for the drill", || run(&evacuation).code == Some(0));
@@ -392,11 +392,11 @@ mod long {
         world.wait_for_status("NOT READY");
         let status = run(&["status"]);
         assert!(status.code == Some(4) && status.out.contains("NOT READY"), "{status:?}");
-        wait_until("a degraded condition", || reason().is_some_and(|it| it.contains(cause)));
+        wait_until("a degraded condition", || reason().is_some_and(|text| text.contains(cause)));
 
         run(&["drill", "stop"]).done();
         world.wait_for_status("us-east is ready to stand in");
-        wait_until("a condition that holds again", || reason().is_some_and(|it| it.is_empty()));
+        wait_until("a condition that holds again", || reason().is_some_and(|text| text.is_empty()));
         world.lab.finish();
     }
 
@@ -445,7 +445,8 @@ mod long {
         let audit = |site: usize, words: &[&str]| {
             world.lab.sites[site].exequatur(&[&["audit"], words, &["--output", "json"]].concat())
         };
-        let [keys, bundle] = ["keys", "logs.tar"].map(|it| folder.join(it).display().to_string());
+        let [keys, bundle] =
+            ["keys", "logs.tar"].map(|name| folder.join(name).display().to_string());
         std::fs::write(&keys, audit(THIRD, &["export", "keys"]).done()).unwrap();
         let last: Value =
             serde_json::from_str(&audit(HOME, &["show", "--last", "1"]).done()).unwrap();

@@ -211,7 +211,9 @@ impl Tutorial {
             rest.split_whitespace().next().unwrap_or_default()
         };
         let region = line.split_whitespace().nth(2).unwrap_or_default();
-        let asks = ["exequatur apply", "exequatur approve"].iter().any(|it| line.starts_with(it));
+        let asks = ["exequatur apply", "exequatur approve"]
+            .iter()
+            .any(|command| line.starts_with(command));
         line.replace("FINGERPRINT", word_after(&format!("fingerprint of {region}:")))
             .replace("SECRET", word_after("it is shown only once:"))
             + if asks { " --yes" } else { "" }
@@ -240,7 +242,7 @@ impl Tutorial {
         // A reader is slower than the nodes. Here a command is repeated if it has changed nothing.
         let only_reads = ["sh ", "exequatur status", "exequatur drill report"]
             .iter()
-            .any(|it| line.starts_with(it));
+            .any(|command| line.starts_with(command));
         let mut runs = 0;
         let printed = retry(&line, || {
             let Output { code, out, err } = self.run(&line);
@@ -269,7 +271,7 @@ fn edit(file: &Path, diff: &[&str]) -> usize {
         let mut place = lines.len();
         for line in hunk {
             let (mark, line) = line.split_at(1);
-            let found = lines.iter().position(|it| it.starts_with(line));
+            let found = lines.iter().position(|printed| printed.starts_with(line));
             match mark {
                 " " => place = found.unwrap() + 1,
                 "-" => {
@@ -291,7 +293,7 @@ fn edit(file: &Path, diff: &[&str]) -> usize {
 fn tutorial_leads_to_a_drill_in_few_steps() {
     let (mut tutorial, failures) = Tutorial::set_up();
     // After a pause of the machine, a node first has to learn what was revoked meanwhile.
-    assert!(failures.iter().all(|it| it.contains("view_stale")), "{failures:?}");
+    assert!(failures.iter().all(|failure| failure.contains("view_stale")), "{failures:?}");
     let report = tutorial.run_drill();
     assert_eq!(report["verdict"], "pass", "{report:#}");
 

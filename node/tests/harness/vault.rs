@@ -56,8 +56,11 @@ impl Vault {
     pub(crate) fn key_paths(&self, text: &str) -> Vec<String> {
         let listed = require(self.read(&format!("{MOUNT}/keys?list=true")));
         let names =
-            listed["data"]["keys"].as_array().unwrap().iter().map(|it| it.as_str().unwrap());
-        names.filter(|it| it.contains(text)).map(|it| format!("{MOUNT}/keys/{it}")).collect()
+            listed["data"]["keys"].as_array().unwrap().iter().map(|name| name.as_str().unwrap());
+        names
+            .filter(|name| name.contains(text))
+            .map(|name| format!("{MOUNT}/keys/{name}"))
+            .collect()
     }
 
     pub(crate) fn allow(&self, key: &str, attribute: &str) {

@@ -55,7 +55,8 @@ fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
         Demo(command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap());
     drop(command);
     let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-    let story: Vec<String> = lines.by_ref().take_while(|it| !it.starts_with("Next: ")).collect();
+    let story: Vec<String> =
+        lines.by_ref().take_while(|line| !line.starts_with("Next: ")).collect();
     let text = story.join("\n");
     let next = lines.next().unwrap_or_else(|| panic!("{story:#?}"));
     assert!(story.len() + 2 <= 70, "{text}");

@@ -179,7 +179,7 @@ fn crates_below(name: &str) -> Vec<String> {
 #[test]
 fn store_depends_on_neither_policy_nor_exchange() {
     let below = crates_below("exequatur-store");
-    let has = |name: &str| below.iter().any(|it| it == name);
+    let has = |name: &str| below.iter().any(|dependency| dependency == name);
     assert!(has("exequatur-audit"), "{below:?}");
     assert!(!has("exequatur-policy") && !has("exequatur-exchange"), "{below:?}");
 }

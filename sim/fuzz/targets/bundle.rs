@@ -13,7 +13,7 @@ const SEPARATOR: &[u8] = b"=====";
 fuzz_target!(|input: &[u8]| {
     let mut parts = Vec::new();
     let mut rest = input;
-    while let Some(at) = rest.windows(SEPARATOR.len()).position(|it| it == SEPARATOR) {
+    while let Some(at) = rest.windows(SEPARATOR.len()).position(|window| window == SEPARATOR) {
         parts.push(&rest[..at]);
         rest = &rest[at + SEPARATOR.len()..];
     }
@@ -21,7 +21,7 @@ fuzz_target!(|input: &[u8]| {
     let files: BTreeMap<String, Vec<u8>> = parts.as_chunks().0.iter().map(file).collect();
     let earlier = files.get("earlier").map(|note| String::from_utf8_lossy(note).into_owned());
     // Without keys, changed checkpoints reach the readers of tiles.
-    let keys = serde_json::from_slice::<KeyList>(rest).ok().and_then(|it| Keys::new(it.keys).ok());
+    let keys = serde_json::from_slice::<KeyList>(rest).ok().and_then(|list| Keys::new(list.keys).ok());
     let verifier = Verifier { keys: keys.as_ref(), quorum: None, earlier: earlier.as_slice() };
     // A period without a length reaches the rule too.
     let period = claimed_period(&files).ok().and_then(|claimed| claimed.period);
@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
     if let Ok(findings) = verifier.verify(&files, &mut |record| check.note(record)) {
         assert!(!check.decide(&findings, keys.as_ref()).regions.is_empty());
         for log in findings.logs {
-            assert!(log.proven.iter().chain(&log.absent).all(|it| it.end <= log.size));
+            assert!(log.proven.iter().chain(&log.absent).all(|range| range.end <= log.size));
         }
     }
 });

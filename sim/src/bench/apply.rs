@@ -66,15 +66,16 @@ impl Arguments {
             lab.add_machines().await?;
             outcomes.push(vec![self.measure_lab(run, &lab).await?]);
         }
-        let times: Vec<_> = outcomes.iter().flatten().map(|it| it.new_clients.clone()).collect();
-        let slowest = |it: &Outcome| it.new_clients.iter().copied().fold(0.0, f64::max);
+        let times: Vec<_> =
+            outcomes.iter().flatten().map(|outcome| outcome.new_clients.clone()).collect();
+        let slowest = |outcome: &Outcome| outcome.new_clients.iter().copied().fold(0.0, f64::max);
         let report = &mut run.report;
         report.add("applies", &column(&outcomes, |_| f64::from(self.rounds) * 4.0));
-        report.add("requests", &column(&outcomes, |it| it.requests.answered as f64));
-        report.add("failed_requests", &column(&outcomes, |it| it.requests.failed as f64));
+        report.add("requests", &column(&outcomes, |outcome| outcome.requests.answered as f64));
+        report.add("failed_requests", &column(&outcomes, |outcome| outcome.requests.failed as f64));
         report.add("new_client_s", &column(&outcomes, slowest));
         report.add("new_client_p50_s", &times);
-        report.add("plan_5000_clients_s", &column(&outcomes, |it| it.plan));
+        report.add("plan_5000_clients_s", &column(&outcomes, |outcome| outcome.plan));
         Ok(())
     }
 
@@ -123,7 +124,8 @@ async fn send(
                 (0, 1)
             }
         };
-        tally.update(|it| Tally { answered: it.answered + answered, failed: it.failed + failed });
+        tally
+            .update(|sum| Tally { answered: sum.answered + answered, failed: sum.failed + failed });
     }
     Ok(())
 }
@@ -131,7 +133,7 @@ async fn send(
 /// Runs a command on another thread, so that the load continues.
 async fn command(node: &Node, words: &[&str]) -> Result<Value, LabError> {
     let node = node.clone();
-    let words = words.iter().map(|&it| it.to_owned()).collect::<Vec<_>>();
+    let words = words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
     let run = move || node.json(&words.iter().map(String::as_str).collect::<Vec<_>>());
     Ok(tokio::task::spawn_blocking(run).await??)
 }

@@ -180,7 +180,8 @@ async fn used_bytes(lab: &mut Lab) -> Result<f64, LabError> {
     let mut header = [0; 40];
     File::open(node.path(node.file.store.trim_start_matches("sqlite:")))?
         .read_exact(&mut header)?;
-    let word = |at: usize| header.as_chunks().0.get(at / 4).map_or(0, |it| u32::from_be_bytes(*it));
+    let word =
+        |at: usize| header.as_chunks().0.get(at / 4).map_or(0, |bytes| u32::from_be_bytes(*bytes));
     lab.start(0)?;
     lab.ready(0).await?;
     Ok(f64::from(word(16) >> 16) * f64::from(word(28) - word(36)))

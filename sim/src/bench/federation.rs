@@ -66,8 +66,9 @@ impl Arguments {
         let watch = async |lab: &mut Lab| watch(lab, &run.tokens(lab, WATCHED).await?).await;
         let rounds = run.pace.alternate(&mut labs, watch).await?;
         let ms = |times: &Histogram, percent| times.percentile(percent) as f64 / 1_000.0;
-        run.report.add("acknowledged_p50_ms", &column(&rounds, |it| ms(&it.acknowledged, 50)));
-        run.report.add("visible_p99_ms", &column(&rounds, |it| ms(&it.visible, 99)));
+        run.report
+            .add("acknowledged_p50_ms", &column(&rounds, |round| ms(&round.acknowledged, 50)));
+        run.report.add("visible_p99_ms", &column(&rounds, |round| ms(&round.visible, 99)));
 
         self.measure_revocations(run, &labs).await?;
 

@@ -89,7 +89,8 @@ struct Exchanger {
 impl Floor {
     /// Starts a floor that accepts the same requests as the regions of a run.
     pub(super) async fn start(run: &Run) -> Result<Self, LabError> {
-        let [settings, log] = ["floor.json", "floor.log"].map(|it| run.directory.path().join(it));
+        let [settings, log] =
+            ["floor.json", "floor.log"].map(|name| run.directory.path().join(name));
         std::fs::write(&settings, serde_json::to_vec(&Settings::new(&run.parties))?)?;
         let this = std::env::current_exe()?;
         let place = Place::from(free_port()?);

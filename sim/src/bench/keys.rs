@@ -131,7 +131,7 @@ async fn measure_slot(run: &mut Run, name: &str, keys: Keys) -> Result<(), LabEr
     let (_lab, mut nodes) = share_region(run, keys)?;
     let examine = async |node: &mut Node| {
         let Examination { speeds } = serde_json::from_value(node.json(&DOCTOR)?)?;
-        let usual = speeds.iter().find(|it| it.sessions == SESSIONS && !it.session_copies);
+        let usual = speeds.iter().find(|speed| speed.sessions == SESSIONS && !speed.session_copies);
         let usual = *usual.ok_or("`exequatur keys doctor` did not measure the default settings")?;
         Ok((usual, speeds.iter().map(|speed| speed.pool_per_s).fold(0.0, f64::max)))
     };

@@ -109,15 +109,17 @@ impl Bench {
     /// Runs the benchmark, and prints its result.
     pub(crate) fn run(&self) -> Result<(), String> {
         let done = match self {
-            Self::Apply(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Audit(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Exchange(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Federation(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Keycloak(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Keys(it) => execute(&it.options, async |run| it.measure(run).await),
-            Self::Store(it) => execute(&it.options, async |run| it.measure(run).await),
+            Self::Apply(bench) => execute(&bench.options, async |run| bench.measure(run).await),
+            Self::Audit(bench) => execute(&bench.options, async |run| bench.measure(run).await),
+            Self::Exchange(bench) => execute(&bench.options, async |run| bench.measure(run).await),
+            Self::Federation(bench) => {
+                execute(&bench.options, async |run| bench.measure(run).await)
+            }
+            Self::Keycloak(bench) => execute(&bench.options, async |run| bench.measure(run).await),
+            Self::Keys(bench) => execute(&bench.options, async |run| bench.measure(run).await),
+            Self::Store(bench) => execute(&bench.options, async |run| bench.measure(run).await),
             Self::Traces(traces) => execute(&traces.options, async |run| traces.measure(run).await),
-            Self::Floor(it) => it.serve(),
+            Self::Floor(bench) => bench.serve(),
         };
         done.map_err(|error| with_causes(&*error))
     }

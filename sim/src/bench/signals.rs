@@ -104,7 +104,7 @@ async fn log_in(lab: &Lab, count: usize) -> Result<Vec<User>, LabError> {
     let Parties { provider, client } = &lab.parties;
     let logins = (0..count).map(|_| provider.mint(lab.name(0))).collect::<Result<Vec<_>, _>>()?;
     let answers =
-        send(lab, 0, logins.iter().map(|it| client.exchange(&TARGET, it)).collect()).await?;
+        send(lab, 0, logins.iter().map(|login| client.exchange(&TARGET, login)).collect()).await?;
     let mut users = Vec::new();
     for (login, answer) in logins.iter().zip(answers) {
         let iss = provider.issuer();

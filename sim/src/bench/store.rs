@@ -133,8 +133,8 @@ impl Arguments {
             usages.iter().map(|(before, after)| self.per_token(of(*after) - of(*before))).collect()
         };
         run.report.add("postgres_per_s", &speeds);
-        run.report.add("postgres_bytes", &at_commit(|it| it.bytes));
-        run.report.add("wal_bytes", &at_commit(|it| it.wal_bytes));
+        run.report.add("postgres_bytes", &at_commit(|cost| cost.bytes));
+        run.report.add("wal_bytes", &at_commit(|cost| cost.wal_bytes));
 
         eprintln!("postgres_cpu_us: {} s until the tokens are deleted", SETTLED.as_secs());
         tokio::time::sleep(SETTLED).await;

@@ -38,7 +38,7 @@ pub(super) async fn start(run: &Run, program: &Path) -> Result<(Arc<Vault>, Lab)
     let (vault, tables) = spawn_blocking(move || {
         let vault = Vault::start(&program, &directory, 1)?;
         let tables: Result<Vec<_>, _> =
-            REGIONS.iter().map(|it| vault.add_region(it.name)).collect();
+            REGIONS.iter().map(|region| vault.add_region(region.name)).collect();
         Ok::<_, KitError>((vault, tables?))
     })
     .await??;

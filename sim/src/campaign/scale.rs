@@ -127,7 +127,8 @@ fn table(rows: &[Row]) -> String {
     for Row { simulated: m, computed_bytes_per_s } in rows {
         let [commit, commit_99] = m.commit_ms;
         let [visible, visible_99] = m.visible_ms;
-        let _written = writeln!(
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
             text,
             "| {} | {} | {:.0} | {commit:.0} / {commit_99:.0} | {visible:.0} / {visible_99:.0} | \
              {:.1} | {:.0} | *{:.0}* | {:.0} |",
@@ -225,10 +226,11 @@ fn chart(svg: &mut String, left: f64, top: f64, title: &str, series: &[Series], 
         }
         let points: String = rows.iter().map(|r| format!("{:.0},{:.0} ", x(r), y(r))).collect();
         let class = series.class;
-        let _written = writeln!(svg, "<polyline class=\"{class}\" points=\"{points}\"/>");
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(svg, "<polyline class=\"{class}\" points=\"{points}\"/>");
         if place == 0 {
             let end = first + wide;
-            let _written = writeln!(
+            let _ = writeln!(
                 svg,
                 "<line class=\"x\" x1=\"{first:.0}\" x2=\"{end:.0}\" y1=\"{bottom:.0}\" \
                  y2=\"{bottom:.0}\"/>"
@@ -238,5 +240,6 @@ fn chart(svg: &mut String, left: f64, top: f64, title: &str, series: &[Series], 
 }
 
 fn label(svg: &mut String, x: f64, y: f64, said: &str) {
-    let _written = writeln!(svg, "<text x=\"{x:.0}\" y=\"{y:.0}\">{said}</text>");
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(svg, "<text x=\"{x:.0}\" y=\"{y:.0}\">{said}</text>");
 }

@@ -92,7 +92,7 @@ fn shortened(text: &str, signs: usize) -> String {
 fn table(events: &[Event<'_>], regions: usize) -> String {
     let mut text = format!("{:>9}  ", "s");
     for site in SITES.iter().take(regions) {
-        let _written = write!(text, "{:<WIDTH$}", site.name);
+        let _ = write!(text, "{:<WIDTH$}", site.name); // Writing to a `String` cannot fail.
     }
     text.push('\n');
     for event in events {
@@ -102,7 +102,7 @@ fn table(events: &[Event<'_>], regions: usize) -> String {
             }
             None => format!("== {}", event.text),
         };
-        let _written = writeln!(text, "{:>9.3}  {line}", event.at);
+        let _ = writeln!(text, "{:>9.3}  {line}", event.at);
     }
     text
 }
@@ -125,7 +125,8 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
     );
     for (place, site) in SITES.iter().take(regions).enumerate() {
         let x = left + place * COLUMN;
-        let _written = writeln!(
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
             svg,
             "<text x=\"{x}\" y=\"{ROW}\" font-weight=\"bold\">{}</text>\
              <line x1=\"{x}\" x2=\"{x}\" y1=\"{ROW}\" y2=\"{height}\"/>",
@@ -140,7 +141,7 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
                 let class = if event.text.starts_with("VIOLATION") { "v" } else { "w" };
                 let top = y - ROW + 4;
                 let wide = width - left;
-                let _written = writeln!(
+                let _ = writeln!(
                     svg,
                     "<rect class=\"{class}\" x=\"{left}\" y=\"{top}\" width=\"{wide}\" \
                      height=\"{ROW}\"/>"
@@ -149,7 +150,7 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
             }
         };
         let text = escaped(&shortened(event.text, signs));
-        let _written = writeln!(
+        let _ = writeln!(
             svg,
             "<text class=\"t\" x=\"4\" y=\"{y}\">{:.3}</text><text x=\"{x}\" y=\"{y}\">{text}</text>",
             event.at

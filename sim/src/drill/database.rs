@@ -254,7 +254,8 @@ impl Stage<'_> {
         let shown: Vec<ShownRecord> = self.lab.audit_records(0, &[])?;
         let events: Vec<_> = shown.into_iter().map(|shown| shown.record).collect();
         let named = |name: &'static str| events.iter().filter(move |record| record.event == name);
-        let recorded: BTreeSet<_> = named("token_authorized").flat_map(|it| &it.token_id).collect();
+        let recorded: BTreeSet<_> =
+            named("token_authorized").flat_map(|record| &record.token_id).collect();
         let lost = issued.iter().filter(|id| !recorded.contains(id)).count();
         let machines = self.lab.len();
         let verify = |machine: &usize| {

@@ -369,7 +369,8 @@ impl Stage<'_> {
         let back = self.now() - returns;
         self.ends();
         let follow = python.and(typescript).is_some() && libraries.are_at_home().await;
-        let [python, typescript] = [python, typescript].map(|it| it.unwrap_or(GIVEN_UP_AFTER));
+        let [python, typescript] =
+            [python, typescript].map(|seconds| seconds.unwrap_or(GIVEN_UP_AFTER));
         let served = self.served(served_from..until, |o| o.region == region);
         let elsewhere = self.served(lost + failover_bound()..until, |o| o.region != region);
         self.observed.recovery.extend([moved, back]);

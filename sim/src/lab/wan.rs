@@ -206,7 +206,8 @@ async fn relay(listener: StdListener, to: Place, way: LinkDirection, there: Gate
             is_open(&mut back).await;
             let Ok(far) = to.connect().await else { return };
             // Small messages are sent immediately, as between real nodes.
-            let _either = (near.set_nodelay(true).is_ok(), far.set_nodelay(true).is_ok());
+            let _ = near.set_nodelay(true); // A failure only delays them.
+            let _ = far.set_nodelay(true);
             let (near_in, near_out) = near.into_split();
             let (far_in, far_out) = far.into_split();
             // The connection ends when one of its directions ends.

@@ -111,13 +111,16 @@ impl Failovers {
 
     /// Returns the times at which a new primary of a region begins to accept writes.
     pub(super) fn promotions(&self, region: usize) -> BTreeSet<Duration> {
-        let is_loss = |it: &&PlannedFault| matches!(it.fault, Fault::CommitsLost { .. });
-        let is_outage = |it: &&PlannedFault| {
-            matches!(it.fault, Fault::DatabaseDown { .. } | Fault::DatabaseReadOnly { .. })
+        let is_loss = |planned: &&PlannedFault| matches!(planned.fault, Fault::CommitsLost { .. });
+        let is_outage = |planned: &&PlannedFault| {
+            matches!(planned.fault, Fault::DatabaseDown { .. } | Fault::DatabaseReadOnly { .. })
         };
         let writable = |loss: &PlannedFault| {
             let outages = self.for_region(region).filter(is_outage);
-            outages.fold(loss.until, |at, it| if it.from <= at { at.max(it.until) } else { at })
+            outages.fold(
+                loss.until,
+                |at, planned| if planned.from <= at { at.max(planned.until) } else { at },
+            )
         };
         self.for_region(region).filter(is_loss).map(writable).collect()
     }
@@ -229,7 +232,10 @@ fn end_of_calm<'a>(
     from: Duration,
     calm: Duration,
 ) -> Duration {
-    faults.fold(from + calm, |end, it| if it.from <= end { end.max(it.until + calm) } else { end })
+    faults.fold(
+        from + calm,
+        |end, planned| if planned.from <= end { end.max(planned.until + calm) } else { end },
+    )
 }
 
 /// Returns the `jti` of a token.

@@ -217,7 +217,7 @@ impl Formation {
             .regions
             .iter()
             .filter(|machine| (self.layout.joined..self.layout.regions).contains(&machine.home))
-            .map(|it| it.site.name)
+            .map(|machine| machine.site.name)
             .collect();
         let operator = async {
             if place == 0 {
@@ -227,10 +227,9 @@ impl Formation {
             loop {
                 tokio::time::sleep(APPROVES_EVERY).await;
                 let open = region.send(&ListAgreements {}).await?;
-                is_settled.set(
-                    open.iter()
-                        .all(|it| late.contains(&it.region.as_str()) && it.unapproved().is_none()),
-                );
+                is_settled.set(open.iter().all(|agreement| {
+                    late.contains(&agreement.region.as_str()) && agreement.unapproved().is_none()
+                }));
                 for open in &open {
                     if let Some(proposal) = open.unapproved() {
                         // After a failure, the next round finds the proposal again.

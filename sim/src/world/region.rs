@@ -316,7 +316,7 @@ pub(super) fn region_file(
     });
     let stand_in = SITES.get(neighbour(home, count)).filter(|_| layout.stand_ins);
     let stand_in = stand_in
-        .map(|it| format!("stand_ins    = {{ {} = \"{}\" }}\n", it.name, it.jurisdiction))
+        .map(|site| format!("stand_ins    = {{ {} = \"{}\" }}\n", site.name, site.jurisdiction))
         .unwrap_or_default();
     let failover = if layout.fails_over {
         format!("failover     = {{ after = \"{}s\" }}\n", FAILOVER_AFTER.as_secs())

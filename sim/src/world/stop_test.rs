@@ -90,7 +90,7 @@ async fn stop_alone(
         region.database.hang();
         *lock(&asked) = Some(elapsed());
     };
-    let _outcome = Box::pin(node.serve_on(stop)).await;
+    let _ = Box::pin(node.serve_on(stop)).await; // Only the time that the stop takes matters.
     let asked = lock(&asked).ok_or("the node ended before it was asked to stop")?;
     Ok(elapsed() - asked)
 }

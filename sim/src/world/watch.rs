@@ -248,8 +248,8 @@ pub(crate) fn audit(
         };
         let records = reading.records(&text);
         let is_in_loss =
-            request.is_some_and(|it| reading.losses.iter().any(|loss| loss.covers(it)));
-        let may_be_lost = request.is_some_and(|it| shared.failovers.may_be_lost(it));
+            request.is_some_and(|request| reading.losses.iter().any(|loss| loss.covers(request)));
+        let may_be_lost = request.is_some_and(|request| shared.failovers.may_be_lost(request));
         if let Some(seen) = one_record::check(index, records, is_in_loss) {
             trace.violated(&one_record::IS, at, seen);
         } else if let Some(seen) = saved_again::check(index, records, may_be_lost) {
@@ -257,7 +257,7 @@ pub(crate) fn audit(
         }
         if records == 0 {
             trace.count("record lost");
-        } else if request.is_some_and(|it| shared.failovers.lost_until(it).is_some()) {
+        } else if request.is_some_and(|request| shared.failovers.lost_until(request).is_some()) {
             trace.count("record saved again");
         }
         if let Some(seen) = token_id(&text).and_then(|id| ids::check(index, &id, &mut before)) {

@@ -68,7 +68,10 @@ impl Maintenance {
             let has_place = if votes && !consensus.is_changing_voters() {
                 true
             } else if let Some(check) = consensus.check_members().await {
-                check.members.get(&own).is_some_and(|it| it.problem.is_none() && !it.is_chosen)
+                check
+                    .members
+                    .get(&own)
+                    .is_some_and(|member| member.problem.is_none() && !member.is_chosen)
             } else {
                 // A member does not wait for a leader, which other machines would have to elect.
                 consensus.present_leader().is_none()

@@ -45,9 +45,11 @@ impl Consensus {
         }
         // A voter that has long been silent would only delay the answer.
         let asked = self.machines(Duration::MAX).into_iter();
-        let asked = asked.filter(|it| it.votes && !self.is_silent(it.node, Duration::MAX));
-        let answers =
-            join_all(asked.map(async |it| Some((it.node, self.ask_voter(it.node).await?))));
+        let asked =
+            asked.filter(|machine| machine.votes && !self.is_silent(machine.node, Duration::MAX));
+        let answers = join_all(
+            asked.map(async |machine| Some((machine.node, self.ask_voter(machine.node).await?))),
+        );
         let answers: BTreeMap<NodeId, Option<String>> =
             answers.await.into_iter().flatten().collect();
 
@@ -145,8 +147,9 @@ impl ClusterStatus {
         }
         let known = self.nodes.iter().filter(|node| node.voter).map(|node| node.node).collect();
         let voters = check.voters();
-        let is_settled =
-            !check.is_changing && voters == known && voters == check.nodes(|it| it.is_chosen);
+        let is_settled = !check.is_changing
+            && voters == known
+            && voters == check.nodes(|member| member.is_chosen);
         self.voter_check = if is_settled { VoterCheck::Done } else { VoterCheck::Changing };
         self
     }

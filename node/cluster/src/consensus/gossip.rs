@@ -155,7 +155,7 @@ impl Consensus {
         let mut answers: FuturesUnordered<_> =
             others.map(|node| self.gossip_with(node, Some(digest))).collect();
         while let Some(answer) = answers.next().await {
-            if let Some(verified) = answer.and_then(|it| verify(it.policy?.as_bytes())) {
+            if let Some(verified) = answer.and_then(|reply| verify(reply.policy?.as_bytes())) {
                 return Some(verified);
             }
         }
@@ -168,8 +168,10 @@ impl Consensus {
         let ledger = self.ledger();
         let others = ledger.members().map(|(node, _)| node).filter(|node| *node != self.own.node);
         let asked = others.map(|node| self.elsewhere.gossip(node, GossipCall::default()));
-        let elections = join_all(asked).await.into_iter().flatten().filter_map(|it| it.election);
-        let latest = elections.filter(|it| it.ago <= within).min_by_key(|it| it.ago);
+        let elections =
+            join_all(asked).await.into_iter().flatten().filter_map(|reply| reply.election);
+        let latest =
+            elections.filter(|election| election.ago <= within).min_by_key(|election| election.ago);
         latest.map(|election| election.took)
     }
 
@@ -196,7 +198,8 @@ impl Maintenance {
             let later = others.range((last.map_or(Unbounded, Excluded), Unbounded)).next();
             last = later.or_else(|| others.iter().next()).map(|(node, _)| *node);
             if let Some(node) = last {
-                let _answer = consensus.gossip_with(node, None).await;
+                // A node that does not answer is asked again on its next turn.
+                let _ = consensus.gossip_with(node, None).await;
             }
         }
     }

@@ -403,7 +403,9 @@ impl Consensus {
     pub async fn keep_anchor(&self, lacks_vote: impl Fn() -> Option<String>) -> Infallible {
         let updated = |updated: &io::Result<()>| {
             let problem = match updated {
-                Ok(()) => lacks_vote().map(|it| format!("an anchor lacks the last vote: {it}")),
+                Ok(()) => {
+                    lacks_vote().map(|cause| format!("an anchor lacks the last vote: {cause}"))
+                }
                 Err(error) => Some(format!("an anchor falls behind the Raft log: {error}")),
             };
             self.report("anchor", problem);

@@ -114,7 +114,7 @@ impl Leader {
     pub(crate) async fn take_from(&self, from: CertifiedNode, batch: &Batch) -> ForwardResponse {
         let bearer = Bearer { region: from.region, node: from.node };
         if let Some(database) = self.disputed_time()
-            && let Some(own) = batch.proposals().find(|it| it.header.node == from.node)
+            && let Some(own) = batch.proposals().find(|proposal| proposal.header.node == from.node)
         {
             lock(&self.agreeing).note(from.node, own.header.proposed_at, database);
         }

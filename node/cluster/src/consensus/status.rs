@@ -173,8 +173,9 @@ impl Consensus {
     /// Returns a sentence for each region that differs from the federation document, or has no node.
     fn describe_regions(&self, ledger: &Ledger, joined: &BTreeSet<RegionNumber>) -> Vec<String> {
         let drift = ledger.drift().into_iter().map(|drift| self.describe_drift(ledger, drift));
-        let absent = ledger.regions().map(|(region, _)| region).filter(|it| !joined.contains(it));
-        let absent = absent.map(|it| format!("{} has no node yet", self.region_name(it)));
+        let absent =
+            ledger.regions().map(|(region, _)| region).filter(|region| !joined.contains(region));
+        let absent = absent.map(|region| format!("{} has no node yet", self.region_name(region)));
         drift.chain(absent).collect()
     }
 

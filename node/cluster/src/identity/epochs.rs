@@ -195,7 +195,8 @@ impl ClusterDirectory {
             source: errno.into(),
         })?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let synced = File::open(parent.unwrap_or(Path::new("."))).and_then(|it| it.sync_all());
+        let synced =
+            File::open(parent.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all());
         synced.map_err(|source| DirectoryError::Io {
             path: self.path.clone(),
             verb: "synced, though it is in place",

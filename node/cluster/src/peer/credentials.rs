@@ -215,7 +215,7 @@ fn trust_roots(region: &RegionId, known: &KnownRegion) -> Result<RootCertStore, 
     let mut roots = identity.unwrap_or_else(RootCertStore::empty);
     let pem = known.ca.as_deref().unwrap_or_default().as_bytes();
     let is_authority = |der: &CertificateDer<'_>| {
-        x509_parser::parse_x509_certificate(der).is_ok_and(|(_, it)| it.is_ca())
+        x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| certificate.is_ca())
     };
     roots.add_parsable_certificates(
         CertificateDer::pem_slice_iter(pem).flatten().filter(is_authority),

@@ -132,7 +132,7 @@ impl<A, S: PeerHandler> PeerServer<A, S> {
         }
         drop(listener);
         // An error means that no connection is open, so there is nothing to stop.
-        let _sent = stopping.send(true);
+        let _ = stopping.send(true);
         drain(connections, &listening).await
     }
 }

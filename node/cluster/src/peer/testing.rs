@@ -353,7 +353,7 @@ impl TestNode {
         let (stop, stopped) = oneshot::channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(server.serve(listener, async {
-            let _sent = stopped.await;
+            let _ = stopped.await; // A dropped sender stops the server too.
         }));
         TestServer { address, meters, stop: Some(stop), server: tasks }
     }

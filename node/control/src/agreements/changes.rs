@@ -103,8 +103,11 @@ impl AgreementKeeper {
     async fn find_staged(&self, staged: &BTreeMap<RegionNumber, PolicyVersion>) {
         let configured = self.configured();
         let document = &configured.compiled.federation;
-        lock(&self.staging).found.retain(|(known, _)| staged.values().any(|it| it == known));
-        for policy in staged.values().filter(|it| it.version == document.version.saturating_add(1))
+        lock(&self.staging)
+            .found
+            .retain(|(known, _)| staged.values().any(|policy| policy == known));
+        for policy in
+            staged.values().filter(|policy| policy.version == document.version.saturating_add(1))
         {
             let is_found = lock(&self.staging).found.iter().any(|(known, _)| known == policy);
             if !is_found && let Some(next) = self.federation.find_document(*policy).await {

@@ -49,10 +49,11 @@ impl AgreementKeeper {
             || self.federation.reachable().iter().any(|known| known.node.region() == own);
         let is_described = || {
             let compiled = self.in_force().map(|in_force| in_force.configured);
-            compiled.is_some_and(|it| {
-                let known = it.compiled.federation.region(own).map(|(_, known)| &known.profile);
-                it.compiled.federation.regions.len() > 1
-                    || known == Some(&it.compiled.description.profile)
+            compiled.is_some_and(|configured| {
+                let known =
+                    configured.compiled.federation.region(own).map(|(_, known)| &known.profile);
+                configured.compiled.federation.regions.len() > 1
+                    || known == Some(&configured.compiled.description.profile)
             })
         };
         let current = async {
@@ -162,8 +163,13 @@ impl AgreementKeeper {
         without_renewal: bool,
     ) -> Result<Proposal, AdminError> {
         self.change(|_, _| Ok(())).await?;
-        let known =
-            self.configured().compiled.federation.regions.get(region).and_then(|it| it.identity);
+        let known = self
+            .configured()
+            .compiled
+            .federation
+            .regions
+            .get(region)
+            .and_then(|description| description.identity);
         if known.is_some_and(|key| {
             exequatur_ledger::membership::fingerprint(&key).eq_ignore_ascii_case(fingerprint.trim())
         }) {

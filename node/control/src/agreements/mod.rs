@@ -484,7 +484,7 @@ impl AgreementKeeper {
         let key = self.receiver.as_ref().map(|key| base64url(key.public())).unwrap_or_default();
         let outgoing = self.outgoing(in_force, region, link);
         let Some(statement) =
-            link.next_statement(facts, region, key, outgoing.as_ref().map(|it| it.id))
+            link.next_statement(facts, region, key, outgoing.as_ref().map(|outgoing| outgoing.id))
         else {
             return Ok(());
         };
@@ -496,7 +496,9 @@ impl AgreementKeeper {
         let named = link.sent.as_ref().and_then(|last| last.statement().package);
         let signature = self.sealed.sign(&statement.signing_bytes()).await.map_err(unchanged)?;
         link.sent = Some(statement.signed(signature));
-        if let Some(Outgoing { package, .. }) = outgoing.filter(|it| Some(it.id) != named) {
+        if let Some(Outgoing { package, .. }) =
+            outgoing.filter(|outgoing| Some(outgoing.id) != named)
+        {
             let what = format!("{} to {region}", package.names());
             self.record_hand_over(Action::ShareKey, &what, link).await?;
         }

@@ -103,7 +103,8 @@ impl AgreementKeeper {
             let awaited = link.and_then(|link| {
                 link.awaited().or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
             });
-            let untold = lock(&self.contacts).get(region).and_then(|it| it.outcome.clone().err());
+            let untold =
+                lock(&self.contacts).get(region).and_then(|contact| contact.outcome.clone().err());
             let fault = lock(&self.fault).clone().or(untold);
             (proposal.is_some() || awaited.is_some()).then(|| OpenAgreement {
                 region: region.clone(),
@@ -139,7 +140,7 @@ impl AgreementKeeper {
             removal.id(&view.configured.compiled.federation) == *id && self.removal(region).is_ok();
         let change = self.agreements().find_change(&view.facts(), *id);
         if let Some(change) =
-            change.or(proposes.then_some(removal)).filter(|it| it.region() == region)
+            change.or(proposes.then_some(removal)).filter(|change| change.region() == region)
         {
             let homes = self.ends_service_of(&view.configured.compiled.federation, &change);
             if let Some(home) = homes.first().filter(|_| *approves && !*allow_irreversible) {
@@ -272,7 +273,7 @@ impl AgreementKeeper {
             self.in_force().filter(|in_force| in_force.progress.revision == outcome.revision);
         let own = self
             .unapproved_profile()
-            .filter(|it| in_force.is_some() && regions.contains(it.region()));
+            .filter(|change| in_force.is_some() && regions.contains(change.region()));
         if let Some(change) = own
             && let Err(error) = self
                 .approve_for(action, |approval| async move {
@@ -338,11 +339,13 @@ pub(super) async fn describe(
 
 /// Returns whether the node serves requests with the keys and the copy that a link needs.
 fn is_served(approvals: &Approvals, region: &RegionId, link: &Link) -> bool {
-    let Some((approved, package)) = approvals.get(region).filter(|(it, _)| *it == link.approved())
+    let Some((approved, package)) =
+        approvals.get(region).filter(|(terms, _)| *terms == link.approved())
     else {
         return false;
     };
-    let has_theirs =
-        package.as_ref().map_or(approved.receives.is_empty(), |it| it.covers(&approved.receives));
+    let has_theirs = package
+        .as_ref()
+        .map_or(approved.receives.is_empty(), |package| package.covers(&approved.receives));
     has_theirs && (approved.key.is_some() || !link.outgoing().has_border())
 }

@@ -89,7 +89,7 @@ impl SecretVersions {
         let keys = self
             .0
             .iter()
-            .filter_map(|(version, it)| Some((KeyVersion::new(*version)?, key(&it.0))));
+            .filter_map(|(version, secret)| Some((KeyVersion::new(*version)?, key(&secret.0))));
         Versions::new(keys.collect())
     }
 
@@ -225,12 +225,12 @@ impl Package {
 
     /// Names the content for the audit log.
     pub(super) fn names(&self) -> String {
-        let of_stand_in = self.stand_in.iter().flat_map(|it| {
+        let of_stand_in = self.stand_in.iter().flat_map(|stand_in| {
             [PAIRWISE.to_owned()]
                 .into_iter()
-                .chain(it.digests.names(DIGEST))
+                .chain(stand_in.digests.names(DIGEST))
                 .chain(["copy".to_owned()])
-                .chain(it.revision.as_ref().map(|_| "encrypted revision".to_owned()))
+                .chain(stand_in.revision.as_ref().map(|_| "encrypted revision".to_owned()))
         });
         self.border.names("border").chain(of_stand_in).take(100).collect::<Vec<_>>().join(", ")
     }

@@ -103,8 +103,9 @@ impl AgreementKeeper {
             let agreements = Arc::clone(&changes.borrow_and_update());
             for (region, link) in &agreements.links {
                 let Some(statement) = link.sent.clone() else { continue };
-                let is_due =
-                    lock(&self.contacts).get(region).is_none_or(|it| it.is_due(&statement));
+                let is_due = lock(&self.contacts)
+                    .get(region)
+                    .is_none_or(|contact| contact.is_due(&statement));
                 if is_due && busy.insert(region.clone()) {
                     let region = region.clone();
                     let link = link.clone();
@@ -165,8 +166,11 @@ impl AgreementKeeper {
         let nodes = self.federation.region_nodes(number);
         let answers =
             join_all(nodes.iter().map(|node| self.federation.agree(*node, request.clone()))).await;
-        let answers: Vec<_> =
-            nodes.iter().zip(answers).filter_map(|(node, it)| Some((*node, it.ok()?))).collect();
+        let answers: Vec<_> = nodes
+            .iter()
+            .zip(answers)
+            .filter_map(|(node, answer)| Some((*node, answer.ok()?)))
+            .collect();
         if answers.is_empty() {
             return Err("none of its nodes answers".to_owned());
         }
@@ -185,7 +189,7 @@ impl AgreementKeeper {
             let package = Some(sealed.ok_or("its public key is not valid")?.into());
             let answer = self.federation.agree(*node, AgreeRequest { package, ..request }).await;
             return answer
-                .map_err(|it| it.to_string())?
+                .map_err(|error| error.to_string())?
                 .refusal
                 .map_or(Ok(None), |refusal| Err(sanitise(&refusal)));
         }
@@ -209,7 +213,7 @@ impl AgreementKeeper {
         members: usize,
     ) -> Result<Option<Confirmation>, String> {
         if let Some(later) =
-            answers.iter().find_map(|it| SignedStatement::try_from(it.later.clone()?).ok())
+            answers.iter().find_map(|answer| SignedStatement::try_from(answer.later.clone()?).ok())
         {
             let overtaken = self.change(|agreements, facts| {
                 agreements.overtake(facts.compiled, region, &later);
@@ -220,13 +224,14 @@ impl AgreementKeeper {
         if !answers.iter().all(|answer| answer.has_package) {
             return answers
                 .iter()
-                .find_map(|it| it.refusal.as_deref())
+                .find_map(|answer| answer.refusal.as_deref())
                 .map_or(Ok(None), |refusal| Err(sanitise(refusal)));
         }
         let key = outgoing.and_then(|outgoing| outgoing.package.newest_key());
         if key > link.key {
             let confirmed = self.change(|agreements, _| {
-                let same = agreements.links.get_mut(region).filter(|it| it.sent == link.sent);
+                let same =
+                    agreements.links.get_mut(region).filter(|current| current.sent == link.sent);
                 same.into_iter().for_each(|link| link.key = key);
                 Ok(())
             });
@@ -341,7 +346,10 @@ impl AgreementKeeper {
             .await?;
         self.sealed.write(&bytes).await.map_err(unchanged)?;
         self.change(|agreements, _| {
-            let same = agreements.links.get_mut(region).filter(|it| it.received == link.received);
+            let same = agreements
+                .links
+                .get_mut(region)
+                .filter(|current| current.received == link.received);
             if let Some(link) = same {
                 link.package = named;
                 link.copy.clone_from(&copy);

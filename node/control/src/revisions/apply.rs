@@ -201,7 +201,9 @@ fn check_trial(share: u16, checked: &ComparedPlan) -> Result<(), String> {
 }
 
 fn check_reason(reason: Option<&str>) -> Result<(), AdminError> {
-    if reason.is_some_and(|it| it.len() > REASON_BYTES_MAX || it.contains(char::is_control)) {
+    if reason
+        .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.contains(char::is_control))
+    {
         return Err(refused(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
     }
     Ok(())
@@ -241,7 +243,7 @@ impl Revisions {
         };
         made.await
             .map(drop)
-            .map_err(|it| format!("cannot save the first revision: {}", with_causes(&it)))
+            .map_err(|error| format!("cannot save the first revision: {}", with_causes(&error)))
     }
 
     /// Replaces the head whose note has the revision `before`. Returns the revision of the new note, or
@@ -298,7 +300,7 @@ impl Revisions {
         let number = head
             .as_ref()
             .map_or(0, |head| head.number)
-            .max(self.announced().map_or(0, |it| it.version))
+            .max(self.announced().map_or(0, |announced| announced.version))
             + 1;
         self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
         let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
@@ -316,10 +318,9 @@ impl Revisions {
                 .map(|(_, last)| last),
             ..new_header(policy, candidate.digest, number, action.operator().name(), now)
         };
-        let tried = self
-            .loaded
-            .as_ref()
-            .filter(|it| it.candidate.as_ref().is_some_and(|it| it.values == header.values));
+        let tried = self.loaded.as_ref().filter(|loaded| {
+            loaded.candidate.as_ref().is_some_and(|candidate| candidate.values == header.values)
+        });
         let tried = tried
             .and_then(|loaded| loaded.head.running_trial())
             .filter(|_| request.trial.is_some());
@@ -385,7 +386,7 @@ impl Revisions {
             let label = self.label(node);
             match machine.answers.get(&number) {
                 Some(Ok(found)) => {
-                    warnings.extend(found.iter().map(|it| format!("{label}: {it}")));
+                    warnings.extend(found.iter().map(|warning| format!("{label}: {warning}")));
                 }
                 Some(Err(fault)) => {
                     return Err(refused(format!(

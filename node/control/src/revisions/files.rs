@@ -38,7 +38,7 @@ pub(super) fn read(
     }
     let sources = Sources { region: SourceFile { name, text }, files: None, ..started.sources() };
     let LoadedConfig { compiled, content, .. } =
-        sources.compile().map_err(|it| first_error(&it))?;
+        sources.compile().map_err(|errors| first_error(&errors))?;
     let mut authorities = compiled.files.iter().filter(|file| file.key == "ca_file");
     Ok(Arc::new(ValidFiles {
         values: Fingerprint(compiled.policy.values.digest()),

@@ -127,7 +127,7 @@ impl Machines {
     /// Returns the other machines that run.
     pub(super) fn running(&self) -> impl Iterator<Item = (&String, &MachineState)> {
         let runs = |known: &SeenNote| known.seen.is_some_and(|at| at.elapsed() < STOPPED_AFTER);
-        let others = self.notes.iter().filter(move |(node, it)| **node != self.own && runs(it));
+        let others = self.notes.iter().filter(move |(node, note)| **node != self.own && runs(note));
         others.map(|(node, known)| (node, &known.note.state))
     }
 

@@ -262,7 +262,7 @@ impl Revisions {
     /// Returns the number of the revision in force, if the node serves it.
     #[must_use]
     pub fn number(&self) -> Option<u64> {
-        self.loaded.as_ref().filter(|_| self.state.fault.is_none()).map(|it| it.head.number)
+        self.loaded.as_ref().filter(|_| self.state.fault.is_none()).map(|loaded| loaded.head.number)
     }
 
     /// Follows revisions and files, and answers operators. Never returns.
@@ -377,7 +377,7 @@ impl Revisions {
         announced: Option<PolicyVersion>,
         unread: Option<&StoreError>,
     ) -> Result<(), String> {
-        let ledgers = announced.map_or(0, |it| it.version);
+        let ledgers = announced.map_or(0, |announced| announced.version);
         let ours = self.head.as_ref();
         self.is_behind_ledger = ledgers > ours.map_or(0, |(_, head)| head.number);
         let Some((note, head)) = ours.filter(|_| !self.is_behind_ledger).cloned() else {
@@ -444,7 +444,8 @@ impl Revisions {
                 Some((tried, Arc::new(Trial::new(policy, running.share, running.limits, earlier))));
         }
         let running = head.running_trial().and(trial.as_ref());
-        let running = running.map(|(it, trial)| (Arc::clone(&it.prepared), Arc::clone(trial)));
+        let running =
+            running.map(|(candidate, trial)| (Arc::clone(&candidate.prepared), Arc::clone(trial)));
         self.parts.installer.install(head.number, Arc::clone(&revision.prepared), running).await?;
         let clients = Arc::new(revision.prepared.policy().client_numbers.clone());
         self.served = revision;
@@ -468,7 +469,8 @@ impl Revisions {
 
     /// Returns a content of the archive, prepared on this machine.
     async fn candidate(&mut self, digest: Fingerprint) -> Result<Arc<Candidate>, String> {
-        let tried = self.loaded.as_ref().and_then(|loaded| loaded.trial.as_ref()).map(|it| &it.0);
+        let tried =
+            self.loaded.as_ref().and_then(|loaded| loaded.trial.as_ref()).map(|trial| &trial.0);
         let mut known = [&self.checked, &self.served].into_iter().chain(tried);
         if let Some(known) = known.find(|known| known.digest == digest) {
             return Ok(Arc::clone(known));
@@ -578,8 +580,8 @@ impl Revisions {
         if self.restored_at.is_some_and(|at| at.elapsed() < RESTORE_INTERVAL) {
             return;
         }
-        let is_doubted =
-            self.restored_at.is_none() || self.machines.running().any(|(_, it)| it.fault.is_some());
+        let is_doubted = self.restored_at.is_none()
+            || self.machines.running().any(|(_, note)| note.fault.is_some());
         let tried = loaded.head.trial.as_ref().zip(loaded.trial.as_ref());
         let tried = tried.map(|(trial, (candidate, _))| (trial.candidate, candidate));
         for (header, candidate) in
@@ -660,7 +662,8 @@ impl Revisions {
             matched: self.matched,
         };
         let state = self.started.state.clone();
-        let written = self.run_blocking(move || copy.write(&state).map_err(|it| with_causes(&it)));
+        let written =
+            self.run_blocking(move || copy.write(&state).map_err(|error| with_causes(&error)));
         written.await.map_err(|cause| format!("cannot save a copy of the revision: {cause}"))?;
         self.saved = Some((revision, self.matched));
         Ok(())
@@ -681,7 +684,7 @@ impl Revisions {
         let Some(loaded) = &self.loaded else { return };
         let all = std::iter::once((&self.machines.own, &self.state)).chain(self.machines.running());
         let other_files =
-            all.filter_map(|(node, it)| Some((node.clone(), loaded.describe_files(it)?)));
+            all.filter_map(|(node, note)| Some((node.clone(), loaded.describe_files(note)?)));
         let trial = loaded.head.trial.as_ref().zip(loaded.candidate.as_ref());
         self.overview.send_replace(ConfigurationOverview {
             revision: Some(loaded.header.clone()),

@@ -702,7 +702,9 @@ pub(super) fn add_differences(
     history: History<'_>,
 ) -> Vec<Fingerprint> {
     plan.difference = old.map(Summary::new).unwrap_or_default().difference(&Summary::new(new));
-    plan.difference.changed.retain(|it| ConfigPart::from_key(&it.key) == ConfigPart::Revision);
+    plan.difference
+        .changed
+        .retain(|change| ConfigPart::from_key(&change.key) == ConfigPart::Revision);
     // The check reports files that cannot be read.
     plan.difference.unreadable.clear();
     let clients = old.into_iter().flat_map(|old| old.clients.keys());

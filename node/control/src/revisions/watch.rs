@@ -115,7 +115,9 @@ impl Revisions {
             }
         }
         let loaded = self.loaded.as_ref();
-        if let Some(loaded) = loaded.filter(|it| self.state.files == Some(Ok(it.header.values))) {
+        if let Some(loaded) =
+            loaded.filter(|loaded| self.state.files == Some(Ok(loaded.header.values)))
+        {
             self.matched = Some(loaded.head.revision);
             self.watch.refused = None;
         }
@@ -215,7 +217,7 @@ impl Revisions {
             ));
         }
         if let Some((node, _)) =
-            self.machines.running().find(|(_, it)| it.files != Some(Ok(files.values)))
+            self.machines.running().find(|(_, note)| note.files != Some(Ok(files.values)))
         {
             self.watch.agreed_at = None;
             return Round::Waiting(format!("{} has other files", self.label(node)));

@@ -99,7 +99,7 @@ REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
         if let Some(authority) = &self.layout.authority {
             let authority = authority.display();
             // Writing to a string cannot fail.
-            let _written = write!(
+            let _ = write!(
                 lines,
                 "export NODE_EXTRA_CA_CERTS={authority}\nexport SSL_CERT_FILE={authority}"
             );

@@ -109,7 +109,8 @@ impl JourneyContext<'_> {
     ) -> Result<StandIn, JourneyError> {
         let lost = self.seams.clock.monotonic();
         let ask = async || self.ask_for_token(at, login).await;
-        ready_within(self.seams, ask, |it| it.status != StatusCode::SERVICE_UNAVAILABLE).await?;
+        ready_within(self.seams, ask, |answer| answer.status != StatusCode::SERVICE_UNAVAILABLE)
+            .await?;
         let token = self.exchange(at, login).await?.access_token;
         Ok(StandIn {
             took: self.seams.clock.monotonic().saturating_sub(lost),
@@ -160,9 +161,14 @@ impl Tour {
         page.gap()?;
         let mut row = |texts: [String; 4], tone: Tone| {
             let texts: Vec<_> =
-                texts.iter().zip(WIDTHS).map(|(it, to)| (cut(it, to), to)).collect();
+                texts.iter().zip(WIDTHS).map(|(text, to)| (cut(text, to), to)).collect();
             let tone = |text: &str| if text == "-" { Tone::Dim } else { tone };
-            page.row(&texts.iter().map(|(it, to)| Cell::new(it, tone(it), *to)).collect::<Vec<_>>())
+            page.row(
+                &texts
+                    .iter()
+                    .map(|(text, to)| Cell::new(text, tone(text), *to))
+                    .collect::<Vec<_>>(),
+            )
         };
         let home = format!("{REGION} (home)");
         let abroad = format!("{OTHER_REGION} (border)");

@@ -174,8 +174,9 @@ pub fn copy_keys(from: &Node, to: &Node) -> Result<(), KitError> {
 pub fn apply_all(nodes: &[Node]) -> Result<(), KitError> {
     thread::scope(|scope| {
         let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(|| node.apply())).collect();
-        let results =
-            threads.into_iter().map(|it| it.join().unwrap_or_else(|it| resume_unwind(it)));
+        let results = threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
         results.collect::<Result<Vec<_>, _>>().map(drop)
     })
 }
@@ -201,7 +202,8 @@ fn common_leader(statuses: &[Value], voters: usize) -> Option<Leader> {
         let voting = members.filter(|member| member.get("voter") == Some(&Value::Bool(true)));
         let is_reachable = |member: &Value| {
             let address = member.get("address").and_then(Value::as_str);
-            member.get("node") == status.get("node") || address.is_some_and(|it| !it.is_empty())
+            member.get("node") == status.get("node")
+                || address.is_some_and(|address| !address.is_empty())
         };
         let warnings = status.get("warnings").and_then(Value::as_array);
         voting.clone().count() == voters

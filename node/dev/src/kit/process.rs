@@ -206,9 +206,11 @@ impl Process {
     pub fn wait_until_ready(&mut self, operations: SocketAddr) -> Result<(), KitError> {
         let client = blocking_http_client(None)?;
         let url = format!("http://{operations}/readyz");
-        self.wait_for(&url, |_| match client.get(&url).send().map_err(|it| it.to_string())? {
-            ready if ready.status() == 200 => Ok(()),
-            other => Err(other.text().unwrap_or_default()),
+        self.wait_for(&url, |_| {
+            match client.get(&url).send().map_err(|error| error.to_string())? {
+                ready if ready.status() == 200 => Ok(()),
+                other => Err(other.text().unwrap_or_default()),
+            }
         })
     }
 

@@ -73,7 +73,7 @@ impl Vault {
         wait_for("voters", || {
             let found = vault
                 .read("sys/storage/raft/configuration")
-                .map_err(|it| it.to_string())?
+                .map_err(|error| error.to_string())?
                 .to_string();
             if found.contains(r#""voter":false"#) { Err(found) } else { Ok(()) }
         })?;

@@ -82,10 +82,11 @@ pub(super) fn completed(services: &str) -> Option<String> {
     // Writing to a string cannot fail.
     let classes: Vec<&str> = listed(&table, "acr").into_iter().collect();
     if !classes.is_empty() {
-        let _written = writeln!(region, "acr = {{ order = {} }}", toml::Value::from(classes));
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(region, "acr = {{ order = {} }}", toml::Value::from(classes));
     }
     for name in listed(&table, "claims") {
-        let _written = write!(
+        let _ = write!(
             region,
             "\n[[claim]]\nfrom = \"/{CLAIMS}\"\nclass = \"technical\"\naction = \"rename\"\n\
              to = {}\nbytes_max = 1024\nitems_max = 256\n",
@@ -94,7 +95,7 @@ pub(super) fn completed(services: &str) -> Option<String> {
     }
     let hash = secret_hash_text(&SecretHash::compute([0; 16], SECRET));
     for id in listed(&table, "introspect_as").into_iter().chain([CLIENT]).collect::<BTreeSet<_>>() {
-        let _written = write!(
+        let _ = write!(
             region,
             "\n[[client]]\nid = {}\nauth = {{ secret_sha256 = [\"{hash}\"] }}\n\
              grants = [\"token-exchange\"]\n",

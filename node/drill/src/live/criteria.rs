@@ -50,9 +50,9 @@ pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
         ]);
     }
     if figures.drill == EVACUATION {
-        let promised = || figures.requests.iter().filter(|it| it.class != Class::Issue);
-        let failed = promised().map(|it| it.failed).sum();
-        let all = promised().map(|it| it.answered).sum();
+        let promised = || figures.requests.iter().filter(|requests| requests.class != Class::Issue);
+        let failed = promised().map(|requests| requests.failed).sum();
+        let all = promised().map(|requests| requests.answered).sum();
         let requirement = "No introspection and no revocation fails.";
         found.push(none(
             "introspections_and_revocations_failed",
@@ -80,7 +80,8 @@ fn mark_gaps(figures: &Figures, criteria: &mut [Criterion]) {
 /// Returns a criterion for a time in seconds. `None` means that the event did not happen.
 fn within(name: &'static str, event: &str, seconds: Option<f64>, limit: f64) -> Criterion {
     let ok = seconds.is_some_and(|seconds| seconds <= limit);
-    let finding = seconds.map_or_else(|| "not observed".to_owned(), |it| format!("{it:.1} s"));
+    let finding =
+        seconds.map_or_else(|| "not observed".to_owned(), |seconds| format!("{seconds:.1} s"));
     let criterion = Criterion { value: seconds, ..Criterion::number(name, 0.0, limit, ok) };
     criterion.worded(format!("{event} within {limit} s."), finding)
 }
@@ -143,11 +144,10 @@ fn stand_in(figures: &Figures) -> [Criterion; 3] {
 }
 
 fn gateways(figures: &Figures) -> Criterion {
-    let lost = figures.gateways.iter().map(|it| it.lost).sum();
-    let asked = figures
-        .gateways
-        .iter()
-        .map(|it| it.refused_at_home.max(it.allowed + it.denied + it.undecided));
+    let lost = figures.gateways.iter().map(|gateway| gateway.lost).sum();
+    let asked = figures.gateways.iter().map(|gateway| {
+        gateway.refused_at_home.max(gateway.allowed + gateway.denied + gateway.undecided)
+    });
     let requirement = format!(
         "Every gateway that asks the region follows it to the stand-in within {} s.",
         figures.switch_delay() + SWITCH_WITHIN.as_secs_f64()

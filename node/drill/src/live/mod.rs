@@ -368,7 +368,7 @@ impl Figures {
 
     /// Returns the longest time that a client waited, by the nodes and by the clients.
     fn served_after(&self) -> Option<f64> {
-        let times = self.clients.iter().flat_map(|it| [it.waited_s, it.observed_s]);
+        let times = self.clients.iter().flat_map(|client| [client.waited_s, client.observed_s]);
         times.flatten().reduce(f64::max)
     }
 
@@ -438,8 +438,14 @@ impl Figures {
 
     fn availability(&self) -> Vec<Availability> {
         let took = Duration::from_secs_f64(self.seconds.max(0.0));
-        let share = |it: &RequestFigures| {
-            Availability::new(&it.region, it.class, it.answered, it.failed, took)
+        let share = |figures: &RequestFigures| {
+            Availability::new(
+                &figures.region,
+                figures.class,
+                figures.answered,
+                figures.failed,
+                took,
+            )
         };
         self.requests.iter().filter_map(share).collect()
     }

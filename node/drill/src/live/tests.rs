@@ -258,10 +258,14 @@ fn what_was_not_called_is_not_tested() {
     let class = Class::Revoke;
     figures.requests.push(RequestFigures { region, class, answered: 0, failed: 0 });
     let report = figures.report("acme", None);
-    let untested = report.criteria.iter().filter(|it| !it.tested).map(|it| it.name);
+    let untested = report
+        .criteria
+        .iter()
+        .filter(|criterion| !criterion.tested)
+        .map(|criterion| criterion.name);
     let expected = ["acknowledged_revocations_lost", "gateway_requests_lost", "api_outage_s"];
     assert_eq!((report.verdict, untested.collect::<Vec<_>>()), (Verdict::Pass, expected.to_vec()));
-    assert!(report.availability.iter().all(|it| it.class != class));
+    assert!(report.availability.iter().all(|share| share.class != class));
     let text = report.markdown();
     for part in [
         "Revocations at eu-central: there were none during the drill.",

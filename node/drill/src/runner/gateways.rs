@@ -50,7 +50,8 @@ impl Gateways {
         at: Duration,
         add: fn(&mut Answers, GatewayVerdicts),
     ) {
-        for client in clients.iter().filter(|it| it.verdicts != GatewayVerdicts::default()) {
+        for client in clients.iter().filter(|client| client.verdicts != GatewayVerdicts::default())
+        {
             let known = self.answers.entry(client.client.clone()).or_default();
             add(known, client.verdicts);
             if at <= self.delay + SWITCH_WITHIN {

@@ -331,7 +331,8 @@ pub(super) fn interrupted_features(
 ) -> Vec<InterruptedFeature> {
     let interrupted = counts.filter_map(|(what, requests)| {
         let all = what.affected(policy);
-        let mut affected: Vec<_> = all.iter().take(AFFECTED_MAX).map(|&it| it.to_owned()).collect();
+        let mut affected: Vec<_> =
+            all.iter().take(AFFECTED_MAX).map(|&name| name.to_owned()).collect();
         if all.len() > AFFECTED_MAX {
             affected.push(format!("{} others", all.len() - AFFECTED_MAX));
         }

@@ -54,7 +54,7 @@ impl ProbeCalls {
     ) -> Option<ProbeFigures> {
         self.calls.first()?;
         let count =
-            |is: &dyn Fn(&Call) -> bool| self.calls.iter().filter(|it| is(it)).count() as u64;
+            |is: &dyn Fn(&Call) -> bool| self.calls.iter().filter(|call| is(call)).count() as u64;
         let is_late = |call: &Call| (self.delay + SWITCH_WITHIN..end).contains(&call.at);
         // Time without calls counts too, so that a command that was ended hides no failure.
         let served = self.calls.iter().filter(|call| call.is_served).map(|call| call.at);
@@ -110,9 +110,13 @@ mod tests {
             ("sss.............", (14.0, 0, 3, None)),
             ("hsssssssssssssss", (1.0, 0, 15, None)),
         ] {
-            let it = figures(letters).unwrap();
-            let found =
-                (it.outage_s, it.failed_after_switch, it.served_by_stand_in, it.back_after_s);
+            let measured = figures(letters).unwrap();
+            let found = (
+                measured.outage_s,
+                measured.failed_after_switch,
+                measured.served_by_stand_in,
+                measured.back_after_s,
+            );
             assert_eq!(found, expected, "{letters}");
         }
     }

@@ -120,7 +120,8 @@ impl Sealer {
                 }
             }
         };
-        let _early = timeout_at(next_tick(INTERVAL), grown).await;
+        // A timeout is the usual end of the wait.
+        let _ = timeout_at(next_tick(INTERVAL), grown).await;
     }
 
     /// Anchors the records since the last anchor.

@@ -71,7 +71,7 @@ mod tests {
             "exportable": false, "allow_plaintext_backup": false, "imported_key": false,
         });
         assert_eq!(KeyInfo::deserialize(&safe).unwrap().exposure(), None);
-        for name in ATTRIBUTES.map(|it| it.strip_suffix("=false").unwrap()) {
+        for name in ATTRIBUTES.map(|attribute| attribute.strip_suffix("=false").unwrap()) {
             let mut key = safe.clone();
             key[name] = true.into();
             assert_eq!(KeyInfo::deserialize(&key).unwrap().exposure(), Some(name));

@@ -283,7 +283,9 @@ impl Login {
     /// Logs in, unless another request has already replaced the token `old`.
     async fn replace(&self, old: Option<&Arc<Token>>) -> Result<Arc<Token>, TransitError> {
         let mut refusal = self.refusal.lock().await;
-        if let Some(new) = self.present().filter(|it| old.is_none_or(|old| !Arc::ptr_eq(old, it))) {
+        if let Some(new) =
+            self.present().filter(|present| old.is_none_or(|old| !Arc::ptr_eq(old, present)))
+        {
             return Ok(new);
         }
         let credential = read_credential(self.method.file())?;

@@ -149,8 +149,8 @@ impl TransitKeyStore {
         let mut reading = Reading::default();
         let mut found = Vec::new();
         let names = self.engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
-        for name in
-            names.filter(|it| it.purpose == purpose && it.region == self.config.region.as_str())
+        for name in names
+            .filter(|name| name.purpose == purpose && name.region == self.config.region.as_str())
         {
             let Some(info) = self.engine.read_expected(&name.text)? else {
                 self.misses.fetch_add(1, Ordering::Relaxed);
@@ -209,7 +209,7 @@ impl TransitKeyStore {
         let public = info.public_key(algorithm).ok_or_else(unreadable)?;
         let kid = public.thumbprint();
         if let Some(attribute) = info.exposure() {
-            let purpose = KeyName::parse(name).map(|it| it.purpose);
+            let purpose = KeyName::parse(name).map(|name| name.purpose);
             let remedy =
                 format!("delete it in Vault. If the region has used it, {}", remedy(purpose, &kid));
             return Err(TransitError::Exposed { key: self.path(name), attribute, remedy }.into());
@@ -293,7 +293,7 @@ impl TransitKeyStore {
     fn known_name(&self, key: &KeyId) -> Option<String> {
         lock(&self.known)
             .iter()
-            .find(|(_, (_, it))| it.key_id() == key)
+            .find(|(_, (_, signer))| signer.key_id() == key)
             .map(|(name, _)| name.clone())
     }
 }
@@ -387,8 +387,10 @@ impl RemoteStore for TransitKeyStore {
 
     fn failure(&self) -> Option<String> {
         let known = lock(&self.known);
-        let (name, (purpose, signer)) = known.iter().find(|(_, (_, it))| !it.is_available())?;
-        let fault = || self.fault(*purpose, signer, signer.was_rejected()).map(|it| it.to_string());
+        let (name, (purpose, signer)) =
+            known.iter().find(|(_, (_, signer))| !signer.is_available())?;
+        let fault =
+            || self.fault(*purpose, signer, signer.was_rejected()).map(|fault| fault.to_string());
         self.session.failures.get(name).or_else(fault)
     }
 

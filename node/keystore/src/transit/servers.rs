@@ -90,7 +90,8 @@ impl Servers {
         let http = client_builder(config.ca_file.as_deref())?
             .build()
             .map_err(|error| TransitError::Setup(with_causes(&error)))?;
-        let addresses: Result<_, _> = config.addresses.iter().map(|it| Url::parse(it)).collect();
+        let addresses: Result<_, _> =
+            config.addresses.iter().map(|address| Url::parse(address)).collect();
         Ok(Self {
             http,
             addresses: addresses.map_err(|error| TransitError::Setup(error.to_string()))?,
@@ -98,7 +99,7 @@ impl Servers {
             prefix: config
                 .namespace
                 .as_ref()
-                .map_or_else(|| "/v1".to_owned(), |it| format!("/v1/{it}")),
+                .map_or_else(|| "/v1".to_owned(), |namespace| format!("/v1/{namespace}")),
             deadline: config.deadline,
         })
     }
@@ -123,8 +124,10 @@ impl Servers {
                 }
                 Ok(Ok(Response { location: Some(target), .. })) => {
                     let target = target.origin();
-                    untried.make_contiguous().sort_by_key(|(_, it)| it.origin() != target);
-                    let is_listed = self.addresses.iter().any(|it| it.origin() == target);
+                    untried
+                        .make_contiguous()
+                        .sort_by_key(|(_, address)| address.origin() != target);
+                    let is_listed = self.addresses.iter().any(|address| address.origin() == target);
                     let remark = if is_listed { "" } else { ", which is not in the list" };
                     format!("redirects to `{}`{remark}", target.ascii_serialization())
                 }
@@ -173,7 +176,7 @@ impl Servers {
         let status = response.status();
         let mut body = Zeroizing::new(Vec::new());
         let location = response.headers().get(LOCATION).filter(|_| status.is_redirection());
-        let location = location.and_then(|it| address.join(it.to_str().ok()?).ok());
+        let location = location.and_then(|header| address.join(header.to_str().ok()?).ok());
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > BODY_BYTES_MAX {
@@ -194,7 +197,8 @@ impl Response {
     /// Returns whether the engine says that it has nothing at the path. A missing engine and a proxy
     /// answer 404 too, with another body.
     pub(super) fn is_absent(&self) -> bool {
-        self.status == StatusCode::NOT_FOUND && self.errors().is_some_and(|it| it.is_empty())
+        self.status == StatusCode::NOT_FOUND
+            && self.errors().is_some_and(|errors| errors.is_empty())
     }
 
     /// Returns an error unless the request has succeeded.
@@ -232,7 +236,7 @@ impl Response {
     /// Returns the server's errors as one line.
     pub(super) fn message(&self) -> String {
         self.errors()
-            .map_or_else(|| "no message of Vault".to_owned(), |it| one_line(&it.join("; ")))
+            .map_or_else(|| "no message of Vault".to_owned(), |errors| one_line(&errors.join("; ")))
     }
 
     pub(super) fn errors(&self) -> Option<Vec<String>> {

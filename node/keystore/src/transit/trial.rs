@@ -29,7 +29,8 @@ impl TransitKeyStore {
                 .check(check, self.generate(&name, *algorithm), |_| KEY_TRIED.to_owned());
             if let Some(key) = key.filter(|_| position == 0) {
                 let speed = measure(|| key.sign(PROOF), 1, WAITING, &*self.signing.clock);
-                examination.check("speed", speed, |it| format!("{it:.0} signatures per second"));
+                examination
+                    .check("speed", speed, |rate| format!("{rate:.0} signatures per second"));
             }
             if let Err(error) = self.engine.delete(&name) {
                 let fault = format!("cannot delete `{}`: {error}", self.path(&name));

@@ -118,9 +118,10 @@ impl LocalPeerState for NodePeerState {
         let view = self.shared.load();
         let known = voters::all_voters(&view.membership);
         let members = view.membership.nodes.items().iter();
-        let of_voters = members.filter(|(id, _)| known.contains(id)).map(|(_, it)| it.region);
+        let of_voters =
+            members.filter(|(id, _)| known.contains(id)).map(|(_, member)| member.region);
         // Before the first membership is applied, every pinned node may lead.
-        let pinned = self.pinned.values().filter(|_| known.is_empty()).map(|it| it.region);
+        let pinned = self.pinned.values().filter(|_| known.is_empty()).map(|pinned| pinned.region);
         let deciding = of_voters.chain(pinned).chain([self.own.region]);
         voters::may_vote(region, self.regions.load().len(), deciding)
     }

@@ -85,7 +85,10 @@ impl EpochFollower {
             last: None,
             votes: false,
             leaderless: LEADERLESS_MIN,
-            identity: self.regions.find(notice.start.region).and_then(|(_, it)| it.identity),
+            identity: self
+                .regions
+                .find(notice.start.region)
+                .and_then(|(_, description)| description.identity),
             given: None,
         }
     }

@@ -117,7 +117,7 @@ impl<M: MemberMachine> PortOpener<M> {
             Box::pin(Arc::clone(&reporter).answer_inquiry(request, channel))
         });
         let applicants: JoinResponder =
-            Arc::new(move |it| Box::pin(Arc::clone(&consensus).answer_applicant(it)));
+            Arc::new(move |applicant| Box::pin(Arc::clone(&consensus).answer_applicant(applicant)));
         let server =
             PeerServer { acceptor, greeter, service, applicants, inquirers, limits, meters };
         // An error means that the node has been dropped, which also ends the service.

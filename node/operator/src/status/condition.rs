@@ -108,8 +108,11 @@ impl Condition {
     /// Returns the degraded conditions of the regions in service, and of the node that was asked.
     fn find_in_overview(overview: &Overview) -> impl Iterator<Item = Self> {
         let serving = || overview.regions.iter().filter(|region| region.serves);
-        let heard =
-            || serving().filter(|it| it.silent_seconds.is_none()).flat_map(|it| it.nodes.values());
+        let heard = || {
+            serving()
+                .filter(|region| region.silent_seconds.is_none())
+                .flat_map(|region| region.nodes.values())
+        };
         let fails = overview.faults.iter().any(|fault| !fault.is_met)
             || heard().flatten().any(|node| !node.failed.is_empty());
         // A replaced machine does not count, because this exit code is the gate of a replacement.

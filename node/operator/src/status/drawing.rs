@@ -46,7 +46,7 @@ impl Drawing {
                 (if serves { "serving" } else { "stand-in" }, &home.region, other)
             })
         });
-        let row = |name: &String| regions.iter().position(|it| it.region == *name);
+        let row = |name: &String| regions.iter().position(|region| region.region == *name);
         let arrows = borders.chain(stand_ins).collect::<BTreeSet<_>>().into_iter();
         let arrows = arrows.filter_map(|(kind, from, to)| {
             let from = row(from)?;

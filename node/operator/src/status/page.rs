@@ -51,8 +51,8 @@ impl Observation {
     pub fn to_html(&self, now: UnixTime, refreshes: bool) -> Result<String, minijinja::Error> {
         let Self { at, status, overview } = self;
         let configuration = overview.configuration.as_ref();
-        let revision = configuration.and_then(|it| it.revision.as_ref());
-        let trial = configuration.and_then(|it| it.trial.as_ref());
+        let revision = configuration.and_then(|configuration| configuration.revision.as_ref());
+        let trial = configuration.and_then(|configuration| configuration.trial.as_ref());
         let mut approvals = Vec::new();
         for open in &overview.agreements {
             // Writing to memory does not fail.
@@ -82,10 +82,10 @@ impl Observation {
                 json!({ "tone": tone, "text": outlook.describe(home, overview) })
             }).collect::<Value>(),
             "drawing": Drawing::new(overview),
-            "regions": overview.regions.iter().map(|it| self.region(it)).collect::<Value>(),
+            "regions": overview.regions.iter().map(|region| self.region(region)).collect::<Value>(),
             "borders": overview.borders,
             "keys": overview.signing_keys,
-            "revision": revision.map(|it| json!({ "number": it.number, "at": it.at })),
+            "revision": revision.map(|revision| json!({ "number": revision.number, "at": revision.at })),
             "trial": trial.filter(|trial| trial.withdrawn.is_none()).map(|trial| json!({
                 "lines": describe_compared(trial, &names),
                 "differences": trial.comparison.difference_count(),
@@ -104,9 +104,11 @@ impl Observation {
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
     fn problems(&self, conditions: &[Condition], names: &MachineNames) -> Vec<String> {
         let Self { at, status, overview } = self;
-        let with_tone = |tone| overview.regions.iter().filter(move |it| self.state(it).0 == tone);
+        let with_tone =
+            |tone| overview.regions.iter().filter(move |region| self.state(region).0 == tone);
         let amiss = with_tone("bad").chain(with_tone("warn"));
-        let regions = amiss.map(|it| format!("{}: {}", it.region, describe_region(it, overview)));
+        let regions =
+            amiss.map(|region| format!("{}: {}", region.region, describe_region(region, overview)));
         let drills = overview.regions.iter().flat_map(|region| {
             region.drills.iter().map(move |drill| {
                 let state = describe_drill(drill, region, names);
@@ -122,13 +124,15 @@ impl Observation {
         });
         let voters =
             overview.lacks_voters(status).then(|| "start the voters that do not run".to_owned());
-        let waits = |open: &&OpenAgreement| open.unapproved().is_some_and(|it| !it.is_rejected);
+        let waits =
+            |open: &&OpenAgreement| open.unapproved().is_some_and(|proposal| !proposal.is_rejected);
         let approvals = overview.agreements.iter().filter(waits);
         // The lines of the regions say these with more detail.
         let faults = overview.faults.iter().filter(|fault| fault.name != "regions");
         let of_ledger =
             status.warnings.iter().filter(|warning| !warning.ends_with(" stands in for it"));
-        let files = overview.configuration.iter().flat_map(|it| &it.other_files);
+        let files =
+            overview.configuration.iter().flat_map(|configuration| &configuration.other_files);
         drills
             .chain(voters)
             .chain(regions)
@@ -146,8 +150,10 @@ impl Observation {
     /// Returns the tone of a region, and its state in a few words.
     fn state(&self, region: &RegionOverview) -> (&'static str, String) {
         let nodes = region.nodes.len();
-        let sound = region.nodes.values().flatten().filter(|it| it.failed.is_empty()).count();
-        let is_ready = |it: &String| self.overview.is_ready_to_stand_in(it, &region.region);
+        let sound =
+            region.nodes.values().flatten().filter(|summary| summary.failed.is_empty()).count();
+        let is_ready =
+            |stand_in: &String| self.overview.is_ready_to_stand_in(stand_in, &region.region);
         match region.silent_seconds {
             _ if !region.serves => {
                 let is_served =
@@ -159,7 +165,7 @@ impl Observation {
             None if region.nodes.values().all(Option::is_none) => ("bad", "no answer".to_owned()),
             None if sound == 0 => ("bad", "fails".to_owned()),
             None if sound < nodes => ("warn", format!("{sound} of {nodes} serve")),
-            None if region.stand_ins.iter().any(|it| is_ready(it) != Some(true)) => {
+            None if region.stand_ins.iter().any(|stand_in| is_ready(stand_in) != Some(true)) => {
                 ("warn", "stand-in unready".to_owned())
             }
             None if region.is_tiebreaker => ("good", "tiebreaker".to_owned()),
@@ -206,8 +212,8 @@ impl Observation {
             "name": region.names.get(&node.node.to_string()).map(MachineName::as_str),
             "role": role(self.status.leader, node),
             "problem": describe_node(&node.node.to_string(), region).or_else(|| node.problem.clone()),
-            "view": summary.map(|it| view_age(it.view_age_ms)),
-            "revision": summary.and_then(|it| it.revision),
+            "view": summary.map(|summary| view_age(summary.view_age_ms)),
+            "revision": summary.and_then(|summary| summary.revision),
             "build": node.build.map(|build| build.to_string()),
         })
     }

@@ -29,7 +29,7 @@ use crate::model::{
 pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     let answers = region.nodes.values().flatten();
     let answered = answers.clone().count();
-    let sound = answers.filter(|it| it.failed.is_empty()).count();
+    let sound = answers.filter(|summary| summary.failed.is_empty()).count();
     let state = match region.serves {
         false => Some(match Outlook::of(region, overview) {
             Outlook::Served { by, .. } => format!("out of service, {by} stands in"),
@@ -352,8 +352,8 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
             );
         }
     };
-    let is_invalid =
-        *subject == Subject::Document && open.unapproved().is_some_and(|it| !it.is_rejected);
+    let is_invalid = *subject == Subject::Document
+        && open.unapproved().is_some_and(|proposal| !proposal.is_rejected);
     if let Some(fault) = fault.as_ref().filter(|_| is_invalid) {
         return writeln!(
             out,

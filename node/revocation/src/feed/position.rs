@@ -48,14 +48,15 @@ impl fmt::Display for Position {
 /// Writes the event that instructs a client to read the lists again.
 pub(super) fn write_reset(text: &mut String, at: Position) {
     // Writing to a string never fails.
-    let _infallible = write!(text, "event: reset\nid: {at}\ndata: {{}}\n\n");
+    let _ = write!(text, "event: reset\nid: {at}\ndata: {{}}\n\n");
 }
 
 /// Writes the event of one revoked token. `lists` is the part of the list's URL before its id; it
 /// contains no character that JSON escapes.
 pub(super) fn write_event(text: &mut String, at: Position, lists: &str, status: StatusReference) {
     let StatusReference { list, index } = status;
-    let _infallible = write!(
+    // Writing to a `String` cannot fail.
+    let _ = write!(
         text,
         "event: revoked\nid: {at}\ndata: {{\"list\":\"{lists}{list}\",\"index\":{index}}}\n\n"
     );
@@ -65,7 +66,8 @@ pub(super) fn write_event(text: &mut String, at: Position, lists: &str, status: 
 /// to `at`.
 pub(super) fn write_as_of(text: &mut String, at: Position, as_of: UnixTime) {
     let as_of = as_of.seconds();
-    let _infallible = write!(text, "event: as_of\nid: {at}\ndata: {{\"as_of\":{as_of}}}\n\n");
+    // Writing to a `String` cannot fail.
+    let _ = write!(text, "event: as_of\nid: {at}\ndata: {{\"as_of\":{as_of}}}\n\n");
 }
 
 #[cfg(test)]

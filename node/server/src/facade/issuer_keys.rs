@@ -64,7 +64,7 @@ pub(super) async fn transmitter_keys(
     let kid = jws.kid().filter(|_| may_verify);
     let request = KeyRequest { kid, failed: None, sender: Sender::Logout };
     let mut keys = key_set(call, name, &request).await?;
-    if let Some(failed) = keys.take_if(|it| may_verify && it.verify(jws, algorithms).is_err()) {
+    if let Some(failed) = keys.take_if(|keys| may_verify && keys.verify(jws, algorithms).is_err()) {
         keys = key_set(call, name, &KeyRequest { failed: Some(&failed), ..request }).await?;
     }
     Ok(keys.ok_or(refusal::ISSUER_KEYS_UNAVAILABLE)?)

@@ -67,7 +67,7 @@ impl ActiveFacade {
     /// Replaces the state, and the one for the next policy. Requests that have begun keep theirs.
     pub(crate) fn store(&self, facade: Facade, next: Option<(Digest, Facade)>) {
         let present = with_routes(facade);
-        let next = next.map(|(policy, it)| (policy, with_routes(it)));
+        let next = next.map(|(policy, facade)| (policy, with_routes(facade)));
         present.0.supersede();
         self.0.store(Arc::new(States { present, next }));
     }

@@ -151,7 +151,7 @@ impl ActiveRevision {
         let staged = known.next;
         let facade = self.parts.assemble(
             &revision,
-            tried.as_ref().map(|(_, it)| Arc::clone(it)),
+            tried.as_ref().map(|(_, trial)| Arc::clone(trial)),
             Some(&earlier),
         );
         let mut next = None;
@@ -219,7 +219,7 @@ impl FacadeParts {
         };
         let stand_in = |served: &ServedRegion| {
             let mut known = earlier.into_iter().flat_map(Facade::stand_ins).map(Arc::as_ref);
-            let earlier = known.find(|it| it.policy().region == served.policy.region);
+            let earlier = known.find(|stand_in| stand_in.policy().region == served.policy.region);
             let copy = prepared.copies.get(&served.policy.region)?;
             Some(Arc::new(build(served, self.issuance_gate.standing_in_for(*copy), earlier)))
         };

@@ -372,7 +372,8 @@ impl Preparation<'_> {
         let signing = signing.chain(policy.resources.values().filter_map(|r| r.algorithm));
         let signing = signing.collect::<BTreeSet<_>>();
         let documents = Documents::new(policy, &signing, answers, keys.delegated, publish_every)?;
-        let forwards = policy.upstreams.values().any(|it| !it.forward_logouts.is_empty());
+        let forwards =
+            policy.upstreams.values().any(|upstream| !upstream.forward_logouts.is_empty());
         Ok(ServedRegion {
             introspector: self.introspector(policy, providers)?,
             user_apis: self.user_apis(policy, providers)?,
@@ -432,8 +433,9 @@ impl Preparation<'_> {
             );
         }
         let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
-        let is_unchanged =
-            |issuer: &str| before.is_some_and(|it| it.source(issuer) == providers.source(issuer));
+        let is_unchanged = |issuer: &str| {
+            before.is_some_and(|before| before.source(issuer) == providers.source(issuer))
+        };
         let earlier = self.earlier_for(policy).map(|served| &*served.keys);
         Ok(self.key_sets(sources, KeyAges::STANDARD, earlier, is_unchanged)?)
     }
@@ -452,7 +454,7 @@ impl Preparation<'_> {
             let fetcher = self.fetcher(None)?;
             sources.push(IssuerSource::new(address, &keys, &self.configured.directory, fetcher)?);
         }
-        let earlier = self.earlier.map(|it| &*it.own.client_keys);
+        let earlier = self.earlier.map(|earlier| &*earlier.own.client_keys);
         Ok(self.key_sets(sources, KeyAges::OF_CLIENTS, earlier, |_| true)?)
     }
 
@@ -521,10 +523,13 @@ impl Preparation<'_> {
         let mut fetches = providers.fetches.iter();
         let found = fetches.find_map(|(_, fetch)| Some((fetch, fetch.introspection.as_ref()?)));
         let Some((fetch, asked)) = found else { return Ok(None) };
-        let same = self.earlier.filter(|it| it.configured.content == self.configured.content);
+        let same =
+            self.earlier.filter(|earlier| earlier.configured.content == self.configured.content);
         let before = same.and_then(|earlier| earlier.providers.get(&policy.region));
-        if before.is_some_and(|it| it.fetches == providers.fetches && it.files == providers.files)
-            && let Some(kept) = self.earlier_for(policy).and_then(|it| it.introspector.clone())
+        if before.is_some_and(|before| {
+            before.fetches == providers.fetches && before.files == providers.files
+        }) && let Some(kept) =
+            self.earlier_for(policy).and_then(|earlier| earlier.introspector.clone())
         {
             return Ok(Some(kept));
         }

@@ -68,7 +68,9 @@ impl KeyStoreWatch {
                     signing_fault = tested.err().map(|_| "the key store makes no signatures");
                 }
                 let key_fault = lock(&key_fault).clone();
-                self.report(key_fault.or_else(|| signing_fault.map(|it| self.with_cause(it))));
+                self.report(
+                    key_fault.or_else(|| signing_fault.map(|fault| self.with_cause(fault))),
+                );
             }
         };
         tokio::select! {

@@ -95,14 +95,22 @@ impl FederationWatch {
         let checkpoint = &state.metrics.checkpoints;
         let covered = checkpoint.records.get().unsigned_abs();
         let mut summary = NodeSummary {
-            revision: active.settings.announcement.borrow().and_then(|it| it.revision),
+            revision: active
+                .settings
+                .announcement
+                .borrow()
+                .and_then(|announcement| announcement.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
             is_disk_full: self.consensus.disk_shortage().is_some(),
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
             checkpoint_records: (covered > 0).then_some(covered),
             checkpoint_cosignatures: checkpoint.cosignatures.get().unsigned_abs(),
             pending_revocations: state.metrics.revocations_pending.get().unsigned_abs(),
-            view_age_ms: state.view_age.facts().age().and_then(|it| it.as_millis().try_into().ok()),
+            view_age_ms: state
+                .view_age
+                .facts()
+                .age()
+                .and_then(|age| age.as_millis().try_into().ok()),
             outage: outage(&state.audit, health),
             hears: self
                 .contacts
@@ -287,7 +295,7 @@ impl FederationWatch {
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
                 stand_ins: ledger.stand_ins(region).map(name).collect(),
                 stand_in_faults: readiness.faults(region, name),
-                revision: ledger.config(region).and_then(|row| row.own).map(|it| it.version),
+                revision: ledger.config(region).and_then(|row| row.own).map(|own| own.version),
                 silent_seconds: self.silence(&ledger, region).filter(|_| !has_answered),
                 loss: self.loss(&ledger, region).filter(|_| !can_issue),
                 requests: waiting_requests(&ledger, region, self.serving.state.clock.now(), name),

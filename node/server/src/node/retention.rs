@@ -92,7 +92,8 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
         if clock.monotonic() < ran_at + pause.min(pause_max) {
             continue;
         }
-        let Some(custodian) = serving.custodian().ok().filter(|it| it.past.is_some()) else {
+        let Some(custodian) = serving.custodian().ok().filter(|custodian| custodian.past.is_some())
+        else {
             continue;
         };
         let archives = serving.archiver();

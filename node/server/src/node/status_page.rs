@@ -108,19 +108,19 @@ fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
 
 async fn answer(State(page): State<Arc<StatusPage>>, uri: Uri) -> Response {
     let refreshes = uri.query() != Some("paused");
-    let mut response = match page.last.load_full().map(|it| it.to_html(page.clock.now(), refreshes))
-    {
-        Some(Ok(html)) => Html(html).into_response(),
-        Some(Err(error)) => {
-            tracing::error!(%error, "cannot render the status page");
-            StatusCode::INTERNAL_SERVER_ERROR.into_response()
-        }
-        None => {
-            let wait = [(header::RETRY_AFTER, REFRESH_SECONDS)];
-            (StatusCode::SERVICE_UNAVAILABLE, wait, "The node is asking the others.\n")
-                .into_response()
-        }
-    };
+    let mut response =
+        match page.last.load_full().map(|last| last.to_html(page.clock.now(), refreshes)) {
+            Some(Ok(html)) => Html(html).into_response(),
+            Some(Err(error)) => {
+                tracing::error!(%error, "cannot render the status page");
+                StatusCode::INTERNAL_SERVER_ERROR.into_response()
+            }
+            None => {
+                let wait = [(header::RETRY_AFTER, REFRESH_SECONDS)];
+                (StatusCode::SERVICE_UNAVAILABLE, wait, "The node is asking the others.\n")
+                    .into_response()
+            }
+        };
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_POLICY));

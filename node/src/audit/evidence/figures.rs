@@ -167,7 +167,8 @@ impl Tally {
             if !table.events.contains(&kind) || record.get(table.needs).is_none() {
                 continue;
             }
-            let member = |path: &&str| path.split('/').try_fold(record, |it, name| it.get(name));
+            let member =
+                |path: &&str| path.split('/').try_fold(record, |value, name| value.get(name));
             let cells = table.columns.iter().map(|path| member(path).map(cell).unwrap_or_default());
             let key = std::iter::once(region.to_owned()).chain(cells).collect();
             let row = counts.entry(key).or_insert(Count { count: 0, first: at, last: at });

@@ -92,9 +92,11 @@ impl Evidence {
 
     fn find_overdue_drills(&self, promises: &[Promise]) -> Option<String> {
         let within = self.drills_within?;
-        let is_overdue =
-            |it: &&Promise| it.age_seconds.is_none_or(|age| age > within.seconds().into());
-        let overdue: Vec<&str> = promises.iter().filter(is_overdue).map(|it| it.drill).collect();
+        let is_overdue = |promise: &&Promise| {
+            promise.age_seconds.is_none_or(|age| age > within.seconds().into())
+        };
+        let overdue: Vec<&str> =
+            promises.iter().filter(is_overdue).map(|promise| promise.drill).collect();
         (!overdue.is_empty())
             .then(|| format!("not passed lately: {}. Plan a drill", overdue.join(", ")))
     }

@@ -124,9 +124,9 @@ impl Collector {
         let as_of = to.map_or(now, |to| to.min(now));
         self.drills.sort_by_key(|drill| drill.at);
         let promise = |(drill, promise): (&'static str, &'static str)| {
-            let has_passed = |it: &&Drill| it.drill == drill && it.verdict == DrillVerdict::Pass;
+            let has_passed = |run: &&Drill| run.drill == drill && run.verdict == DrillVerdict::Pass;
             let last = self.drills.iter().rfind(has_passed);
-            let age_seconds = last.map(|it| as_of.seconds().saturating_sub(it.at.seconds()));
+            let age_seconds = last.map(|run| as_of.seconds().saturating_sub(run.at.seconds()));
             Promise { drill, promise, age_seconds, age_days: age_seconds.map(|age| age / DAY) }
         };
         Report {
@@ -158,7 +158,7 @@ impl Traffic {
             let sum = |of: fn(&[u64; 2]) -> u64| {
                 hours
                     .range(start..start + length)
-                    .map(|(_, it)| of(it))
+                    .map(|(_, counts)| of(counts))
                     .fold(0, u64::saturating_add)
             };
             let tokens = sum(|[tokens, _]| *tokens);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     fn table(report: &Value, id: &str) -> Value {
-        report["tables"].as_array().unwrap().iter().find(|it| it["id"] == id).unwrap().clone()
+        report["tables"].as_array().unwrap().iter().find(|table| table["id"] == id).unwrap().clone()
     }
 
     #[test]
@@ -268,7 +268,8 @@ mod tests {
         let report = report(&[(8, drill(Some(60.0))), (2, drill(Some(2.0)))]);
         let verdicts: Vec<_> = report.drills.iter().map(|drill| drill.verdict).collect();
         assert_eq!(verdicts, [DrillVerdict::Pass, DrillVerdict::Fail]);
-        let ages: Vec<_> = report.promises.iter().map(|it| (it.drill, it.age_days)).collect();
+        let ages: Vec<_> =
+            report.promises.iter().map(|promise| (promise.drill, promise.age_days)).collect();
         assert_eq!(ages, [("evacuation", None), ("leader-loss", Some(7)), ("region-loss", None)]);
         assert!(report.to_html().unwrap().contains("7 days before"));
     }

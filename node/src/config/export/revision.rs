@@ -62,7 +62,7 @@ impl Revision {
         let written = write_revision(config, &next, own.as_ref())?;
         // The node learns that the files match, also if they are edited at once.
         let configured = compile_for_node(&self.connection)?;
-        let _plan: Plan = self.connection.plan(source(&self.connection, &configured))?;
+        let _: Plan = self.connection.plan(source(&self.connection, &configured))?;
         output.result(&json!({ "revision": revision, "written": written }), |out| {
             writeln!(out, "wrote revision {revision} to `{}`", written.join("`, `"))
         })

@@ -47,7 +47,8 @@ pub(super) struct Draft<'a> {
 impl Draft<'_> {
     /// Returns the value of `audience`.
     fn audience(&self) -> String {
-        let found = self.sample.and_then(|it| it.audience().or_else(|| Some(it.client()?.1)));
+        let found =
+            self.sample.and_then(|sample| sample.audience().or_else(|| Some(sample.client()?.1)));
         match (found, self.provider.preset) {
             _ if self.token_use == TokenUse::ClientAssertion => {
                 "[\"urn:example:exchange\"]           # only for tokens that a gateway exchanges"
@@ -190,7 +191,7 @@ url = "sqlite:{state}region.db"
 
     /// Returns the claim that names the client, if an access token has no audience of its own.
     pub(super) fn claim_in_place_of_audience(&self) -> Option<&'static str> {
-        let sample = self.sample.filter(|it| it.audience().is_none())?;
+        let sample = self.sample.filter(|sample| sample.audience().is_none())?;
         let is_usual =
             self.token_use != TokenUse::AccessToken || self.provider.preset == Some("cognito");
         sample.client().map(|(claim, _)| claim).filter(|_| !is_usual)
@@ -209,7 +210,9 @@ url = "sqlite:{state}region.db"
     /// pod of Kubernetes has for its API server must not become a credential.
     pub(super) fn foreign_audience(&self) -> Option<&str> {
         let sample = self.sample.filter(|_| self.token_use == TokenUse::ClientAssertion)?;
-        let of_pod = |it: &str| it == sample.issuer || it.contains("kubernetes.default.svc");
+        let of_pod = |audience: &str| {
+            audience == sample.issuer || audience.contains("kubernetes.default.svc")
+        };
         sample.audience().filter(|audience| *audience != ISSUER && !of_pod(audience))
     }
 
@@ -304,11 +307,14 @@ url = "sqlite:{state}region.db"
 
     /// Returns the signature algorithms that the issuer lists or uses, and the region can verify.
     pub(super) fn algorithms(&self) -> Vec<&'static str> {
-        let listed =
-            self.provider.metadata.iter().flat_map(|it| &it.id_token_signing_alg_values_supported);
+        let listed = self
+            .provider
+            .metadata
+            .iter()
+            .flat_map(|metadata| &metadata.id_token_signing_alg_values_supported);
         let listed = listed.filter_map(|name| VerifiableAlgorithm::from_name(name));
         let listed: Vec<_> =
-            listed.chain(self.sample.map(|it| it.token.claimed_algorithm())).collect();
+            listed.chain(self.sample.map(|sample| sample.token.claimed_algorithm())).collect();
         let known = VerifiableAlgorithm::ALL.into_iter().filter(|one| listed.contains(one));
         known.map(VerifiableAlgorithm::as_str).collect()
     }
@@ -351,7 +357,9 @@ url = "sqlite:{state}region.db"
 
     /// Returns the keys of `auth` that select a job, and the mark of a placeholder.
     fn job_selection(&self) -> (String, &'static str) {
-        let Some((sample, subject)) = self.sample.and_then(|it| Some((it, it.text("sub")?))) else {
+        let Some((sample, subject)) =
+            self.sample.and_then(|sample| Some((sample, sample.text("sub")?)))
+        else {
             let example = match self.provider.preset {
                 Some("github-actions") => "repo:octo-org@65/octo-repo@74:ref:refs/heads/main",
                 Some("gitlab-ci") => "project_path:my-group/my-project:ref_type:branch:ref:main",
@@ -382,8 +390,9 @@ url = "sqlite:{state}region.db"
 
     fn parties_part(&self) -> String {
         if self.token_use != TokenUse::ClientAssertion {
-            let client =
-                self.sample.and_then(|it| it.client().map(|(_, id)| id).or_else(|| it.audience()));
+            let client = self
+                .sample
+                .and_then(|sample| sample.client().map(|(_, id)| id).or_else(|| sample.audience()));
             return gateway_part("gateway", &self.secret, client);
         }
         let (selection, mark) = self.job_selection();
@@ -410,8 +419,12 @@ scopes    = []                                   # those of the service that the
     /// Returns the names of claims that are safe to write in a comment.
     fn claims_shown(&self) -> Vec<&str> {
         let plain = |b: u8| b.is_ascii_alphanumeric() || b"_-.:/".contains(&b);
-        let names =
-            self.provider.metadata.iter().flat_map(|it| &it.claims_supported).map(String::as_str);
+        let names = self
+            .provider
+            .metadata
+            .iter()
+            .flat_map(|metadata| &metadata.claims_supported)
+            .map(String::as_str);
         let harmless = |name: &&str| name.len() <= CLAIM_BYTES_MAX && name.bytes().all(plain);
         names.filter(harmless).take(CLAIMS_SHOWN_MAX).collect()
     }

@@ -339,7 +339,7 @@ fn listen_part(issuer: &str) -> String {
     if scheme == "http" {
         let public = authority.parse().unwrap_or(LOOPBACK);
         let [operations, peer] =
-            [1, 2].map(|it| SocketAddr::new(public.ip(), public.port().saturating_add(it)));
+            [1, 2].map(|offset| SocketAddr::new(public.ip(), public.port().saturating_add(offset)));
         return format!(
             r#"
 [listen]                                         # for development on this machine

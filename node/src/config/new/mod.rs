@@ -241,7 +241,7 @@ impl New {
         let is_named = |url: &&str| {
             let same = RemoteUrl::configured(url)
                 .ok()
-                .zip(first.and_then(|it| RemoteUrl::issuer(it).ok()));
+                .zip(first.and_then(|text| RemoteUrl::issuer(text).ok()));
             self.jwks_uri.is_some() || same.is_some_and(|(url, first)| url.has_origin_of(&first))
         };
         if self.bearer_token_file.is_some() && provider.keys.url().filter(is_named).is_none() {
@@ -280,8 +280,8 @@ fn try_out(draft: &mut Draft<'_>, fetcher: Arc<dyn DocumentFetcher>) -> Result<u
     let keys = runtime()?.block_on(trial::fetch_keys(&compiled, issuer, fetcher))?;
     let Some(sample) = draft.sample else { return Ok(keys.keys().len()) };
     let mut outcome = trial::decide(&compiled, (sample, draft.token_use), &keys, draft.now);
-    let is_other_kind = |it: &Result<(), Refusal>| {
-        it.as_ref().is_err_and(|it| it.id == refusal::SUBJECT_TOKEN_KIND)
+    let is_other_kind = |verdict: &Result<(), Refusal>| {
+        verdict.as_ref().is_err_and(|refused| refused.id == refusal::SUBJECT_TOKEN_KIND)
     };
     if is_other_kind(&outcome) && draft.provider.preset.is_some() {
         draft.token_use = TokenUse::IdToken;
@@ -308,7 +308,8 @@ fn try_out(draft: &mut Draft<'_>, fetcher: Arc<dyn DocumentFetcher>) -> Result<u
 /// Returns what an operator must know about the files.
 fn warnings(draft: &Draft<'_>) -> Vec<String> {
     let metadata = draft.provider.metadata.as_ref();
-    let signs = metadata.is_some_and(|it| !it.id_token_signing_alg_values_supported.is_empty());
+    let signs =
+        metadata.is_some_and(|metadata| !metadata.id_token_signing_alg_values_supported.is_empty());
     let unverifiable = (signs && draft.algorithms().is_empty()).then(|| UNVERIFIABLE.to_owned());
     let lifetime = draft.long_lifetime().map(|hours| {
         format!("the token is valid for {hours} hours, so the file raises `lifetime_max`")
@@ -324,7 +325,7 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
              whichever service it was meant for"
         )
     });
-    let bound = draft.sample.filter(|it| it.token.payload().contains_key("cnf")).map(|_| {
+    let bound = draft.sample.filter(|sample| sample.token.payload().contains_key("cnf")).map(|_| {
         "the token is bound (`cnf`): `gateway` must prove that key by DPoP, or that certificate at \
          `listen.mtls`"
             .to_owned()

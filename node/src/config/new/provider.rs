@@ -97,11 +97,12 @@ impl Provider {
         let aliases = metadata.access_token_issuer.iter().filter(|alias| **alias != issuer);
         let aliases: Vec<String> = aliases.cloned().collect();
         // An alias that is an acceptable URL would be asked for metadata of its own.
-        let keys = if place == issuer && aliases.iter().all(|it| RemoteUrl::issuer(it).is_err()) {
-            KeyLocation::Discovery(issuer.clone())
-        } else {
-            KeyLocation::Url(metadata.jwks_uri.to_string())
-        };
+        let keys =
+            if place == issuer && aliases.iter().all(|alias| RemoteUrl::issuer(alias).is_err()) {
+                KeyLocation::Discovery(issuer.clone())
+            } else {
+                KeyLocation::Url(metadata.jwks_uri.to_string())
+            };
         Self { issuer, aliases, keys, preset: product::preset(&metadata), metadata: Some(metadata) }
     }
 }

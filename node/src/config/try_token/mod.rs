@@ -205,7 +205,9 @@ impl Try {
         let via = self.via.iter().map(|id| find_client(policy, id));
         let via = via.collect::<Result<Vec<_>, _>>()?;
         if let Some(asked) = policy.introspected_upstream()
-            && read.as_ref().map_or(true, |jws| jws.issuer().is_some_and(|it| asked.is_named(it)))
+            && read
+                .as_ref()
+                .map_or(true, |jws| jws.issuer().is_some_and(|issuer| asked.is_named(issuer)))
         {
             let text = format_args!(
                 "`{}` requires introspection of each token (`introspection`), which is not possible offline",

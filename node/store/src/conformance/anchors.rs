@@ -98,7 +98,8 @@ pub(super) async fn continuation_log_receives_later_records(fixture: &Fixture) {
     let first = LogId(1);
     let last = LogId(u64::MAX);
     // The unsigned number of a log survives the conversion to a signed column.
-    let rows = logs.into_iter().map(|it| (it.log, it.predecessor, it.edge, it.last_recorded_at));
+    let rows =
+        logs.into_iter().map(|row| (row.log, row.predecessor, row.edge, row.last_recorded_at));
     assert_eq!(
         rows.collect::<Vec<_>>(),
         [(last, Some(first), of(1), at(1_000)), (first, None, of(2), at(1_001))]

@@ -55,8 +55,11 @@ pub(super) async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
 pub(super) async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
     let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
     assert!(store.write_note(note).await.unwrap());
-    let hold =
-        seconds.map(|it| Hold { from: at(it.start), to: Some(at(it.end - 1)), client: None });
+    let hold = seconds.map(|range| Hold {
+        from: at(range.start),
+        to: Some(at(range.end - 1)),
+        client: None,
+    });
     Holds { revision, by_name: hold.map(|hold| ("case".to_owned(), hold)).into_iter().collect() }
 }
 
@@ -97,7 +100,8 @@ pub(super) async fn deleted_records_leave_the_tree_and_the_others(fixture: &Fixt
     assert!(matches!(store.tile(log, 0).await.unwrap().content, TileContent::Root(_)));
 
     let left = read_records(&DatabaseLogs(&*store), log, 0..802).await.unwrap();
-    let left: Vec<_> = left.iter().map(|it| (it.seq, it.recorded_at, it.verify())).collect();
+    let left: Vec<_> =
+        left.iter().map(|stored| (stored.seq, stored.recorded_at, stored.verify())).collect();
     assert_eq!(left, [300, 800, 801].map(|seq| (seq, at(1_000 + seq), Ok(()))));
     let page = store.audit_page(260, 512).await;
     assert_eq!(page, Err(StoreError::Deleted { records: 260..300 }));

@@ -73,8 +73,8 @@ async fn each_value_has_one_winner_among_machines() {
                 let outcomes = append(&**store, batch.collect()).await;
                 assert!(matches!(outcomes[8], AppendOutcome::Replayed { .. }));
                 let saved = keys.iter().zip(outcomes);
-                won.extend(saved.filter_map(|(key, it)| {
-                    matches!(it, AppendOutcome::Saved { .. }).then_some(*key)
+                won.extend(saved.filter_map(|(key, outcome)| {
+                    matches!(outcome, AppendOutcome::Saved { .. }).then_some(*key)
                 }));
             }
             assert_eq!(verify(&**store, None).await.unwrap().head.size, won.len() as u64);

@@ -115,17 +115,17 @@ impl PostgresStore {
 }
 
 fn bind_segments<'q>(call: Call<'q>, segments: &'q [Segment]) -> Call<'q> {
-    call.bind(array(segments, |it| it.row.first_seq))
-        .bind(array(segments, |it| it.row.records))
-        .bind(array(segments, |it| it.row.base.as_deref()))
-        .bind(array(segments, |it| it.row.tip))
-        .bind(array(segments, |it| it.row.newest))
-        .bind(array(segments, |it| it.row.personal_since))
-        .bind(array(segments, |it| it.row.entries.as_slice()))
-        .bind(array(segments, |it| it.row.times.as_slice()))
-        .bind(array(segments, |it| it.row.personal.as_deref()))
-        .bind(array(segments, |it| it.live_until))
-        .bind(array(segments, |it| it.live.as_deref()))
+    call.bind(array(segments, |segment| segment.row.first_seq))
+        .bind(array(segments, |segment| segment.row.records))
+        .bind(array(segments, |segment| segment.row.base.as_deref()))
+        .bind(array(segments, |segment| segment.row.tip))
+        .bind(array(segments, |segment| segment.row.newest))
+        .bind(array(segments, |segment| segment.row.personal_since))
+        .bind(array(segments, |segment| segment.row.entries.as_slice()))
+        .bind(array(segments, |segment| segment.row.times.as_slice()))
+        .bind(array(segments, |segment| segment.row.personal.as_deref()))
+        .bind(array(segments, |segment| segment.live_until))
+        .bind(array(segments, |segment| segment.live.as_deref()))
 }
 
 fn bind_outbox<'q>(call: Call<'q>, rows: &[&'q OutboxRow]) -> Call<'q> {

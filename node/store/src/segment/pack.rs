@@ -132,7 +132,7 @@ fn join_segments(rows: Vec<SegmentColumns>) -> Option<(RecordRow, Vec<StoredReco
         }
         (tip(&tree) == after).then_some(())?;
     }
-    let timed: Vec<_> = records.iter().map(|it| (it.recorded_at, &it.sealed)).collect();
+    let timed: Vec<_> = records.iter().map(|record| (record.recorded_at, &record.sealed)).collect();
     let row = RecordRow::new(&mut base, &timed).ok()?;
     (records.len() as u64 == TILE_WIDTH).then_some((row, records))
 }

@@ -163,7 +163,8 @@ pub(crate) async fn read_tile(
     let base = base.and_then(|base| Frontier::from_bytes(&base).ok());
     let base = base.filter(|base| base.size() == first).ok_or(altered(1))?;
     if entries.is_none() {
-        let records = read_page(backend, of, (first, 256), Parts::Public, |it| it.sealed).await?;
+        let records =
+            read_page(backend, of, (first, 256), Parts::Public, |record| record.sealed).await?;
         return Ok(LogTile::new(base, records));
     }
     let content = decode((column::from_seq(first), 256, 0, entries, times, None, hashes));
@@ -220,7 +221,8 @@ pub(crate) async fn records_between(
         let Some(next) = next.transpose()?.filter(|next| *next >= after) else { break size };
         first = next - next % TILE_WIDTH;
     };
-    let [size, start, end] = [size, start.or(size), end].map(|it| column::to_seq(it.unwrap_or(0)));
+    let [size, start, end] =
+        [size, start.or(size), end].map(|bound| column::to_seq(bound.unwrap_or(0)));
     let size = size?;
     let start = start?;
     let mut end = (end?.max(start) / TILE_WIDTH + 1) * TILE_WIDTH;

@@ -88,8 +88,10 @@ fn latest_event(entries: Blob) -> i64 {
 
 /// Erases the personal parts of the selected records, and returns their number.
 fn erase(content: &mut RowContent, selects: impl Fn(&StoredRecord) -> bool) -> u64 {
-    let selected =
-        content.records.iter_mut().filter(|it| it.sealed.personal.is_some() && selects(it));
+    let selected = content
+        .records
+        .iter_mut()
+        .filter(|record| record.sealed.personal.is_some() && selects(record));
     selected.filter_map(|record| record.sealed.personal.take()).count() as u64
 }
 
@@ -227,8 +229,8 @@ impl<B: Backend> Rewriter<'_, B> {
     async fn erase_unreadable(&self, place: &Place, before: UnixTime) -> Result<bool, StoreError> {
         let holds = &self.rules.holds;
         let held = (!holds.by_name.is_empty()).then(|| column::from_seq(holds.revision));
-        let since =
-            Some(place.newest).filter(|it| held.is_none() && *it >= column::from_time(before));
+        let since = Some(place.newest)
+            .filter(|newest| held.is_none() && *newest >= column::from_time(before));
         let mut columns = vec![("personal_since", Optional(since)), ("held", Optional(held))];
         columns.extend(held.or(since).is_none().then_some(("personal", OptionalBytes(None))));
         self.update(place, columns, Vec::new()).await
@@ -245,17 +247,22 @@ impl<B: Backend> Rewriter<'_, B> {
     ) -> Result<bool, StoreError> {
         let holds = &self.rules.holds;
         let all = records.iter().map(|record| (record.sealed.personal.is_some(), facts(record)));
-        let (free, held): (Vec<_>, Vec<_>) = all.partition(|(_, it)| holds.covering(it).is_none());
+        let (free, held): (Vec<_>, Vec<_>) =
+            all.partition(|(_, facts)| holds.covering(facts).is_none());
         let since = |selects: &dyn Fn(bool, RecordClass) -> bool| {
-            let selected = free.iter().filter(|(is_personal, it)| selects(*is_personal, it.class));
-            Optional(selected.map(|(_, it)| column::from_time(it.at)).min())
+            let selected =
+                free.iter().filter(|(is_personal, facts)| selects(*is_personal, facts.class));
+            Optional(selected.map(|(_, facts)| column::from_time(facts.at)).min())
         };
         let times: Vec<_> = records.iter().map(|record| record.recorded_at).collect();
         let parts: Vec<_> = records.iter().map(|record| record.sealed.personal.as_ref()).collect();
         let mut columns = vec![
             ("held", Optional((!held.is_empty()).then(|| column::from_seq(holds.revision)))),
             ("personal_since", since(&|is_personal, _| is_personal)),
-            ("personal", OptionalBytes(personal_columns(&times, &parts)?.map(|(_, it)| it))),
+            (
+                "personal",
+                OptionalBytes(personal_columns(&times, &parts)?.map(|(_, column)| column)),
+            ),
         ];
         if place.table == Table::Tiles {
             columns.extend([
@@ -292,7 +299,8 @@ impl<B: Backend> Rewriter<'_, B> {
         let holds = vec![Bytes(HOLDS_NOTE.into()), seq(self.rules.holds.revision)];
         let row =
             [log(place.log), Number(place.first_seq), Number(place.tip), Number(place.revision)];
-        let values = holds.iter().cloned().chain(row).chain(columns.into_iter().map(|(_, it)| it));
+        let values =
+            holds.iter().cloned().chain(row).chain(columns.into_iter().map(|(_, value)| value));
         let values: Vec<Value> = values.collect();
         failpoint!("audit-rewrite");
         let is_written = if in_index.is_empty() {

@@ -118,7 +118,8 @@ impl SqliteStore {
         tx: &mut Transaction<'_, Sqlite>,
         batch: &[AppendItem],
     ) -> Result<BTreeSet<[u8; 32]>, StoreError> {
-        let keys: Vec<_> = batch.iter().flat_map(|item| &item.replays).map(|it| it.key).collect();
+        let keys: Vec<_> =
+            batch.iter().flat_map(|item| &item.replays).map(|entry| entry.key).collect();
         let pieces = self.statements.known.pieces(keys.len());
         let mut keys = keys.into_iter();
         let mut known = BTreeSet::new();

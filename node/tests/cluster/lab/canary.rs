@@ -155,7 +155,7 @@ fn unpacked(bytes: &[u8]) -> Vec<Vec<u8>> {
         let packed = &bytes[at..];
         let mut text = Vec::new();
         // A stream that breaks off has a beginning all the same.
-        let _broken = match packed {
+        let _ = match packed {
             [0x1f, 0x8b, 8, ..] => GzDecoder::new(packed).take(UNPACKED_MAX).read_to_end(&mut text),
             [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] => {
                 ZlibDecoder::new(packed).take(UNPACKED_MAX).read_to_end(&mut text)

@@ -95,7 +95,7 @@ impl Lab {
             );
             let said = wait_for("a proposal in the other region", || {
                 Some(self.sites[other].exequatur(&["approve", name, "--yes"]))
-                    .filter(|it| it.code != Some(3))
+                    .filter(|output| output.code != Some(3))
             });
             assert!(
                 said.out.contains(&joins) && said.out.contains(&request.fingerprint),

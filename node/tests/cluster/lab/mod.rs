@@ -220,7 +220,8 @@ impl Lab {
     fn add_site(&mut self, region: usize, store: Option<&str>) -> usize {
         let number = self.sites.len();
         let network = self.network.as_ref();
-        let host = network.map_or_else(|| files::loopback_host(number), |it| it.host(number));
+        let host =
+            network.map_or_else(|| files::loopback_host(number), |network| network.host(number));
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
         if self.plan.tls {

@@ -54,7 +54,8 @@ impl Lab {
         wait_until("the node that is to lead", || {
             let leads = self.status(to).is_some_and(|status| status.leads());
             if !leads {
-                let _early =
+                // The command may come too early. The loop repeats it.
+                let _ =
                     self.sites[to].exequatur(&["node", "drain", "--leadership-only", "--to", &id]);
             }
             leads

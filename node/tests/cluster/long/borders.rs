@@ -312,7 +312,8 @@ fn an_opaque_token_is_not_reported_as_revoked_by_another_region() {
         });
     });
     let subject = world.sign(&world.claims("ada", REGIONS[HOME].name, 60));
-    let issued = world.ask_until(HOME, "/token", &exchange_of(&subject), |it| it.status == 200);
+    let issued =
+        world.ask_until(HOME, "/token", &exchange_of(&subject), |answer| answer.status == 200);
     let token = text(&issued.json, "access_token");
     assert_eq!(
         world.revoke_until_acknowledged(ABROAD, &token).error_id(),

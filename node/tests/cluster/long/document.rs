@@ -48,7 +48,7 @@ impl World {
     /// Returns the error id for a user with this value in the claim, or an empty text.
     fn refusal_of(&self, node: usize, value: &str) -> String {
         let subject = self.sign(&self.claims("ada", value, 60));
-        self.ask_until(node, "/token", &exchange_of(&subject), |it| it.status != 503)
+        self.ask_until(node, "/token", &exchange_of(&subject), |answer| answer.status != 503)
             .error_id()
             .to_owned()
     }

@@ -29,7 +29,8 @@ const HEALTHY: &str = "Every region serves";
 /// Opens a page in Chromium, requires that it has no fault, and returns its text.
 fn look_at(name: &str, url: &str) -> String {
     let paths = env::var_os("PATH").unwrap();
-    let chromium = env::split_paths(&paths).map(|it| it.join("chromium")).find(|it| it.exists());
+    let chromium =
+        env::split_paths(&paths).map(|folder| folder.join("chromium")).find(|path| path.exists());
     let prefix = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("status-{name}"));
     let mut script = programs::javascript("status_page.mjs");
     let seen = programs::run(script.arg(chromium.unwrap()).arg(url).arg(prefix));
@@ -113,7 +114,7 @@ fn thirty_regions() -> Observation {
             region: name(number),
             serves: true,
             stand_ins: vec![name(number + 1)],
-            nodes: own.map(|it| (it.node.to_string(), Some(summary.clone()))).collect(),
+            nodes: own.map(|node| (node.node.to_string(), Some(summary.clone()))).collect(),
             ..RegionOverview::default()
         }
     };
@@ -136,16 +137,16 @@ fn thirty_regions() -> Observation {
 
 fn healthy_ledger(nodes: Vec<NodeStatus>, overview: &Overview) -> ClusterStatus {
     let root = FixedBytes([7; 32]);
-    let log = |it: &NodeStatus| AuditLogStatus {
-        region: it.region.clone(),
-        log: it.node.bits(),
+    let log = |node: &NodeStatus| AuditLogStatus {
+        region: node.region.clone(),
+        log: node.node.bits(),
         anchored: 1_000_000,
         root,
         anchored_at: NOW,
         witnessed: 999_000,
     };
-    let region = |it: &RegionOverview| RegionStatus {
-        region: it.region.clone(),
+    let region = |overview: &RegionOverview| RegionStatus {
+        region: overview.region.clone(),
         serves: true,
         stand_in: None,
     };

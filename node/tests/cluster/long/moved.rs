@@ -17,8 +17,8 @@ fn a_user_with_another_home_region_is_a_new_user_there() {
         [OLD, NEW].map(|node| world.sign(&world.claims("ada", REGIONS[node].name, 60)));
     let refusal = |node, token: &str| {
         let is_final = |id: &str| !["view_stale", "issuer_keys_unavailable"].contains(&id);
-        let answer =
-            world.ask_until(node, "/token", &exchange_of(token), |it| is_final(it.error_id()));
+        let answer = world
+            .ask_until(node, "/token", &exchange_of(token), |answer| is_final(answer.error_id()));
         answer.error_id().to_owned()
     };
     let old = world.exchange_token(OLD, &earlier);

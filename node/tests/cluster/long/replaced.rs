@@ -47,7 +47,7 @@ fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
     let leader = world.lab.leader();
     for machine in [leader].into_iter().chain(world.lab.others(leader)) {
         // The gate of another machine can open a moment before the new one reports that it is ready.
-        let was_ready = [0, 1, 2].map(|it| world.lab.addresses(it).readiness().status == 200);
+        let was_ready = [0, 1, 2].map(|site| world.lab.addresses(site).readiness().status == 200);
         world.lab.kill(machine);
         for other in world.lab.running() {
             let said = world.lab.gate(other);

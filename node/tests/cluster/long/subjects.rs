@@ -61,10 +61,10 @@ impl World {
         let shown: Value =
             serde_json::from_str(&self.lab.sites[node].exequatur(&show).done()).unwrap();
         let records = shown["records"].as_array().unwrap().iter();
-        assert!(records.clone().all(|it| !it["record"].to_string().contains(MARKER)));
+        assert!(records.clone().all(|entry| !entry["record"].to_string().contains(MARKER)));
         records
-            .filter(|it| !it["personal"].is_null())
-            .map(|it| it["personal"].to_string())
+            .filter(|entry| !entry["personal"].is_null())
+            .map(|entry| entry["personal"].to_string())
             .collect()
     }
 

@@ -185,7 +185,8 @@ fn with_a_tiebreaker_the_users_of_the_first_of_two_regions_survive_its_loss() {
 
     // It gives the leadership away.
     wait_until("a tiebreaker that leads", || {
-        let _early = third.site.exequatur(&["node", "drain", "--leadership-only", "--to", &id]);
+        // The command may come too early. The loop repeats it.
+        let _ = third.site.exequatur(&["node", "drain", "--leadership-only", "--to", &id]);
         third.site.status().is_some_and(|status| status.leads())
     });
     third.process.as_mut().unwrap().wait_for_line("leadership moved to a better placed node");
@@ -344,7 +345,8 @@ fn operators_choose_which_of_the_last_two_regions_decides() {
     );
     assert!(said.contains("`exequatur region move-votes --to us-east` in eu-central"), "{said}");
     wait_until("a document with two regions", || {
-        let _early = lab.sites[US].exequatur(&["approve", gone, "--yes"]);
+        // The command may come too early. The loop repeats it.
+        let _ = lab.sites[US].exequatur(&["approve", gone, "--yes"]);
         [EU, US].iter().all(|node| lab.sites[*node].document()["regions"].get(gone).is_none())
     });
 

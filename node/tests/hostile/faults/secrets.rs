@@ -22,7 +22,7 @@ const DELETE_NEWEST: &str = "DELETE FROM sealed_secrets WHERE generation = 2";
 
 pub(super) fn back_up(lab: &Lab) -> [String; 3] {
     let files =
-        ["copy", "first", "second"].map(|it| lab.directory().join(it).display().to_string());
+        ["copy", "first", "second"].map(|name| lab.directory().join(name).display().to_string());
     succeed(lab, &["backup", &files[0], "--shares", &files[1], &files[2]]);
     files
 }
@@ -152,7 +152,7 @@ fn a_backup_of_other_or_fewer_secrets_is_noticed() {
 #[test]
 fn a_node_refuses_another_value_of_a_secret_that_it_has_used() {
     let (mut lab, _) = rotated();
-    let [copy, away] = ["cluster/sealed-secrets", "away"].map(|it| lab.directory().join(it));
+    let [copy, away] = ["cluster/sealed-secrets", "away"].map(|name| lab.directory().join(name));
     // The database loses a generation, and a machine that has never seen it makes another one.
     sql(&lab, &[DELETE_NEWEST]);
     fs::rename(&copy, &away).unwrap();

@@ -64,8 +64,10 @@ fn failure(store: &TransitKeyStore, key: &dyn Signer) -> String {
 fn requests(vault: &Vault, path: &str) -> usize {
     let log = fs::read_to_string(vault.path("audit.log")).unwrap();
     let entries = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let has_path = |it: &Value| it["request"]["path"].as_str().is_some_and(|it| it.contains(path));
-    entries.filter(|it| it["type"] == "request" && has_path(it)).count()
+    let has_path = |entry: &Value| {
+        entry["request"]["path"].as_str().is_some_and(|requested| requested.contains(path))
+    };
+    entries.filter(|entry| entry["type"] == "request" && has_path(entry)).count()
 }
 
 fn audited() -> Vault {
@@ -109,7 +111,7 @@ fn waiting_signatures_of_several_keys_go_in_batches() {
     runtime.block_on(async {
         let mut pending: Vec<_> = calls.map(|(message, key)| key.sign(message)).collect();
         let mut context = Context::from_waker(Waker::noop());
-        assert!(pending.iter_mut().all(|it| it.as_mut().poll(&mut context).is_pending()));
+        assert!(pending.iter_mut().all(|future| future.as_mut().poll(&mut context).is_pending()));
         vault.servers[0].signal(Signal::CONT).unwrap();
         for signature in pending {
             signature.await.unwrap();
@@ -393,7 +395,7 @@ fn the_check_ends_a_key_that_became_exportable() {
         vault.allow(&vault.key_paths("response")[0], attribute);
         let restarted = open(config(&vault)).unwrap();
         assert!(restarted.held(Purpose::Response).unwrap().is_empty());
-        for said in [&store, &restarted].map(|it| it.check().unwrap_err().to_string()) {
+        for said in [&store, &restarted].map(|store| store.check().unwrap_err().to_string()) {
             assert!(said.contains(attribute) && said.contains(key.key_id().as_str()), "{said}");
         }
         assert_eq!(outcome(&*key), Err(SignError::Unusable(Defect::KeyExposed)));

@@ -92,10 +92,11 @@ impl Arguments {
             self.measure_assertions(run, &nodes, &fixture.key_client).await?;
         }
         if self.wants(Rows::Introspection) {
-            let introspect = |client: &SecretClient, it: &str| client.introspect(TARGET.host, it);
+            let introspect =
+                |client: &SecretClient, token: &str| client.introspect(TARGET.host, token);
             measure_tokens(run, &labs, self.traffic("introspection_per_s", ACTIVE), introspect)
                 .await?;
-            let verify = |client: &SecretClient, it: &str| client.verify(&TARGET, it);
+            let verify = |client: &SecretClient, token: &str| client.verify(&TARGET, token);
             // The answer has no body.
             measure_tokens(run, &labs, self.traffic("verify_per_s", ""), verify).await?;
         }

@@ -42,7 +42,8 @@ impl Database {
         let Some(standby) = lock(&self.replication.standby).take() else { return };
         let mut tables = self.tables();
         let ServerIdentity { started, timeline } = tables.server;
-        let server = ServerIdentity { started: started + 1, timeline: timeline.map(|it| it + 1) };
+        let server =
+            ServerIdentity { started: started + 1, timeline: timeline.map(|number| number + 1) };
         *tables = Tables { server, deleted_early: tables.deleted_early, ..standby };
     }
 

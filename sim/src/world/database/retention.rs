@@ -29,8 +29,9 @@ impl RetentionStore for Connection {
         let rules = rules.clone();
         self.change(move |tables| {
             let records = tables.logs.values_mut().flat_map(|log| &mut log.records);
-            let due = records
-                .filter(|it| rules.erases(&RecordFacts::read(&it.sealed.record, it.recorded_at)));
+            let due = records.filter(|stored| {
+                rules.erases(&RecordFacts::read(&stored.sealed.record, stored.recorded_at))
+            });
             Ok(due.filter_map(|record| record.sealed.personal.take()).count() as u64)
         })
     }

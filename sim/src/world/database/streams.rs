@@ -78,9 +78,14 @@ impl StreamStore for Connection {
     ) -> BoxFuture<'_, Result<Range<u64>, StoreError>> {
         self.transact(move |tables| {
             let all = tables.logs.get(&log).map(|log| log.records.as_slice()).unwrap_or_default();
-            let start =
-                all.iter().position(|it| it.recorded_at >= period.start).unwrap_or(all.len());
-            let end = all.iter().rposition(|it| it.recorded_at < period.end).map_or(0, |at| at + 1);
+            let start = all
+                .iter()
+                .position(|stored| stored.recorded_at >= period.start)
+                .unwrap_or(all.len());
+            let end = all
+                .iter()
+                .rposition(|stored| stored.recorded_at < period.end)
+                .map_or(0, |at| at + 1);
             Ok(start as u64..(end.max(start) + 1).min(all.len()) as u64)
         })
     }

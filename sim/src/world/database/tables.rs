@@ -125,9 +125,12 @@ impl Tables {
         }
         let AdmittedBatch { items, replays, taken_back, appended } = admitted;
         self.replays.extend(replays);
-        self.issued.extend(items.iter().filter_map(|it| it.issued).map(|it| (place(&it), it)));
+        self.issued.extend(
+            items.iter().filter_map(|item| item.issued).map(|issued| (place(&issued), issued)),
+        );
         let stored = self.logs.entry(log).or_default();
-        let records = items.iter().filter_map(|it| Some((it.recorded_at, it.record.clone()?)));
+        let records =
+            items.iter().filter_map(|item| Some((item.recorded_at, item.record.clone()?)));
         for (seq, (recorded_at, sealed)) in (stored.edge.size()..).zip(records) {
             stored.records.push(StoredRecord { seq, recorded_at, sealed, tip: None });
         }

@@ -205,7 +205,8 @@ impl Gateway {
                 let token = tokens.get(*token);
                 token.is_some_and(|(text, home)| home == self.region && logs.records(&text) == 0)
             };
-            let all = (0..tokens.count()).filter(|it| doomed.contains(it) || is_unrecorded(it));
+            let all =
+                (0..tokens.count()).filter(|token| doomed.contains(token) || is_unrecorded(token));
             let open: Vec<TokenIndex> = all.filter(|token| !ended.contains(token)).collect();
             if open.is_empty() || elapsed() >= deadline {
                 break open;
@@ -219,7 +220,7 @@ impl Gateway {
             tokio::time::sleep(Duration::from_secs(1)).await;
         };
         let (reused, unrecorded): (Vec<_>, Vec<_>) =
-            open.iter().partition(|it| doomed.contains(it));
+            open.iter().partition(|token| doomed.contains(token));
         if let Some(seen) = one_refresh::check_rest(&reused) {
             trace.violated(&one_refresh::IS, elapsed(), seen);
         }

@@ -91,7 +91,10 @@ pub(crate) fn wire_gossip_answer(answer: GossipAnswer) -> proto::GossipResponse 
         ms_ago: milliseconds(ago),
     });
     let health = health.map(|PeerHealth { capability, confirmed_for }| proto::Health {
-        capability: (0..).zip(CAPABILITIES).find(|(_, it)| *it == capability).map_or(0, |it| it.0),
+        capability: (0..)
+            .zip(CAPABILITIES)
+            .find(|(_, known)| *known == capability)
+            .map_or(0, |pair| pair.0),
         confirmed_for_ms: milliseconds(confirmed_for),
     });
     proto::GossipResponse {

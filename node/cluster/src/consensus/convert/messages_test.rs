@@ -159,22 +159,22 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
         if let Ok(message) = proto::AppendRequest::decode(bytes.as_slice()) {
-            let _read = read_append(&message);
+            let _ = read_append(&message); // Any result will do: the test looks only for panics.
         }
         if let Ok(message) = proto::VoteRequest::decode(bytes.as_slice()) {
-            let _read = read_ballot(&message);
+            let _ = read_ballot(&message);
         }
         if let Ok(message) = proto::TransferLeaderRequest::decode(bytes.as_slice()) {
-            let _read = read_transfer(&message);
+            let _ = read_transfer(&message);
         }
         if let Ok(message) = proto::SnapshotOffer::decode(bytes.as_slice()) {
-            let _read = read_offer(&message);
+            let _ = read_offer(&message);
         }
         if let Ok(message) = proto::ProposeRequest::decode(bytes.as_slice()) {
-            let _read = read_proposals(&message);
+            let _ = read_proposals(&message);
         }
         if let Ok(message) = proto::ProposeResponse::decode(bytes.as_slice()) {
-            let _read = read_forwarded(message, 1);
+            let _ = read_forwarded(message, 1);
         }
     }
 }

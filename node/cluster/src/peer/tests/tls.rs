@@ -30,7 +30,8 @@ async fn plain_text_is_not_answered() {
         let mut stream = TcpStream::connect(serving.address).await.unwrap();
         stream.write_all(text.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
-        let _ended = stream.read_to_end(&mut answer).await;
+        // The server may reset the connection.
+        let _ = stream.read_to_end(&mut answer).await;
         // The server may send a TLS alert, but never HTTP.
         assert!(answer.is_empty() || answer.first() == Some(&0x15), "{answer:?}");
     }

@@ -63,7 +63,7 @@ impl Calls {
             .unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async {
-            let _ended = connection.await;
+            let _ = connection.await; // The requests report a failed connection.
         });
         Self { sender, connection: tasks }
     }

@@ -44,7 +44,7 @@ impl RunningServer {
         let server = Server { service: router, tls, limits, meters: meters.clone() };
         let mut servers = JoinSet::new();
         servers.spawn(server.serve(listener, async {
-            let _sent = stopped.await;
+            let _ = stopped.await; // A dropped sender stops the server too.
         }));
         Self { address, meters, stop: Some(stop), server: servers }
     }

@@ -66,7 +66,7 @@ async fn streams_reset_before_they_are_served_end_the_connection() {
         bytes.extend(frame(RST_STREAM, 0, id, &8_u32.to_be_bytes()));
     }
     // The server may stop reading before the end.
-    let _sent = stream.write_all(&bytes).await;
+    let _ = stream.write_all(&bytes).await;
     assert_eq!(goaway(&mut stream).await, Some(ENHANCE_YOUR_CALM));
     until(|| server.meters.open.get() == 0).await;
 }
@@ -86,7 +86,7 @@ async fn a_header_block_without_end_ends_the_connection() {
         bytes.extend(frame(CONTINUATION, 0, 1, b"\x00\x01x\x01y"));
     }
     // The server may stop reading before the end.
-    let _sent = stream.write_all(&bytes).await;
+    let _ = stream.write_all(&bytes).await;
     assert!(goaway(&mut stream).await.is_some_and(|error| error != 0));
     until(|| server.meters.open.get() == 0).await;
 }
@@ -121,7 +121,7 @@ where
     let io = TokioIo::new(server.connect().await);
     let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
     tasks.spawn(async move {
-        let _ended = connection.await;
+        let _ = connection.await; // The requests report a failed connection.
     });
     sender
 }

@@ -13,7 +13,7 @@ const HEADERS_MAX: usize = 100;
 async fn send(server: &RunningServer, bytes: &[u8]) -> String {
     let mut stream = server.connect().await;
     // The server may close the connection before it has read everything. Only its response matters.
-    let _sent = stream.write_all(bytes).await;
+    let _ = stream.write_all(bytes).await;
     read_to_close(&mut stream).await
 }
 

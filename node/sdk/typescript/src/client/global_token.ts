@@ -66,8 +66,8 @@ export class HomeRegions {
     const services = mayBeService && rule.services && holds(rule.services.when, claims) ? rule.services : undefined;
     const applied: HomeRule = services ?? rule;
     const values = 'from' in applied ? homeValues(claims, applied.from) : [Boolean(services)];
-    const homes = (it: { map: Record<string, string>; missing?: string }) =>
-      new Map<unknown, string | undefined>([...Object.entries(it.map), [undefined, it.missing]]);
+    const homes = (mapping: { map: Record<string, string>; missing?: string }) =>
+      new Map<unknown, string | undefined>([...Object.entries(mapping.map), [undefined, mapping.missing]]);
     const names = values.map((value) => ('from' in applied ? homes(applied).get(value) : applied.fixed));
     const name = new Set(names).size === 1 ? names[0] : undefined;
     if (name === undefined) {

@@ -70,7 +70,7 @@ impl Authorization for ExtAuthz {
         let mut issuers = std::iter::once(&self.0).chain(self.0.stand_ins());
         let issuer = match metadata.get(REGION) {
             None => issuers.next(),
-            Some(name) => issuers.find(|it| name == it.policy().region.as_str()),
+            Some(name) => issuers.find(|issuer| name == issuer.policy().region.as_str()),
         };
         let unknown = "`exequatur-region` names neither this region nor one that it stands in for";
         let issuer = issuer.ok_or_else(|| Status::not_found(unknown))?;

@@ -182,7 +182,8 @@ async fn exchange_if_global(
 fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
     let mut parts = sha256(global_token.as_bytes()).to_vec();
     // The subject is not known yet, so a candidate may apply.
-    let other = call.facade.trial.as_ref().filter(|it| it.share > 0).map(|it| &*it.candidate);
+    let other =
+        call.facade.trial.as_ref().filter(|trial| trial.share > 0).map(|trial| &*trial.candidate);
     let view_age = call.view().age().map(|age| age.as_secs());
     for policy in std::iter::once(call.policy()).chain(other) {
         parts.extend(policy.conditions.situation(call.now, call.network, view_age).bytes());

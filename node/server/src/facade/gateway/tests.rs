@@ -290,7 +290,11 @@ async fn no_forwarded_header_chooses_another_part_of_the_url() {
             .header("x-forwarded-method", "GET")
             .header("x-forwarded-proto", scheme)
             .header("x-forwarded-host", host);
-        ask(&lab, paths.iter().fold(question, |it, path| it.header("x-forwarded-uri", *path))).await
+        ask(
+            &lab,
+            paths.iter().fold(question, |question, path| question.header("x-forwarded-uri", *path)),
+        )
+        .await
     };
     assert_eq!(send("HTTPS", "Shop.example:443", &["/orders/7?next=/a@b"]).await.status, 200);
     let cases: [(&str, &str, &[&str]); 8] = [

@@ -73,7 +73,7 @@ impl Notice<'_> {
         // Save the record first: a repeated token must not cause another proposal.
         let fault = call.shared.audit.record(item.clone()).await.err();
         if let Some(RecordError::Replayed { key }) = fault {
-            if let Some(credential) = self.credential.filter(|it| it.key == key) {
+            if let Some(credential) = self.credential.filter(|credential| credential.key == key) {
                 return Err(credential.refused().into());
             }
             // The provider did not get the first answer, or another region did not get the token.
@@ -185,7 +185,7 @@ impl Notice<'_> {
             }
             Some(fault) => {
                 let sent = outbox.send_unrecorded(draft, item, &call.shared.view_age).await;
-                sent.filter(|it| *it != SendOutcome::Unsaved)
+                sent.filter(|outcome| *outcome != SendOutcome::Unsaved)
                     .ok_or_else(|| audit_refusal(&fault))?
             }
             None => {
@@ -208,7 +208,10 @@ impl Notice<'_> {
     /// Checks that the ledger has the releases. Unlike revocations, they have no effect before.
     fn check_released(&self, call: &Call<'_>) -> Result<(), RequestRefusal> {
         let view = call.shared.revocations.current();
-        let waits = self.revocations.iter().any(|it| it.is_lift() && !view.has_reached(it));
+        let waits = self
+            .revocations
+            .iter()
+            .any(|revocation| revocation.is_lift() && !view.has_reached(revocation));
         if waits { Err(refusal::RELEASE_PENDING.into()) } else { Ok(()) }
     }
 

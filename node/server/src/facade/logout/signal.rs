@@ -53,7 +53,9 @@ async fn accept_for_streams(
         }
     }
     faults.retain(|(_, fault)| accepted.is_empty() || !fault.may_fit_other_stream());
-    if let Some((stream, fault)) = faults.into_iter().min_by_key(|it| it.1.may_fit_other_stream()) {
+    if let Some((stream, fault)) =
+        faults.into_iter().min_by_key(|failure| failure.1.may_fit_other_stream())
+    {
         return Err(report_and_refuse(call, stream, protocol, fault, &jws).into());
     }
     let mut form = vec![(TOKEN, token)];

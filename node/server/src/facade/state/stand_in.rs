@@ -81,7 +81,8 @@ fn interruption(asked: &RequestedGrant<'_>, assertion: Option<&str>) -> Option<I
         RequestedGrant::Refresh(_) => Some(Interruption::StoredLogins),
         // The provider issues identity assertions for the stand-in too.
         RequestedGrant::Redemption(_)
-            if assertion.is_some_and(|it| is_identity_assertion(&UnverifiedJws::parse(it))) =>
+            if assertion
+                .is_some_and(|token| is_identity_assertion(&UnverifiedJws::parse(token))) =>
         {
             None
         }

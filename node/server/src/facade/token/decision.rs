@@ -108,7 +108,7 @@ fn compare_later(
                 let started = facade.shared.clock.monotonic();
                 let client = client.attach(policy);
                 let decided =
-                    client.and_then(|it| decide_by(&facade, policy, &it, &request, facts));
+                    client.and_then(|client| decide_by(&facade, policy, &client, &request, facts));
                 (decided, facade.shared.clock.monotonic().saturating_sub(started))
             };
             let in_force = timed(&facade.policy);

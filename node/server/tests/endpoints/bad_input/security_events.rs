@@ -48,7 +48,7 @@ pub(super) fn dated(lab: &Lab, kind: &str, name: &str, time: u64) -> Jwt {
 
 /// Sends a request again after 503, as a transmitter does.
 pub(super) fn settled(lab: &Lab, request: &OAuthRequest) -> Answer {
-    wait_for("a final answer", || Some(lab.send(request)).filter(|it| it.status != 503))
+    wait_for("a final answer", || Some(lab.send(request)).filter(|answer| answer.status != 503))
 }
 
 fn request(token: &str) -> OAuthRequest {
@@ -140,7 +140,7 @@ fn a_disabled_account_is_blocked_until_it_is_enabled() {
     assert_eq!([earlier.lives(&lab), later.lives(&lab)], [[false; 2], [false, true]]);
     let log = lab.stop();
     let signals: Vec<_> =
-        log.with_event("provider_revoked").iter().map(|it| &it["signal"]).collect();
+        log.with_event("provider_revoked").iter().map(|record| &record["signal"]).collect();
     assert_eq!(signals, ["account-disabled", "account-enabled"]);
 }
 

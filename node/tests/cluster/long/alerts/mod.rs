@@ -401,7 +401,8 @@ impl Drill {
             let leader = sites[HOME].status().and_then(|status| status.leader);
             let leads = leader.as_deref() == Some(id);
             if !leads {
-                let _early =
+                // The command may come too early. The loop repeats it.
+                let _ =
                     sites[FORGETFUL].exequatur(&["node", "drain", "--leadership-only", "--to", id]);
             }
             leads

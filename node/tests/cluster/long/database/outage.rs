@@ -78,7 +78,8 @@ impl BalancedRegion {
         for machine in machines {
             world.lab.status_when(machine, "three voters", |status| status.voters.len() == 3);
         }
-        let nodes = MACHINES.into_iter().zip(machines.map(|it| world.lab.sites[it].public()));
+        let nodes =
+            MACHINES.into_iter().zip(machines.map(|machine| world.lab.sites[machine].public()));
         let (process, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
         Self { _haproxy: process, world, machines, proxy, authority, _certificates: certificates }
     }
@@ -239,7 +240,10 @@ fn machines_serve_reads_without_the_database() {
     let token = region.token(ORDERS);
     let stored = region.token(FILES);
     server.crash().unwrap();
-    region.machines.iter().for_each(|it| region.wait_for_refusal(*it, "audit_unavailable"));
+    region
+        .machines
+        .iter()
+        .for_each(|machine| region.wait_for_refusal(*machine, "audit_unavailable"));
     region.keeps_reading(&token, "audit_log");
     assert_eq!(region.ask("/introspect", &[("token", &stored)]).status, 503);
     assert_eq!(region.ask("/verify", &[("token", &stored), ("resource", FILES)]).status, 503);
@@ -257,7 +261,10 @@ fn machines_serve_reads_with_a_read_only_database() {
     let token = region.token(ORDERS);
     name.move_to(standby.address());
     primary.stop().unwrap();
-    region.machines.iter().for_each(|it| region.wait_for_refusal(*it, "audit_unavailable"));
+    region
+        .machines
+        .iter()
+        .for_each(|machine| region.wait_for_refusal(*machine, "audit_unavailable"));
     region.keeps_reading(&token, "audit_log");
     standby.promote().unwrap();
     region.recovers();
@@ -300,7 +307,10 @@ fn machines_serve_reads_with_halted_audit_logs() {
     hold_replication(&standby, &primary);
     let kept = standby.audit_records().unwrap().len() as u64;
     wait_until("anchors of records that the standby lacks", || {
-        region.machines.iter().for_each(|it| drop(region.exchange_at(region.public(*it), ORDERS)));
+        region
+            .machines
+            .iter()
+            .for_each(|machine| drop(region.exchange_at(region.public(*machine), ORDERS)));
         let site = &region.world.lab.sites[region.machines[0]];
         let status = site.exequatur(&["--output", "json", "status"]).out;
         let status: Value = serde_json::from_str(&status).unwrap_or_default();
@@ -357,7 +367,9 @@ fn a_machine_that_cannot_issue_leaves_rotation_only_while_another_one_can() {
     });
 
     server.crash().unwrap();
-    [first, second].iter().for_each(|it| region.wait_for_refusal(*it, "audit_unavailable"));
+    [first, second]
+        .iter()
+        .for_each(|machine| region.wait_for_refusal(*machine, "audit_unavailable"));
     wait_until("all machines in rotation", || region.is_in_rotation(cut_off));
     server.start().unwrap();
     wait_until("a machine out of rotation", || !region.is_in_rotation(cut_off));
@@ -384,7 +396,8 @@ fn the_only_machine_serves_keys_and_lists_without_the_database() {
     let node = world.lab.addresses(0);
     server.crash().unwrap();
     let readiness = wait_for("an unknown view", || {
-        Some(node.readiness()).filter(|it| it.body.contains("neither issued nor introspected"))
+        Some(node.readiness())
+            .filter(|readiness| readiness.body.contains("neither issued nor introspected"))
     });
     assert_eq!((readiness.status, node.introspect().status), (200, 503), "{readiness:?}");
     assert!(node.get("/jwks").status == 200 && world.listed(0, issued.status).is_some());

@@ -112,8 +112,12 @@ const fn start(url: &str) -> [&str; 15] {
 
 /// Returns whether a criterion of a report was tested and holds.
 fn holds(report: &Value, name: &str) -> bool {
-    let criterion =
-        report["criteria"].as_array().unwrap().iter().find(|it| it["name"] == name).unwrap();
+    let criterion = report["criteria"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|criterion| criterion["name"] == name)
+        .unwrap();
     assert_eq!(criterion["tested"], true, "{report:#}");
     criterion["ok"] == true
 }
@@ -137,7 +141,8 @@ fn require_failover_of(names: &[&'static str]) {
     let gateways: Vec<_> = names.iter().map(|name| scene.gateway(name, Some(STAND_IN))).collect();
     let plain: Vec<_> = names.iter().map(|name| scene.gateway(name, None)).collect();
     let before = scene.token(HOME);
-    let subjects: Vec<_> = gateways.iter().map(|it| it.serves(&before, &scene.service).1).collect();
+    let subjects: Vec<_> =
+        gateways.iter().map(|gateway| gateway.serves(&before, &scene.service).1).collect();
 
     // Until an operator decides, the region may only be slow, and its users' tokens stay in it.
     scene.world.lab.kill(HOME);
@@ -232,7 +237,8 @@ fn no_drill_begins_with_a_probe_that_proves_nothing() {
     ] {
         scene.write_secret(secret);
         let said = wait_for(expected, || {
-            Some(site.exequatur(&start(&url)).refused(2)).filter(|it| it.contains(expected))
+            Some(site.exequatur(&start(&url)).refused(2))
+                .filter(|message| message.contains(expected))
         });
         assert!(said.contains("no drill was started") && !said.contains(secret), "{said}");
     }

@@ -70,7 +70,8 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     figures["loss_outage_s"] = json!(after_loss);
     figures["api_outage_s"] = json!(in_drill.max(after_loss));
     if let Some(file) = env::var_os("EXEQUATUR_FIGURES") {
-        let failures: String = failures.iter().flat_map(|it| ["failed: ", it, "\n"]).collect();
+        let failures: String =
+            failures.iter().flat_map(|failure| ["failed: ", failure, "\n"]).collect();
         fs::write(file, format!("{failures}{figures}\n")).unwrap();
     }
 }

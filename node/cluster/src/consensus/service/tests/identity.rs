@@ -167,7 +167,7 @@ async fn removed_node_is_refused_and_disconnected() {
     let refused = client.append(own_name()).await.unwrap_err();
     let cut = [Code::PermissionDenied, Code::Unavailable, Code::Unknown, Code::Cancelled];
     assert!(cut.contains(&refused.code()), "{refused}");
-    let _refused = requests.send(own_name()).await;
+    let _ = requests.send(own_name()).await; // The stream may be closed already.
     assert!(answers.message().await.is_err());
     // The gate refuses calls until the connection is cut. Afterwards the greeting fails.
     let meters = &federation.members[&leader].serving.meters;

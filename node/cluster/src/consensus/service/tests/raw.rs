@@ -78,7 +78,7 @@ pub(super) async fn post(
         .unwrap();
     let mut tasks = JoinSet::new();
     tasks.spawn(async {
-        let _ended = connection.await;
+        let _ = connection.await; // The requests report a failed connection.
     });
     let mut request = Request::post(format!("http://node{path}"))
         .header("content-type", "application/grpc")

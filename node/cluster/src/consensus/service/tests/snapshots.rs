@@ -126,7 +126,8 @@ impl Call {
 
     async fn send(&self, offset: u64, data: &[u8]) {
         let chunk = SnapshotChunk { offset, data: Bytes::copy_from_slice(data) };
-        let _gone = self.pieces.send(SnapshotPiece { piece: Some(Piece::Chunk(chunk)) }).await;
+        // The receiver may have ended the stream.
+        let _ = self.pieces.send(SnapshotPiece { piece: Some(Piece::Chunk(chunk)) }).await;
     }
 
     async fn received(&mut self) -> u64 {

@@ -43,8 +43,8 @@ async fn ten_thousand_streams_on_one_connection_harm_that_connection_alone() {
         flood.extend(frame(1, 4, 2 * number + 1, &headers()));
     }
     let writing = async {
-        let _cut = write.write_all(&flood).await;
-        let _cut = write.flush().await;
+        let _ = write.write_all(&flood).await; // The server may cut the connection before the end.
+        let _ = write.flush().await;
     };
     let mut answers = 0_u32;
     let mut resets = 0_u32;

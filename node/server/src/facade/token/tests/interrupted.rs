@@ -143,7 +143,7 @@ async fn predicted_interruptions_are_counted_during_a_drill() {
         assert_eq!(counted(&drills), expected);
     }
     // Only other regions receive the requests of this kind.
-    let uncounted = Interruption::ALL.into_iter().filter(|it| !expected.contains_key(it));
+    let uncounted = Interruption::ALL.into_iter().filter(|kind| !expected.contains_key(kind));
     assert!(uncounted.eq([Interruption::ForeignIntrospection]));
     assert!(lab.facade.answer_home(false).clients.is_empty(), "no client waits for the stand-in");
 
