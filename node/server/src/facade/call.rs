@@ -1,4 +1,4 @@
-//! A request on its way through an endpoint, and the records that all endpoints write of it.
+//! The context of one request to an endpoint, and the audit records that all endpoints write.
 
 use std::{
     sync::{
@@ -51,7 +51,8 @@ pub(super) const PROOF_NONCE: HeaderName = HeaderName::from_static("dpop-nonce")
 pub(super) struct Call<'f> {
     /// The state of the region.
     pub(super) facade: &'f Arc<Facade>,
-    /// The part of it that all regions' endpoints share.
+    /// The part of that state which the endpoints for this region's users share with those for the
+    /// users of other regions.
     pub(super) shared: &'f SharedState,
     /// The endpoint that received the request.
     pub(super) endpoint: Endpoint,
@@ -64,6 +65,8 @@ pub(super) struct Call<'f> {
     /// names it.
     pub(super) parent: OnceLock<Arc<RegionalToken>>,
     pub(super) started: Duration,
+    /// True once an audit record has saved the replay entry of the client's assertion. Saving the
+    /// entry again would fail, and the request would be refused as a replay of itself.
     assertion_used: AtomicBool,
 }
 
@@ -89,7 +92,8 @@ impl<'f> Call<'f> {
         }
     }
 
-    /// Records that an audit record of this request has used the client's assertion.
+    /// Notes that an audit record of this request has saved the replay entry of the client's
+    /// assertion.
     pub(super) fn assertion_is_used(&self) {
         self.assertion_used.store(true, Ordering::Relaxed);
     }
@@ -129,8 +133,8 @@ impl<'f> Call<'f> {
         self.facade.memory.refusal_log.add(request, refusal, self.shared.clock.monotonic());
     }
 
-    /// Ensures that a client assertion was not used before. This is for requests that record
-    /// nothing else.
+    /// Saves the replay entry of a client assertion, so that the assertion works only once
+    /// (RFC 7523 section 3). This is for requests that write no other audit record.
     pub(super) async fn save_replay(
         &self,
         client: &AuthenticatedClient<'_>,
@@ -168,7 +172,7 @@ impl<'f> Call<'f> {
         let is_of_others = id.concerns_presented_token() || self.endpoint == Endpoint::Verify;
         // A blocked service continues to ask about each request that it gets.
         let is_blocked = id == refusal::CLIENT_BLOCKED && self.endpoint != Endpoint::Token;
-        // So does a service behind a failover proxy, while a stand-in serves.
+        // A service behind a failover proxy also asks about each request while a stand-in serves.
         let is_sent_on =
             id == refusal::REGION_OUT_OF_SERVICE && self.endpoint == Endpoint::Introspect;
         let is_counted = is_of_others || is_blocked || is_sent_on || id == refusal::OVERLOADED;
@@ -187,6 +191,7 @@ impl<'f> Call<'f> {
         failed
     }
 
+    /// Returns the key under which this client's refusals with this id are counted.
     pub(super) fn counted_refusal(
         &self,
         client: &AuthenticatedClient<'_>,
@@ -206,6 +211,8 @@ impl<'f> Call<'f> {
     ) -> Result<(), RequestRefusal> {
         let SharedState { audit, counted, .. } = self.shared;
         if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
+            // The limit applies only to records. An assertion without a replay entry could be used
+            // again.
             if let Some(replay) = replay {
                 audit.use_up(replay).await.map_err(|e| audit_refusal(&e))?;
             }
@@ -220,6 +227,7 @@ impl<'f> Call<'f> {
         };
         match (audit.record(item).await, kind) {
             (Ok(_), _) => {}
+            // A count in memory can replace the record, but not the replay entry of an assertion.
             (Err(_), Some(kind)) if replay.is_none() => counted.count(kind, self.now),
             (Err(error), _) => return Err(audit_refusal(&error)),
         }

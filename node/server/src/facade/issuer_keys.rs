@@ -35,11 +35,16 @@ pub(super) async fn find_keys(
     presented: &PresentedToken,
     failed: Option<&Arc<JwkSet>>,
 ) -> Result<Option<IssuerKeys>, RequestRefusal> {
+    // `iss` is not verified yet. Only a configured issuer may cause a fetch, or a forged token
+    // could choose the server that the node contacts.
     let trusted = presented.issuer().filter(|issuer| call.policy().upstreams.contains_key(*issuer));
     let Some(issuer) = trusted else { return Ok(None) };
-    // No key verifies a token whose algorithm is not accepted.
+    // No key verifies a token whose algorithm is not accepted, so such a token must not cause a
+    // fetch.
     let may_verify = presented.has_accepted_algorithm(call.policy());
     let (kid, failed) = if may_verify { (presented.kid(), failed) } else { (None, None) };
+    // Clients and other senders have separate pauses between fetches, so that forged tokens cannot
+    // keep a client from getting a provider's new key.
     let sender = if call.endpoint == Endpoint::Logout {
         Sender::Logout
     } else if call.endpoint == Endpoint::Verify {
@@ -60,6 +65,8 @@ pub(super) async fn transmitter_keys(
 ) -> Result<Arc<JwkSet>, RequestRefusal> {
     let name = &stream.transmitter.key_set;
     let algorithms = &stream.upstream.algorithms;
+    // No key verifies a token whose algorithm is not accepted, so such a token must not cause a
+    // fetch.
     let may_verify = algorithms.contains(&jws.claimed_algorithm());
     let kid = jws.kid().filter(|_| may_verify);
     let request = KeyRequest { kid, failed: None, sender: Sender::Logout };

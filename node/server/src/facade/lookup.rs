@@ -35,6 +35,7 @@ pub(super) async fn find(
     }
 }
 
+/// Finds an opaque access token of this issuer, in the cache or in the database.
 pub(super) async fn find_opaque(
     facade: &Facade,
     text: &str,
@@ -44,6 +45,8 @@ pub(super) async fn find_opaque(
     if let Some(known) = facade.tokens.find(&digest) {
         return Ok(Some(known));
     }
+    // Take the generation before the query, so that claims which are erased meanwhile are not
+    // cached.
     let generation = facade.tokens.generation();
     let stored = find_stored(facade, digest, sender).await?;
     // A stand-in stores the tokens of all its issuers in one database.
@@ -63,6 +66,8 @@ pub(super) async fn add_stored_claims(
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let Some(id) = token.stored_id() else { return Ok(Some(token)) };
+    // Take the generation before the query, so that claims which are erased meanwhile are not
+    // cached.
     let generation = facade.tokens.generation();
     let Some(stored) = find_stored(facade, id, LookupSender::Stranger).await? else {
         return Ok(None);
@@ -94,6 +99,7 @@ pub(super) async fn find_subject(
     shared.stored_tokens.find_subject(token, shared.revocations.past(shared.clock.now())).await
 }
 
+/// Returns the decrypted data that the database has under this id.
 pub(super) async fn find_stored(
     facade: &Facade,
     id: [u8; 32],
@@ -132,9 +138,13 @@ fn with_valid_key(facade: &Facade, known: Arc<RegionalToken>) -> Option<Arc<Regi
     facade.issuer.keys().verifying_token(known.key()?).map(|_| known)
 }
 
+/// Verifies a signed token with this region's own keys, and caches it.
 fn verify(facade: &Facade, jws: &UnverifiedJws, digest: &[u8; 32]) -> Option<Arc<RegionalToken>> {
+    // The key is looked up even for a token that this node remembers, because it may have been
+    // revoked since the signature.
     let jwk = facade.issuer.keys().verifying_token(jws.kid()?)?;
     let issuer = &facade.policy.issuer;
+    // A token that this node has signed recently needs no signature verification.
     let token = match facade.issuer.recognise(jws) {
         Some(genuine) => RegionalToken::from_genuine(genuine, issuer)?,
         None => RegionalToken::verify(jws, &JwkSet::from_keys([jwk]), issuer)?,

@@ -55,6 +55,7 @@ impl Neighbours {
         let Some((name, _)) = known.find(|(_, number)| **number == from) else {
             return Err(local_error("this region does not know the region that asks"));
         };
+        // Another node of this region asks only whether the drill runs on this one.
         if *name == facade.policy().region {
             let runs = self.drills.is_region_lost().then(StandInAnswer::default);
             return runs.ok_or_else(|| local_error("this node runs no drill of its region"));
@@ -70,6 +71,7 @@ impl Neighbours {
                 is_lost: (self.is_lost)(from),
                 ..home.answer_home(question.begins)
             }),
+            // Any region may ask for a signature, also one for which this region is no stand-in.
             None if statement.is_some() => {
                 Ok(StandInAnswer { statement, ..StandInAnswer::default() })
             }
@@ -89,6 +91,7 @@ impl Neighbours {
         let facade = self.facade.load();
         let SharedState { audit, clock, .. } = &facade.shared;
         let halted = || local_error("the audit log of the region that was asked is halted");
+        // A halted writer cannot vouch for its tree head, which the statement would contain.
         if audit.halted().is_some() {
             return Err(halted());
         }

@@ -55,8 +55,11 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
     let started = facade.shared.clock.monotonic();
     let (parts, body) = request.into_parts();
     let body = read_body(body).await;
+    // After a pause of the machine, the requests that have waited in the sockets must not be
+    // decided before the node has read the revocations that it missed.
     facade.shared.view_age.catch_up().await;
-    // The request takes its state here, once: after a pause, it may be a later one than that of its routes.
+    // The request selects its state here, once. After a pause, a later revision may be in force
+    // than the one whose router has received the request.
     let latest = facade.memory.latest();
     let facade = latest.as_ref().unwrap_or(facade);
     let call = Call::begin(facade, endpoint, started, &parts);
@@ -72,6 +75,7 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
             if let Some(fault) = fault {
                 facade.memory.outages.refused(refusal.id, &fault, &*facade.shared.clock);
             }
+            // Gateways and transmitters expect other statuses and members than OAuth clients do.
             let render = if endpoint == Endpoint::Verify {
                 render_denial
             } else if endpoint == Endpoint::SecurityEvents {
@@ -96,6 +100,7 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
     facade.memory.refusal_log.report(now);
     let took = now.saturating_sub(call.started);
     let requests = &facade.shared.metrics.requests;
+    // The refusals of a drill have a metric of their own, so that they do not look like an outage.
     match refused
         .filter(|id| facade.issuance_gate.is_refused_by_drill(*id, facade.policy.region_number))
     {
@@ -114,7 +119,8 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
     response
 }
 
-/// Returns the body of a request whose URL has no parameters.
+/// Returns the body of a request whose URL has no parameters. A query is refused and not ignored,
+/// because URLs end up in logs, and so must not carry credentials (RFC 6749 section 2.3.1).
 fn whole_body(parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Bytes, RequestRefusal> {
     if parts.uri.query().is_some() {
         return Err(refusal::PARAMETER_IN_QUERY.into());
@@ -132,6 +138,7 @@ fn received_body(body: Result<Bytes, BodyError>) -> Result<Bytes, RequestRefusal
 }
 
 impl<'f> Call<'f> {
+    /// Runs the common steps, and then the endpoint.
     async fn run(
         &self,
         parts: &Parts,
@@ -155,12 +162,15 @@ impl<'f> Call<'f> {
             return Box::pin(logout::answer(self, parts, &body)).await.map_err(counted);
         }
         let form = self.form(parts, body).map_err(counted)?;
-        // Tokens can be ended under any revision.
+        // A node that lacks the revision in force may know a client that was removed, so it grants
+        // nothing. It still revokes, because that only takes access away.
         if self.endpoint != Endpoint::Revoke {
             self.facade.check_revision().map_err(|id| counted(id.into()))?;
         }
         let client = self.admit(parts, &form).await.map_err(counted)?;
         spans::note_authenticated();
+        // The rate is checked after the authentication, so that a party that knows only a client's
+        // id cannot use up its rate.
         if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {
             let refused = RequestRefusal::after(refusal::RATE_LIMITED, wait);
             self.shared.counted.count(self.counted_refusal(&client, refused.refusal.id), self.now);
@@ -200,8 +210,8 @@ impl<'f> Call<'f> {
         }
     }
 
-    /// Notes which client or gateway a silent drill refuses, so that its report shows whether that one
-    /// finds the stand-in.
+    /// Counts the client or gateway that a silent drill refuses, so that the drill's report shows
+    /// whether it finds the stand-in.
     async fn count_in_silence(
         &self,
         parts: &Parts,
@@ -244,6 +254,8 @@ impl<'f> Call<'f> {
                 || gateway::is_asked_by_path(parts))
     }
 
+    /// Authenticates the client of a request. This function collects the credentials and the
+    /// published keys, and `authenticate` decides.
     async fn admit(
         &self,
         parts: &Parts,
@@ -254,6 +266,8 @@ impl<'f> Call<'f> {
         } else {
             credentials::collect(&parts.headers, form)?
         };
+        // A TLS certificate identifies the client only if the request has no other credentials. A
+        // client may also present one just to get a certificate-bound token (RFC 8705 section 3).
         if matches!(credentials, ClientCredentials::Absent) {
             credentials = self.certificate(parts, form)?;
         }
@@ -275,11 +289,14 @@ impl<'f> Call<'f> {
             | ClientCredentials::Several => {}
         }
         let mut client = authenticate(self.policy(), &credentials, self.now);
+        // The client or its provider may have rotated its keys since the last fetch.
         if client.is_err() && self.renew_published_keys(&mut credentials).await? {
             client = authenticate(self.policy(), &credentials, self.now);
         }
         let client = client.map_err(|refusal| self.unauthenticated(&credentials, refusal))?;
         if let ClientCredentials::Secret { secret, .. } = &credentials {
+            // Only a successful use counts, so that operators can see when an old secret is no
+            // longer needed.
             self.shared.secret_uses.note(client.client(), secret, self.now);
         }
         Ok(client)
@@ -330,6 +347,8 @@ impl<'f> Call<'f> {
             KeySource::Client(url) => (&facade.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
             KeySource::Provider(iss) => (&facade.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),
         };
+        // The sender has not authenticated yet, so it shares the pause between fetches with all
+        // other strangers.
         let request = KeyRequest { kid: claimed.kid.as_deref(), failed, sender: Sender::Stranger };
         match issuers.keys_for(address, &request).await {
             Ok(keys) => Ok(Some(keys)),

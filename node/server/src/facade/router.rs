@@ -43,7 +43,8 @@ pub(crate) struct ActiveFacade(Arc<ArcSwap<States>>);
 
 struct States {
     present: (Arc<Facade>, Router),
-    /// The state under the federation's next policy, which serves from the activation of that on.
+    /// The state under the federation's next policy. It serves requests as soon as the ledger has
+    /// activated that policy.
     next: Option<(Digest, (Arc<Facade>, Router))>,
 }
 
@@ -78,7 +79,7 @@ impl ActiveFacade {
         Arc::new(move || active.load().select().1.clone())
     }
 
-    /// Returns a router with only the JWK sets, for the listener with health and metrics.
+    /// Returns a router with only the JWK sets, for the listener with health checks and metrics.
     pub(crate) fn keys_router(&self) -> Router {
         let keys = |set: KeySet| {
             move |State(active): State<Self>| async move { jwk_set(&active.load(), set) }
@@ -169,6 +170,7 @@ pub fn stack_refusal_response(
         }
     };
     let shared = &facade.shared;
+    // Any party can cause these refusals, so they are counted and cause no record each.
     shared.counted.count(CounterKey::Stranger(refusal.id.as_str()), shared.clock.now());
     shared.metrics.requests.unanswered(refusal.id);
     let id = id.map(RequestId::to_string).unwrap_or_default();
@@ -248,6 +250,8 @@ impl Host {
     }
 }
 
+/// Returns the hosts of the other regions. A host that this region shares with another one is left
+/// out, because `check_host` would refuse this region's own requests.
 fn foreign_hosts(facade: &Facade) -> Arc<[Host]> {
     let own = Host::from_issuer(&facade.policy.issuer);
     let is_own = |host: &Host| own.as_ref().is_some_and(|own| own.is(&host.authority));

@@ -65,6 +65,8 @@ impl Authorization for ExtAuthz {
     ) -> Result<Response<wire::CheckResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let mut question = question(message.attributes.unwrap_or_default());
+        // The extensions have the request id, and the address and certificates by which the gateway
+        // may authenticate.
         question.extensions_mut().extend(extensions);
         let metadata = metadata.into_headers();
         let mut issuers = std::iter::once(&self.0).chain(self.0.stand_ins());
@@ -114,6 +116,8 @@ fn question(attributes: wire::Attributes) -> HttpRequest {
         }
     }
     let raw = http.header_map.unwrap_or_default().headers;
+    // Only the token and its proof are copied. The gateway's caller chooses these headers, so any
+    // other one could pose as the credentials of the gateway.
     for name in [AUTHORIZATION, PROOF] {
         for value in header_values(&http.headers, &raw, &name) {
             headers.append(&name, value);
@@ -139,6 +143,8 @@ fn header_values(
         .collect()
 }
 
+/// Converts the response of `/verify` into Envoy's message. A refusal is a successful gRPC call
+/// too, so that Envoy passes its status and its challenge on to the client.
 async fn reply(answer: HttpResponse) -> wire::CheckResponse {
     let (parts, body) = answer.into_parts();
     if parts.status == StatusCode::OK {
@@ -164,7 +170,8 @@ fn response(code: Code, outcome: Outcome) -> wire::CheckResponse {
     }
 }
 
-/// Returns some headers in Envoy's form.
+/// Returns the wanted headers in Envoy's form. Each one replaces a header of the same name, so a
+/// client cannot forge the headers that the service trusts.
 fn options(
     headers: &HeaderMap,
     is_wanted: impl Fn(&HeaderName) -> bool,

@@ -54,7 +54,7 @@ const SCOPE: HeaderName = HeaderName::from_static("exequatur-scope");
 const ROLES: HeaderName = HeaderName::from_static("exequatur-roles");
 const CLAIMS: HeaderName = HeaderName::from_static("exequatur-claims");
 
-/// The value of a header that has nothing to say. Several gateways ignore an empty header, and the
+/// The value of a header in place of an empty one. Several gateways ignore an empty header, and the
 /// service would then get the one that the client has sent.
 const NOTHING: &str = "\"\"";
 
@@ -78,6 +78,7 @@ struct TokenVerdict {
     headers: HeaderMap,
 }
 
+/// Decides whether a gateway may pass a request on, and returns the headers for the service.
 pub(super) async fn answer(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -89,6 +90,7 @@ pub(super) async fn answer(
         request::requirements(client, parts, form, is_form)?;
     let conditions = GatewayConditions::new(call.policy(), client, &resource, scopes, roles)?;
     let sent = if is_form { in_form(parts, form)? } else { in_header(parts)? };
+    // A swapped token is a bearer token, so a request that proves a key is never swapped.
     let judged = if swap && !sent.is_dpop {
         exchange_if_global(call, client, &conditions, &sent).await?
     } else {
@@ -104,12 +106,14 @@ pub(super) async fn answer(
 /// Reads the token from the header `Authorization`. Another scheme is for the service.
 fn in_header(parts: &Parts) -> Result<SentToken<'_>, Refusal> {
     let mut values = parts.headers.get_all(AUTHORIZATION).iter();
+    // With several headers, the service could read another token than the one that was checked.
     let (value, None) = (values.next().ok_or(refusal::ACCESS_TOKEN_MISSING)?, values.next()) else {
         let text = "the request has several `Authorization` headers";
         return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
     };
     let text = value.to_str().map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))?;
     let (scheme, text) = text.split_once(' ').ok_or(refusal::ACCESS_TOKEN_MISSING)?;
+    // The name of a scheme is case-insensitive (RFC 9110 section 11.1).
     let is_dpop = scheme.eq_ignore_ascii_case("dpop");
     if !is_dpop && !scheme.eq_ignore_ascii_case("bearer") {
         return Err(refusal::ACCESS_TOKEN_MISSING.into());
@@ -130,6 +134,7 @@ fn authorization(scheme: &str, token: &str) -> Result<HeaderValue, Refusal> {
     value.map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))
 }
 
+/// Judges a token that is not exchanged, and prepares the headers for the service.
 fn judge(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -137,6 +142,8 @@ fn judge(
     found: &TokenLookup,
 ) -> Result<TokenVerdict, RequestRefusal> {
     if found.token().is_none() {
+        // A stand-in and its home region each know only their own tokens. If the other one may be
+        // serving, status 503 lets the gateway ask there.
         check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
     }
     let (token, as_of) = found.judge(call, client, sent.text)?;
@@ -156,9 +163,13 @@ async fn exchange_if_global(
         return Ok(judged);
     }
     let found = TokenLookup::find(call.facade, sent.text).await?;
+    // A token that claims to be from a region is judged as such, even if it is invalid. Only the
+    // tokens of providers are exchanged.
     if found.token().is_some() || claims_regional_issuer(call.policy(), sent.text) {
         return judge(call, client, sent, &found);
     }
+    // Simultaneous requests with the same token take turns, so that they cause one exchange, one
+    // audit record and one signature.
     let turn = call.facade.swapped.turn(key).ok_or(refusal::OVERLOADED)?;
     let mut refused = turn.begin().await;
     if let Some(refused) = &*refused {
@@ -170,7 +181,8 @@ async fn exchange_if_global(
     }
     let outcome = Box::pin(exchange(call, client, conditions, key, sent.text)).await;
     turn.end();
-    // A fault of this request alone does not concern the others.
+    // The requests that wait share a refusal of the token. They do not share a fault of this
+    // request alone.
     let shared = outcome.as_ref().err();
     *refused =
         shared.filter(|r| Denial::from_refusal(r.refusal.id) != Denial::Misconfigured).cloned();
@@ -191,7 +203,8 @@ fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
     sha256(&parts)
 }
 
-/// Returns a cached token, unless it has ended in the meantime.
+/// Returns the verdict on a cached token, unless that token has expired or was revoked. The caller
+/// then exchanges the global token again, so the policy and the revocations decide anew.
 fn cached_verdict(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -203,6 +216,7 @@ fn cached_verdict(
     Ok(token.is_active().then(|| TokenVerdict { token, as_of, headers: known.headers.clone() }))
 }
 
+/// Exchanges a global token in the gateway's name, and caches the result if it is active.
 async fn exchange(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -218,6 +232,8 @@ async fn exchange(
         ("resource", conditions.resource()),
         ("scope", scope.as_str()),
     ]);
+    // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
+    // erased claims must not enter it again.
     let generation = call.facade.swapped.generation();
     let issued = exchange_for_gateway(call, client, &form).await?;
     let text = issued.token.as_str();
@@ -236,6 +252,7 @@ async fn exchange(
     Ok(TokenVerdict { token, as_of, headers })
 }
 
+/// Checks the gateway's requirements and, for a token that is bound to a key, the DPoP proof.
 fn check(
     call: &Call<'_>,
     conditions: &GatewayConditions<'_>,
@@ -248,7 +265,8 @@ fn check(
         return Ok(());
     }
     let forwarded = |name: HeaderName| {
-        // The gateway may have added its value to one of its caller.
+        // The gateway may have appended its own value to one that its caller has sent. The caller
+        // could then choose the method and the URL that the proof is compared with.
         if headers.get_all(&name).iter().nth(1).is_some() {
             let text = format!("the request has several `{name}` headers");
             return Err(refusal::PROOF_INVALID.because(text));
@@ -257,6 +275,8 @@ fn check(
         value.ok_or_else(|| missing_header(name.as_str()))
     };
     let [scheme, host, path] = [FORWARDED_PROTO, FORWARDED_HOST, FORWARDED_URI].map(forwarded);
+    // The proof is for the request to the service, not for this one, and names the token by its
+    // hash (RFC 9449 section 4.3).
     let digest = sha256(sent.text.as_bytes());
     let request = ProofRequest {
         method: forwarded(FORWARDED_METHOD)?,
@@ -266,6 +286,8 @@ fn check(
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
     if let Some(proof) = conditions.check(token, &presented)? {
+        // The proof is remembered only after all checks, so that invalid requests take no room in
+        // the table.
         call.facade.memory.proofs.use_up(&proof, token.text("sub"), call.now)?;
     }
     Ok(())

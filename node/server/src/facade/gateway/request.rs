@@ -40,13 +40,13 @@ const OF_FORM: [&str; 10] = [
     "client_assertion_type",
 ];
 
-/// The extension of a request whose question is not in a query or a form. The pipeline reports a
-/// fault in it, as it does for those.
+/// The request extension with the parameters that a gateway has put into the path. It keeps a parse
+/// error too, so that the pipeline reports that error like one in a query or a form.
 #[derive(Clone)]
 pub(super) struct AskedByPath(pub(super) Result<PathQuestion, Refusal>);
 
-/// Reads the question of a request below `/verify/`, and removes the URL. Its rest is the path and
-/// the query of the gateway's caller, which no later step may read or log.
+/// Parses the parameters in a path below `/verify/`, and removes the URL. The rest of the URL is
+/// the path and the query of the gateway's caller, which no later step may read or log.
 pub(in crate::facade) fn read_path(issuer_path: &str, mut request: Request) -> Request {
     let uri = std::mem::replace(request.uri_mut(), Uri::from_static("/verify"));
     let target = uri.path_and_query().map_or("", PathAndQuery::as_str);
@@ -64,7 +64,8 @@ fn path_question(parts: &Parts) -> Result<Option<&PathQuestion>, Refusal> {
     asked.map(|asked| asked.0.as_ref().map_err(Refusal::clone)).transpose()
 }
 
-/// Returns the parameters of a question by URL. Of one in the path, that is only `client_id`.
+/// Returns the parameters of a request without a form. If the path has the parameters, the result
+/// contains only `client_id`.
 pub(in crate::facade) fn url_parameters(parts: &Parts) -> Result<Form, Refusal> {
     match path_question(parts)? {
         Some(question) => {
@@ -74,7 +75,8 @@ pub(in crate::facade) fn url_parameters(parts: &Parts) -> Result<Form, Refusal> 
     }
 }
 
-/// Returns the credentials of a gateway that asks by URL. They are never absent.
+/// Returns the credentials of a gateway whose parameters are in the URL. The result is never
+/// `ClientCredentials::Absent`.
 pub(in crate::facade) fn credentials(
     call: &Call<'_>,
     parts: &Parts,
@@ -111,6 +113,8 @@ pub(super) fn requirements(
         return question.requirements(gateway, &values(&parts.headers, &FORWARDED_HOST));
     }
     let is_known = if is_form { form.has_only(&OF_FORM) } else { form.has_only(&OF_URL) };
+    // An unknown or empty parameter is refused, because a misspelt `scope` or `role` would
+    // otherwise turn that requirement off.
     if !is_known {
         return Err(refusal::PARAMETER_NOT_ACCEPTED.into());
     }

@@ -84,18 +84,21 @@ pub(super) fn resource_in_url(uri: &Uri) -> Option<String> {
     query.has_only(&["resource"]).then(|| resource.to_owned())
 }
 
-/// What a text is that should be a token.
+/// The result of looking up the text of a token.
 pub(super) struct TokenLookup {
     /// The token with all of its claims, if it is a valid one of this region.
     token: Option<Arc<RegionalToken>>,
-    /// The parsed text, if it is not. It may be a token of another region.
+    /// The parsed text, if it is no valid token of this region. It may be a token of another
+    /// region.
     read: Option<UnverifiedJws>,
 }
 
 impl TokenLookup {
-    /// Looks a text up.
+    /// Finds the token with this text, and loads its stored claims.
     pub(super) async fn find(facade: &Facade, text: &str) -> Result<Self, RequestRefusal> {
         let (found, read) = if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
+            // A service passes on whatever its callers send, so this lookup must not share the
+            // queue of clients.
             (find_opaque(facade, text, LookupSender::Stranger).await?, None)
         } else {
             find_signed(facade, text)
@@ -130,6 +133,7 @@ impl TokenLookup {
         text: &str,
     ) -> Result<(Introspection, UnixTime), RequestRefusal> {
         let shared = call.shared;
+        let policy = call.policy();
         // INVARIANT: read the age of the view before the view itself. In the reverse order, the
         // response could lack a revocation that its `as_of` time claims to include.
         let view = call.view();
@@ -137,15 +141,13 @@ impl TokenLookup {
         let as_of = view.as_of().ok_or(refusal::VIEW_STALE)?;
         // Only a token of another region needs the ledger's keys. The endpoints that serve another
         // region's users do not have them.
-        let judges_others = call.policy().home_elsewhere().is_none();
-        let is_own = |read: &UnverifiedJws| read.issuer() == Some(call.policy().issuer.as_str());
+        let judges_others = policy.home_elsewhere().is_none();
+        let is_own = |read: &UnverifiedJws| read.issuer() == Some(policy.issuer.as_str());
         let read = self.read.as_ref().filter(|read| judges_others && !is_own(read));
-        let ledger = shared.revocations.ledger().load();
-        let foreign =
-            read.map(|read| find_foreign(call, text, read, &ledger.ledger)).transpose()?;
+        let ledger_view = shared.revocations.ledger().load();
+        let ledger = &ledger_view.ledger;
+        let foreign = read.map(|read| find_foreign(call, text, read, ledger)).transpose()?;
         let revocations = shared.revocations.current();
-        let policy = call.policy();
-        let ledger = &ledger.ledger;
         let answer = match (self.token.as_deref(), foreign) {
             (token @ Some(_), _) => introspect(policy, client, token, &revocations, call.now),
             (None, Some(Ok(foreign))) => {
@@ -202,6 +204,7 @@ fn find_foreign(
                 token
             }
             Err(ForeignTokenError::NoToken(cause)) => return Ok(Err(cause)),
+            // This node's ledger may not have a new key yet, so "inactive" could be wrong.
             Err(ForeignTokenError::KeyUnknown) => return Err(refusal::REGION_KEY_UNKNOWN.into()),
         },
     };
@@ -209,6 +212,8 @@ fn find_foreign(
     Ok(Ok(found))
 }
 
+/// Returns whether the `Accept` header asks for a signed response (RFC 9701 section 4). A wildcard
+/// does not count, because most HTTP clients send `*/*` by default.
 fn wants_signed(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let mut ranges = accepted.flat_map(|list| list.split(','));

@@ -39,8 +39,9 @@ pub(crate) async fn lists(
     Ok(Answer::Json(body.map_err(internal_fault("encode the answer"))?))
 }
 
-/// Opens the feed of revocations for a client that represents a resource. If the client is blocked or
-/// removed later, the feed ends in place of its next piece.
+/// Opens the feed of revocations for a client that represents a resource. A feed lasts up to an
+/// hour, so the client is checked again before each chunk: if it was blocked or removed, the feed
+/// ends.
 pub(crate) async fn feed(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -63,6 +64,7 @@ pub(crate) async fn feed(
     let number = client.client().id.number();
     let memory = Arc::clone(&call.facade.memory);
     let is_allowed = move || {
+        // The request's own policy never changes. Only the latest revision shows a removal.
         memory.latest().is_none_or(|latest| latest.policy.client_numbers.contains(&number))
             && view.current().check_not_blocked(region, number, clock.now()).is_ok()
     };

@@ -1,5 +1,5 @@
-//! Asks the provider's user API before a refresh. Its word that a user has left takes the same way as a
-//! logout.
+//! Asks the provider's user API before a refresh. If the account is disabled or deleted, the user's
+//! logins are revoked in the same way as after a logout.
 
 use exequatur_core::refusal;
 use exequatur_exchange::{
@@ -47,7 +47,8 @@ pub(in crate::facade) async fn check_account(
     };
     // Leavers are rare, and the future of every token request would need room for this one.
     match Box::pin(notice.carry_out(call, || {})).await {
-        // The client asks only for a token, and the refusal is in force here.
+        // Other regions need not have the revocation yet: the client asks only for a token, and
+        // this region already refuses that.
         Err(refused) if refused.refusal.id != refusal::REVOCATION_PENDING => Err(refused),
         Ok(()) | Err(_) => Ok(facts),
     }

@@ -1,6 +1,6 @@
-//! The endpoints at which a provider speaks of its users: `/logout`, `/events` and
-//! `/global-token-revocation`. Each reads its format into a [`notice::Notice`], which takes the one
-//! way to the audit log, the ledger and other regions.
+//! The endpoints at which a provider reports logouts and changes of accounts: `/logout`, `/events`
+//! and `/global-token-revocation`. Each one translates its format into a [`notice::Notice`], so
+//! that all share one path to the audit log, the ledger and other regions.
 //!
 //! These requests are authenticated only by the provider's signature, so a region can forward them.
 //! It sends all of them as a form to `/logout` of the other region.
@@ -24,11 +24,12 @@ use super::{
     state::forwarded_logouts::FORWARDED,
 };
 
-/// Answers with success once the provider's word holds in every region, and regions to which the
-/// request is forwarded have accepted it. After a 503, it may be in force all the same.
+/// Answers with success once the revocations are in force in every region, and the regions to which
+/// the request is forwarded have accepted it. After status 503, they may be in force all the same.
 ///
-/// A provider does not know of a failover, so its word also applies to the users of the regions whose
-/// stand-in this one is, each by its own policy, and whether they are in service or not.
+/// A provider does not know of a failover. So its request also applies to the users of the regions
+/// for which this one is the stand-in, under each region's own policy, whether or not that region
+/// is in service.
 pub(super) async fn answer(
     call: &Call<'_>,
     parts: &Parts,
@@ -54,6 +55,8 @@ fn conclude(own: Outcome, for_homes: Vec<Outcome>, copies: Result<(), RequestRef
 /// Adds the outcome for the users of another region. A token need not be meant for all regions, so one
 /// that is accepted for any of them is a success, unless the provider must send it again.
 fn combine(so_far: Outcome, for_home: Outcome) -> Outcome {
+    // The lowest rank wins. A temporary failure outranks a success, because only then can the
+    // provider learn that some users were not logged out.
     let rank = |outcome: &Outcome| match outcome.as_ref().map_err(|refused| refused.refusal.id) {
         // The home region has the duty, and answers.
         Err(id) if id == refusal::STAND_IN_NOT_ASKED => 3,
@@ -74,6 +77,7 @@ async fn answer_for(
         // Okta's SDK for Python 3.4.6 sends a JSON string, so the media type is not checked.
         let token = text.trim().trim_matches('"');
         signal::accept(call, Protocol::SecurityEvent, token, false).await?;
+        // RFC 8935 section 2.2 requires status 202.
         return Ok(Answer::Status(StatusCode::ACCEPTED));
     }
     if call.endpoint == Endpoint::GlobalRevocation {
@@ -82,6 +86,8 @@ async fn answer_for(
         return Ok(Answer::Status(StatusCode::NO_CONTENT));
     }
     let form = Form::parse(headers, body)?;
+    // A request that another region has forwarded is not forwarded again, so regions that forward
+    // to each other form no loop.
     let is_forwarded = form.optional(FORWARDED)?.is_some();
     match form.optional(signal::TOKEN)?.filter(|_| is_forwarded) {
         Some(token) => {

@@ -1,4 +1,5 @@
-//! The way from what a provider says to the audit log, the ledger and other regions.
+//! Takes a provider's verified logout or security event to the audit log, the ledger and other
+//! regions.
 
 use std::time::Duration;
 
@@ -38,20 +39,23 @@ pub(super) struct Notice<'a> {
     /// The kind of target, and the type of the security event, for the audit record.
     pub(super) kind: &'static str,
     pub(super) signal: Option<&'static str>,
-    /// What ends, and the revocations that carry it out.
+    /// The sessions or users that are logged out, and the revocations for them.
     pub(super) targets: Vec<RevocationTarget<'a>>,
     pub(super) revocations: Vec<Revoke>,
-    /// The entry by which a repetition is recognised, and acknowledged.
+    /// The replay entry of the token. A token that is sent again is acknowledged, and causes no
+    /// second revocation.
     pub(super) replay: Replay,
-    /// The key of an entry that no longer shows a repetition once this notice is saved.
+    /// The key of an earlier replay entry that is deleted when this notice is saved, so that its
+    /// event counts as new again.
     pub(super) outdated_replay: Option<[u8; 32]>,
-    /// A credential that is refused in any other notice.
+    /// The replay entry of a single-use credential. Another notice with the same credential is
+    /// refused.
     pub(super) credential: Option<Replay>,
     /// The form for the regions of `forward_logouts`, if they get one.
     pub(super) forward: Option<Vec<(&'static str, &'a str)>>,
 }
 
-/// Returns the present against which the times of a notice are judged.
+/// Returns the bounds of the current time, against which the times in a notice are judged.
 pub(super) fn present(call: &Call<'_>) -> Present {
     call.shared.revocations.present(call.view().age(), call.now)
 }
@@ -63,6 +67,8 @@ impl Notice<'_> {
         call: &Call<'_>,
         if_new: impl FnOnce(),
     ) -> Result<(), RequestRefusal> {
+        // A provider, or an attacker with its key, must not fill the ledger's tables: operators
+        // need room for their own revocations.
         call.shared.revocations.current().check_room_for_provider(&self.revocations)?;
         let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
         check_duty(call, outbox).await?;
@@ -140,6 +146,8 @@ impl Notice<'_> {
             }
             Err(_late) => {}
         }
+        // The logout must not fail with the database. The digests end the same tokens in other
+        // regions, and need no lookup.
         let now = present(call).latest;
         let mut digests = Vec::new();
         for target in &self.targets {
@@ -167,8 +175,9 @@ impl Notice<'_> {
         Ok(self.credential.into_iter().fold(draft.attach(item).once(self.replay), AuditItem::once))
     }
 
-    /// Sends the revocations to the federation, and returns whether it has accepted them. `fault` is the
-    /// reason why their record is not saved. Then they take effect although the token may have been used before.
+    /// Sends the revocations to the federation, and returns whether it has accepted them. `fault`
+    /// is the reason why their audit record is not saved. They then take effect without a replay
+    /// check, so that a logout does not depend on the database.
     async fn deliver(
         &self,
         call: &Call<'_>,
@@ -205,7 +214,8 @@ impl Notice<'_> {
         }
     }
 
-    /// Checks that the ledger has the releases. Unlike revocations, they have no effect before.
+    /// Checks that the ledger has the lifts of blocks. Unlike revocations, they have no effect
+    /// until then.
     fn check_released(&self, call: &Call<'_>) -> Result<(), RequestRefusal> {
         let view = call.shared.revocations.current();
         let waits = self
@@ -215,7 +225,8 @@ impl Notice<'_> {
         if waits { Err(refusal::RELEASE_PENDING.into()) } else { Ok(()) }
     }
 
-    /// Forwards the token to other regions in the same request that the provider sends.
+    /// Forwards the token to other regions while the provider waits. The token is not stored, so a
+    /// failure becomes a refusal that asks the provider to send it again.
     async fn forward(&self, call: &Call<'_>) -> Result<(), RequestRefusal> {
         let Some((fetch, form)) = call.facade.neighbours.as_deref().zip(self.forward.as_ref())
         else {
@@ -225,6 +236,7 @@ impl Notice<'_> {
         let to = &self.upstream.forward_logouts;
         let attempts = &call.facade.memory.forwarded_logouts;
         attempts.forward(fetch, clock, to, form, self.replay.key).await.map_err(|wait| {
+            // Round up, so that the next attempt does not come too early.
             let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
             RequestRefusal::until(refusal::LOGOUT_NOT_FORWARDED, seconds)
         })

@@ -18,8 +18,8 @@ pub(super) const TOKEN: &str = "transmitter_token";
 /// The parameter with the body of a forwarded request for Global Token Revocation.
 pub(super) const BODY: &str = "revocation";
 
-/// Carries out a token as far as this region has keys for it. Several upstreams can share a transmitter,
-/// and missing keys for one of them must not keep the token from the others.
+/// Processes a token for each upstream for which this region has keys. Several upstreams can share
+/// a transmitter, and missing keys for one of them must not keep the token from the others.
 pub(super) async fn accept(
     call: &Call<'_>,
     protocol: Protocol<'_>,
@@ -30,7 +30,7 @@ pub(super) async fn accept(
     check_transmitter_keys(call.facade, token).and(outcome)
 }
 
-/// Carries out a token for each upstream of the policy that it is for, or for none.
+/// Processes a token for all upstreams of the policy that it is meant for, or for none of them.
 async fn accept_for_streams(
     call: &Call<'_>,
     protocol: Protocol<'_>,
@@ -52,9 +52,11 @@ async fn accept_for_streams(
             Err(fault) => faults.push((stream, fault)),
         }
     }
+    // A token that one upstream accepts may not fit the others of its transmitter, which is no
+    // fault. Any other fault refuses the token, and is reported in preference.
     faults.retain(|(_, fault)| accepted.is_empty() || !fault.may_fit_other_stream());
     if let Some((stream, fault)) =
-        faults.into_iter().min_by_key(|failure| failure.1.may_fit_other_stream())
+        faults.into_iter().min_by_key(|(_, fault)| fault.may_fit_other_stream())
     {
         return Err(report_and_refuse(call, stream, protocol, fault, &jws).into());
     }
@@ -69,6 +71,7 @@ async fn accept_for_streams(
     join_all(outcomes).await.into_iter().collect()
 }
 
+/// Verifies a token for one stream, and translates its events into revocations. This has no effect.
 fn decide<'p>(
     call: &Call<'_>,
     stream: Stream<'p>,
@@ -84,6 +87,7 @@ fn decide<'p>(
     Ok((signal, revocations))
 }
 
+/// Records and sends the revocations of a verified token, and updates the health of its stream.
 async fn carry_out(
     call: &Call<'_>,
     upstream: &Upstream,
@@ -100,6 +104,7 @@ async fn carry_out(
     call.shared.logout_channels.contacts().note_signal(&signal, call.now);
     if let Some((event, target)) = signal.main_target() {
         let replay = signal.replay(&call.facade.seal);
+        // The rate is checked after the signature, so that forged tokens cannot use it up.
         let count = || call.facade.transmitter_rates.check(&upstream.issuer);
         if let Err(wait) = call.facade.memory.counted_signals.count_once(replay.key, count) {
             report(SignalFault::TooFast);
@@ -127,6 +132,8 @@ async fn carry_out(
             }
         })?;
     } else if let Some((channels, sent_at)) = channels.zip(signal.sent_at) {
+        // An event without a target, such as a verification event, still shows that the stream
+        // worked when the event was sent.
         channels.clear_stream(upstream, sent_at.plus(upstream.clock_slack));
     }
     for event in signal.events.iter().filter(|_| channels.is_some()) {
@@ -143,11 +150,13 @@ fn report_and_refuse(
     fault: SignalFault,
     jws: &UnverifiedJws,
 ) -> Refusal {
+    // This node's clock may be the wrong one, so the transmitter is not blamed.
     if fault.depends_on_clock() && !call.facade.issuance_gate.is_in_step() {
         return refusal::CLOCK_APART.into();
     }
     let mismatch = fault.mismatch(stream.transmitter, jws);
     let refusal = fault.refusal(protocol, mismatch.as_ref());
+    // Any party can send a malformed or forged token, which must not raise an alarm.
     if fault.is_of_transmitter()
         && let Some(channels) = channels(call)
     {

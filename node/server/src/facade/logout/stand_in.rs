@@ -31,7 +31,7 @@ pub(super) fn is_for_home(facade: &Facade) -> bool {
     facade.policy.home_elsewhere().is_some()
 }
 
-/// Returns the endpoints for the other regions whose users a provider's word concerns too.
+/// Returns the state for each other region whose users a provider's logout also concerns.
 pub(super) fn homes(facade: &Facade) -> impl Iterator<Item = &Arc<Facade>> {
     facade.stand_ins.iter().filter(|home| duty(home, home.policy.region_number) != LogoutDuty::None)
 }
@@ -59,7 +59,7 @@ pub(super) async fn check_duty(call: &Call<'_>, outbox: &Outbox) -> Result<(), R
     }
 }
 
-/// What a machine knows of another region after it has handled a token.
+/// What this machine knows of another region after it has handled a token.
 #[derive(Clone, Copy)]
 struct HomeFacts {
     /// The duty by the ledger of that moment. It may be newer than the ledger at the token's arrival.
@@ -155,9 +155,10 @@ pub(super) fn check_transmitter_keys(facade: &Facade, token: &str) -> Result<(),
     })
 }
 
-/// The policy lacks such a provider, so its token would get a final refusal, or a success that speaks
-/// only of this region's users. The provider would not repeat it, and the user would be served after
-/// the repair.
+/// Refuses a token with a temporary error if its provider is one for which the stand-in has no
+/// keys. The policy lacks such a provider, so the token would otherwise get a final refusal, or a
+/// success that covers only this region's users. The provider would not repeat it, and the user
+/// would be served after the repair.
 fn check_keys(
     facade: &Facade,
     token: &str,
@@ -167,6 +168,7 @@ fn check_keys(
         return Ok(());
     }
     let jws = UnverifiedJws::parse(token).ok();
+    // `iss` is not verified, which is safe here: it only selects the refusal.
     let Some(issuer) = jws.as_ref().and_then(UnverifiedJws::issuer) else { return Ok(()) };
     let sender = facade.keyless_providers.iter().find(|upstream| is_sender(upstream, issuer));
     let Some(upstream) = sender else { return Ok(()) };

@@ -19,12 +19,15 @@ use crate::facade::{
     },
 };
 
+/// Verifies a logout token, and revokes the sessions or the user that it names.
 pub(super) async fn accept(
     call: &Call<'_>,
     form: &Form,
     is_forwarded: bool,
 ) -> Result<(), RequestRefusal> {
     if let Ok(token) = form.required("logout_token") {
+        // This check comes first, because a policy that lacks the provider may accept no logouts at
+        // all, and status 404 would be final.
         check_logout_keys(call.facade, token)?;
     }
     if !takes_logouts(call.policy()) {
@@ -67,6 +70,7 @@ fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
     let facade = call.facade;
     reported.clear(logout.upstream());
     let is_in_step = facade.issuance_gate.is_in_step();
+    // While this node's clock is in doubt, a fault of timing may be its own and not the provider's.
     let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
     let may_escape = facade.memory.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
     faults
@@ -81,6 +85,7 @@ fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
     let Some((upstream, fault)) = fault else { return refusal };
     let id = refusal.id;
     let refusal = if fault.depends_on_clock() { call.judged_by_clock(refusal) } else { refusal };
+    // If the refusal now blames this node's clock, the provider has no fault to report.
     if refusal.id == id
         && let Some(channels) = channels(call)
     {

@@ -82,6 +82,8 @@ impl Answer {
     }
 }
 
+/// Forbids caches to store a response, which may contain a token or its claims (RFC 6749
+/// section 5.1).
 fn no_store(mut response: Response) -> Response {
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

@@ -18,7 +18,8 @@ use rustls::{
 use rustls_pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
-/// The certificate authorities that sign clients' certificates, by client.
+/// The verifiers for the CAs that sign clients' certificates, by client. Each client has its own,
+/// so a CA that is trusted for one client cannot sign for another.
 #[derive(Default)]
 pub struct ClientAuthorities(BTreeMap<ClientId, Arc<dyn ClientCertVerifier>>);
 
@@ -47,7 +48,7 @@ impl AuthorityError {
 }
 
 impl ClientAuthorities {
-    /// Loads the certificate authorities that the policy names.
+    /// Loads the CA certificates that the policy names.
     pub fn load(policy: &RegionPolicy) -> Result<Self, AuthorityError> {
         let mut known = BTreeMap::new();
         for (id, client) in &policy.clients {
@@ -63,8 +64,8 @@ impl ClientAuthorities {
         Ok(Self(known))
     }
 
-    /// Returns whether an authority of a client has signed the certificate chain of a connection,
-    /// leaf first, and whether the chain is valid now.
+    /// Returns whether one of a client's CAs has signed the certificate chain of a connection, leaf
+    /// first, and whether the chain is valid now.
     pub(crate) fn has_signed(
         &self,
         client: &ClientId,

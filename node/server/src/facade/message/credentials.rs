@@ -50,6 +50,7 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
         // If the client authenticates in another way, its attestation is ignored.
         (None, None, None) => attestation(headers, client_id),
         (Some((id, secret)), None, None) => {
+            // With two different ids, it is ambiguous which client the request is from.
             if client_id.is_some_and(|named| named != id) {
                 return Err(authentication_failure(
                     "`client_id` is not the id in the Authorization header",
@@ -71,6 +72,7 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
             client_id: client_id.map(str::to_owned),
             published: None,
         }),
+        // A client must not use more than one authentication method (RFC 6749 section 2.3).
         _ => Ok(ClientCredentials::Several),
     }
 }
@@ -160,6 +162,7 @@ fn read_basic(header: &[u8]) -> Option<(String, Zeroizing<String>)> {
     let encoded = encoded.trim();
     let joined = BASE64.decode(encoded).or_else(|_| BASE64URL.decode(encoded));
     let joined = Zeroizing::new(joined.ok()?);
+    // The first colon separates the two, because an id contains none (RFC 7617 section 2).
     let colon = joined.iter().position(|byte| *byte == b':')?;
     let (id, secret) = joined.split_at(colon);
     // curl and many libraries skip the form encoding. No secret has a space, so `+` is itself.

@@ -95,6 +95,8 @@ pub(crate) fn render(
     let id = refusal.id;
     let body = ErrorBody::new(issuer, refusal, Some(request_id));
     let mut response = respond(id, id.status(), &body, retry_after_seconds);
+    // RFC 6749 section 5.2: `invalid_client` has a challenge with the scheme that the endpoint
+    // accepts.
     if id.code() == ErrorCode::InvalidClient {
         let challenge = HeaderValue::from_static(if id == refusal::TRANSMITTER_UNAUTHENTICATED {
             "Bearer realm=\"exequatur\""
@@ -106,8 +108,8 @@ pub(crate) fn render(
     response
 }
 
-/// Creates the response for a transmitter of security events. It has the members of RFC 8935 section
-/// 2.3 beside the usual ones.
+/// Creates the response for a transmitter of security events. It has the members of RFC 8935
+/// section 2.3 in addition to the usual ones.
 pub(crate) fn render_for_transmitter(
     issuer: &str,
     refusal: &Refusal,
@@ -130,6 +132,7 @@ pub(crate) fn render_for_transmitter(
     let err = CODES.iter().find(|(id, _)| *id == refusal.id).map_or(usual.error, |(_, code)| code);
     let body = DeliveryError { err, description: &usual.error_description, usual };
     let mut response = respond(refusal.id, refusal.id.status(), &body, retry_after_seconds);
+    // RFC 8935 section 2.3 requires the language of `description`.
     response.headers_mut().insert(CONTENT_LANGUAGE, HeaderValue::from_static("en"));
     response
 }
@@ -142,6 +145,8 @@ pub(crate) fn render_denial(
     retry_after_seconds: Option<u32>,
 ) -> Response {
     let denial = Denial::from_refusal(refusal.id);
+    // The gateway's client sees the gateway as a resource server, so it gets the error codes of
+    // RFC 6750 section 3.1.
     let error = match denial {
         Denial::Unauthorized(code) => code,
         Denial::Forbidden => ErrorCode::InsufficientScope,
@@ -172,6 +177,7 @@ fn respond(
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if matches!(status, 429 | 503) {
+        // `Retry-After: 0` would invite an immediate retry.
         let seconds = retry_after_seconds.unwrap_or(RETRY_AFTER_SECONDS).max(1);
         headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
@@ -197,6 +203,7 @@ fn challenge(body: &ErrorBody<'_>, id: RefusalId) -> String {
     ];
     let mut challenge = format!("{scheme} {REALM}");
     for (name, value) in parameters.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        // Each value is a quoted string (RFC 9110 section 5.6.4), and must not end it early.
         let value = value.replace('\\', "\\\\").replace('"', "\\\"");
         challenge.push_str(&format!(", {name}=\"{value}\""));
     }

@@ -111,6 +111,8 @@ fn pairs(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     parts.filter(|part| !part.is_empty())
 }
 
+/// Returns whether the request declares a form. It needs exactly one `Content-Type`, because
+/// programs disagree about which of several counts.
 fn is_form(headers: &HeaderMap) -> bool {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let (Some(only), None) = (types.next(), types.next()) else { return false };

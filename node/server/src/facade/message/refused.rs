@@ -25,6 +25,7 @@ impl RequestRefusal {
         Self { fault: Some(with_causes(fault)), ..id.into() }
     }
 
+    /// Refuses a request that has exceeded a rate limit.
     pub(crate) fn after(id: RefusalId, wait: RetryAfter) -> Self {
         Self::until(id, u32::try_from(wait.seconds).unwrap_or(u32::MAX))
     }
@@ -33,9 +34,9 @@ impl RequestRefusal {
 /// Returns a function for `map_err` that refuses a request with `internal_fault`, because the node
 /// could not do a `step`, such as "encode the answer".
 ///
-/// The remedy of that id sends the operator to the log with the request id. So the error becomes the
-/// cause of the refusal, which is logged with that id, as a [fault](RequestRefusal::fault) is not. The
-/// error's text must contain no value of the request.
+/// The remedy of that id sends the operator to the log with the request id. So the error becomes
+/// the cause of the refusal, which is logged with that id; a [fault](RequestRefusal::fault) would
+/// be logged without it. The error's text must contain no value of the request.
 pub(crate) fn internal_fault<E: Error + 'static>(step: &'static str) -> impl FnOnce(E) -> Refusal {
     move |error| refusal::INTERNAL_FAULT.because(format!("cannot {step}: {}", with_causes(&error)))
 }

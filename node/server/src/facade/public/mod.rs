@@ -99,6 +99,7 @@ pub(super) async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
     (StatusCode::BAD_REQUEST, explanation_response(refused)).into_response()
 }
 
+/// Returns the entry of the error catalogue as plain text.
 fn explanation_response(id: RefusalId) -> Response {
     let text = format!("{id}\n\n{}\n{}\n", id.description(), id.remedy());
     document(text.into(), "text/plain; charset=utf-8")
@@ -111,6 +112,7 @@ pub(super) fn refuse(facade: &Facade, request: &Request, id: RefusalId) -> Respo
     render(&facade.policy.issuer, &id.into(), &request_id, None)
 }
 
+/// Returns a public document, which clients and proxies may cache.
 fn document(body: Bytes, media: &'static str) -> Response {
     let mut response = body.into_response();
     let headers = response.headers_mut();

@@ -25,6 +25,8 @@ pub(crate) async fn answer(
     request: Request,
 ) -> Response {
     if asks_for_the_past(request.uri().query().unwrap_or_default()) {
+        // The region keeps no earlier lists. The current one in their place would mislead the
+        // client.
         return refuse(&facade, &request, refusal::STATUS_LIST_HISTORY);
     }
     // The lists of a restored database would show tokens as valid that were revoked since.
@@ -38,6 +40,8 @@ pub(crate) async fn answer(
     let lists = &facade.shared.lists;
     let view = facade.shared.view_age.facts();
     let found = match ListId::from_hex(&id) {
+        // Services cannot use a list without `as_of`. If the node knows that time by now, the
+        // request waits for the next publication.
         Some(list) if view.as_of().is_some() => lists.find_dated(list).await,
         Some(list) => lists.find(list),
         None => ListLookup::Unknown,
@@ -58,6 +62,7 @@ pub(crate) async fn answer(
         response.headers_mut().insert(CONTENT_TYPE, media);
         response
     };
+    // A response with status 304 needs these headers too (RFC 9110 section 15.4.5).
     response.headers_mut().insert(ETAG, list.etag.clone());
     response.headers_mut().insert(CACHE_CONTROL, facade.documents.list_cache.clone());
     response

@@ -54,6 +54,7 @@ pub(super) async fn answer(
             };
             send(call, client, revocation, item(call, client, event)?).await
         }
+        // An unknown or expired token is no error (RFC 7009 section 2.2).
         RevokeDecision::Nothing => {
             call.save_replay(client).await?;
             Ok(Answer::Status(http::StatusCode::OK))
@@ -69,6 +70,7 @@ async fn end_login(
     client: &AuthenticatedClient<'_>,
     login: &StoredLogin,
 ) -> Result<Answer, RequestRefusal> {
+    // A client may revoke only its own tokens (RFC 7009 section 2.1).
     if *login.client() != client.client().id {
         return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
     }
@@ -81,7 +83,8 @@ fn login_ended_event(login: &StoredLogin, reused: bool) -> Event {
     Event::LoginEnded { client: login.client().clone().into(), parent_sha256, reused }
 }
 
-/// Ends the login of a refresh token that was used twice.
+/// Ends the login of a refresh token that was used twice. One of the two senders may have stolen
+/// the token, and the region cannot tell which (RFC 9700 section 4.14.2).
 pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(), RequestRefusal> {
     let Some(login) = find_login(call.facade, refresh_token).await? else { return Ok(()) };
     let record =
@@ -94,6 +97,8 @@ pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(
     call.shared.audit.record(draft.attach(item)).await.map_err(|e| audit_refusal(&e))?;
     let mut delivery = outbox.deliver(&draft);
     delivery.propose().await;
+    // The outcome does not change the response, which is a refusal. The rows are saved, so the
+    // outbox sends them until the federation has decided.
     delivery.end(Instant::now()).await;
     Ok(())
 }
@@ -103,6 +108,7 @@ fn outbox<'f>(call: &Call<'f>) -> Result<&'f Outbox, Refusal> {
     call.shared.outbox.as_ref().ok_or_else(missing)
 }
 
+/// Returns the audit record of a revocation, with the replay entry of the client's assertion.
 fn item(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -117,6 +123,7 @@ fn item(
     })
 }
 
+/// Saves the record of a revocation, and returns the time at which it was saved.
 async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, RequestRefusal> {
     call.shared.audit.record(item).await.map_err(|e| audit_refusal(&e))?;
     call.assertion_is_used();
@@ -144,6 +151,8 @@ async fn send(
         delivery.propose().await;
         delivery.end(saved).await
     } else {
+        // Otherwise the record and the proposal run concurrently, so that the revocation also works
+        // while the database fails.
         let audit = &call.shared.audit;
         let age = &call.shared.view_age;
         let sent = Box::pin(outbox.send(&draft, item, Requester::Client, audit, age)).await;
@@ -152,6 +161,8 @@ async fn send(
     outcome(call, outbox, &draft, sent)
 }
 
+/// Returns the response for an outcome. Only a committed revocation is a success, because a client
+/// that gets status 200 does not repeat its request.
 fn outcome(
     call: &Call<'_>,
     outbox: &Outbox,
@@ -166,6 +177,8 @@ fn outcome(
             Ok(Answer::Receipt(draft.receipt()))
         }
         SendOutcome::Refused(_) => Err(refusal::REVOCATION_REFUSED.into()),
+        // With a shared database the revocation is already in force on all nodes of the region, and
+        // otherwise only on this one. The two refusals say so.
         SendOutcome::Unknown if outbox.is_shared() => Err(refusal::REVOCATION_PENDING.into()),
         SendOutcome::Unknown => Err(refusal::REVOCATION_PENDING_HERE.into()),
         SendOutcome::Unsaved => Err(refusal::AUDIT_UNAVAILABLE.into()),

@@ -209,6 +209,8 @@ impl Facade {
         let present = shared.revocations.present(shared.view_age.facts().age(), now);
         let mut revocations =
             revocation::order(&facade.policy, &facade.seal, named, measure, present.latest)?;
+        // The view is taken before the revocation, so that the count of ended tokens leaves out
+        // those that were revoked already.
         let before = shared.revocations.current();
         let is_lift = measure == RevocationMode::Lift;
         if is_lift {
@@ -222,8 +224,12 @@ impl Facade {
             }
         }
         let wall = shared.clock.moment().wall;
+        // A block needs a greater id than earlier blocks of its target, so that an earlier lift
+        // does not end it.
         revocations.iter_mut().for_each(|revoke| *revoke = before.block(*revoke, wall));
         let draft = outbox.draft(revocations.clone())?;
+        // If the ledger would refuse the revocation, the operator learns of it before anything is
+        // recorded or in force.
         outbox.check(&draft).map_err(|objection| {
             if objection == Objection::NotAuthorised && facade.is_for_home_in_service() {
                 RevokeError::HomeInService(facade.policy.region.to_string())
@@ -253,7 +259,8 @@ impl Facade {
         Ok(RevocationReceipt { receipt: draft.receipt(), agreed, may_return, effect })
     }
 
-    /// Returns the blocks of a person or service: at most one of operators, and then one of the provider.
+    /// Returns the blocks in force for a person or service: at most one by operators, followed by
+    /// at most one by the provider.
     ///
     /// # Errors
     /// The view is stale, even if the region still serves its own users with it.
@@ -271,6 +278,7 @@ impl Facade {
         let view = revocations.current();
         let now = clock.now();
         let owner = self.policy.region_number;
+        // A block has the digest under the key version of its time, so all versions are tried.
         let digests = self.seal.digest.all().map(|key| {
             if is_service { key.service(owner, subject) } else { key.subject(owner, subject) }
         });
@@ -318,6 +326,7 @@ impl Facade {
             match within(COUNT_MAX, count).await {
                 Ok(Ok(ended)) => Some(ended),
                 Ok(Err(error)) => {
+                    // The revocation is in force, so a failed count must not fail the command.
                     tracing::warn!(%error, "cannot count the tokens that a revocation ended");
                     None
                 }

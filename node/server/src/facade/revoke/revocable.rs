@@ -59,6 +59,8 @@ pub(super) async fn find_revocable(
         let stored = find_stored(facade, sha256(text.as_bytes()), LookupSender::Client).await?;
         return Ok(match stored.as_ref().map(StoredLogin::from_stored) {
             Some(Some(login)) => Login(Box::new(login)),
+            // The login exists but cannot be read. "Unknown" would tell the client that nothing is
+            // left to revoke.
             Some(None) => Nothing(NotRevocableError::Unconfirmed),
             None => confirm_unknown(facade).await?,
         });
@@ -79,6 +81,7 @@ pub(super) async fn find_revocable(
     if for_grants.is_none() && keys.verifying_token(kid).is_none() {
         return find_recorded(facade, &jws).await;
     }
+    // `find` has tried the keys for access tokens, so only a border grant remains.
     let grant = RegionalToken::verify_grant(&jws, &JwkSet::from_keys(for_grants), issuer);
     let grant = grant.map(|grant| Arc::new(grant.open(&facade.seal)));
     Ok(grant.map_or(Nothing(NotRevocableError::Unknown), Token))
@@ -95,6 +98,7 @@ async fn confirm_unknown(facade: &Facade) -> Result<RevocableText, StoredTokenEr
         span.end_within(&read);
         let read = read.map_err(|_| StoredTokenError::Late)?;
         let (server, logs) = read?;
+        // A log with a successor has no writer, so it will save nothing again.
         let is_written = |log| !logs.iter().any(|next| next.predecessor == Some(log));
         if logs.iter().any(|stored| stored.missed_failover(server) && is_written(stored.log)) {
             return Err(StoredTokenError::Restoring);
@@ -118,6 +122,7 @@ async fn find_recorded(
     };
     let trailer = match token.sealed() {
         Ok(trailer) => trailer.to_bytes(),
+        // Another node may have a newer secret, so the token may be genuine.
         Err(UnsealError::KeyUnknown { .. }) => return Ok(Nothing(NotRevocableError::Unconfirmed)),
         Err(_) => return Ok(Nothing(NotRevocableError::Unknown)),
     };
@@ -132,6 +137,8 @@ async fn find_recorded(
     let is_recorded = within(LOOK_MAX, is_recorded).await;
     span.end_within(&is_recorded);
     let is_recorded = is_recorded.map_err(|_| StoredTokenError::Late)??;
+    // No key verifies this token, so its sender may have changed `exp`. The record bounds it, and
+    // with it the time for which the revocation takes room in the ledger.
     let is_confirmed = is_recorded && token.expires() <= until.plus(GRANT_OUTLIVES);
     Ok(if is_confirmed { Token(Arc::new(token)) } else { Nothing(NotRevocableError::Unconfirmed) })
 }

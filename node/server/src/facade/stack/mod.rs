@@ -162,6 +162,7 @@ where
     let others = limited(routes);
     // Every response has an id and the security headers, even if a layer rejects the request.
     service_fn(move |mut request: Request<B>| {
+        // The id is drawn before any limit applies, so that an overload response has one too.
         let id = RequestId::draw(entropy.as_ref()).ok();
         // HTTP/2 has no such header: its connections end by GOAWAY.
         let closes = request.version() < Version::HTTP_2 && *draining.borrow();
@@ -237,6 +238,7 @@ fn add_headers(headers: &mut HeaderMap, id: Option<&RequestId>) {
     // stored (RFC 6749 section 5.1).
     if !headers.contains_key(header::CACHE_CONTROL) {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        // For HTTP/1.0 caches, which RFC 6749 section 5.1 also covers.
         headers.insert(header::PRAGMA, HeaderValue::from_static("no-cache"));
     }
 }
@@ -260,9 +262,10 @@ fn is_open<B>(request: &Request<B>) -> bool {
     reads(request) && !has_credentials && !is_question
 }
 
-/// Returns whether a request may be a gateway's question in the path. That has the method and maybe
-/// the headers of another request, and its body is ignored. The stack does not know the issuers'
-/// paths, and one of them may have a segment `verify`, so the next segment counts too.
+/// Returns whether a request may be a gateway's, with its parameters in the path. Such a request
+/// has the method and maybe the headers of another request, and its body is ignored. The stack does
+/// not know the issuers' paths, and one of them may have a segment `verify`, so the next segment
+/// counts too.
 fn has_question_in_path<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let mut pairs = path.split('/').zip(path.split('/').skip(1));

@@ -66,7 +66,8 @@ impl<T> TokenCache<T> {
         found
     }
 
-    /// Caches a verified token if this is not its first use. It must have only what its sender has sent.
+    /// Caches a verified token if this is not its first use. The token must have no claims from the
+    /// database: those need [`Self::keep_stored`].
     pub(crate) fn keep(&self, digest: &[u8; 32], token: &Arc<T>) {
         lock(&self.kept).keep(digest, token);
     }
@@ -84,7 +85,7 @@ impl<T> TokenCache<T> {
         }
     }
 
-    /// Forgets all tokens.
+    /// Removes all tokens, and keeps lookups that are in progress from adding theirs.
     pub(super) fn empty(&self) {
         let mut kept = lock(&self.kept);
         kept.generation.advance();
@@ -100,6 +101,7 @@ impl<T> CacheState<T> {
     }
 
     fn was_seen_before(&mut self, digest: &[u8; 32]) -> bool {
+        // The bytes of a SHA-256 digest are uniform, so they need no further hashing.
         let [slot, mark] = [0, 8].map(|at| {
             let part = digest.get(at..at + 8).and_then(|bytes| bytes.try_into().ok());
             part.map_or(0, u64::from_be_bytes)

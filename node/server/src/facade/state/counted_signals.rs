@@ -27,6 +27,8 @@ impl CountedSignals {
         key: [u8; 32],
         count: impl FnOnce() -> Result<(), RetryAfter>,
     ) -> Result<(), RetryAfter> {
+        // The key is inserted only if `count` succeeds, so a token that the rate limit has refused
+        // is checked again when it is repeated.
         lock(&self.0).try_get_or_insert(key, count).copied()
     }
 }

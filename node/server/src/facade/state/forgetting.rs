@@ -26,11 +26,11 @@ const UNINFORMED_MAX: Duration = Duration::from_secs(30);
 /// rarely costs less than a time in each entry would.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 
-/// What the caches forget.
+/// The entries to remove from the caches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::facade) enum Forget {
     Everything,
-    /// What is from the database, and may have been erased there.
+    /// The claims that were read from the database, and may have been erased there.
     StoredClaims,
     Old,
 }
@@ -49,6 +49,7 @@ impl Watch {
         let mut due = Vec::new();
         if let Some(announced) = announced {
             self.informed_at = now;
+            // Any change counts, also a smaller number, which a restored database can have.
             if std::mem::replace(&mut self.announced, announced) != announced {
                 due.push(Forget::Everything);
             }

@@ -1,6 +1,6 @@
-//! Forwards the tokens of providers to other regions. A provider may send one several times, and so
-//! may anyone who has seen it, so each region receives it until it has accepted it, and at most once in
-//! ten seconds.
+//! Forwards the tokens of providers to other regions. A provider may send a token several times,
+//! and so may any party that has seen it. So each region receives a token only until it has
+//! accepted it, and at most once in ten seconds.
 
 use std::{collections::BTreeMap, num::NonZeroUsize, sync::Mutex, time::Duration};
 
@@ -90,6 +90,8 @@ impl ForwardedLogouts {
             Some(Attempt::Failed(at)) => now.saturating_sub(*at) >= ATTEMPT_INTERVAL,
         });
         let due: Vec<_> = due.collect();
+        // An attempt counts as failed from its beginning. So a simultaneous repetition sends
+        // nothing, and a cancelled attempt is repeated later.
         attempts.extend(due.iter().map(|(region, _)| ((*region).clone(), Attempt::Failed(now))));
         due
     }

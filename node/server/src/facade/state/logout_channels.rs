@@ -41,7 +41,8 @@ struct OpenFault {
 }
 
 impl LogoutChannels {
-    /// Shows the faults in a condition, if the revision has one. It is always met, because the node works.
+    /// Shows the faults in a health check, if the revision has one. That check always passes,
+    /// because the node itself works.
     pub(crate) fn show_in(&self, condition: Option<Condition>) {
         let mut faults = lock(&self.faults);
         faults.condition = condition;
@@ -52,12 +53,14 @@ impl LogoutChannels {
         lock(&self.contacts)
     }
 
-    /// Returns the contacts for the machine's note, through which other machines add theirs.
+    /// Returns the times of the last contacts, which the machine's note in the database exchanges
+    /// with those of other machines.
     pub(crate) fn shared_contacts(&self) -> Arc<Mutex<Contacts>> {
         Arc::clone(&self.contacts)
     }
 
-    /// Judges the contacts by the region's own policy. The log has each warning when it begins.
+    /// Checks by the region's own policy whether providers have been silent. Each warning is logged
+    /// once, when it begins.
     pub(crate) fn check(&self, policy: &RegionPolicy, now: UnixTime) {
         let mut contacts = self.contacts();
         contacts.expect_streams(policy, now);
@@ -174,6 +177,7 @@ impl Faults {
 
     fn clear(&mut self, source: &str, has_ended: impl Fn(&OpenFault) -> bool) {
         for (_, open) in self.seen.iter_mut().filter(|((of, _), _)| of == source) {
+            // The key stays in the map, so a fault that comes and goes is logged only once.
             open.take_if(|fault| has_ended(fault));
         }
         self.show();

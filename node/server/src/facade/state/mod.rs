@@ -116,7 +116,8 @@ pub struct Facade {
     pub(super) stand_ins: Vec<Arc<Self>>,
 }
 
-/// What the endpoints of a region keep from one revision to the next.
+/// The state that outlasts a revision. Otherwise each `apply` would forget the used proofs, and so
+/// permit their replay.
 #[derive(Default)]
 pub(super) struct Memory {
     /// The proofs of possession in requests to services.
@@ -133,7 +134,8 @@ pub(super) struct Memory {
     pub(super) refusal_log: RefusalLog,
     /// The figures of clients during a drill of their region.
     pub(super) served: ServedClients,
-    /// The state of the latest revision, for requests and responses that outlast theirs.
+    /// The state of the latest revision, for requests and responses that outlast theirs. The
+    /// reference is weak, because that state owns this value.
     pub(super) latest: ArcSwap<Weak<Facade>>,
 }
 
@@ -204,8 +206,8 @@ impl Facade {
         self.issuance_gate.clone()
     }
 
-    /// Creates the state for the users of one region. `issuance_gate` contains the federation's
-    /// conditions for issuing tokens to them. `earlier` is the state of the revision before.
+    /// Creates the state for the users of one region. `issuance_gate` checks whether the federation
+    /// lets the region issue tokens to them. `earlier` is the state of the revision before.
     pub(crate) fn new(
         served: ServedRegion,
         issuance_gate: IssuanceGate,
@@ -220,6 +222,8 @@ impl Facade {
             .map(|stream| (stream.upstream.issuer.as_str(), stream.transmitter.rate));
         let mut transmitter_rates = rate_limiter(transmitters, clock);
         let (issuer, memory) = if let Some(earlier) = earlier {
+            // The limiters continue, so that a new revision does not grant each client another
+            // burst.
             rates = rates.continuing(&earlier.rates);
             transmitter_rates = transmitter_rates.continuing(&earlier.transmitter_rates);
             (Arc::clone(&earlier.issuer), Arc::clone(&earlier.memory))
@@ -272,7 +276,7 @@ impl Facade {
         &self.seal.own
     }
 
-    /// Returns the part that signs.
+    /// Returns the issuer, which signs tokens and responses.
     pub(crate) fn issuer(&self) -> Arc<Issuer> {
         Arc::clone(&self.issuer)
     }
@@ -297,7 +301,7 @@ impl Facade {
         std::iter::once(self.policy()).chain(self.stand_ins.iter().map(|other| other.policy()))
     }
 
-    /// Returns the region's policy, to keep it.
+    /// Returns a shared reference to the region's policy, which can outlive this state.
     pub(crate) fn shared_policy(&self) -> Arc<RegionPolicy> {
         Arc::clone(&self.policy)
     }

@@ -44,6 +44,7 @@ impl Outages {
     }
 
     fn begins(&self, id: RefusalId, now: Duration) -> bool {
+        // The flag changes only under the lock, so that `end` cannot clear it after this insertion.
         let mut last = lock(&self.last);
         self.any.store(true, Ordering::Relaxed);
         last.insert(id, now).is_none()

@@ -7,8 +7,8 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_platform::sync::lock;
 use exequatur_policy::stand_in::Abilities;
 
-/// The result of this node's last question to each node, itself included. A node that has not been
-/// asked yet counts as silent, so that no stand-in is ready on trust.
+/// The result of this node's last request to each node, itself included. A node that has not been
+/// asked yet counts as silent, so that a stand-in is never reported as ready without evidence.
 #[derive(Debug, Default)]
 pub(crate) struct Presence(Mutex<Answered>);
 

@@ -104,6 +104,7 @@ impl RefusalLog {
         }
         let ended = {
             let mut window = lock(&self.window);
+            // Another request may have ended the window while this one waited for the lock.
             if !has_ended() {
                 return;
             }

@@ -22,6 +22,7 @@ impl SeenLogins {
             return;
         }
         let mut seen = lock(&self.0);
+        // Most calls find the name, and then allocate nothing.
         if !seen.contains(upstream) {
             seen.insert(upstream.clone());
         }

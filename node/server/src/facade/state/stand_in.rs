@@ -61,8 +61,8 @@ fn faults(policy: &RegionPolicy, unusable: &BTreeSet<String>) -> Vec<String> {
     providers.chain(clients).collect()
 }
 
-/// Returns whether this region can verify the tokens of at least one provider. `unusable` are those for
-/// which it has no keys.
+/// Returns whether this region can verify the tokens of at least one provider. `unusable` has the
+/// providers for which it has no keys.
 fn has_usable_provider(
     policy: &RegionPolicy,
     unusable: &BTreeSet<String>,
@@ -204,8 +204,8 @@ impl Facade {
         }
     }
 
-    /// Counts the answer to a gateway, if it belongs to a failover: every one of a stand-in that serves,
-    /// and those of the region itself that send the gateway to the stand-in.
+    /// Counts the response to a gateway if it belongs to a failover: every response of a stand-in
+    /// that serves, and those of the region itself that send the gateway to the stand-in.
     pub(crate) fn count_verdict(&self, gateway: &ClientId, refused: Option<RefusalId>) {
         let is_counted = if self.is_stand_in() {
             refused != Some(refusal::STAND_IN_NOT_ASKED)
@@ -328,6 +328,7 @@ impl Facade {
     /// Returns why this machine would not serve the users of the other region if that were lost now, or
     /// does not serve them. It judges by the nodes that have answered this one.
     pub(crate) fn stand_in_readiness(&self) -> BTreeSet<StandInFault> {
+        // The node is still starting.
         let Some((here, own)) = self.shared.presence.own() else {
             return [StandInFault::CannotIssue].into();
         };

@@ -50,7 +50,8 @@ struct KeptTokens {
     tokens: LruCache<[u8; 32], Arc<SwappedToken>>,
 }
 
-/// The refusal of the exchange in progress, for the requests that wait for it.
+/// The lock that requests with the same global token take in turn. It holds the refusal of their
+/// exchange, if that has failed.
 type Slot = Arc<AsyncMutex<Option<RequestRefusal>>>;
 
 /// The place of a request among those with the same global token.
@@ -97,7 +98,7 @@ impl SwappedTokens {
         kept.remove(condition);
     }
 
-    /// Forgets the tokens that are of no use any more.
+    /// Removes the tokens that have reached the end of their reuse.
     pub(super) fn forget_expired(&self, now: UnixTime) {
         lock(&self.kept).remove(|token| token.until <= now);
     }
@@ -140,6 +141,7 @@ impl ExchangeTurn<'_> {
     fn remove_if(&self, condition: impl FnOnce(&Slot) -> bool) {
         let mut turns = lock(&self.tokens.turns);
         let current = turns.get(&self.key);
+        // A later request may have put a new slot under the same key, which must stay.
         if current.is_some_and(|slot| Arc::ptr_eq(slot, &self.slot) && condition(slot)) {
             turns.remove(&self.key);
         }

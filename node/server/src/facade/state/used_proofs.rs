@@ -2,9 +2,10 @@
 //! a proof is valid for a minute, and an answer to a gateway must not cost a disk write. So each
 //! node of a region accepts a proof once (RFC 9449 section 11.1).
 //!
-//! A full table drops a proof, and from then on refuses all that are no newer. The holder of a token
-//! could have every proof refused in this way, by many that are dated ahead. So subjects are spread
-//! over groups, and only the group with the most proofs loses one.
+//! A full table drops a proof, and from then on refuses all proofs that are no newer, because it
+//! could not detect their replay. By sending many proofs that are dated ahead, the holder of one
+//! token could so have every other proof refused. So subjects are spread over groups, and only the
+//! group with the most proofs loses one.
 
 use std::{
     cmp::Reverse,
@@ -103,6 +104,7 @@ impl Group {
     fn drop_oldest(&mut self, used: &mut BTreeSet<[u8; 32]>) {
         if let Some(Reverse((expires, key))) = self.proofs.pop() {
             used.remove(&key);
+            // Also for an expired proof: it would be valid again if the clock were set back.
             self.dropped = Some(expires);
         }
     }

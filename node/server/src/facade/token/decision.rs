@@ -1,4 +1,5 @@
-//! Decides a token request by the revision in force, or by a candidate if the subject is in its share.
+//! Decides a token request by the revision in force, or by a candidate revision if the subject is
+//! in the share of its roll-out.
 
 use std::sync::Arc;
 
@@ -45,9 +46,13 @@ pub(super) fn decide<'f>(
             &trial.version,
         );
         compare_later(call, trial, client, request, &facts, subject);
+        // The bucket depends on the subject and not on chance, so all requests of one subject get
+        // the same policy on every node.
         subject.bucket() < trial.share
     });
     let policy = sharing.map_or(call.policy(), |trial| &trial.candidate);
+    // The next token inherits the claims and scopes of this one, so the rules that issued it must
+    // not have been withdrawn.
     if let Some(subject) = facts.stored_subject() {
         let in_force = sharing.map(|_| RulesVersion::from_policy(call.policy()));
         subject.check_rules(policy, in_force.as_ref())?;
@@ -58,13 +63,16 @@ pub(super) fn decide<'f>(
     };
     count_unreadable(facade, &decided);
     let authorization = Box::new(decided?);
+    // This check comes after the decision, so that a client can test at an idle stand-in whether it
+    // would be served.
     match facade.issuance_gate.not_serving_refusal() {
         Some(refusal) => Err(refusal.into()),
         None => Ok(Decision { policy, authorization }),
     }
 }
 
-/// Decides by the candidate, and prepares what the region stores for the candidate's withdrawal.
+/// Decides by the candidate. The data that the region stores with the token is prepared for a
+/// revert of the roll-out.
 fn decide_in_share(
     facade: &Facade,
     trial: &Trial,
@@ -73,6 +81,7 @@ fn decide_in_share(
     facts: Facts,
 ) -> Result<Authorization, Refusal> {
     let mut authorization = decide_by(facade, &trial.candidate, client, request, facts.clone())?;
+    // The login outlasts a revert, so it also gets the scopes that the revision in force grants.
     if authorization.continuation.is_some()
         && let Ok(in_force) = decide_by(facade, &facade.policy, client, request, facts)
     {
@@ -119,6 +128,8 @@ fn compare_later(
     });
 }
 
+/// Decides by any policy. The checks of the grant are repeated, because that policy may have other
+/// clients and resources than the one in force.
 fn decide_by(
     facade: &Facade,
     policy: &RegionPolicy,

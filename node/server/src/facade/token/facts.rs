@@ -79,6 +79,8 @@ pub(super) fn gather<'f>(
     let ledger = shared.revocations.ledger().load();
 
     let key = signing_key(facade, grant)?;
+    // The indexes and all random values are drawn beforehand, so that the decision is a pure
+    // function and can be repeated for a candidate.
     let reserve =
         || shared.indexes.reserve().map_err(internal_fault("reserve an index of the status list"));
     let indexes = ReservedIndexes(reserve()?, keeps_login.then(reserve).transpose()?);
@@ -90,21 +92,18 @@ pub(super) fn gather<'f>(
     let token_id = TokenId::new(
         draw(shared.entropy.as_ref()).map_err(internal_fault("draw the id of the token"))?,
     );
-    let now = call.now;
-    let network = call.network;
-    let status = indexes.0.reference();
     let facts = Facts {
         tokens,
         proved,
-        now,
-        network,
+        now: call.now,
+        network: call.network,
         view,
         position,
         revocations,
         ledger,
         key,
         token_id,
-        status,
+        status: indexes.0.reference(),
         login,
     };
     Ok((facts, indexes))
@@ -174,6 +173,8 @@ fn signing_key(
     let keys = facade.issuer.keys();
     let purpose = grant.key_purpose();
     let signing = if grant.is_for_external_server() {
+        // Servers outside the federation receive no revocations, so their tokens are never signed
+        // with the delegated key in memory.
         keys.signing_kept(purpose)
     } else {
         keys.signing(purpose)
@@ -181,6 +182,8 @@ fn signing_key(
     signing.ok_or(refusal::SIGNING_KEY_WAITS)
 }
 
+/// Returns a new opaque token. It names its issuer, so that another region can tell it from a token
+/// that does not exist.
 pub(super) fn random_opaque_token(
     facade: &Facade,
     used: OpaqueUse,
@@ -210,6 +213,7 @@ pub(super) fn proved_key(
         now: call.now,
         nonces: &call.facade.seal.digest,
     };
+    // If the request has both, the token is bound to the key of the DPoP proof.
     Ok(prove(&proofs(headers)?, &facts)?.or(certificate))
 }
 

@@ -65,6 +65,8 @@ impl SubjectToken {
                 find(call.facade, text).await?
             };
             if let Some(token) = token.as_ref() {
+                // The parent is set before any further check, so that the record of each refusal
+                // names the token.
                 call.parent.get_or_init(|| Arc::clone(token));
             }
             refuse_unreadable(token.as_deref())?;
@@ -72,7 +74,7 @@ impl SubjectToken {
         Ok(Some(Self { presented, regional }))
     }
 
-    /// Returns the token, if a region should have issued it.
+    /// Returns the token, if it claims to be from a region.
     pub(super) const fn regional(&self) -> Option<&RegionalSubject> {
         self.regional.as_ref()
     }
@@ -191,7 +193,10 @@ async fn earlier_use(
         Ok(()) | Err(RecordError::Replayed { .. }) => {}
         Err(error) => return Err(audit_refusal(&error)),
     }
+    // Read again, because the earlier request may have taken the token back just before that.
     let Some(next) = find_next(call.facade, login).await? else { return Ok(None) };
+    // If the next token was used too, the client has received it. This request is then no retry
+    // after a lost response.
     let is_next_used = find_next(call.facade, &next).await?.is_some();
     failpoint!("used-long-ago", Ok(Some(EarlierUse { at: Default::default(), is_next_used })));
     Ok(Some(EarlierUse { at: next.rotated_at(), is_next_used }))
@@ -233,6 +238,8 @@ async fn gather_token(
         return Ok(TokenFacts { presented, keys });
     };
     let presented = presented.verified(call.policy(), set);
+    // A token that parses but is still unverified may be signed with a key that is newer than the
+    // cached set.
     if !matches!(presented, PresentedToken::Read(Ok(_))) {
         return Ok(TokenFacts { presented, keys });
     }
@@ -262,11 +269,13 @@ fn may_belong_to_provider(
     text: &str,
     read: &Result<UnverifiedJws, JwsError>,
 ) -> bool {
+    // An opaque token of this federation is a credential, which the provider must not see.
     let is_ours = [OpaqueUse::Access, OpaqueUse::Refresh]
         .iter()
         .any(|used| OpaqueToken::is_well_formed(*used, text));
     match read {
         Ok(jws) => jws.issuer().is_some_and(|issuer| upstream.is_named(issuer)),
+        // A text with two dots may be a malformed JWT of another provider.
         Err(_) => !is_ours && text.len() <= OPAQUE_BYTES_MAX && text.matches('.').count() != 2,
     }
 }

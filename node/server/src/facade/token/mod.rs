@@ -65,6 +65,8 @@ pub(super) async fn answer(
     // attempt returns the same tokens.
     let answer = attempt(call, client, headers, form).await;
     if is_reused(&answer) {
+        // A refresh token that is used twice may be stolen, so its login ends (RFC 9700
+        // section 4.14.2).
         end_reused(call, form.required("refresh_token")?).await?;
     }
     answer
@@ -109,6 +111,8 @@ async fn issue(
     let (facts, indexes) = gather(call, &grant, tokens, proved, keeps_login)?;
 
     let Decision { policy, authorization } = decide(call, client, &request, grant, facts)?;
+    // The indexes are assigned before the record is saved. Even a failed save may have reached the
+    // database, and two tokens must never share an index.
     indexes.assign(&authorization);
 
     let (recorded, opaque) = record(call, client, policy, authorization).await?;
@@ -204,6 +208,8 @@ fn audit_item(
 ) -> Result<AuditItem, RequestRefusal> {
     let facade = call.facade;
     let shared = call.shared;
+    // The overload is checked before the record, so that a refused request leaves no authorization
+    // in the log. An opaque token needs no signature.
     if opaque.is_none() && facade.issuer.sheds(authorization) {
         return Err(refusal::OVERLOADED.into());
     }
@@ -222,8 +228,11 @@ fn audit_item(
     let item =
         AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
     let mut item = item.storing(stored).issuing(authorization);
+    // The stored format changes only once the feature level shows that every node can read it.
     item.append.seals_issued =
         shared.revocations.ledger().load().ledger.has_feature(Feature::SealedLiveTokens);
+    // The replay entries are in the record's transaction, so only one of two simultaneous requests
+    // with the same value gets a token.
     for replay in &authorization.replays {
         item = item.once(*replay);
     }
@@ -256,6 +265,8 @@ async fn record(
             Ok((recorded, opaque))
         }
         Err(RecordError::Replayed { key }) => {
+            // The key says which single-use value was used before: the client's assertion, a proof,
+            // a grant or a refresh token. Each has its own refusal.
             let used = replays.iter().find(|replay| replay.key == key);
             let unknown = || {
                 refusal::INTERNAL_FAULT

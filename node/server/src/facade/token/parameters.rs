@@ -59,6 +59,7 @@ pub(super) async fn read_request(
 /// Reads all parameters of the request from the form.
 fn parse(form: &Form) -> Result<ExchangeRequest, RequestRefusal> {
     let owned = |text: Option<&str>| text.map(str::to_owned);
+    // Only `resource` and `audience` may occur several times (RFC 8693 section 2.1).
     let mut resource: Vec<String> = form.all("resource").map(str::to_owned).collect();
     if let Some(assertion) = form.optional("assertion")?
         && resource.is_empty()
