@@ -117,6 +117,8 @@ impl Drills {
     /// Notes drills that have ended on a machine of the region.
     pub fn note_outcomes(&self, outcomes: impl IntoIterator<Item = DrillOutcome>) {
         let mut last = lock(&self.last);
+        // Outcomes compare by their end first, so the latest one remains in whatever order machines
+        // report.
         *last = outcomes.into_iter().chain(last.take()).max();
     }
 
@@ -193,6 +195,8 @@ impl Drills {
     /// Lets the drill that began at this time go to another stage, if it still runs.
     pub fn set_stage(&self, began: Duration, stage: SilenceStage) {
         self.current.send_if_modified(|current| {
+            // The time of the beginning identifies the drill, so a late task of an ended drill
+            // cannot change the next one.
             let running = current.as_mut().filter(|running| running.began == began);
             running.is_some_and(|running| std::mem::replace(&mut running.stage, stage) != stage)
         });
@@ -206,7 +210,8 @@ impl Drills {
         running.map(|running| running.stage)
     }
 
-    /// Lets this node refuse all clients for this time from now. Zero ends that.
+    /// Lets this node refuse all clients for this time from now. Zero ends that. The refusal has a
+    /// deadline, so that it ends even if the machine that runs the drill fails.
     pub fn refuse_clients_for(&self, time: Duration) {
         let until = if time.is_zero() { time } else { self.clock.monotonic() + time };
         let until = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);

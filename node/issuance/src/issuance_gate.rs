@@ -31,7 +31,8 @@ const ISSUED_BESIDE: [KeyPurpose; 2] = [KeyPurpose::AccessTokenPs256, KeyPurpose
 /// The interval at which a clock that the ledger does not confirm is checked again.
 const DOUBT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The federation's conditions for issuing tokens. Tests of other conditions use an empty one.
+/// Checks whether the federation lets the region issue tokens. The default value permits
+/// everything, and is for tests of other rules.
 #[derive(Clone, Default)]
 pub struct IssuanceGate(Option<Member>);
 
@@ -83,7 +84,7 @@ pub struct HomeCopy {
 }
 
 impl IssuanceGate {
-    /// Creates the conditions for a region that signs with these keys and applies `policy`.
+    /// Creates the gate for a region that signs with these keys and applies `policy`.
     #[must_use]
     pub fn for_member(
         shared: SharedLedger,
@@ -93,18 +94,15 @@ impl IssuanceGate {
         clock: Arc<dyn Clock>,
         drills: Arc<Drills>,
     ) -> Self {
-        let policies = watch::Sender::new((policy, None));
-        let instead_of = None;
-        let clock_history = Arc::default();
         Self(Some(Member {
             shared,
             region,
             keys,
-            policies,
+            policies: watch::Sender::new((policy, None)),
             clock,
-            clock_history,
+            clock_history: Arc::default(),
             drills,
-            instead_of,
+            instead_of: None,
         }))
     }
 
@@ -120,21 +118,23 @@ impl IssuanceGate {
         self.0.as_ref().is_some_and(|member| member.shared.load().ledger.policy().digest == *policy)
     }
 
-    /// Creates the conditions for serving users of another region, under that region's policy.
+    /// Creates the gate for the users of another region, who are served under that region's policy.
     #[must_use]
     pub fn standing_in_for(&self, copy: HomeCopy) -> Self {
         let instead_of = Some((copy, Arc::default()));
         Self(self.0.clone().map(|member| Member { instead_of, ..member }))
     }
 
-    /// Returns the copy by which the region serves another one's users, if these conditions are for that.
+    /// Returns the copy by which the region serves another region's users, or `None` if this gate
+    /// is for its own users.
     #[must_use]
     pub fn home_copy(&self) -> Option<HomeCopy> {
         self.0.as_ref()?.instead_of.as_ref().map(|(copy, _)| *copy)
     }
 
-    /// Notes that no further request begins under these conditions, because the next copy is served. Those
-    /// that have begun end normally when the minimum revision rises, as they do at home during an `apply`.
+    /// Notes that no further request begins at this gate, because the next copy is served. Requests
+    /// that have begun end normally when the minimum revision rises, as they do at home during an
+    /// `apply`.
     pub fn let_requests_finish(&self) {
         if let Some(Member { instead_of: Some((_, is_replaced)), .. }) = &self.0 {
             is_replaced.store(self.check_must_serve().is_ok(), Ordering::Relaxed);
@@ -179,6 +179,8 @@ impl IssuanceGate {
         let Some(member @ Member { shared, region, keys, policies, drills, .. }) = &self.0 else {
             return Ok(());
         };
+        // An evacuated region still introspects the tokens that it has issued, so it may sign those
+        // responses.
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
             return Err(IssuanceBlock::Drill);
         }
@@ -189,6 +191,7 @@ impl IssuanceGate {
         let clock = member.check_clock(&view.ledger);
         let checked = view.ledger.check_issuance(*region, kid, &policy, clock);
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
+        // "Out of service" takes precedence, because it sends the client to the stand-in.
         if is_apart && checked != Err(IssuanceBlock::OutOfService) {
             return Err(IssuanceBlock::DatabaseClock);
         }
@@ -248,7 +251,7 @@ impl IssuanceGate {
         self.check(purpose).err().map(IssuanceBlock::refusal)
     }
 
-    /// Updates the condition in `/readyz` on every change.
+    /// Updates the health check in `/readyz` on every change.
     pub async fn report(self, condition: Condition) {
         let Some(member @ Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
             return condition.ready();

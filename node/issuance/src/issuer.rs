@@ -172,6 +172,7 @@ impl Issuer {
         let signature = self.measured(signing).await?;
         failpoint!("token-signed");
         let token = input.with_signature(&signature);
+        // The node recognises its own token later, and then need not verify the signature.
         lock(&self.signed).remember(&token);
         Ok(token)
     }
@@ -188,10 +189,9 @@ impl Issuer {
     ) -> Result<SignedToken, IssueError> {
         let payload = answer.to_signed_payload(policy, caller, now, as_of);
         let signer = self.signers.for_purpose(KeyPurpose::Response).ok_or(IssueError::KeyEnded)?;
-        let algorithm = signer.algorithm();
-        let key = signer.key_id();
-        let input = SigningInput::new(algorithm, TYP_INTROSPECTION, key, &payload)
-            .map_err(|_| IssueError::Payload)?;
+        let input =
+            SigningInput::new(signer.algorithm(), TYP_INTROSPECTION, signer.key_id(), &payload)
+                .map_err(|_| IssueError::Payload)?;
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
         Ok(input.with_signature(&signature))
     }
@@ -212,11 +212,9 @@ impl Issuer {
         content: &T,
     ) -> Result<SignedToken, IssueError> {
         let signer = self.signers.for_purpose(KeyPurpose::Audit).ok_or(IssueError::KeyEnded)?;
-        let algorithm = signer.algorithm();
-        let key = signer.key_id();
         let statement = Statement::new(content, signer.as_ref());
-        let input =
-            SigningInput::new(algorithm, typ, key, &statement).map_err(|_| IssueError::Payload)?;
+        let input = SigningInput::new(signer.algorithm(), typ, signer.key_id(), &statement)
+            .map_err(|_| IssueError::Payload)?;
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
         Ok(input.with_signature(&signature))
     }

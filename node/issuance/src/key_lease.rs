@@ -50,6 +50,8 @@ impl KeyLease {
             let notes = self.database.notes().await?;
             let note = notes.iter().find(|note| note.name == KEY_LEASE_NOTE);
             let found = note.map_or(0, |note| note.revision);
+            // Each change raises the revision, so a takeover adds two: the lease stays held, and
+            // the release by its former holder fails.
             let is_held = found & 1 == 1;
             if is_held && self.unchanged_for(found) < patience {
                 return Ok(None);
@@ -71,6 +73,7 @@ impl KeyLease {
         }
     }
 
+    /// Returns for how long this node has seen the lease at this revision.
     fn unchanged_for(&self, revision: u64) -> Duration {
         let now = self.clock.monotonic();
         let mut seen = lock(&self.seen);

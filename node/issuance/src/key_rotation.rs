@@ -42,10 +42,10 @@ use crate::{
 };
 
 /// The interval at which the ledger is checked for keys that another node of the region has
-/// created.
+/// created. Such a check is a "glance": it reads only memory.
 const GLANCE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of these checks after which the key store is read. A key that an operator has created
-/// is published after this time, unless the store asks for [rarer looks](LookSchedule).
+/// The number of glances after which the key store is read. A key that an operator has created is
+/// published after this time, unless the store asks for [longer intervals](LookSchedule).
 const GLANCES: u32 = 5;
 /// The maximum time for a key store to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
@@ -54,8 +54,8 @@ pub const MAKE_MAX: Duration = Duration::from_secs(300);
 /// The time after which a node that holds the lease counts as gone: by then it has read the key store and
 /// created its key, or given up.
 const ROUTINE_PATIENCE: Duration = ANSWER_MAX.saturating_add(MAKE_MAX);
-/// The same for a key that makes up for a revoked one. A key store that needs longer may get a key too
-/// many.
+/// The same for a key that replaces a revoked one. If the key store needs longer, two nodes may
+/// each create a key.
 const URGENT_PATIENCE: Duration = Duration::from_secs(3);
 /// The maximum number of unanswered calls, each of which blocks a thread. Above it, the key store
 /// is not called.
@@ -128,7 +128,7 @@ struct Replacement {
     granted: oneshot::Sender<Result<KeyThumbprint, KeyRotationError>>,
 }
 
-/// The result of a look at the key store.
+/// The result of one round of rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Done,
@@ -258,6 +258,8 @@ impl KeyRotator {
             }
             glances = glances.saturating_add(1);
             let missing = self.keys.missing();
+            // The node cannot sign with another node's new key until it has read the key store, so
+            // it does not wait for the next routine reading.
             let is_new = missing.keys().any(|kid| !looked_for.contains_key(kid));
             if glances < GLANCES && !is_new {
                 continue;
@@ -312,6 +314,8 @@ impl KeyRotator {
             let sent = self.replacements.0.send(Replacement { purpose, ended, granted }).await;
             sent.map_err(|_| JobError)?;
             let successor = successor.await.map_err(|_| JobError)??;
+            // The successor is activated before the old key ends, so that the region always has a
+            // key that may sign.
             self.activate(consensus, successor).await;
             // Wait until requests that were decided earlier have been signed.
             tokio::time::sleep(IN_FLIGHT_GRACE).await;
@@ -415,6 +419,7 @@ impl KeyRotator {
     /// Reads the key store, and takes the steps that are due.
     async fn poll(&self) -> Result<Progress, KeyRotationError> {
         if let Err(error) = self.read().await {
+            // A key that is due cannot be created either, which the health check must say.
             for key in self.rotation_plan().due {
                 self.note_uncreated(key.purpose, &error);
             }
@@ -430,6 +435,7 @@ impl KeyRotator {
             outcome = outcome.and(self.destroy(kid).await);
         }
         let made = self.make_due(due).await;
+        // The key store is read even after an error, because some of the steps may have changed it.
         outcome.and(self.read().await).and(made)
     }
 
@@ -479,6 +485,7 @@ impl KeyRotator {
         outcome.map(|()| progress)
     }
 
+    /// Creates a key unless another node has just done so in the same key store.
     async fn make_if_still_due(&self, purpose: KeyPurpose) -> Result<(), KeyRotationError> {
         self.read().await?;
         if self.rotation_plan().due.iter().any(|key| key.purpose == purpose) {
@@ -546,6 +553,7 @@ impl KeyRotator {
         made
     }
 
+    /// Runs a call of the key store on a thread for blocking work, with a time limit.
     async fn blocking<T: Send + 'static>(
         &self,
         limit: Duration,
@@ -558,6 +566,7 @@ impl KeyRotator {
         }
         let answer = blocking::run(Arc::clone(&self.seams.blocking), move || {
             let answer = work();
+            // The thread counts until the call returns, because a timeout does not end it.
             unanswered.fetch_sub(1, Ordering::Relaxed);
             answer
         });
@@ -574,9 +583,7 @@ impl KeyRotator {
 }
 
 fn key_absent_error(purpose: KeyPurpose) -> KeyStoreError {
-    let key = purpose.as_str().to_owned();
-    let place = "the key store".to_owned();
-    KeyStoreError::KeyAbsent { key, place }
+    KeyStoreError::KeyAbsent { key: purpose.as_str().to_owned(), place: "the key store".to_owned() }
 }
 
 #[cfg(test)]

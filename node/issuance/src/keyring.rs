@@ -39,7 +39,7 @@ pub struct KeyRing {
     /// The ledger, which contains the state of each key.
     ledger: SharedLedger,
     region: RegionNumber,
-    /// The time for which a replaced key still verifies signatures.
+    /// The clock that decides whether a replaced key still verifies signatures.
     clock: Arc<dyn Clock>,
 }
 
@@ -70,7 +70,7 @@ pub struct RotationPlan {
 pub struct DueKey {
     /// What the key signs.
     pub purpose: KeyPurpose,
-    /// `true` if the key makes up for a revoked or missing one.
+    /// `true` if the key replaces a revoked or missing one.
     pub is_urgent: bool,
 }
 
@@ -185,7 +185,7 @@ impl KeyRing {
         self.revoked.store(Arc::new(keys));
     }
 
-    /// Returns the keys that the ledger has revoked besides those.
+    /// Returns the keys that the ledger has revoked, and that the database does not list yet.
     pub(crate) fn newly_revoked(&self) -> Vec<KeyThumbprint> {
         let known = self.revoked.load();
         self.ledger
@@ -277,6 +277,8 @@ impl KeyRing {
         // If a whole region was revoked, the revocation view covers its tokens. Tokens that the
         // region signed before it joined can be verified only by the region itself.
         let Some(row) = view.ledger.key(self.region, kid) else { return own };
+        // The ledger decides, so a revoked key verifies nothing even while the key store still has
+        // it.
         let verifies = purposes.contains(&row.purpose) && row.verifies(self.clock.now());
         let row = verifies.then_some(row)?;
         own.or_else(|| others(&held, row))
@@ -299,6 +301,8 @@ impl KeyRing {
         let view = self.ledger.load();
         let first = self.signs(&held, KeyPurpose::AccessToken).map(RingKey::public);
         let mut published = Vec::new();
+        // Most verifiers accept any key of the set for an access token, so the keys that sign tree
+        // heads stay out of it.
         for purpose in
             KeyPurpose::ALL.iter().filter(|purpose| !purpose.signs_heads() && has(**purpose))
         {
@@ -431,6 +435,8 @@ impl KeyRing {
             let kept: Vec<_> = kept.collect();
             let RotationSteps { due, is_urgent, over } =
                 rotation::next_steps(purpose, &kept, &elsewhere, &schedule);
+            // The reserve of rows is for replacing revoked keys, so routine rotation must not use
+            // it up.
             let fits = has_room || is_urgent || purpose == KeyPurpose::AccessTokenDelegated;
             rotation_plan.due.extend((due && fits).then_some(DueKey { purpose, is_urgent }));
             let over =
@@ -440,8 +446,12 @@ impl KeyRing {
         rotation_plan.due.sort_by_key(|key| !key.is_urgent);
         let wanted =
             |of: &KeyPurpose| plan.iter().any(|(purpose, _)| purpose.in_ledger() == Some(*of));
+        // The keys of a purpose that the configuration no longer needs stay until their tokens have
+        // expired.
         for purpose in held.0.keys().filter(|purpose| !wanted(purpose)) {
             let ended = self.kept(&held, *purpose);
+            // Destruction cannot be undone, so it waits for both this node's clock and the ledger's
+            // time.
             let past = now.min(common);
             let ended =
                 ended.filter(|(kept, _)| kept.state.is_some_and(|s| rotation::is_over(s, past)));
@@ -463,6 +473,8 @@ impl KeyRing {
             let row = view.ledger.key(region, key.kid);
             let made_at = key.held.made_at;
             let since = row.map_or(made_at, |row| row.published_at);
+            // A backup of the key store may have brought back a key that an earlier ledger has
+            // revoked.
             let earlier = || revoked.contains(&key.kid).then_some(KeyState::Revoked(made_at));
             (
                 KeyFacts {
@@ -476,6 +488,7 @@ impl KeyRing {
         })
     }
 
+    /// Returns the key that signs for a purpose. For access tokens, the delegated key comes first.
     fn signs<'a>(&self, held: &'a HeldKeys, purpose: KeyPurpose) -> Option<&'a RingKey> {
         let delegated =
             if purpose == KeyPurpose::AccessToken { self.delegated(held) } else { None };
@@ -509,6 +522,8 @@ impl KeyRing {
             };
             kept.state == Some(KeyState::Active)
                 && takes_over()
+                // The key stops signing before its lifetime ends, so that its last tokens expire
+                // first.
                 && self.clock.now() < kept.since.plus(rotation::DELEGATED_SIGNS)
         };
         self.kept(held, purpose).rfind(|(kept, _)| signs(kept)).map(|(_, key)| key)

@@ -24,8 +24,8 @@ use tokio::{
 
 use crate::key_rotation::MAKE_MAX;
 
-/// The interval at which the health of the key store is read. Silence is counted in these looks, so
-/// a pause of the machine does not count.
+/// The interval at which the health of the key store is read. Silence is measured by counting these
+/// readings, so a pause of the machine does not count.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time of silence before the first probe, and after each one. If the HSM has recovered just
 /// before a probe, the node's library has this time to notice.
@@ -74,6 +74,7 @@ pub fn watch_library(
 
 impl LibraryWatch {
     async fn run(mut self) {
+        // A probe that hangs in the library must not outlive this task.
         self.probe.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut signatures = 0;
         // The probes in a row that have signed, and the last logged reason why one has not.
@@ -93,6 +94,8 @@ impl LibraryWatch {
             if signed >= PROBES_UNTIL_RESTART {
                 return;
             }
+            // After the first probe that signed, the library has had one more period to recover,
+            // and is still silent.
             if signed == 1 {
                 tracing::error!("{STUCK}");
                 self.health.set_restart_reason(Some(STUCK));
@@ -111,6 +114,7 @@ impl LibraryWatch {
                     logged = Some(cause);
                 }
                 ProbeOutcome::PinUnconfirmed(cause) => {
+                    // Only a signal after this failure permits another attempt with the PIN.
                     self.retries.mark_unchanged();
                     tracing::error!(
                         cause,
@@ -161,6 +165,7 @@ impl LibraryWatch {
             self.health.set_restart_reason(None);
         }
         if let Ok(mut child) = child {
+            // The probe may have ended already.
             let _ = child.kill().await;
         }
         outcome

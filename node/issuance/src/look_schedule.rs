@@ -1,7 +1,8 @@
-//! Decides when a node looks into a key store whose calls cost money.
+//! Decides when a node reads a key store whose calls cost money.
 //!
-//! A key that another machine creates reaches the ledger within seconds, so the ledger tells the node when
-//! to look. Routine looks find only the keys that a command has created, and can be rare.
+//! A key that another machine creates reaches the ledger within seconds, so the ledger tells the
+//! node when to read the key store. Routine readings find only the keys that a command has created,
+//! and can be rare.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 /// minutes, but a key in another machine's memory never appears.
 const EXPECTED_FOR: Duration = Duration::from_secs(300);
 
-/// The times of the looks into a key store. All are readings of the monotonic clock.
+/// The times at which a key store is read. All are on the monotonic clock.
 pub(crate) struct LookSchedule {
     interval: Duration,
     next: Duration,

@@ -31,8 +31,9 @@ impl RevokedKeys {
         Self { ring, database, is_loaded: AtomicBool::new(false) }
     }
 
-    /// Gives each side what it lacks. Call this before the ring is used. After the first success, it asks
-    /// the database only when the ledger has revoked another key.
+    /// Copies revoked keys from the database to the key ring, and from the ledger to the database.
+    /// Call this before the ring is used. After the first success, it asks the database only when
+    /// the ledger has revoked another key.
     ///
     /// # Errors
     /// The database does not answer.

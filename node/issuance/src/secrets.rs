@@ -68,6 +68,8 @@ pub fn next_version(secrets: &Secrets, name: &str) -> Option<String> {
     let is_used = |version: &u16| {
         ["", LOST].iter().any(|end| secrets.get(&format!("{name}{version}{end}")).is_some())
     };
+    // The next version follows the highest one, and never fills a gap: tokens or stand-ins may
+    // still refer to a missing version.
     let next = (1..=VERSIONS_MAX).rfind(is_used).map_or(1, |version| version.saturating_add(1));
     (next <= VERSIONS_MAX).then(|| format!("{name}{next}"))
 }

@@ -149,6 +149,8 @@ impl IncidentReport {
         // A node may have deleted records meanwhile, so these heads are taken after the reading.
         let anchors = provable_heads(store, heads).await?;
         let report = count.into_report(&logs, Some(&anchors), iss, iat).await?;
+        // The report says how many records it leaves out, so that it does not pass for a count of
+        // the whole log.
         let size = trusted.map_or(stored, |trusted| trusted.size.max(stored));
         Ok(Self { later_records: NonZeroU64::new(size.saturating_sub(head.size)), ..report })
     }

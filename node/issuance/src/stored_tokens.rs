@@ -176,12 +176,16 @@ impl StoredTokens {
         members: &Map<String, Value>,
         record: &AuditRecord,
     ) -> Result<StoredToken, StoredTokenError> {
+        // The names are encrypted with the data, so that an erasure can find a person's rows, but a
+        // reader of the database cannot.
         let mut persons = record.persons();
         persons.push(Stamp::new(record.began(), record.guest_home()).to_name());
         let mut content =
             Zeroizing::new(vec![u8::try_from(persons.len()).map_err(|_| SealError::Failed)?]);
         content.extend(persons.iter().flat_map(|name| name.0));
         serde_json::to_writer(&mut *content, members)?;
+        // The id is bound to the ciphertext, so a writer of the database cannot move one token's
+        // data to another token.
         let sealed = self.keys.own.seal_stored(&id, draw(self.entropy.as_ref())?, &content)?;
         Ok(StoredToken { id, expires_at, sealed })
     }

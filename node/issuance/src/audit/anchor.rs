@@ -1,4 +1,4 @@
-//! Makes the command that anchors a head of one of the region's logs.
+//! Creates the command that anchors a tree head of one of the region's audit logs in the ledger.
 
 use exequatur_cluster::identity::{LedgerSignError, sign_for_ledger};
 use exequatur_core::fixed::{FixedBytes, List};
@@ -8,8 +8,8 @@ use exequatur_ledger::{
 
 use crate::keyring::{Signers, thumbprint};
 
-/// Signs a head with the region's audit key. `proof` shows that it continues the log's last anchor (RFC
-/// 6962 section 2.1.2). Returns `None` if the node has no audit key.
+/// Signs a tree head with the region's audit key. `proof` is the consistency proof from the log's
+/// last anchor (RFC 6962 section 2.1.2). Returns `None` if the node has no audit key.
 ///
 /// # Errors
 /// The key store fails.

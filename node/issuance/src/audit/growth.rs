@@ -1,8 +1,9 @@
 //! Decides which tree of this node's log is anchored next, and proves that it continues the last anchor.
 //!
-//! The leaves come from the database. So a tree is saved and returned only if it is the beginning of the one
-//! that the writer has in memory. Its right edge is saved before its head is proposed, so that the next proof
-//! can start from it whether or not the proposal succeeds.
+//! The leaves come from the database, which is not trusted. So a tree is saved and returned only if
+//! it is a prefix of the tree that the writer has in memory. Its right edge is saved before its
+//! tree head is proposed, so that the next proof can start from it whether or not the proposal
+//! succeeds.
 
 use std::sync::Arc;
 
@@ -74,6 +75,8 @@ impl GrowthProver {
         log: LogId,
         anchor: Option<Head>,
     ) -> Result<Option<Growth>, GrowthError> {
+        // The writer has begun a new log after a loss. The edges of the old one prove nothing about
+        // it.
         if log != self.of {
             self.of = log;
             self.edges.clear();
@@ -81,6 +84,7 @@ impl GrowthProver {
         let before = self.anchored_edge(anchor).await?;
         // The writer may have halted since the anchor became due. Its head is then that of the database.
         let Some(head) = self.log.authentic_head(log) else { return Ok(None) };
+        // A log only grows, so it cannot be shorter than its anchor.
         let grown = head.size.checked_sub(before.size()).ok_or(GrowthError::Contradiction)?;
         if grown == 0 {
             return Ok(Some(Growth { edge: before, proof: Vec::new() }));
@@ -96,11 +100,14 @@ impl GrowthProver {
         failpoint!("audit-edge");
         self.store.keep_audit_edge(StoredEdge::new(log, edge.clone()), before.size()).await?;
         failpoint!("audit-anchor");
+        // The edge of the present anchor stays, because the proposal of the new one may fail.
         self.edges.retain(|kept| kept.size() >= before.size() && kept.size() != edge.size());
         self.edges.push(edge.clone());
         Ok(Some(growth))
     }
 
+    /// Compares the log in the database with its anchor, and checks that the leaves after the
+    /// anchor lead to the stored right edge.
     async fn examine(&self, anchor: Option<Head>) -> Result<Continuity, GrowthError> {
         let tail = self.store.audit_tail().await?;
         let anchored = anchor.map_or(0, |head| head.size);
@@ -118,6 +125,8 @@ impl GrowthProver {
         let kept = self.edges.iter().rfind(|edge| edge.size() <= anchor.size);
         let mut edge = kept.cloned().unwrap_or_default();
         self.extend(&mut edge, anchor.size).await?;
+        // The saved edges and the leaves come from the database. Only the anchored root
+        // authenticates them.
         if edge.root() == anchor.root { Ok(edge) } else { Err(GrowthError::Contradiction) }
     }
 
@@ -127,6 +136,8 @@ impl GrowthProver {
             let missing = (size - edge.size()).min(LEAVES_PAGE.into());
             match self.leaves(edge.size(), missing).await {
                 Ok(leaves) => leaves.into_iter().for_each(|leaf| edge.push(leaf)),
+                // Retention has deleted these leaves. The hashes that remain of their tiles bridge
+                // the gap.
                 Err(GrowthError::Store(StoreError::Deleted { records })) => {
                     let store = self.store.as_ref();
                     let end = records.end.next_multiple_of(TILE_WIDTH);
@@ -156,6 +167,8 @@ impl GrowthProver {
                 Err(StoreError::Altered { .. }) => Vec::new(),
                 page => page?,
             };
+            // The caller knows that these records exist, so a missing or altered row is a
+            // contradiction and no outage.
             if page.is_empty() {
                 return Err(GrowthError::Contradiction);
             }

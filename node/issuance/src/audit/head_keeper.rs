@@ -1,5 +1,5 @@
-//! Saves the final heads of this node's audit log in the region's database, as signed notes with
-//! their cosignatures. The ledger has only the newest one.
+//! Saves checkpoints of this node's audit log in the region's database: its final tree heads, as
+//! signed notes with their cosignatures. The ledger has only the newest one.
 //!
 //! Archives and deletions wait for these checkpoints, so they must go on whenever the ledger has a
 //! quorum, also without any witness. But exports and archives take the newest checkpoint, and an archive
@@ -20,8 +20,8 @@ use super::AuditLog;
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);
 /// The time before another attempt while the database fails, or a head waits for cosignatures.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time after which the saved head is compared with its row. A writer of the database may have spoiled
-/// that, and the next head of an idle log is minutes away.
+/// The interval at which the saved checkpoint is compared with its row. A writer of the database
+/// may have damaged the row, and the next checkpoint of an idle log is minutes away.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
 /// The time for which a head that verifiers accept by default waits for the other witnesses in service.
 /// A witness looks for heads once a second, and its last machine has its turn after four seconds.
@@ -75,7 +75,8 @@ impl HeadKeeper {
             if must_compare {
                 compared_at = Instant::now();
             }
-            // Both the wait and the time until the next comparison must also end if the ledger rests.
+            // The timeout ends the wait for cosignatures, and causes the next comparison, even if
+            // the ledger does not change.
             let pause = if wait.looked_at.is_some() { PAUSE } else { COMPARE_EVERY };
             let _ = timeout(pause, SharedLedger::follow(&mut applied)).await;
         }
@@ -111,6 +112,7 @@ impl HeadKeeper {
         let store = self.store.as_ref();
         let earlier = readable_head(store, store.log(), size.checked_sub(1)).await?;
         if let Some(earlier) = &earlier {
+            // Saving the row again must not drop cosignatures that it already has.
             head.keep_cosignatures_of(&earlier.note);
         }
         let before = match saved {
@@ -158,6 +160,7 @@ pub async fn restore_last_checkpoint(
             Err(ProofError::Store(error)) => return Err(error),
         }
     }
+    // The last checkpoint of a log never expires, because no later one covers its records.
     store.keep_final_head_of(log, head, UnixTime::from_seconds(u64::MAX)).await
 }
 
@@ -173,6 +176,7 @@ async fn readable_head(
     }
 }
 
+/// Returns the sorted lines of a note, because its cosignatures may be in any order.
 fn lines(note: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = note.split_inclusive('\n').collect();
     lines.sort_unstable();
@@ -184,7 +188,7 @@ fn lines(note: &str) -> Vec<&str> {
 #[derive(Debug, Default)]
 struct Wait {
     length: Duration,
-    /// The time of the last look, or `None` if no head waits.
+    /// The time of the last call of `advance`, or `None` if no tree head waits.
     looked_at: Option<Instant>,
 }
 
@@ -199,7 +203,8 @@ impl Wait {
     }
 }
 
-/// Returns whether a marked head is saved with the cosignatures that it has.
+/// Returns whether a marked tree head has waited long enough, and is saved with the cosignatures
+/// that it has.
 fn is_due(head: Cosigning, waited: Duration) -> bool {
     let is_accepted = head.cosigners >= default_quorum(head.witnesses);
     head.awaited == 0 || waited >= if is_accepted { WAIT_FOR_ALL } else { WAIT_FOR_QUORUM }

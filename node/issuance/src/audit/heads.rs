@@ -1,4 +1,4 @@
-//! The heads against which a running node proves what it reads of its region's logs.
+//! The trusted tree heads against which a running node verifies what it reads of its region's logs.
 
 use std::{collections::BTreeMap, sync::Arc};
 

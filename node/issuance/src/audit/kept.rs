@@ -32,7 +32,8 @@ pub(super) struct KeptBatches {
     batches: VecDeque<Batch>,
     bytes: usize,
     bytes_max: usize,
-    /// The time for which the database has answered. It stands still during an outage.
+    /// The time for which the database has answered. It stands still during an outage, so that no
+    /// batch expires before a new primary can be compared with it.
     clock: Duration,
 }
 
@@ -104,7 +105,7 @@ impl KeptBatches {
         self.push(items, edge);
     }
 
-    /// Lets a time pass in which the database had every batch.
+    /// Advances the clock by a time in which the database had every batch.
     pub(super) fn age(&mut self, by: Duration) {
         self.clock += by;
         self.forget();
@@ -120,8 +121,8 @@ impl KeptBatches {
         self.base.size()
     }
 
-    /// Returns the items that follow the last record of a log, or `None` if its right edge is none
-    /// that the log had since the first batch.
+    /// Returns the items that follow the last record of a log, or `None` if the log never had this
+    /// right edge since the first batch.
     pub(super) fn missing(&self, tail: &Frontier) -> Option<Vec<KeptItem>> {
         let before = self.batches.iter().take_while(|batch| batch.edge.size() < tail.size());
         let skipped = before.clone().count();
@@ -131,6 +132,7 @@ impl KeptBatches {
         while edge.size() < tail.size() {
             edge.push(items.find_map(KeptItem::leaf)?);
         }
+        // Equal sizes are not enough: only equal edges show that the database has the same records.
         (edge == *tail).then(|| without_returns(items.cloned().collect()))
     }
 
@@ -141,6 +143,8 @@ impl KeptBatches {
         let items = self.batches.iter().flat_map(|batch| &batch.items);
         let is_there = |item: &&KeptItem| match item.leaf() {
             Some(leaf) => found.next() == Some(&leaf),
+            // An item without a record has no leaf to compare. It counts as saved only if a later
+            // record follows.
             None => found.len() > 0,
         };
         without_returns(items.skip_while(is_there).cloned().collect())
@@ -169,6 +173,7 @@ impl KeptBatches {
 fn without_returns(mut items: Vec<KeptItem>) -> Vec<KeptItem> {
     let mut values = BTreeSet::new();
     let mut tokens = BTreeSet::new();
+    // In reverse order, so that only a later item can cancel an entry.
     for KeptItem { append, .. } in items.iter_mut().rev() {
         values.extend(append.taken_back.iter().copied());
         tokens.extend(append.taken_back.drain(..));

@@ -72,6 +72,8 @@ impl AuditItem {
     #[must_use]
     pub fn once(mut self, used: Replay) -> Self {
         self.append.replays.push(ReplayEntry { key: used.key, expires_at: used.expires });
+        // The oldest value decides whether the item predates a loss, after which the log cannot
+        // tell whether the value was used.
         self.oldest_value =
             self.oldest_value.into_iter().chain(used.made_at.zip(Some(used.key))).min();
         self
@@ -89,9 +91,11 @@ impl AuditItem {
     pub fn issuing(mut self, authorization: &Authorization) -> Self {
         let UnsignedToken { kind, form, status, expires, sealed, .. } = &authorization.token;
         let (expires_at, dies_with_key) = match kind {
+            // An opaque token has no signature, so it survives the revocation of a key.
             TokenKind::AccessToken => (*expires, *form != TokenForm::Opaque),
             // Tokens that other regions issued for the grant stay valid after the key was revoked.
             TokenKind::BorderGrant { until, .. } => (*until, false),
+            // An outside server receives no revocations, so there is nothing to mark.
             TokenKind::IdentityAssertion => return self,
         };
         let login = authorization.continuation.as_ref().and_then(|next| next.login.as_ref());
@@ -106,6 +110,8 @@ impl AuditItem {
             abroad: has_remote_readers(sealed),
             mac: RowMac::default(),
         };
+        // Each actor gets an entry of its own, so that a revocation of the actor finds the token
+        // too.
         let acting = authorization.trailer.of_actors();
         self.append.acting =
             acting.map(|actor| IssuedToken { trailer: actor.to_bytes(), ..token }).collect();
@@ -125,6 +131,8 @@ impl AuditItem {
     /// has returned the next refresh token in the meantime.
     #[must_use]
     pub fn taking_back(mut self, authorization: &Authorization) -> Self {
+        // Only grants are taken back. The client can make a new assertion or proof, but not a new
+        // grant.
         let grants = [refusal::GRANT_REPLAYED, refusal::REFRESH_TOKEN_REUSED];
         let used = authorization.replays.iter().filter(|used| grants.contains(&used.refusal));
         self.append.taken_back.extend(used.map(|used| used.key));
@@ -343,10 +351,13 @@ impl AuditLog {
         &self,
         item: AuditItem,
     ) -> Result<oneshot::Receiver<Result<Option<SavedRecord>, RecordError>>, RecordError> {
+        // While the database fails, callers are refused at once, and do not fill the node's limit
+        // of requests by waiting.
         if let Some(trouble) = &self.state.borrow().trouble {
             return Err(trouble.into());
         }
         let (answer, answered) = oneshot::channel();
+        // A full queue sheds load: a record behind it could not be saved within the deadline.
         self.queue.try_send(Job { item, answer }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RecordError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => RecordError::Unavailable,
@@ -374,14 +385,14 @@ impl AuditLog {
         Ok(RecordedValue { value, seq })
     }
 
-    /// Returns the current head of the log's tree.
+    /// Returns the current tree head of the log.
     #[must_use]
     pub fn head(&self) -> Head {
         self.state.borrow().head
     }
 
-    /// Returns the current head of a log if this node writes it and is not halted. A halted writer
-    /// continues whatever the database has.
+    /// Returns the current tree head of a log, if this node writes it and is not halted. A halted
+    /// writer continues whatever the database has, so its tree head proves nothing.
     #[must_use]
     pub fn authentic_head(&self, log: LogId) -> Option<Head> {
         let state = self.state.borrow();
@@ -434,6 +445,7 @@ impl AuditLog {
     /// Tells the writer that the log contradicted its anchor while it had this history. If a failover
     /// explains that, the writer repairs the log, and the report has no effect.
     pub fn report_contradiction(&self, history: LogHistory) {
+        // If the queue is full, the sealer finds the contradiction again at its next attempt.
         let _ = self.commands.try_send(Command::Contradiction(history));
     }
 

@@ -1,5 +1,6 @@
-//! Watches the logs of the region's other nodes. A node that died together with the database's
-//! primary cannot say what was lost, so one that lives says it. This module does no I/O.
+//! Watches the logs of the region's other nodes. A node that has failed together with the
+//! database's primary cannot record what was lost, so a surviving node does. This module does no
+//! I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,15 @@ use exequatur_audit::{Continuity, Gap, LossEvidence};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{LogId, ServerIdentity, StoredLog};
 
-/// The number of looks for which a log must lack records before that counts. A node that lives saves
-/// them again much sooner.
+/// The number of surveys in which a log must lack records before that counts as a loss. A running
+/// node saves them again much sooner.
 const GRACE_LOOKS: usize = 6;
 
-/// The number of looks without a claim after which a log has no writer. By then every standby has
-/// its records, so a later failover loses none of them.
+/// The number of surveys without a new claim after which a log counts as having no writer. By then
+/// every standby has its records, so a later failover loses none of them.
 const SILENT_LOOKS: usize = 12;
 
-/// What the looks at the other logs have shown so far.
+/// The results of the surveys of the other logs so far.
 #[derive(Default)]
 pub(super) struct OtherLogs(BTreeMap<LogId, Observation>);
 
@@ -34,7 +35,7 @@ pub(super) enum Grace {
     None,
 }
 
-/// The facts of one look.
+/// The facts of one survey.
 pub(super) struct LogSurvey {
     pub(super) own: LogId,
     pub(super) server: ServerIdentity,
@@ -52,7 +53,8 @@ impl OtherLogs {
     ) -> Vec<(StoredLog, Option<Gap>)> {
         let all = look.logs.iter().map(|(stored, _)| stored);
         let is_continued = |log| all.clone().any(|stored| stored.predecessor == Some(log));
-        // The nodes that live take turns, so that only one of them records a loss.
+        // The running nodes wait for different times, in the order of their logs, so that only one
+        // of them records a loss.
         let lives = |stored: &&StoredLog| {
             stored.timeline == look.server.timeline && !is_continued(stored.log)
         };
@@ -60,11 +62,13 @@ impl OtherLogs {
         let before = std::mem::take(&mut self.0);
         let mut due = Vec::new();
         for (stored, anchored) in &look.logs {
+            // A recorded loss or a successor already accounts for the end of a log.
             if stored.log == look.own || stored.loss.is_some() || is_continued(stored.log) {
                 continue;
             }
             let gap = gap(stored, *anchored, look);
             let last = before.get(&stored.log).copied().unwrap_or_default();
+            // Without a grace period, the count starts above the wait of the last node in turn.
             let waited = if grace == Grace::None { 2 * GRACE_LOOKS } else { last.lacking };
             let seen = Observation {
                 claims: stored.claims,

@@ -53,6 +53,7 @@ pub async fn read_personal_parts(
 
 fn open(keys: &PersonalKeys, record: &StoredRecord) -> Result<Value, PersonalReadError> {
     let seq = record.seq;
+    // The leaf hash is checked first, so that a changed row is reported as such and not shown.
     record.sealed.verify().map_err(|source| PersonalReadError::Changed { seq, source })?;
     let Some(part) = &record.sealed.personal else { return Ok(Value::Null) };
     let opened = keys.open_stored(&record.sealed.salt, &part.bytes);

@@ -43,7 +43,8 @@ const PAUSE_FACTOR: u32 = 49;
 const STEP_TILES: u64 = 4;
 /// The least time from the start of one pass to that of the next.
 const INTERVAL: Duration = Duration::from_secs(3_600);
-/// The time for which the anchors are watched before a pass. A log that has a writer gets a heartbeat in it.
+/// The time for which the anchors are watched before a pass. A log that has a writer gets a
+/// heartbeat record within this time, so its anchor moves.
 const WATCH: Duration = Duration::from_secs(300);
 /// The pause before rows with a fault are read again. By then the nodes have handled a failover.
 const DOUBT_PAUSE: Duration = Duration::from_secs(120);
@@ -161,6 +162,8 @@ impl Recheck {
                 state.findings.remove(&other.0);
             }
             if state.findings.contains_key(&own.0) {
+                // Only the writer can begin a new log. The report halts it, and accepting the halt
+                // records the change.
                 log.report_contradiction(log.history());
                 log.accept_losses().await?;
             }
@@ -216,6 +219,7 @@ impl Recheck {
             self.begin(&before).await?;
         }
         loop {
+            // Requests come first: the pass pauses while many records wait for the database.
             while log.is_busy() {
                 self.rest(LOOK_PAUSE).await;
             }
@@ -294,6 +298,8 @@ impl Recheck {
         if step == Step::Ended {
             let mut reports = survey.conclude(&logs, &anchors).await?;
             for report in &mut reports {
+                // A log without an anchor may just be new. If no HMAC covers it either, a writer of
+                // the database has made it up.
                 if report.verdict == Verdict::Unlisted && !self.is_of_a_node(report.log).await? {
                     let how = "it has no anchor, and no node of the region has begun it".to_owned();
                     report.verdict = Verdict::Changed { how, is_recorded: false };
@@ -301,6 +307,7 @@ impl Recheck {
             }
             state.conclude(reports);
         } else {
+            // Changes are reported at once, because the end of a pass may be far away.
             state.findings.extend(survey.changes().into_iter().map(|(log, how)| (log.0, how)));
         }
         for (log, how) in state.findings.iter().filter(|(log, _)| !known.contains_key(log)) {
@@ -433,6 +440,8 @@ fn select_logs(
     all.dedup();
     let (written, others): (Vec<LogId>, Vec<LogId>) =
         all.into_iter().partition(|log| *log == own || before.get(log) != anchored.get(log));
+    // Each node computes the same partition from the ledger alone, so the nodes need not agree on
+    // their shares.
     let turn = written.iter().filter(|log| **log < own).count() as u64;
     let share = others.into_iter().filter(|log| log.0 % written.len() as u64 == turn);
     std::iter::once(own).chain(share).collect()

@@ -103,6 +103,7 @@ impl CountedRefusals {
 
     fn add(&self, row: RefusalCount) {
         let mut tallies = lock(&self.tallies);
+        // The number of kinds is limited, so that the memory of the counts is too.
         let known = tallies.contains_key(&row.what) || tallies.len() < KINDS_MAX;
         let tally = tallies.entry(if known { row.what } else { OTHER }).or_default();
         tally.from = if tally.count == 0 { row.from } else { tally.from.min(row.from) };

@@ -1,4 +1,4 @@
-//! Anchors this node's audit log in the ledger: a signed head (C2SP tlog-checkpoint) with a
+//! Anchors this node's audit log in the ledger: a signed tree head (C2SP tlog-checkpoint) with a
 //! consistency proof, which every region checks. No record leaves the region.
 //!
 //! Requests do not wait for an anchor. If the log does not match its last anchor, the sealer tells
@@ -89,6 +89,9 @@ impl Sealer {
             let history = self.parts.log.history();
             self.name.log = history.log.0;
             self.tried = self.parts.log.head().size;
+            // A halted log may have records that no node has written, which the audit key must not
+            // sign. While the writer changes to a new log, the store and the history name different
+            // ones.
             if self.parts.log.halted().is_some() || self.parts.store.log() != history.log {
                 continue;
             }
@@ -156,6 +159,8 @@ impl Sealer {
             Answer::Decided { .. } => {
                 failpoint!("audit-anchored");
                 self.tried = edge.size();
+                // The next proof starts at the anchor that this node has applied, so that must be
+                // the new one.
                 self.reach(edge.size()).await;
                 Ok(())
             }
@@ -169,6 +174,7 @@ impl Sealer {
     async fn reach(&self, size: u64) {
         let mut published = self.parts.consensus.published();
         let there = published.wait_for(|_| self.anchor().is_some_and(|head| head.size >= size));
+        // After a timeout, the next proof may be refused, and is then made again.
         let _ = timeout(INTERVAL, there).await;
     }
 
@@ -177,8 +183,8 @@ impl Sealer {
         anchor_of(&self.parts.consensus, self.name)
     }
 
-    /// Returns whether the log rests on a head that witnesses do not cosign. Anchoring it again lets
-    /// them.
+    /// Returns whether the log's last anchor is a tree head that witnesses do not cosign. Anchoring
+    /// it again lets them cosign it.
     fn must_anchor_again(&self) -> bool {
         let now = self.parts.clock.now();
         self.parts.consensus.ledger().log(self.name).is_some_and(|row| row.must_anchor_again(now))

@@ -51,6 +51,8 @@ impl Witness {
                     continue;
                 }
             };
+            // One command has room for a limited number of cosignatures. The next one continues
+            // after this log, so that every log gets its turn.
             last = cosign.cosignatures.items().last().map(|cosignature| cosignature.log);
             failpoint!("cosign");
             match self.consensus.propose(Command::Cosign(cosign)).await {
@@ -80,6 +82,7 @@ impl Witness {
         let Some(kid) = thumbprint(signer.key_id().as_str()) else { return Ok(None) };
         let ledger = self.consensus.ledger();
         let own = self.consensus.own();
+        // The ledger accepts a cosignature only by a key that it knows.
         let published = ledger.key(own.region, kid).is_some_and(|row| row.is_current());
         let Some(id) = ledger.id().filter(|_| published) else { return Ok(None) };
         let mut cosignatures = Vec::new();

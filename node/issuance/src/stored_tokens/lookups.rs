@@ -57,6 +57,8 @@ impl Lookups {
                 }
                 // The semaphore is never closed, so there is no error.
                 _turn = &mut turn => {
+                    // Closing the channel removes this lookup from the waiting ones. The query adds
+                    // its id itself.
                     drop(answered);
                     return self.query(store, id, now).await;
                 }

@@ -44,6 +44,8 @@ impl Destination {
                     Some(file) => file,
                     None => open_at_line_start(path)?,
                 };
+                // After an error the file is closed, so the next write opens it again and checks
+                // its last line.
                 append(&file, lines)?;
                 *open = Some(file);
                 Ok(())
@@ -78,6 +80,7 @@ fn open_at_line_start(path: &Path) -> io::Result<File> {
         file.set_permissions(Permissions::from_mode(MODE))?;
     }
     let found = file.metadata()?;
+    // The promise of `write` needs a file that can be synced and truncated.
     if !found.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }

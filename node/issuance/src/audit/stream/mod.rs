@@ -210,7 +210,8 @@ impl StreamCopier {
         loop {
             let copied = self.copy().await;
             self.progress.note(copied.as_ref().err());
-            // The next attempt reads the position again.
+            // After `Moved`, another process has changed the position. The next attempt reads it
+            // again.
             if !matches!(copied, Err(StreamError::Moved)) {
                 return copied.is_ok();
             }
@@ -240,6 +241,8 @@ impl StreamCopier {
         let from = match self.position.take() {
             Some(position) if position.log == self.parts.store.log() => position,
             Some(replaced) => {
+                // The node has begun a new log. The rest of the old one is copied first, so that
+                // events keep their order.
                 self.copy_from(replaced).await?;
                 self.begin().await?
             }
@@ -313,10 +316,13 @@ impl StreamCopier {
         let mut saved = from;
         let mut save_at = clock.monotonic() + INTERVAL;
         loop {
+            // Requests come first: the stream pauses while many records wait for the database.
             while log.is_busy() {
                 sleep(PAGE_PAUSE).await;
             }
             let is_last = self.copy_page(&mut pass).await?;
+            // The position moves only over records that were copied without a gap, so a restart
+            // tries an unproven record again.
             let run = self.copied.get(&from.log).and_then(|copied| copied.get(&saved.next));
             let at = run.map(|run| StreamPosition::new(from.log, run.end));
             if let Some(at) = at.filter(|_| is_last || clock.monotonic() >= save_at) {
@@ -355,6 +361,7 @@ impl StreamCopier {
         let Some(gap) = self.copied.entry(log).or_default().gaps(&rest).next() else {
             return Ok(true);
         };
+        // Pages end at multiples of their size, because a proof is about whole tiles.
         let page = gap.start..gap.end.min((gap.start + 1).next_multiple_of(pass.page_records));
         match self.prove(log, page.clone(), &head).await? {
             // A second attempt holds back as few records as possible. It also takes the head anew: the
@@ -378,6 +385,8 @@ impl StreamCopier {
                     tracing::warn!(%log, from = page.start, count = lacking,
                         "audit records were deleted after their period and are not copied");
                 }
+                // The records count as copied only after the write. A crash in between repeats
+                // them, but loses none.
                 self.write(self.lines(log, proven)).await?;
                 self.copied.entry(log).or_default().extend(hidden.gaps(&page));
                 pass.unproven = pass.unproven.take().or_else(|| hidden.iter().next().cloned());
@@ -406,6 +415,7 @@ impl StreamCopier {
         let mut lines = Vec::new();
         let withheld = &self.settings.withheld;
         for (seq, sealed) in records {
+            // A record is left out as soon as its user may be among the withheld ones.
             let user = || RecordFacts::from_sealed(&sealed, UnixTime::default()).user;
             if !withheld.is_empty() && user().may_be_among(withheld) {
                 continue;

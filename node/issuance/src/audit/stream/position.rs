@@ -54,6 +54,8 @@ pub(super) async fn note_beginning(
             return Ok(());
         }
         let value = json!(beginnings).to_string().into_bytes();
+        // If another node has written the note meanwhile, this revision exists already, and the
+        // loop reads the note again.
         let note = Note { name: STREAMS_NOTE.to_vec(), revision: revision + 1, value };
         if store.write_note(note).await? {
             return Ok(());

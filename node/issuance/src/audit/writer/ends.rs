@@ -39,14 +39,14 @@ pub struct EndParts {
     pub has_run: bool,
 }
 
-/// Who has written the records that the database has of a log.
+/// What is known about the origin of the records that the database has of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// An HMAC or the anchor proves that a node has written all of them.
     Proven,
     /// Nothing proves it, but they may be from feature level 1, or can never be anchored.
     Unknown,
-    /// They lack a proof that the node's records would have.
+    /// They lack the HMAC that they would have if the node had written them.
     Forged,
 }
 
@@ -164,7 +164,8 @@ impl AuditWriter {
         Ok(Box::pin(end.parts.store.compare_end(stored, anchor, continuity)).await?)
     }
 
-    /// Returns the head that callers know to be saved. That of a halted writer is whatever the database has.
+    /// Returns the tree head that callers know to be saved, or `None` for a halted writer, whose
+    /// tree head is whatever the database has.
     fn acknowledged_end(&self) -> Option<(LogId, Head)> {
         let state = self.state.borrow();
         (self.vouches() && state.history.log == self.log).then_some((self.log, state.head))
@@ -173,6 +174,7 @@ impl AuditWriter {
     /// Keeps the log's head in the node's directory.
     pub(super) async fn keep_end(&self) {
         if let Some((end, (log, head))) = self.end.as_ref().zip(self.acknowledged_end()) {
+            // A slow disk must not stop the writer. The write continues after the timeout.
             let _ = within(KEEP_MAX, end.parts.store.keep_end(log, head)).await;
         }
     }
@@ -218,6 +220,8 @@ impl AuditWriter {
     ) -> Result<Authorship, AuditFault> {
         let Some(end) = &self.end else { return Ok(Authorship::Unknown) };
         let store = &end.parts.store;
+        // Either the ledger or the region's HMAC proves the end. A writer of the database can forge
+        // neither.
         if anchor == Some(Head::from(&stored.edge)) || timed(store.proves_end(stored)).await? {
             return Ok(Authorship::Proven);
         }
@@ -225,6 +229,8 @@ impl AuditWriter {
             // This may be a backup from level 1. The record of the loss says how much of it is proven.
             return Ok(Authorship::Unknown);
         }
+        // The mark is in the node's directory, so a writer of the database cannot lower it to make
+        // a missing HMAC look harmless.
         let is_forged = match store.end_mark() {
             EndMark::AllLogs => true,
             EndMark::FirstLog => stored.predecessor.is_none(),

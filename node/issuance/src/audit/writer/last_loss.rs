@@ -41,6 +41,7 @@ pub(super) struct LastLoss {
 impl AuditWriter {
     /// Makes all machines refuse the single-use values that were made up to `now`.
     pub(super) async fn announce_loss(&mut self, now: UnixTime) -> Result<(), AuditFault> {
+        // Times are whole seconds, so a value of the current second may have been used too.
         let refused_before = now.plus(Ttl::from_seconds(1));
         loop {
             let before = self.read_last_loss().await?;
@@ -87,6 +88,8 @@ impl AuditWriter {
 
     /// Reads the note, and returns its revision.
     async fn read_last_loss(&mut self) -> Result<u64, AuditFault> {
+        // The time is taken before the query, so that a slow answer does not count as more recent
+        // than it is.
         let read_at = Some(Instant::now());
         let note =
             timed(self.store.small_notes()).await?.into_iter().find(|note| note.name == NOTE);

@@ -216,6 +216,8 @@ impl AuditWriter {
         });
         let is_accepted = (losses.settings)().on_loss == OnLoss::Continue
             || losses.predates_recovery(stored.log, gap.lost_from);
+        // A changed log always halts, whatever `on_loss` says: a failover loses records, but
+        // changes none.
         if is_accepted && gap.cause != LossCause::Changed && self.halt.is_none() {
             return self.continue_log(stored, gap, displaced).await;
         }
@@ -256,6 +258,8 @@ impl AuditWriter {
             lacks_rows: false,
             last_recorded_at: stored.last_recorded_at,
         };
+        // The log was already shorter than this anchor when the node started. That is a loss while
+        // no writer ran, and no change.
         if let Some(((head, anchored_at), (found, started))) = anchor.zip(self.at_start.as_ref())
             && (found.log == self.log && anchored_at < *started && found.edge.size() < head.size)
         {
@@ -273,6 +277,7 @@ impl AuditWriter {
         if let Some(HaltedLog { why, displaced }) = &self.halt {
             let mut gap = why.gap;
             let displaced = displaced.clone();
+            // The gap extends to the present, because the log was not anchored while it was halted.
             gap.lost_until = gap.lost_until.max(self.losses()?.clock.now());
             let stored = timed(self.store.log_state()).await?.stored;
             self.continue_log(&stored, gap, displaced).await?;
@@ -347,6 +352,8 @@ impl AuditWriter {
                     let item = self.loss_item(&stored, gap, lost).await?;
                     record = Some(RecordId { log: self.log, seq: self.kept.edge().size() });
                     self.add(item);
+                    // The record is saved before the log is closed. After a crash in between, the
+                    // loss is recorded twice and not hidden.
                     self.repair().await?;
                 }
             }
@@ -380,6 +387,8 @@ impl AuditWriter {
         displaced: Vec<KeptItem>,
     ) -> Result<(), AuditFault> {
         let first = self.loss_item(stored, gap, continued).await?;
+        // A new log begins, because other records at the lost positions could contradict a tree
+        // head that is anchored.
         let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
         self.predecessor = Some(stored.log);
         self.log = next;
@@ -422,6 +431,8 @@ impl AuditWriter {
         let sealed = anchor.into_iter().chain(intact.as_ref().map(Head::from)).collect();
         let proven_until = timed(Box::pin(self.proven_until(stored, sealed))).await?;
         gap.lost_from = gap.lost_from.min(proven_until.minus(ORDER_MARGIN));
+        // A list that was last used before the gap has no lost token, and the tokens of a much
+        // older one have expired.
         let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
         let lists = timed(self.store.status_lists(since)).await?;
         let lists = lists.iter().filter(|list| list.log == stored.log);

@@ -108,6 +108,7 @@ impl LossAlarm {
                 loss = known;
             }
             losses.push(loss);
+            // The note has a bounded size, because every node keeps all notes in memory.
             losses.drain(..losses.len().saturating_sub(ENTRIES_MAX));
         };
         self.change(now, add).await.map(drop)

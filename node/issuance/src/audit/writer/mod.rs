@@ -249,9 +249,12 @@ impl AuditWriter {
         match command {
             Command::Contradiction(history) => {
                 self.compare().await?;
+                // If the writer has repaired the log since the report, the contradiction came from
+                // a failover and is gone.
                 let is_current = history == LogHistory { log: self.log, repairs: self.repairs };
                 if is_current { self.handle_contradiction().await } else { Ok(()) }
             }
+            // The operator no longer waits for the answer, and the halt must not end unnoticed.
             Command::AcceptLosses(answer) if answer.is_closed() => Ok(()),
             Command::AcceptLosses(answer) => {
                 let accepted = self.accept_losses().await;
@@ -263,6 +266,7 @@ impl AuditWriter {
                 drop(answer.send(recorded.clone()));
                 recorded
             }
+            // Likewise, the report of losses must not end without an operator who sees them.
             Command::AcknowledgeLosses(answer) if answer.is_closed() => Ok(()),
             Command::AcknowledgeLosses(answer) => {
                 drop(answer.send(self.acknowledge_losses().await));
@@ -280,6 +284,7 @@ impl AuditWriter {
         }
         let closing = async {
             let AuditLogState { server, stored, .. } = self.store.log_state().await?;
+            // Only a log that has every acknowledged record may be marked as complete.
             if server != self.server || stored.edge != *self.kept.edge() {
                 return Err(StoreError::Behind);
             }
@@ -380,13 +385,17 @@ impl AuditWriter {
         let AppendResult { frontier, outcomes } = match appended {
             Ok(appended) => appended,
             Err(trouble) => {
+                // The transaction may have committed although it reported an error. The repair
+                // finds out.
                 self.doubtful = items;
                 return Err(trouble);
             }
         };
         let mut results = outcomes.iter();
+        // A replayed item was not saved, so a repair must not save it either.
         items.retain(|_| !matches!(results.next(), Some(AppendOutcome::Replayed { .. })));
         let recorded = items.iter().filter(|item| item.leaf().is_some());
+        // The revocations enter the view before any caller gets its answer.
         notify(self.on_revoked.as_ref(), recorded.flat_map(|item| item.append.outbox.clone()));
         self.kept.acknowledge(items, frontier);
         self.has_appended = true;
@@ -415,6 +424,7 @@ impl AuditWriter {
     }
 
     fn seal(&self, items: Vec<AuditItem>) -> Result<Vec<KeptItem>, AuditFault> {
+        // Random salts keep a leaf hash from revealing a record that could be guessed.
         let mut random = vec![0; items.len() * SALT_BYTES];
         self.entropy.fill(&mut random)?;
         let (drawn, _) = random.as_chunks::<32>();
@@ -448,6 +458,8 @@ impl AuditWriter {
             let trouble = self.state.borrow().trouble.clone();
             match trouble {
                 None => return Ok(true),
+                // A retry cannot help. After a failed sync, the next one may succeed although data
+                // is lost, and a fenced node has been replaced.
                 Some(AuditFault::Store(
                     error @ (StoreError::NotDurable { .. } | StoreError::Fenced),
                 )) => return Err(WriterError(error)),
@@ -467,10 +479,10 @@ impl AuditWriter {
         timed(self.store.append(self.kept.edge(), Vec::new())).await.map(drop)
     }
 
-    /// Refuses all records for a while. Returns `false` when all handles are dropped.
-    async fn refuse_for(&mut self, while_: Duration) -> bool {
+    /// Refuses all records for this time. Returns `false` when all handles are dropped.
+    async fn refuse_for(&mut self, time: Duration) -> bool {
         let refusing = async { while self.refuse_one().await {} };
-        timeout(while_, refusing).await.is_err()
+        timeout(time, refusing).await.is_err()
     }
 
     async fn refuse_one(&mut self) -> bool {

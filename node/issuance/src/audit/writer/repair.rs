@@ -25,7 +25,8 @@ use super::{
 /// The interval at which an idle writer compares its log.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The interval at which the writer shows the other nodes that it lives.
+/// The interval at which the writer renews its claim, which shows the other nodes that it is
+/// running.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The pause after a failover. In it the other nodes save their single-use values again, and a later
@@ -72,6 +73,7 @@ impl AuditWriter {
 
     /// Makes the database have everything that the writer has acknowledged, or handles the loss.
     pub(super) async fn repair(&mut self) -> Result<(), AuditFault> {
+        // A new timeline means that a standby was promoted, which may lack the last commits.
         let server = timed(self.store.log_state()).await?.server;
         let has_failed_over = server.timeline != self.server.timeline;
         self.is_repairing |= server != self.server;
@@ -89,6 +91,8 @@ impl AuditWriter {
         self.confirm(server).await?;
         self.server = server;
         self.reused.clear();
+        // Only now are these revocations certain to be saved. Applied earlier, they could be lost
+        // again.
         notify(self.on_found.as_ref(), std::mem::take(&mut self.unannounced).into_iter());
         if std::mem::take(&mut self.is_repairing) {
             self.kept.renew();
@@ -115,6 +119,7 @@ impl AuditWriter {
         self.losses.is_some() && self.halt.is_none()
     }
 
+    /// Renews the claim on the log, and notes in its row whether the writer vouches for its end.
     async fn confirm(&mut self, server: ServerIdentity) -> Result<(), AuditFault> {
         let stage = if self.vouches() { ClaimStage::Confirmed } else { ClaimStage::Unconfirmed };
         self.claim(server, stage).await?;
@@ -127,10 +132,14 @@ impl AuditWriter {
         server: ServerIdentity,
         stage: ClaimStage,
     ) -> Result<Frontier, AuditFault> {
-        let log = self.log;
-        let predecessor = self.predecessor;
-        let mac = RowMac::default();
-        timed(self.store.claim_log(LogClaim { log, predecessor, mac, server, stage })).await
+        let claim = LogClaim {
+            log: self.log,
+            predecessor: self.predecessor,
+            mac: RowMac::default(),
+            server,
+            stage,
+        };
+        timed(self.store.claim_log(claim)).await
     }
 
     /// Saves the kept items that the database lacks. Returns its right edge, which is the writer's
@@ -164,6 +173,8 @@ impl AuditWriter {
     async fn resolve_doubt(&mut self, tail: &Frontier) -> Result<(), AuditFault> {
         let size = self.kept.edge().size();
         if !self.doubtful.is_empty() && tail.size() > size {
+            // The leaves show which of the doubtful records the database has committed. Those must
+            // stay in the tree.
             let saved = timed(self.store.audit_leaves(size, LEAVES_PAGE)).await?;
             self.doubtful.retain(|item| item.leaf().is_some_and(|leaf| saved.contains(&leaf)));
             let found = std::mem::take(&mut self.doubtful);
@@ -189,6 +200,7 @@ impl AuditWriter {
         if let Some(losses) = &self.losses {
             let now = losses.clock.now();
             let erased_before = now.minus((losses.settings)().keep);
+            // Saving an item again must not bring back personal data whose period has ended.
             items.iter_mut().for_each(|item| item.expire(now, erased_before));
         }
         // Before the transaction, whose outcome may stay unknown.
@@ -196,6 +208,8 @@ impl AuditWriter {
         self.saving_again = personal.chain(self.saving_again).min();
         let tokens = || items.iter().filter(|item| item.append.issued.is_some());
         loop {
+            // While the entries were lost, another node may have accepted the same single-use
+            // values. The transaction saves nothing if it finds one that is not handled yet.
             let keys = tokens().flat_map(|item| &item.append.replays).map(|entry| entry.key);
             let unused: BTreeSet<_> = keys.filter(|key| !self.reused.contains(key)).collect();
             let items = items.iter().map(to_append).collect();
@@ -237,6 +251,8 @@ impl AuditWriter {
             }
             leaves.extend(page);
         }
+        // A log that ends before the first kept batch has lost more than the writer can save again.
+        // Otherwise it has other records than the writer acknowledged.
         let continuity = match first.saturating_sub(found.size()) {
             0 => Continuity::Different,
             missing => Continuity::Shorter(missing),
