@@ -61,6 +61,7 @@ impl Outbox {
     /// Proposes revocations that are not saved, because they can be determined again. Returns
     /// `false` if this must be repeated.
     pub(super) async fn propose_unsaved(&self, revocations: &[Revoke]) -> bool {
+        // Without a leader, the proposal would only wait for its timeout.
         if self.consensus.present_leader().is_none() {
             return false;
         }
@@ -71,6 +72,7 @@ impl Outbox {
             match self.delivery_outcome(revoke, answer).1 {
                 DeliveryOutcome::Committed => {}
                 DeliveryOutcome::Again(_) => are_decided = false,
+                // The ledger would refuse a repetition too, so this counts as decided.
                 DeliveryOutcome::Refused(objection) => tracing::error!(%objection,
                     "the federation refused the revocation of tokens that other regions accept: \
                      they accept them until they expire"),

@@ -58,7 +58,7 @@ pub(super) struct Backlog {
 
 struct Entry {
     item: AuditItem,
-    /// What a repeated request has in common with this one.
+    /// The digest by which a repetition of the request is recognised.
     topic: Option<[u8; 32]>,
     /// The time from which the backlog saves the record.
     due: Instant,
@@ -77,6 +77,8 @@ impl Backlog {
             Requester::Client => (topic(item), SIZE_MAX),
             Requester::Operator => (None, 2 * SIZE_MAX),
         };
+        // A client repeats its request until it succeeds, which must not fill the backlog during an
+        // outage.
         if topic.is_some_and(|topic| self.topics.contains(&topic)) {
             return Ok(None);
         }
@@ -126,6 +128,7 @@ impl Outbox {
         item: AuditItem,
     ) -> Result<(), RecordError> {
         let item = repeatable(item);
+        // The record enters the backlog first, so that it is saved even if this future is dropped.
         let number = lock(&self.backlog).add(&item, Requester::Operator)?;
         let is_saved = audit.record(item).await.is_ok();
         match number {
@@ -209,6 +212,8 @@ fn renew_item(mut item: AuditItem, now: UnixTime) -> AuditItem {
     if now >= item.append.recorded_at.plus(REMEMBERED) {
         item.append.outbox.clear();
     }
+    // The first lease may have expired while the item waited. Another node would then take over
+    // rows that this one is sending.
     item.append.outbox.iter_mut().for_each(|row| row.lease.until = now.plus(LEASE));
     item
 }
@@ -218,6 +223,7 @@ async fn save(audit: &AuditLog, mut item: AuditItem) -> bool {
     loop {
         let key = match audit.record(item.clone()).await {
             Ok(_) => return true,
+            // An earlier attempt has saved the record, although it reported an error.
             Err(RecordError::Replayed { key }) if key == record_key(&item) => return true,
             Err(RecordError::Replayed { key }) => key,
             Err(_) => return false,
@@ -225,6 +231,7 @@ async fn save(audit: &AuditLog, mut item: AuditItem) -> bool {
         // Another request has used the logout token, but this one has taken effect too.
         let before = item.append.replays.len();
         item.append.replays.retain(|replay| replay.key != key);
+        // The key is not one of this item, so another attempt would fail in the same way.
         if item.append.replays.len() == before {
             return false;
         }

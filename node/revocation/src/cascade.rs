@@ -46,8 +46,8 @@ const LATE: Duration = Duration::from_secs(5);
 /// The number of times per [`LATE`] interval that the marks are confirmed to be as current as the
 /// view, if nothing was revoked.
 const RENEWALS: u32 = 5;
-/// The pause before all tokens are checked without a reason, as a multiple of the duration of such
-/// a check. It finds tokens that another node issued while it lacked a revocation for a long time.
+/// The pause before the next routine check of all tokens, as a multiple of the duration of such a
+/// check. It finds tokens that another node issued while it lacked a revocation for a long time.
 const REST: u32 = 99;
 /// The shortest such pause if no other node uses the database.
 const REST_ALONE: Duration = Duration::from_secs(600);
@@ -70,7 +70,7 @@ pub struct Cascade {
     known: Option<KnownRevocations>,
     /// Revocations whose tokens are looked up again, with the earliest time.
     again: VecDeque<(Instant, RevocationDelta)>,
-    /// The earliest time at which all tokens are checked without a reason.
+    /// The earliest time of the next routine check of all tokens.
     all_at: Instant,
     /// Revoked tokens that other regions accept until the ledger contains their entries.
     abroad: BTreeMap<StatusReference, Revocation>,
@@ -100,6 +100,8 @@ struct KnownRevocations {
 }
 
 impl KnownRevocations {
+    /// Returns the search keys of the tokens to check. A revoked signing key, a repaired log and a
+    /// removed client have no search key, so they need a check of all tokens.
     fn delta_since(&self, before: &Self) -> RevocationDelta {
         let keeps_clients = match (&before.clients, &self.clients) {
             (Some(before), Some(now)) => Arc::ptr_eq(before, now) || before.is_subset(now),
@@ -230,7 +232,8 @@ impl Cascade {
     /// # Errors
     /// The database cannot be read. The next check includes what this one has missed.
     pub async fn poll(&mut self) -> Result<(), StoreError> {
-        // INVARIANT: read the age before the view.
+        // INVARIANT: read the age before the view, so that the marks are at least as complete as
+        // the age says.
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
         let history = self.log.as_ref().map(AuditLog::history);
@@ -256,6 +259,8 @@ impl Cascade {
                 self.check_matching_tokens(&known.keys, keys).await?;
             }
         }
+        // The state changes only after all queries have succeeded, so that a failed check is
+        // repeated in full.
         self.again.drain(..due);
         if !fresh.is_empty() {
             self.again.push_back((started + LATE, fresh));
@@ -267,6 +272,7 @@ impl Cascade {
 
     async fn check_all(&mut self, ended: &BTreeSet<KeyThumbprint>) -> Result<(), StoreError> {
         let mut last = None;
+        // This machine's clock may be ahead, and must not hide a token that is still valid.
         let past = self.view.past(self.clock.now());
         loop {
             let page = self.store.issued(last, past).await?;
@@ -306,7 +312,8 @@ impl Cascade {
             let trailer = Trailer::from_bytes(&token.trailer);
             let revocable =
                 trailer.as_ref().map(|trailer| RevocableToken::from_trailer(status, trailer));
-            // Treat a token with unreadable metadata as revoked.
+            // A token with an unreadable trailer counts as revoked, because no revocation could be
+            // matched against it.
             let is_over = revocable.is_none_or(|token| view.is_revoked(&token, now))
                 || token.kid.is_some_and(|kid| ended.contains(&FixedBytes(kid)));
             if !is_over {
@@ -321,6 +328,8 @@ impl Cascade {
             if !view.is_marked(status) {
                 dead.push(revocation);
             }
+            // Other regions cannot read this region's digests. They refuse the token only by its
+            // status list entry in the ledger.
             if token.abroad && revocable.is_some_and(|token| view.lacks_entry(&token)) {
                 self.abroad.insert(status, revocation);
             }
@@ -342,7 +351,9 @@ impl Cascade {
         numbers.filter(|number| !registered.contains(number)).collect()
     }
 
-    /// Returns the clients that a revision lacks which was in force after their tokens were found.
+    /// Returns the removed clients. A client counts as removed only if the revision that lacks it
+    /// was still in force after its token was found; otherwise another machine may have just added
+    /// it.
     fn clients_to_revoke(&mut self) -> Vec<u32> {
         let Some(RegisteredClients { numbers, as_of }) = self.registered.borrow().clone() else {
             return Vec::new();
@@ -357,6 +368,8 @@ impl Cascade {
     async fn revoke_removed_clients(&mut self) {
         let removed = self.clients_to_revoke();
         let Some(outbox) = self.outbox.as_ref().filter(|_| !removed.is_empty()) else { return };
+        // The latest possible time, so that a slow clock cannot end the revocation before the
+        // tokens.
         let now = self.view.present(self.age.facts().age(), self.clock.now()).latest;
         let revocations = removed.iter().map(|number| Revoke {
             owner: self.view.own(),

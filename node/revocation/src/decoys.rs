@@ -50,6 +50,7 @@ impl DecoySeed {
             for word in words {
                 // `LIST_SIZE` is a power of two, so all indexes are equally likely.
                 let index = u32::from_be_bytes(*word) % LIST_SIZE;
+                // The indexes must differ, or a step would add fewer marks than it should.
                 if taken.insert(index) {
                     indexes.push(index);
                 }
@@ -86,8 +87,10 @@ impl DecoySeed {
         FIRST_MIN + usize::from(u16::from_be_bytes([high, low])) % (1 << FIRST_BITS)
     }
 
+    /// Returns 32 pseudorandom bytes: the HMAC of a purpose and a counter under the seed.
     fn block(&self, purpose: &str, number: u64) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.0);
+        // The length prefix keeps the inputs of different purposes apart.
         context.update(&(purpose.len() as u64).to_be_bytes());
         context.update(purpose.as_bytes());
         context.update(&number.to_be_bytes());

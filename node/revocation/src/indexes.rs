@@ -94,6 +94,8 @@ impl StatusIndexes {
             state.current = UsedList::new(&next);
         }
         loop {
+            // A random index reveals neither the order of tokens nor their number. `LIST_SIZE` is a
+            // power of two, so all indexes are equally likely.
             let index = u32::from_be_bytes(draw(self.entropy.as_ref())?) % LIST_SIZE;
             if state.current.take(index) {
                 state.current.count += 1;
@@ -142,6 +144,7 @@ impl StatusIndexes {
 
     fn release(&self, reference: StatusReference) {
         let mut state = lock(&self.state);
+        // An index of an earlier list stays taken, because that list gets no more tokens.
         if state.current.id == reference.list && state.current.release(reference.index) {
             state.current.count = state.current.count.saturating_sub(1);
         }

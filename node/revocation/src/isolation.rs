@@ -49,6 +49,8 @@ impl Isolation {
 
     async fn replace(&self, as_of: ViewCompleteness) {
         self.age.imitate(as_of);
+        // The feed and the lists carry the age too, and would otherwise show the old one until
+        // their next interval.
         self.feed.complete(self.age.marked_as_of());
         self.publish().await;
     }

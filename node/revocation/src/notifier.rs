@@ -62,6 +62,7 @@ impl FeedNotifier {
         }
     }
 
+    /// Compares the lists with the last check. With `tells`, adds the new revocations to the feed.
     pub(super) fn poll(&mut self, tells: bool) {
         // INVARIANT: the age is read before the revocations. Everything revoked by that time is
         // then reported below, if not earlier.
@@ -76,6 +77,8 @@ impl FeedNotifier {
             let fresh = list.mark_tokens(&mut known.marks);
             let cut = list.cutoff().is_some();
             if tells && cut && !known.cut {
+                // A list that is revoked as a whole has too many tokens for single events, so
+                // clients read the lists again.
                 self.feed.replaced();
             } else if tells {
                 for index in fresh {
@@ -85,6 +88,7 @@ impl FeedNotifier {
             known.stamp = stamp;
             known.cut = cut;
         }
+        // A list without revocations needs no state, so the map does not grow forever.
         self.notified.retain(|list, _| view.own_list(*list).stamp() != ListStamp::NOTHING);
         self.feed.complete(as_of);
     }

@@ -118,6 +118,8 @@ impl Outbox {
         let holder = self.consensus.own().node.bits();
         let now = self.clock.now();
         let receipt = receipt(self.clock.moment().wall, draw(self.entropy.as_ref())?);
+        // The rows begin with this node's lease, so that other nodes do not send them while this
+        // request does.
         let lease = Lease { holder, until: now.plus(LEASE) };
         let rows = (0..).zip(revocations).map(|(position, revoke)| {
             OutboxRow::new(OutboxKey { receipt, position }, revoke, now, lease)
@@ -172,6 +174,8 @@ impl Outbox {
         audit: &AuditLog,
         age: &ViewAge,
     ) -> Result<SendOutcome, RecordError> {
+        // The record enters the backlog before the proposal, so that a cancelled request leaves no
+        // revocation without a record.
         let record = lock(&self.backlog).add(&item, requester)?;
         let mut delivery = self.deliver(draft);
         delivery.record = record;
@@ -303,6 +307,7 @@ impl Delivery {
     pub async fn end(mut self, saved: Instant) -> SendOutcome {
         let sent = self.sent();
         if self.applied {
+            // The ledger's copy is in the view now, so the pending one is no longer needed.
             self.outbox.view.release(self.rows.iter().map(|(key, _)| *key));
         }
         match self.decided.take() {
@@ -311,6 +316,8 @@ impl Delivery {
             }
             _ => {
                 self.leave();
+                // Without the ledger, other nodes of the region learn of the rows only from the
+                // database. The response waits until they have.
                 if self.outbox.shared {
                     wait_until_applied(saved).await;
                 }
@@ -329,6 +336,7 @@ impl Delivery {
         if let Some(number) = self.record {
             let committed = decided.clone().filter(|_| sent == SendOutcome::Committed);
             lock(&self.outbox.backlog).take_over(number, committed.map(Notice::Decided));
+            // No saved row will add the revocations to the view, so this request does.
             view.hold(rows.iter().copied());
         }
         if self.applied {
@@ -351,6 +359,8 @@ impl Delivery {
         }
     }
 
+    /// Returns the outcome of the whole request. It is unknown as long as any row must be sent
+    /// again.
     fn sent(&self) -> SendOutcome {
         let Some(decided) = &self.decided else { return SendOutcome::Unknown };
         let mut sent = SendOutcome::Committed;
@@ -364,6 +374,7 @@ impl Delivery {
         sent
     }
 
+    /// Passes the rows on to the sender, unless that was done before.
     fn leave(&mut self) {
         let rows = std::mem::take(&mut self.rows);
         if !rows.is_empty() {
@@ -373,6 +384,7 @@ impl Delivery {
 }
 
 impl Drop for Delivery {
+    // A cancelled request must not leave its rows without a sender until their lease expires.
     fn drop(&mut self) {
         self.leave();
     }
@@ -427,6 +439,7 @@ async fn wait_until_applied(saved: Instant) {
 /// Returns a new receipt. It begins with the time in microseconds, so that simultaneous rows are
 /// adjacent in the database, and a block is sent again before its lift.
 fn receipt(asked_at: Duration, random: [u8; 16]) -> [u8; 16] {
+    // 32 bits of seconds and 20 bits of microseconds precede 76 random bits.
     let time = u128::from(asked_at.as_secs()) << 96 | u128::from(asked_at.subsec_micros()) << 76;
     (time | u128::from_be_bytes(random) >> 52).to_be_bytes()
 }

@@ -13,8 +13,8 @@ use exequatur_core::time::Moment;
 
 /// The interval at which the clock is read, if nothing else reads it.
 pub(super) const PULSE: Duration = Duration::from_millis(250);
-/// The time between two readings that counts as a pause. A revocation holds on the other machines
-/// of a region after this time.
+/// The time between two readings that counts as a pause. A revocation is in force on the other
+/// machines of a region after this time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The age at which the last reading is replaced, so that most readers write nothing.
 const RENEW_AFTER: Duration = Duration::from_millis(50);
@@ -70,6 +70,8 @@ impl Pauses {
     pub(super) fn note_read(&self, source: Source, asked: Moment) {
         self.0.rcu(|state| {
             let mut state = **state;
+            // An answer counts only if it was requested after the pause. An earlier one lacks what
+            // was revoked during it.
             if let Some(waking) =
                 state.waking.as_mut().filter(|waking| waking.at.boottime <= asked.boottime)
             {
@@ -88,6 +90,7 @@ impl State {
     /// Returns the state after a reading of the clock, or `None` if it stays the same.
     fn after(self, now: Moment) -> Option<Self> {
         let seen = self.seen?;
+        // Another thread may have stored a later reading since `now` was taken.
         let passed = now.boottime.checked_sub(seen.boottime)?;
         // The uptime of some virtual machines stands still in a pause. Only their wall clock jumps.
         if passed >= PAUSE_MIN || !seen.is_in_step_with(&now) {

@@ -65,6 +65,7 @@ impl Prober {
         let mut limits = self.max_staleness.clone();
         let schedule = |limit: Duration| {
             let interval = INTERVAL_MAX.min(limit / PROBES);
+            // No more probes are in progress than are sent within their time limit.
             let room = limit.as_millis().checked_div(interval.as_millis());
             (
                 every(interval),
@@ -110,6 +111,8 @@ impl Prober {
         };
         match confirmation.verdict {
             DigestVerdict::Unknown | DigestVerdict::Same => {}
+            // A view that differs from the leader's is not confirmed, so it becomes stale. The node
+            // stops only if it differs from most voters, because the leader may be the faulty one.
             DigestVerdict::Differs => return self.differs(),
             DigestVerdict::Minority { index } => {
                 self.differs();
@@ -119,6 +122,8 @@ impl Prober {
         }
         let index = confirmation.read_index;
         let there = |applied: &Option<LogId>| applied.is_some_and(|id| id.index >= index);
+        // The leader's answer is not enough: the view that decides requests must contain that
+        // index.
         match timeout(limit, self.published.wait_for(there)).await {
             Ok(Ok(_)) => {
                 self.age.confirmed(sent);

@@ -156,6 +156,7 @@ impl Publisher {
             |of: &StatusLists| every(Duration::from_secs(of.publish_every.seconds().into()));
         let mut ticks = timer(&settings.borrow_and_update());
         let mut look = every(LOOK_EVERY);
+        // The first tick is immediate, and the node has published its lists once at its start.
         ticks.tick().await;
         let is_shared = self.parts.store.is_shared();
         loop {
@@ -207,6 +208,8 @@ impl Publisher {
         if !self.lists.is_empty() && self.parts.view_age.facts().as_of == ViewCompleteness::Unheld {
             return;
         }
+        // The feed's position is taken first, so that the lists contain at least the events before
+        // it.
         let mark = self.parts.feed.mark();
         let now = self.parts.clock.now();
         // INVARIANT: read the age before the marks. In the reverse order, a list could lack
@@ -228,6 +231,8 @@ impl Publisher {
                     self.parts.meters.published.inc();
                 }
                 Err(error) => {
+                    // The last publication stays in service, and `changed` stays set, so the next
+                    // round tries again.
                     tracing::warn!(%list, %error, "cannot publish a status list");
                     self.parts.meters.failures.inc();
                     complete = false;
@@ -240,6 +245,7 @@ impl Publisher {
         let lists = self.lists.iter().map(|(id, live)| (*id, signed(live)));
         failpoint!("list-publish");
         self.parts.published.replace(lists.collect());
+        // The feed may tell clients to read the lists only if all of them have the new revocations.
         if complete {
             self.parts.feed.published(mark);
             self.parts.published.complete(as_of);
@@ -297,9 +303,9 @@ impl PublisherParts {
         // Compressing a list takes milliseconds, so it must not run on a thread that serves
         // requests.
         let packing = blocking::run(Arc::clone(&self.blocking), move || {
-            let issued = now;
             let expires = now.plus(lifetime);
-            let publication = Publication { issuer: &issuer, list, issued, expires, ttl, as_of };
+            let publication =
+                Publication { issuer: &issuer, list, issued: now, expires, ttl, as_of };
             let payload = publication.payload(&StatusArray::from_marks(&marks))?;
             Ok(SigningInput::new(algorithm, TYP_STATUS_LIST, &key, &payload)?)
         });
@@ -333,6 +339,8 @@ impl LiveList {
         let count = seed.marked(now.since(drawn_at));
         let due = indexes.iter().take(count).skip(*marked);
         let added = due.filter(|index| self.marks.add(**index)).count();
+        // The number never falls, even if the clock is set back: a mark that vanished would be
+        // known as a decoy.
         *marked = count.max(*marked);
         self.changed |= added > 0;
     }

@@ -83,6 +83,8 @@ impl PublishedLists {
     pub async fn find_dated(&self, list: ListId) -> ListLookup {
         let dated = async {
             loop {
+                // Register for the notification before the lookup, or a publication in between
+                // would be missed.
                 let replaced = self.replaced.notified();
                 let found = self.find(list);
                 if !matches!(&found, ListLookup::Published(list) if list.as_of.is_none()) {
@@ -98,6 +100,7 @@ impl PublishedLists {
     /// long enough.
     pub async fn wait_for(&self, time: UnixTime) {
         let mut complete = self.complete.subscribe();
+        // After a timeout the request gets the old list, whose `as_of` shows its age.
         let _ = within(DATED_WITHIN, complete.wait_for(|at| *at >= Some(time))).await;
     }
 

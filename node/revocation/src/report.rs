@@ -26,7 +26,7 @@ pub struct ViewReport {
     pub bounds: Bounds,
     /// True if the region's database is a server, and false if it is a file of this machine.
     pub has_database_server: bool,
-    /// The condition in `/readyz`.
+    /// The health check in `/readyz`.
     pub condition: Condition,
     /// The values in `/metrics`.
     pub meters: ViewMeters,
@@ -39,6 +39,8 @@ impl ViewReport {
         let mut due = every(EVERY);
         loop {
             due.tick().await;
+            // After a pause, the report waits as requests do, so that it shows no outage that they
+            // do not see.
             self.age.catch_up().await;
             self.report(started);
         }
@@ -47,6 +49,7 @@ impl ViewReport {
     fn report(&self, started: Duration) {
         let facts = self.age.facts();
         let since_start = facts.now.boottime.saturating_sub(started);
+        // A view without an age counts as old as the process, so that an alert on the age can fire.
         self.meters.age_seconds.set(facts.age().unwrap_or(since_start).as_secs_f64());
         let (label, left) = match judge(&self.bounds, DataScope::Resident, &facts) {
             Freshness::Fresh => {

@@ -89,6 +89,8 @@ impl RetryQueue {
     pub(super) fn batch(&self) -> Vec<(OutboxKey, Revoke)> {
         let has_lifts = self.due.values().next().is_some_and(Revoke::is_lift);
         let rows = self.due.iter().take(if has_lifts { LIFTS_MAX } else { SEND_MAX });
+        // The batch ends at the first row of the other kind, so that a lift never overtakes its
+        // block.
         let rows = rows.take_while(|(_, revoke)| revoke.is_lift() == has_lifts);
         rows.map(|(key, revoke)| (*key, *revoke)).collect()
     }

@@ -37,8 +37,8 @@ const SETTLE_EVERY: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The same interval if no other node uses the database.
 const LOOK_EVERY_ALONE: Duration = Duration::from_secs(1);
-/// The pause after a look for rows without a sender that found none. A row has no sender if its
-/// node is gone, or lost track of it.
+/// The pause after a query for rows without a sender has found none. A row has no sender if its
+/// node is gone, or has lost track of it.
 const CLAIM_REST: Duration = Duration::from_secs(5);
 /// The interval at which some of the postponed revocations are sent again.
 const AGAIN_EVERY: Duration = Duration::from_secs(1);
@@ -115,14 +115,16 @@ impl OutboxSender {
         };
         let rows = opened.read(outbox.applied()).await?;
         let own = outbox.consensus.own().node.bits();
+        // The pending rows of this node's last run are sent at once, without waiting for their
+        // leases.
         let left = rows.iter().filter(|row| row.holder == own && row.state == OutboxState::Pending);
         opened.mine.extend(left.map(|row| (row.key, row.revoke)));
         opened.add_to_view(rows);
         Ok((outbox, opened))
     }
 
-    /// Sends the rows of the outbox, and reports in `condition` how many are waiting. Records
-    /// in `age` when the rows of other nodes were read. Never returns.
+    /// Sends the rows of the outbox, and reports in the health check `condition` how many are
+    /// waiting. Records in `age` when the rows of other nodes were read. Never returns.
     pub async fn run(mut self, condition: Condition, age: Arc<ViewAge>) {
         let mut settle = every(SETTLE_EVERY);
         let mut look = every(if self.outbox.shared { LOOK_EVERY } else { LOOK_EVERY_ALONE });
@@ -144,6 +146,7 @@ impl OutboxSender {
             }
             // Only a node that has caught up can tell which rows of a restored database are outdated.
             let awaits_recovery = self.recovered_at.is_some() && age.is_withheld();
+            // One batch at a time keeps the rows in order, and sends none of them twice at once.
             if sending.is_empty() && !awaits_recovery {
                 self.settle_overtaken();
                 self.send(&mut sending);
@@ -171,6 +174,8 @@ impl OutboxSender {
     ) {
         let state = match delivery_outcome {
             DeliveryOutcome::Committed => {
+                // The pending revocation stays in the view until this node has applied the entry,
+                // so that it is in force without a gap.
                 self.awaited.insert((index, key));
                 OutboxState::Committed { index }
             }
@@ -223,6 +228,8 @@ impl OutboxSender {
                     self.decided(key, revoke, index, delivery_outcome);
                 }
             }
+            // Only lifts are signed. They are postponed, so that a failing key store delays no
+            // revocation.
             Err(ProposeError::Signing(_)) => {
                 for (key, revoke) in rows {
                     self.mine.postpone(key, revoke, DelayReason::Unsigned);
@@ -270,6 +277,8 @@ impl OutboxSender {
         });
     }
 
+    /// Saves the outcomes of decided rows. If they are lost, the rows are sent again, which is
+    /// harmless.
     async fn settle(&mut self) {
         if self.unsettled.is_empty() {
             return;
@@ -306,6 +315,8 @@ impl OutboxSender {
         if let Err(error) = looked {
             tracing::debug!(%error, "cannot read the outbox");
         }
+        // Rows are dropped only by a confirmed clock, because a fast one would drop revocations of
+        // tokens that are still valid.
         if let Some(past) = self.outbox.view.deletable_before(self.outbox.clock.now()) {
             self.mine.retain(|revoke| revoke.expires_at >= past);
         }
@@ -340,12 +351,16 @@ impl OutboxSender {
     /// Adds revocations that other nodes of the region have received, and removes those that were
     /// decided.
     async fn follow(&mut self, age: &ViewAge) -> Result<(), StoreError> {
+        // The time is taken before the query, so that the view never counts as more recent than it
+        // is.
         let asked = age.now();
         let since = Some(self.seen.clone());
         let OutboxChanges { rows, until } = self.store.outbox_changes(since).await?;
         if until.has_same_server(&self.seen) {
             self.add_to_view(rows);
         } else {
+            // After a failover, the old server's position says nothing about the changes of the new
+            // one.
             let rows = self.read(self.outbox.applied()).await?;
             self.add_to_view(rows);
         }

@@ -41,9 +41,13 @@ impl SharedView {
     /// Creates the view of a node of region `own`, without local revocations.
     #[must_use]
     pub fn new(own: RegionNumber, ledger: SharedLedger) -> Self {
-        let local = ArcSwap::default();
-        let tracked = Mutex::default();
-        Self { own, ledger, local, tracked, changed: watch::Sender::default() }
+        Self {
+            own,
+            ledger,
+            local: ArcSwap::default(),
+            tracked: Mutex::default(),
+            changed: watch::Sender::default(),
+        }
     }
 
     /// Returns the current view.
@@ -85,7 +89,8 @@ impl SharedView {
         self.change(|pending, _| tokens.into_iter().for_each(|token| pending.add_token(token)));
     }
 
-    /// Adds the revocations of outbox rows. Rows that were added before remain unchanged.
+    /// Adds the revocations of outbox rows to the view, as pending ones. Rows that were added
+    /// before remain unchanged.
     pub fn hold(&self, rows: impl IntoIterator<Item = (OutboxKey, Revoke)>) {
         failpoint!("mark-not-made", ());
         let mut tracked = lock(&self.tracked);
@@ -106,6 +111,8 @@ impl SharedView {
     pub fn release(&self, rows: impl IntoIterator<Item = OutboxKey>) {
         self.change(|pending, tracked| {
             for key in rows {
+                // The ledger never gets a refused revocation, so that one stays in force here until
+                // it expires.
                 if let Some(PendingRow { revoke, refused: false }) = tracked.remove(&key) {
                     pending.settle(&revoke);
                 }
@@ -180,6 +187,7 @@ impl SharedView {
 
     fn put(&self, next: PendingRevocations) {
         self.local.store(Arc::new(next));
+        // The signal follows the store, so that a task that wakes reads the new value.
         self.changed.send_modify(|changes| *changes = changes.wrapping_add(1));
     }
 }

@@ -35,7 +35,7 @@ const ABSENT_MAX: Duration = Duration::from_secs(10);
 
 /// The time after a pause for which requests wait until the node has read the region's revocations.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
-/// The interval at which a waiting request looks whether that is done.
+/// The interval at which a waiting request checks whether that is done.
 const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
 
 /// The age of the revocation view.
@@ -61,9 +61,9 @@ pub struct ViewAge {
     /// The same as `as_of` for the marked indexes, which are all that services see that verify
     /// offline.
     marked: ArcSwap<ViewCompleteness>,
-    /// Wakes the cascade when the view gets an age that it lacked.
+    /// Wakes the cascade when the age of the view becomes known.
     view_dated: Notify,
-    /// Wakes the publisher when the marks get an age that they lacked.
+    /// Wakes the publisher when the age of the marks becomes known.
     marks_dated: Notify,
     clock: Arc<dyn Clock>,
     /// True if the view is complete because the node holds its database.
@@ -142,8 +142,8 @@ impl ViewAge {
         self.holds.load(Ordering::Relaxed)
     }
 
-    /// Lets probes date the view from now on, because the only node of a ledger may get others. Until
-    /// now, its view was as complete as [`Self::facts`] says.
+    /// Lets probes determine the age of the view from now on, because other nodes may join the only
+    /// node of a ledger. Until now, its view was as complete as [`Self::facts`] says.
     pub fn become_member(&self) {
         self.holds.store(false, Ordering::Relaxed);
         let now = ViewCompleteness::Probe(self.now());
@@ -166,6 +166,8 @@ impl ViewAge {
             _ if self.is_withheld() => ViewCompleteness::Unheld,
             ViewCompleteness::Probe(_) if is_behind => ViewCompleteness::Unheld,
             ViewCompleteness::Probe(at) if self.holds() => {
+                // No other node can revoke while this one has the database to itself, so its view
+                // is complete for as long as that is certain.
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
                 if held { ViewCompleteness::Alone } else { ViewCompleteness::Unheld }
             }
@@ -249,6 +251,7 @@ impl ViewAge {
         self.has_revisions.store(true, Ordering::Relaxed);
         let age = Arc::clone(self);
         let asked = self.now();
+        // A pause is noticed before the read begins, so that the read counts as made after it.
         self.pauses.observe(asked);
         move || age.pauses.note_read(Source::Revision, asked)
     }
@@ -350,12 +353,12 @@ impl ViewAge {
         }
     }
 
-    /// Resolves when the view gets an age that it lacked. Only one task may wait.
+    /// Resolves when the age of the view becomes known. Only one task may wait.
     pub(crate) async fn view_dated(&self) {
         self.view_dated.notified().await;
     }
 
-    /// Resolves when the marks get an age that they lacked. Only one task may wait.
+    /// Resolves when the age of the marks becomes known. Only one task may wait.
     pub(crate) async fn marks_dated(&self) {
         self.marks_dated.notified().await;
     }
@@ -402,6 +405,8 @@ impl ViewAge {
                 ViewCompleteness::Probe(sent)
             }
         });
+        // After a long gap this node may have been paused too, so it can witness only the time from
+        // now on.
         if !matches!(*before, ViewCompleteness::Probe(known) if !is_old(known, &now, ABSENT_MAX)) {
             self.confirmed_since.store(Some(Arc::new(now)));
         }
@@ -417,6 +422,7 @@ fn is_old(at: Moment, now: &Moment, limit: Duration) -> bool {
     now.boottime.saturating_sub(at.boottime) >= limit
 }
 
+/// Returns whether the time is known up to which a view is complete.
 const fn is_dated(as_of: ViewCompleteness) -> bool {
     matches!(as_of, ViewCompleteness::Alone | ViewCompleteness::Probe(_))
 }

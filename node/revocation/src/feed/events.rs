@@ -64,6 +64,8 @@ impl Events {
         max: usize,
     ) -> (bool, Vec<StatusReference>, Position) {
         let first = self.first();
+        // The client chooses its position. It counts only if it is of this epoch, and the next
+        // event is still stored.
         let known = position.filter(|at| {
             at.epoch == self.epoch && at.number.saturating_add(1) >= first && at.number < self.next
         });
@@ -82,6 +84,7 @@ impl Events {
         (known.is_none(), events, Position { epoch: self.epoch, number })
     }
 
+    /// Sets the time up to which the events and the lists contain every revocation.
     pub(super) const fn complete(&mut self, as_of: Option<UnixTime>) {
         self.as_of = as_of;
     }

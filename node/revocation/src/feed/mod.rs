@@ -83,6 +83,8 @@ impl Feed {
         entropy: Arc<dyn Entropy>,
         meters: StatusListMeters,
     ) -> Result<Self, EntropyError> {
+        // The epoch is random, so that a position from another node or an earlier process is not
+        // mistaken for one of this feed.
         let epoch = u64::from_be_bytes(draw(entropy.as_ref())?);
         Ok(Self {
             events: Mutex::new(Events::new(epoch)),
@@ -136,6 +138,7 @@ impl Feed {
             Err(error) => {
                 tracing::warn!(%error,
                     "cannot reset the feeds of revocations: the node tries again");
+                // The reset stays due, so the next publication tries again.
                 return;
             }
         };
@@ -206,6 +209,8 @@ impl Subscription {
             State::Partial => sleep(PACE).await,
         }
         loop {
+            // The signal is marked as seen before the events are read, so that no later event is
+            // missed.
             if self.changes.borrow_and_update().closed || self.ends <= Instant::now() {
                 return None;
             }
@@ -223,11 +228,15 @@ impl Subscription {
     /// Writes the new events to `text` and returns their number.
     fn read(&mut self, text: &mut String) -> usize {
         let ((reset, events, position), as_of) = {
+            // Both are read under one lock. Otherwise the time could cover an event that the client
+            // has not received.
             let mut kept = lock(&self.feed.events);
             let read = kept.after(self.position, PIECE_EVENTS);
             let as_of = kept.as_of(read.2);
             (read, as_of)
         };
+        // The id of `reset` is the position before these events, so a client that reconnects after
+        // it misses none of them.
         let mut at = position.rewind(events.len());
         if reset {
             position::write_reset(text, at);

@@ -47,7 +47,7 @@ impl fmt::Display for Position {
 
 /// Writes the event that instructs a client to read the lists again.
 pub(super) fn write_reset(text: &mut String, at: Position) {
-    // Writing to a string never fails.
+    // Writing to a `String` cannot fail.
     let _ = write!(text, "event: reset\nid: {at}\ndata: {{}}\n\n");
 }
 

@@ -40,8 +40,7 @@ impl Slots {
     pub(super) fn take(&self, client: &ClientId) -> Result<Slot, TooManyFeeds> {
         let mut open = lock(&self.open);
         let all = open.values().sum::<usize>();
-        let own = open.get(client).copied();
-        let own = own.unwrap_or_default();
+        let own = open.get(client).copied().unwrap_or_default();
         if all >= FEEDS_MAX || own >= FEEDS_A_CLIENT_MAX {
             return Err(TooManyFeeds);
         }
