@@ -17,11 +17,12 @@ pub(super) enum Credentials {
 
 impl Credentials {
     pub(super) fn in_header(client_id: &str, secret: &str) -> Option<Self> {
-        // Client id and secret are form-encoded before they are joined.
+        // Client id and secret are form-encoded before they are joined (RFC 6749 section 2.3.1).
         let encoded = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
         let joined = Zeroizing::new(format!("{}:{}", encoded(client_id), encoded(secret)));
         let basic = Zeroizing::new(format!("Basic {}", STANDARD.encode(joined.as_bytes())));
         let mut value = HeaderValue::from_str(&basic).ok()?;
+        // A sensitive value does not appear in `Debug` output.
         value.set_sensitive(true);
         Some(Self::Header(value))
     }

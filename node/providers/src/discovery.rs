@@ -95,11 +95,13 @@ pub async fn discover(
     issuer: &RemoteUrl,
 ) -> Result<IssuerMetadata, DiscoveryError> {
     let metadata = fetch_metadata(fetch, issuer).await?;
+    // The comparison is exact, without any normalisation (OpenID Connect Discovery section 4.3).
     if metadata.issuer == issuer.as_str() {
         return Ok(metadata);
     }
     Err(DiscoveryError::IssuerMismatch {
         expected: issuer.to_string(),
+        // The name is text from a remote server, and goes into logs and terminals.
         got: sanitise(&metadata.issuer),
         jwks_uri: metadata.jwks_uri.to_string(),
     })
@@ -143,6 +145,7 @@ const fn is_not_found(cause: &FetchError) -> bool {
 }
 
 fn openid_address(issuer: &RemoteUrl) -> Result<RemoteUrl, DiscoveryError> {
+    // A trailing slash is removed first (OpenID Connect Discovery section 4.1).
     let base = issuer.as_str().strip_suffix('/').unwrap_or(issuer.as_str());
     address(issuer, &format!("{base}/.well-known/openid-configuration"))
 }
@@ -166,8 +169,11 @@ fn read(body: &[u8], url: &RemoteUrl) -> Result<IssuerMetadata, DiscoveryError> 
     let document = parse_object(body)
         .map_err(|cause| DiscoveryError::Malformed { url: url.to_string(), cause })?;
     let text = |name| document.get(name).and_then(Value::as_str);
+    // A document that came over HTTPS may not name a plain HTTP address, or a remote server could
+    // direct requests to the loopback of this machine.
     let jwks_uri = RemoteUrl::named_by(url, text("jwks_uri").unwrap_or_default())
         .map_err(|cause| DiscoveryError::JwksUri { url: url.to_string(), cause })?;
+    // Verifying tokens needs no token endpoint, so an unacceptable one is no error.
     let token_endpoint = text("token_endpoint").and_then(|t| RemoteUrl::named_by(url, t).ok());
     Ok(IssuerMetadata {
         issuer: text("issuer").unwrap_or_default().to_owned(),

@@ -1,5 +1,5 @@
-//! How the requests of a node leave it: the proxy, the authorities of the server, and the token
-//! that the server may ask for.
+//! The settings for a node's outgoing requests: the proxy, the CAs that verify the server, and the
+//! bearer token that the server may ask for.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ pub struct Egress<'a> {
     pub directory: &'a Path,
     /// The proxy of the region's file, or `None` for that of the environment.
     pub proxy: Option<&'a ProxySettings>,
-    /// The PEM file of authorities that are trusted in addition to the system's.
+    /// The PEM file of CA certificates that are trusted in addition to the system's.
     pub ca_file: Option<&'a Path>,
     /// The content of that file, or `None` to read it.
     pub ca_pem: Option<&'a str>,
@@ -60,7 +60,7 @@ impl<'a> Egress<'a> {
         Self { ca_file, bearer_token: token.zip(upstream.keys.url()), ..self }
     }
 
-    /// Creates the HTTP client. `system` has the authorities of the operating system.
+    /// Creates the HTTP client. `system` has the CA certificates of the operating system.
     ///
     /// # Errors
     /// The proxy or the file of authorities cannot be used.
@@ -113,6 +113,8 @@ pub async fn read_bearer_token(file: &Path) -> Result<HeaderValue, FetchError> {
     }
     let text = Zeroizing::new([b"Bearer ", token].concat());
     let value = HeaderValue::from_bytes(&text).ok();
+    // A header value may contain spaces, but a file with more than one word is no bearer token, and
+    // its content must not be sent.
     let mut value = value.filter(|_| token.iter().all(u8::is_ascii_graphic)).ok_or_else(|| {
         file_error(file, "it must contain one token alone, without spaces or further lines")
     })?;
@@ -128,6 +130,7 @@ pub(super) async fn read_file(file: &Path, limit: usize) -> Result<Vec<u8>, Fetc
             return Err(std::io::Error::other("it is not a regular file"));
         }
         let mut bytes = Vec::new();
+        // One byte beyond the limit tells a file that is too long from one that just fits.
         tokio::fs::File::open(file).await?.take(limit as u64 + 1).read_to_end(&mut bytes).await?;
         Ok(bytes)
     };

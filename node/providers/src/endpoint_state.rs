@@ -40,6 +40,7 @@ impl EndpointState {
         if now < *ask_from {
             return Err(IntrospectionError::RegionRefused(answer.clone()));
         }
+        // The pause begins again now, so that only one request tests the credentials.
         *ask_from = now.saturating_add(REFUSED_PAUSE);
         Ok(())
     }

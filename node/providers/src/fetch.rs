@@ -187,6 +187,7 @@ impl HttpFetcher {
     ) -> Result<Self, RootsError> {
         let headers = [
             (header::ACCEPT, ACCEPT),
+            // A small compressed body could expand to a very large one.
             (header::ACCEPT_ENCODING, "identity"),
             (header::CONNECTION, "close"),
             (header::USER_AGENT, USER_AGENT),
@@ -195,6 +196,8 @@ impl HttpFetcher {
         let tls = roots.client_config()?;
         let client = |follows: fn(StatusCode) -> bool| {
             let proxies = proxy.iter().map(Proxy::to_client_proxy);
+            // `no_proxy` turns off the library's own reading of the environment, so that only
+            // `Proxy` decides.
             proxies
                 .fold(Client::builder().no_proxy(), reqwest::ClientBuilder::proxy)
                 .tls_backend_preconfigured(tls.clone())
@@ -261,6 +264,8 @@ impl HttpFetcher {
     async fn get_document(&self, url: &RemoteUrl) -> Result<Bytes, FetchError> {
         let mut request = self.get.get(url.as_str());
         if let Some(token) = self.token.as_ref().filter(|token| token.server.has_origin_of(url)) {
+            // The file is read for each request, because its owner may replace the token at any
+            // time, as Kubernetes does.
             request = request.header(header::AUTHORIZATION, read_bearer_token(&token.file).await?);
         }
         let response = self.send_to(url, request).await?;
@@ -360,6 +365,7 @@ impl HttpFetcher {
         }
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.classify(error))? {
+            // `Content-Length` may be missing, so the limit also applies to the bytes that arrive.
             if chunk.len() > limit - body.len() {
                 return Err(FetchError::BodyTooLarge { limit });
             }
@@ -397,6 +403,7 @@ impl HttpFetcher {
             Err(late @ FetchError::Deadline { .. }) if status == StatusCode::BAD_REQUEST => {
                 return Err(late);
             }
+            // The body only adds a reason. Without it, the status is still the error.
             body => body.unwrap_or_default(),
         };
         let said = ServerReason::read(&body, &challenge);
@@ -509,6 +516,8 @@ fn refuses_credentials(status: u16, said: &ServerReason) -> bool {
     matches!(status, 401 | 403) || (status == 400 && said.blames_client())
 }
 
+/// Returns an error for a redirect that was not followed. It names only the target's origin,
+/// because a path or a query may contain a secret.
 fn check_redirect(response: &Response) -> Result<(), FetchError> {
     let status = response.status();
     let location = text(response.headers(), header::LOCATION);
@@ -521,17 +530,17 @@ fn check_redirect(response: &Response) -> Result<(), FetchError> {
     Ok(())
 }
 
-/// Returns the TLS library's name for the fault of a certificate, if it points to an authority that
+/// Returns the TLS library's name for the fault of a certificate, if the fault points to a CA that
 /// is not trusted.
 fn unknown_authority(error: &(dyn StdError + 'static)) -> Option<&'static str> {
     let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() else { return None };
     if matches!(fault, CertificateError::UnknownIssuer) {
         Some("UnknownIssuer")
     } else if matches!(fault, CertificateError::BadSignature) {
-        // An authority that got a new key has the name of a trusted one.
+        // A CA that got a new key has the name of a trusted one.
         Some("BadSignature")
     } else {
-        // A self-signed certificate usually says that it is an authority.
+        // A self-signed certificate usually says that it is a CA.
         format!("{fault:?}").contains("CaUsedAsEndEntity").then_some("CaUsedAsEndEntity")
     }
 }

@@ -49,9 +49,10 @@ pub struct Introspector {
     credentials: Credentials,
     fetch: Arc<dyn DocumentFetcher>,
     clock: Arc<dyn Clock>,
-    /// The requests about tokens that were active before. Invented texts cannot delay them.
+    /// The limit of requests about tokens that were active before. It is separate, so that made-up
+    /// tokens cannot delay these requests.
     proven: Questions,
-    /// The requests about other texts.
+    /// The limit of requests about all other texts.
     unproven: Questions,
     answers: Mutex<Answers>,
     endpoint_state: Mutex<EndpointState>,
@@ -167,6 +168,7 @@ impl Introspector {
         client: &str,
         token: &str,
     ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
+        // The caches have only the digest, so they keep no usable token in memory.
         let digest = sha256(token.as_bytes());
         let (is_proven, generation) = {
             let answers = lock(&self.answers);
@@ -177,6 +179,8 @@ impl Introspector {
         };
         let questions = if is_proven { &self.proven } else { &self.unproven };
         let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
+        // The age of a response counts from the request, so that a slow provider does not prolong
+        // the time for which a revoked token passes.
         let asked_at = self.clock.monotonic();
         let now = self.clock.now();
         lock(&self.endpoint_state).begin_request(asked_at)?;
@@ -200,7 +204,8 @@ impl Introspector {
         Ok(verified)
     }
 
-    /// Forgets the responses with claims, also those that are on their way. Only digests of tokens stay.
+    /// Removes the cached responses with claims, and keeps those in flight from being cached. Only
+    /// digests of tokens stay.
     pub fn forget_answers(&self) {
         let mut answers = lock(&self.answers);
         answers.generation += 1;
@@ -242,6 +247,7 @@ impl Introspector {
         }
     }
 
+    /// Introspects a text that is no token, which tests the endpoint and the region's credentials.
     async fn check(&self) {
         match self.send(NO_TOKEN).await {
             Ok(_) => self.note(None),
@@ -272,8 +278,6 @@ impl Introspector {
             Some(error) => lock(&self.endpoint_state).failed(error, now),
         }
     }
-
-    // A panic of another thread leaves both values consistent: each change is a single call.
 }
 
 /// Returns what an operator can do if the provider refuses the credentials.
@@ -295,6 +299,7 @@ const fn remedy(credentials: &Credentials) -> &'static str {
 impl Answers {
     fn find(&self, digest: &[u8; 32], now: Duration) -> Option<Answer> {
         let is_young = |at: Duration| now.saturating_sub(at) < BELIEVED;
+        // `peek` leaves the entries in the order of their age, on which `keep` relies.
         if let Some((at, token)) = self.active.peek(digest)
             && is_young(*at)
         {

@@ -125,8 +125,7 @@ impl Issuer {
         let schedule = Schedule::default();
         let first_seen = LruCache::sparse(UNKNOWN_KIDS_MAX);
         let fetching = Mutex::new(FetchState { flight: None, schedule, first_seen });
-        let cached = ArcSwapOption::empty();
-        Self { source, freshness, clock, begun, cached, fetching }
+        Self { source, freshness, clock, begun, cached: ArcSwapOption::empty(), fetching }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -145,8 +144,8 @@ impl Issuer {
         Some(Arc::clone(&cached.set))
     }
 
-    /// Returns a key set that meets the request, or the current one if the token is to be refused
-    /// finally. The times in a token do not matter: a forger chooses them.
+    /// Returns a key set that meets the request, or the current set if the token is to get a final
+    /// refusal. The times in a token do not matter: a forger chooses them.
     pub(super) async fn keys(
         self: &Arc<Self>,
         request: &KeyRequest<'_>,
@@ -176,6 +175,9 @@ impl Issuer {
             }
         }
         let last_error = lock(&self.fetching).schedule.tally().last_error.clone();
+        // No newer set is available. An unknown `kid` gets a final refusal only if the cached set
+        // was fetched after that `kid` first appeared: otherwise the issuer may have just rotated
+        // its keys. A logout never gets one here, because the provider would not repeat it.
         let is_final = |cached: &Arc<CachedKeys>| match request.unknown_kid(&cached.set) {
             _ if request.sender == Sender::Logout => false,
             Some(_) => cached.fetch > first_seen,
@@ -211,9 +213,9 @@ impl Issuer {
 
     pub(super) fn snapshot(&self) -> Snapshot {
         let cached = self.cached.load();
-        let age = cached.as_ref().map(|h| self.age(h));
+        let age = cached.as_ref().map(|cached| self.age(cached));
         Snapshot {
-            keys: cached.as_ref().map_or(0, |h| h.set.keys().len()),
+            keys: cached.as_ref().map_or(0, |cached| cached.set.keys().len()),
             age,
             usable: cached.as_ref().is_some_and(|cached| self.is_fresh(cached)),
             tally: lock(&self.fetching).schedule.tally().clone(),
@@ -232,15 +234,17 @@ impl Issuer {
         self.cached.load_full().filter(|cached| self.is_fresh(cached))
     }
 
-    /// Returns the number of fetches that have begun by now, and by the first sight of the
-    /// request's `kid`.
+    /// Returns the number of fetches that have begun by now, and the number that had begun when the
+    /// request's `kid` first appeared.
     fn arrive(&self, request: &KeyRequest<'_>) -> (u64, u64) {
+        // The sender chooses the `kid`, so only a digest of fixed size is remembered.
         let kid = request.kid.map(|kid| sha256(kid.as_bytes()));
         let mut fetching = lock(&self.fetching);
         let begun = fetching.schedule.tally().fetches;
         (begun, kid.map_or(begun, |kid| *fetching.first_seen.get_or_insert(kid, || begun)))
     }
 
+    /// Lets a request join the running fetch, or starts one if the pause allows it.
     fn turn(self: &Arc<Self>, request: &KeyRequest<'_>) -> KeyWait {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
@@ -283,6 +287,7 @@ impl Issuer {
         flight
     }
 
+    /// Records the outcome of a fetch. After a failure, the last valid keys stay in use.
     fn settle(&self, loaded: Result<FetchedKeys, RefreshError>) -> Outcome {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
@@ -309,16 +314,18 @@ impl Issuer {
         }
     }
 
+    /// Replaces the cached key set.
     fn hold(&self, fetching: &mut FetchState, set: JwkSet, digest: [u8; 32], fetched_at: Duration) {
         // Only one fetch runs at a time.
         let fetch = fetching.schedule.tally().fetches;
-        // The id of a key that this set withdraws was seen before this fetch.
+        // If this set withdraws a key, its `kid` counts as seen before this fetch. Tokens with it
+        // then get a final refusal at once.
         if let Some(cached) = self.cached.load_full() {
             for kid in cached.set.keys().iter().filter_map(|key| key.kid.as_deref()) {
                 fetching.first_seen.put(sha256(kid.as_bytes()), 0);
             }
         }
-        let before = self.cached.load_full().filter(|h| h.digest == digest);
+        let before = self.cached.load_full().filter(|cached| cached.digest == digest);
         let set = if let Some(cached) = before {
             // Keep the same `Arc`, so that a cache of verified tokens can compare addresses.
             Arc::clone(&cached.set)

@@ -130,6 +130,7 @@ impl KeySets {
         let clock = Arc::clone(&self.clock);
         let begun = Arc::clone(&self.begun);
         let mut next = Self::with_signal(sources, freshness, clock, begun)?;
+        // A new revision then needs no fetch, and keeps the keys of a provider that is down.
         for (name, issuer) in next.issuers.iter_mut().filter(|(name, _)| is_unchanged(name)) {
             if let Some(known) = self.issuers.get(name) {
                 *issuer = Arc::clone(known);
@@ -147,9 +148,8 @@ impl KeySets {
         let mut issuers = BTreeMap::new();
         for source in sources {
             let name = source.issuer().to_owned();
-            let clock = Arc::clone(&clock);
-            let begun = Arc::clone(&begun);
-            let issuer = Arc::new(Issuer::new(source, freshness, clock, begun));
+            let issuer =
+                Arc::new(Issuer::new(source, freshness, Arc::clone(&clock), Arc::clone(&begun)));
             if issuers.insert(name.clone(), issuer).is_some() {
                 return Err(DuplicateIssuer { issuer: name });
             }
@@ -211,14 +211,17 @@ impl KeySets {
     /// Returns the state of each issuer, in the order of their names.
     #[must_use]
     pub fn status(&self) -> Vec<IssuerStatus> {
-        self.issuers.values().map(|i| IssuerStatus::new(i.name(), i.snapshot())).collect()
+        self.issuers
+            .values()
+            .map(|issuer| IssuerStatus::new(issuer.name(), issuer.snapshot()))
+            .collect()
     }
 
     fn until_due(&self) -> Duration {
         /// The waiting time of a node without upstreams.
         const IDLE: Duration = Duration::from_secs(3_600);
         let now = self.clock.monotonic();
-        let next = self.issuers.values().map(|i| i.due_at()).min();
+        let next = self.issuers.values().map(|issuer| issuer.due_at()).min();
         next.map_or(IDLE, |at| at.saturating_sub(now))
     }
 }

@@ -74,7 +74,8 @@ impl Proxy {
         if no_proxy.split(',').any(|entry| entry.trim() == "*") {
             return Ok(None);
         }
-        // The library ignores a URL that it cannot read.
+        // The library ignores a URL that it cannot parse, and would then connect directly. So a
+        // test URL shows whether it has understood this one.
         let all = Matcher::builder().https(url).build();
         let found = all.intercept(&Uri::from_static("https://example.com/"));
         let found =

@@ -42,6 +42,7 @@ impl Drop for Permit<'_> {
         match waiting.get_mut(&self.client) {
             Some(number) if *number > 1 => *number -= 1,
             Some(_) | None => {
+                // The entry is removed at zero, so that the map has only clients that wait.
                 waiting.remove(&self.client);
             }
         }

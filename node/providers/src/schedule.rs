@@ -100,6 +100,8 @@ impl Schedule {
             Sender::Client => self.clients_from,
             Sender::Logout | Sender::Stranger => self.strangers_from,
         };
+        // Without keys no token can be verified, so only the back-off after failures delays a
+        // fetch.
         let next = if holds_keys { next } else { Duration::ZERO };
         self.backoff_until.max(next).saturating_sub(now)
     }

@@ -90,6 +90,8 @@ impl IssuerSource {
         let (url, discovered) = match (&self.location, known) {
             (Location::File(path), _) => {
                 let keys = load_file(path).await?;
+                // A party that can write the file can add a key. So no key is used before the audit
+                // log has it.
                 if let Some(recorder) = &self.recorder {
                     recorder
                         .record_keys(path, keys.digest, &keys.set)
@@ -105,6 +107,7 @@ impl IssuerSource {
             }
         };
         let body = self.fetch.fetch(&url, FetchRequest::Get).await;
+        // The error is logged, and the query may contain a secret.
         let body = body.map_err(|cause| RefreshError::Keys { url: url.without_query(), cause })?;
         let keys = parse(&body, url.without_query())?;
         Ok(FetchedKeys { discovered: discovered.then_some(url), ..keys })

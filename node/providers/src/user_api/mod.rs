@@ -32,14 +32,14 @@ use crate::{DocumentFetcher, FetchError};
 
 /// The longest time for which a refresh waits, for all the requests that its answer needs.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The number of simultaneous questions to one API.
+/// The maximum number of simultaneous requests to one API.
 const QUESTIONS_MAX: usize = 16;
 /// The number of refreshes that wait for one API. Each takes a place among the node's requests in flight,
 /// and exchanges need the others.
 const WAITING_MAX: usize = 256;
 /// The number of users whose answers are kept, in about 50 MiB.
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(262_144).unwrap();
-/// The time after which a question without an answer is asked again.
+/// The time after which a failed request is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The pause after a control request. It is the whole interval during an outage.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
@@ -52,7 +52,8 @@ pub struct UserApiClient {
     /// The name of the `[[upstream]]`, with the tenant.
     name: String,
     requests: Requests,
-    /// The questions by the SHA-256 of the user's id, the oldest one last.
+    /// The cached and the pending answers, by the SHA-256 of the user's id, the oldest one last.
+    /// Refreshes of one user wait on the same cell.
     answers: Mutex<LruCache<[u8; 32], Arc<OnceCell<Answer>>>>,
     health: Mutex<ApiHealth>,
     /// Signals that a question has failed.
@@ -139,16 +140,18 @@ impl UserApiClient {
         if let Some(Answer { state: Some(state), at, .. }) = question.get() {
             return AccountFacts::Answered(*state, *at);
         }
+        // The caller tolerates an outage only for a limited time, which counts from the outage's
+        // beginning.
         let since = lock(&self.health).outage.as_ref().map(|(since, _)| *since);
         AccountFacts::Unanswered(since.unwrap_or_else(|| self.requests.clock.now()))
     }
 
-    /// Forgets all answers, also those that are on their way. The next refresh of each user asks again.
+    /// Removes all answers, also those in flight. The next refresh of each user asks again.
     pub fn forget_answers(&self) {
         lock(&self.answers).clear();
     }
 
-    /// Forgets the oldest answers, as far as they no longer count.
+    /// Removes the oldest answers, as far as they have expired.
     pub fn forget_expired(&self) {
         remove_expired(&mut lock(&self.answers), self.requests.clock.monotonic());
     }
@@ -160,6 +163,8 @@ impl UserApiClient {
         let mut health = lock(&self.health);
         match (outcome, health.outage.take()) {
             (Err(fault), earlier) => {
+                // The outage keeps the time of its first failure, or it would never reach
+                // `outage_max`.
                 health.outage = Some((earlier.map_or(now, |(since, _)| since), fault));
             }
             (Ok(()), Some(_)) => {
@@ -174,6 +179,8 @@ impl UserApiClient {
     pub async fn keep_checked(&self) -> Infallible {
         loop {
             self.check().await;
+            // The pause comes first, so that a series of failed questions cannot flood the API with
+            // control requests.
             tokio::time::sleep(CHECK_PAUSE).await;
             if lock(&self.health).outage.is_none() {
                 let _ = within(self.quiet_time(), self.suspect.notified()).await;
@@ -211,8 +218,8 @@ impl UserApiClient {
             .is_some_and(|(since, _)| since.plus(api.outage_max) <= clock.now())
     }
 
-    /// Returns whether questions are in vain. If only the control account is amiss, the API can still say
-    /// who is disabled.
+    /// Returns whether requests about users would fail. If only the control account is not found,
+    /// the API can still say who is disabled.
     fn is_down(&self) -> bool {
         lock(&self.health).outage.as_ref().is_some_and(|(_, fault)| {
             matches!(
@@ -237,11 +244,13 @@ impl UserApiClient {
                     Some(AccountState::Disabled | AccountState::Deleted) => {
                         account.login_began <= answer.at
                     }
+                    // A failure is not reused once the outage has ended.
                     None => answer.recoveries == recoveries,
                 }
         };
         let key = sha256(account.id.as_bytes());
         let mut answers = lock(&self.answers);
+        // `peek` leaves the entries in the order of their age, on which `remove_expired` relies.
         if let Some(known) = answers.peek(&key).filter(|known| known.get().is_none_or(counts)) {
             return Arc::clone(known);
         }
@@ -267,6 +276,8 @@ impl UserApiClient {
             None => "failed",
         });
         let kept = if state.is_some() { self.period() } else { self.period().min(RETRY_AFTER) };
+        // The answer expires by the time of the request, so that a slow API does not prolong
+        // `cache_for`.
         Answer { state, at: clock.now(), until: asked + kept, recoveries }
     }
 
@@ -292,6 +303,8 @@ async fn in_time<T>(work: impl Future<Output = Result<T, ApiFault>>) -> Result<T
 
 fn remove_expired(answers: &mut LruCache<[u8; 32], Arc<OnceCell<Answer>>>, now: Duration) {
     let is_over = |question: &Arc<OnceCell<Answer>>| {
+        // A cell without an answer to which only the cache refers has no request left that would
+        // fill it.
         question.get().map_or(Arc::strong_count(question) == 1, |answer| answer.until <= now)
     };
     while answers.peek_lru().is_some_and(|(_, oldest)| is_over(oldest)) {

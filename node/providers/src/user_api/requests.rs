@@ -74,7 +74,8 @@ impl Requests {
         match self.is_enabled(id).await? {
             Some(true) => Ok(AccountState::Active),
             Some(false) => Ok(AccountState::Disabled),
-            // A wrong URL, a removed realm and a proxy without its route answer 404 for everybody.
+            // A wrong URL, a removed realm and a proxy without its route answer 404 for every user.
+            // So a user counts as deleted only if the control account is found.
             None => self.find_control().await.map(|()| AccountState::Deleted),
         }
     }
@@ -104,7 +105,8 @@ impl Requests {
             Ok(document) => Ok(Some(self.api.format.is_enabled(id, &document)?)),
             Err(FetchError::Status { status: 404, .. }) => Ok(None),
             Err(FetchError::Status { status: status @ (401 | 403), said }) => {
-                // A right that an operator adds is only in the next token.
+                // A right that an operator adds is only in the next token. Another request may have
+                // fetched that one already, and it stays.
                 self.access.lock().await.take_if(|access| access.authorization == authorization);
                 Err(ApiFault::Forbidden(status, said, self.api.format.least_right()))
             }
@@ -112,7 +114,9 @@ impl Requests {
         }
     }
 
+    /// Returns the access token for the API, and gets a new one if that is due.
     async fn access(&self) -> Result<Access, ApiFault> {
+        // The lock is held during the token request, so that simultaneous callers share one.
         let mut kept = self.access.lock().await;
         let now = self.clock.monotonic();
         if let Some(access) = kept.as_ref().filter(|access| now < access.renew_at) {
@@ -126,6 +130,8 @@ impl Requests {
         // The service account of another realm would prove a URL at which none of our users exists.
         let is_own =
             |jws: &UnverifiedJws| self.issuers.iter().any(|issuer| jws.issuer() == Some(issuer));
+        // The signature is not verified, because the token comes straight from the configured token
+        // endpoint or file.
         let own = UnverifiedJws::parse(&token).ok().filter(is_own);
         let service_account =
             own.and_then(|jws| Some(jws.payload().get("sub")?.as_str()?.to_owned()));
@@ -165,10 +171,12 @@ impl Requests {
         Ok((
             "Bearer",
             Zeroizing::new(token.to_owned()),
+            // The token is renewed early, so that it does not expire during a request.
             lifetime.map_or(TOKEN_USE, |time| time / 4 * 3),
         ))
     }
 
+    /// Reads the credential. It is read for each new token, so a replaced file needs no restart.
     async fn secret(&self) -> Result<Zeroizing<String>, ApiFault> {
         let path = self.directory.join(self.api.credential_use().0);
         let bytes = read_file(&path, TOKEN_BYTES_MAX)
