@@ -224,8 +224,8 @@ pub enum AuditFault {
 
 /// A value whose audit record is durable. Only this module can create it:
 ///
-/// ```compile_fail
-/// let forged = crate::audit::Recorded { value: "token", seq: 0 };
+/// ```compile_fail,E0451
+/// let forged = exequatur_issuance::audit::RecordedValue { value: "token", seq: 0 };
 /// ```
 #[derive(Debug)]
 pub struct RecordedValue<T> {
