@@ -128,7 +128,7 @@ fn the_commands_of_the_guide_work_in_their_order() {
         // The region's provider cannot be reached from here.
         assert_eq!(answer.code, Some(if command == "status" { 4 } else { 0 }), "{}", answer.err);
         said = answer.out;
-        commands = commands + 1;
+        commands += 1;
     }
     assert_eq!((commands, lab.revision()), (14, 9));
 }

@@ -75,7 +75,7 @@ pub(super) async fn find(
     while !matches!(after, SearchCursor::StoredToken(_)) {
         let step = store.retention().find_person(&person(number), after, &Persons).await.unwrap();
         found.extend(step.records.iter().map(|(_, record)| record.seq));
-        unreadable = unreadable + step.unreadable;
+        unreadable += step.unreadable;
         after = step.next;
         between().await;
     }

@@ -56,7 +56,7 @@ impl AuditLogStore for Connection {
             }
             let log = tables.logs.entry(id).or_insert(Log { predecessor, mac, ..Log::default() });
             log.epoch = writer.epoch;
-            log.claims = log.claims + stage.increment();
+            log.claims += stage.increment();
             if stage == ClaimStage::Confirmed && server.timeline.is_some() {
                 log.timeline = server.timeline;
                 log.loss = None;
