@@ -37,7 +37,11 @@ impl StandInCopy {
                 }
                 "resource" => {
                     return by_id(key, old, new, |key, old, new| {
-                        RESOURCE_LISTS.contains(&key) && contains_all(new, old)
+                        // A resource without scopes serves everyone. With its first scope, it refuses
+                        // the users who lack that scope.
+                        let is_first_scope =
+                            key == "scopes" && items(old).is_empty() && !items(new).is_empty();
+                        RESOURCE_LISTS.contains(&key) && contains_all(new, old) && !is_first_scope
                     });
                 }
                 "upstream" => contains_all(new, old),
@@ -227,6 +231,14 @@ grants = []
         }
         assert_eq!(withdrawn(&added(CONDITION), FILE), None);
         assert_eq!(withdrawn(FILE, &added(CONDITION)).as_deref(), Some("condition"));
+    }
+
+    #[test]
+    fn the_first_scope_of_a_resource_is_a_withdrawal() {
+        for without in ["", "scopes = []"] {
+            let open = edited(r#"scopes = ["read", "write"]"#, without);
+            assert_eq!(withdrawn(&open, FILE).as_deref(), Some(r#"resource["orders"].scopes"#));
+        }
     }
 
     #[test]
