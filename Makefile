@@ -1,10 +1,10 @@
 # The project's commands. `make check` reads only; `make fix` is its writing twin.
-# Longer logic is in .ci/*.sh.
+# Longer logic is in .ci.
 
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
-.PHONY: ci version sign push announce mutants
+.PHONY: ci version sign push announce mutants advisories bench-demo verify check-report
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
@@ -31,7 +31,7 @@ check: ## the read-only gate: format, lints, tidy, documentation, dependencies, 
 	cargo lint
 	cargo tidy
 	RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
-	@# Advisories are not judged here: their database cannot be reached from every machine.
+	@# `make advisories` is separate: its database cannot be reached from every machine, and changes without a commit.
 	cargo deny --locked check bans licenses sources
 	shellcheck .ci/run .ci/*.sh findings/*.sh
 	target/go/bin/go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
@@ -39,6 +39,15 @@ check: ## the read-only gate: format, lints, tidy, documentation, dependencies, 
 
 ci: ## `make check` and `make test`, with the settings for a clean clone
 	.ci/run
+
+advisories: ## known vulnerabilities and yanked versions of dependencies; without GitHub, ADVISORY_DB=CLONE
+	.ci/advisories.sh
+
+verify: ## all that a release needs, with a report; it continues where it was interrupted, and ARGS=--status lists the steps (needs root)
+	@python3 .ci/verify $(ARGS)
+
+check-report: ## requires that `make verify` has passed on the parent of HEAD, and that HEAD adds only its report
+	@python3 .ci/verify --check-release
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all
@@ -86,7 +95,7 @@ mutants: ## changes the code that verifies tokens in 200 places, and checks that
 
 sim-campaign: ## simulated worlds under faults, SEEDS=1..10000 WORLD=faults DURATION=120; it continues where it was interrupted
 	cargo build --profile sim -p exequatur-sim
-	target/sim/exequatur-sim run --world $(or $(WORLD),faults) --seeds $(or $(SEEDS),1..10000) --seconds $(or $(DURATION),120) --journal target/sim/campaign-$(or $(WORLD),faults).jsonl $(ARGS)
+	target/sim/exequatur-sim run --world $(or $(WORLD),faults) --seeds $(or $(SEEDS),1..10000) --seconds $(or $(DURATION),120) --journal $(or $(JOURNAL),target/sim/campaign-$(or $(WORLD),faults).jsonl) $(ARGS)
 
 sim-mutants: ## injects known defects into nodes, and checks that a world detects each
 	cargo build -p exequatur-sim
@@ -125,6 +134,9 @@ bench-traces: ## exchanges a second with traces off, for one request in a hundre
 
 bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder and go-oidc; 3 minutes, without BASE
 	.ci/bench-verifiers.sh "$(BASE)" $(ARGS)
+
+bench-demo: ## `make demo` from a clean clone, in turn with that of the previous release or of BASE; 12 minutes
+	.ci/bench-demo.py --base "$(BASE)" $(ARGS)
 
 bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx
 	EXEQUATUR_FIGURES=$(CURDIR)/target/bench-setup.json .ci/test.sh --long gateways::setup

@@ -1,6 +1,6 @@
 """Tries the software of others with the built program, and compares the results with the documentation.
 
-    interop [--write] [--program FILE] [NAME...]
+    interop [--list] [--write] [--program FILE] [NAME...]
 
 A NAME is that of a file in one of the folders here; without one, all are tried. Each runs alone in a sandbox
 (.ci/sandbox.sh), and nothing is installed on this machine. `--write` writes the results into the documentation.
@@ -90,10 +90,13 @@ def main():
     files = {file.stem: kind for kind in KINDS for file in sorted((HERE / kind).glob("*.py"))}
     parser = argparse.ArgumentParser(prog="interop")
     parser.add_argument("names", nargs="*", choices=[*files, []], metavar="NAME", help=", ".join(files))
+    parser.add_argument("--list", action="store_true", help="print the names, and try nothing")
     parser.add_argument("--write", action="store_true", help="write the results into the documentation")
     parser.add_argument("--program", default=TOP / "target/debug/exequatur", help="the program to try")
     parser.add_argument("--inside", nargs=3, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if arguments.list:
+        return print("trials:", *files)
     if arguments.inside:
         return inside(*arguments.inside, arguments.program)
     if os.geteuid() != 0:
