@@ -30,11 +30,14 @@ pub struct Bearer {
 pub fn admit(proposal: &Proposal, bearer: Bearer, now: UnixTime) -> Result<(), Rejection> {
     let header = &proposal.header;
     let own = header.region == bearer.region && header.node == bearer.node;
+    // Without a signature, only the authenticated connection shows who proposes the command.
     if !own && !proposal.command.is_signed() {
         return Err(Rejection::NotTheBearers);
     }
     let at = header.proposed_at;
     let seconds = at.since(now).max(now.since(at));
+    // The proposal's time is its region's report for replicated time, and `apply` has no clock
+    // against which to check it.
     if seconds > CLOCK_SECONDS_APART_MAX {
         return Err(Rejection::ClocksApart { seconds });
     }

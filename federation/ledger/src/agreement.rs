@@ -55,6 +55,7 @@ impl Agreement {
     /// Records the state digest that a node reports. `own` is the leader's digest at that entry, if
     /// the leader knows it.
     pub fn note(&mut self, node: NodeId, state: &StateDigest, own: Option<Digest>) {
+        // Without a digest to compare, the report says nothing, so the earlier one stays.
         let Some(own) = own else { return };
         let index = state.index;
         let now = match (self.reports.get(&node), own == state.digest) {
@@ -83,6 +84,7 @@ impl Agreement {
             Some(DigestReport::Same(_)) => return DigestVerdict::Same,
             Some(DigestReport::Differs(index)) => *index,
         };
+        // Agreement at an earlier entry does not count: that voter may differ at `index` too.
         let agrees = |voter: &&NodeId| {
             **voter == leader
                 || matches!(self.reports.get(voter), Some(DigestReport::Same(known)) if *known >= index)
@@ -105,6 +107,8 @@ impl Agreement {
                 DigestReport::Same(_) => None,
             })
             .collect();
+        // Digests that differ once differ ever after, so all these voters differ at the highest
+        // index.
         match differing.iter().max() {
             Some(index) if is_voter_majority(differing.len(), voters) => {
                 DigestVerdict::Minority { index: *index }

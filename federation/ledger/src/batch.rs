@@ -105,6 +105,8 @@ impl Batch {
     pub fn proposals(&self) -> impl Iterator<Item = Proposal> {
         let mut rest: &[u8] = &self.sealed;
         std::iter::from_fn(move || {
+            // The batch was checked when it was built or read, so its canonical form is not checked
+            // again.
             let (proposal, after) = Proposal::open_checked(rest).ok()?;
             rest = after;
             Some(proposal)

@@ -68,6 +68,8 @@ impl ClockHistory {
             return Err(IssuanceBlock::ClockApart);
         }
         match self.confirmed {
+            // The wall clock has advanced with the boot clock since it was confirmed, so it was not
+            // set.
             Some(confirmed) if confirmed.is_in_step_with(&now) => Ok(()),
             Some(_) => Err(IssuanceBlock::ClockApart),
             None => Err(IssuanceBlock::ClockUnconfirmed),

@@ -303,7 +303,7 @@ replicable! {
     pub enum ConfigScope {
         /// The region's own file. It is in force at once, and the other regions see its version.
         Region,
-        /// the federation document, with the regions that it names.
+        /// The federation document, with the regions that it names.
         Federation(List<RegionEntry, REGIONS_MAX>),
         /// The stand-ins that the policy in force gives the region, and that the region no longer
         /// accepts. It replaces the region's earlier list, and is in force at once. It needs
@@ -522,7 +522,8 @@ replicable! {
 }
 
 impl Revoke {
-    /// Returns whether the revocation ends a block. No other one permits more than before.
+    /// Returns whether the revocation ends a block. A lift is the only revocation that restores
+    /// access.
     #[must_use]
     pub const fn is_lift(&self) -> bool {
         matches!(self.mode, Mode::Lift(_))
@@ -564,6 +565,7 @@ impl Command {
     #[must_use]
     pub const fn is_signed(&self) -> bool {
         if let Self::Revoke(revoke) = self {
+            // A forged revocation only takes access away, but a forged lift would give it back.
             return revoke.is_lift();
         }
         !matches!(self, Self::Tick(_))

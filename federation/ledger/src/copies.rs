@@ -108,9 +108,9 @@ impl Ledger {
 
     /// Returns whether a stand-in replaces the copy that it has of `home` by one that is offered.
     ///
-    /// A machine that was restored from a backup may offer an older copy before it has learned that it
-    /// is behind. The one that the ledger names is always taken, so that a federation which was founded
-    /// again can count from 1.
+    /// A machine that was restored from a backup may offer an older copy before it has learned that
+    /// it is behind. The copy that the ledger names is always accepted, so that a federation that
+    /// was founded again can number its revisions from 1.
     #[must_use]
     pub fn takes_copy(&self, home: RegionNumber, held: CopyVersion, offered: CopyVersion) -> bool {
         let announced = self.config(home).and_then(|row| row.own);

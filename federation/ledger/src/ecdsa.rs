@@ -53,6 +53,7 @@ pub(crate) fn from_der(der: &[u8]) -> Option<[u8; 64]> {
         }
         rest = after;
     }
+    // Encoding the result again checks the tags and lengths that were skipped above.
     (to_der(&signature) == der).then_some(signature)
 }
 

@@ -246,6 +246,7 @@ pub fn open(bytes: &[u8], body_bytes_max: usize) -> Result<(Envelope<'_>, &[u8])
         return Err(EnvelopeError::Format { got: format });
     }
     let length = u32::from_be_bytes([l0, l1, l2, l3]) as usize;
+    // The length is not verified yet, so the limit comes before any use of it.
     if length > body_bytes_max {
         return Err(EnvelopeError::Size { got: length, max: body_bytes_max });
     }
@@ -297,6 +298,7 @@ pub fn open_value<T: Serialize + DeserializeOwned>(
 ) -> Result<T, EnvelopeError> {
     let body = open_only(frame, kind, BODY_BYTES_MAX)?;
     let (value, rest) = read::<T>(body)?;
+    // postcard accepts several encodings of one integer. Digests and signatures need exactly one.
     if !rest.is_empty() || seal_value(kind, &value) != frame {
         return Err(EnvelopeError::Body);
     }

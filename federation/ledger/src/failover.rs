@@ -1,9 +1,9 @@
 //! The part that nodes take by themselves when a region leaves service and returns.
 //!
-//! Two regions must agree before a lost region is evacuated. An operator asks, or a node does if the
-//! region has turned on automatic failover, and a node of a second region confirms. Each node judges by
-//! [its own questions](Contacts). For the return an operator of another region asks, and the region
-//! itself confirms. No node ever asks for a return, so a region that comes and goes stays evacuated.
+//! Two regions must agree before a lost region is evacuated. An operator asks, or a node does if
+//! the region has turned on automatic failover, and a node of a second region confirms. Each node
+//! judges by [its own probes](Contacts). For the return an operator of another region asks, and the
+//! region itself confirms. No node ever asks for a return, so a flapping region stays evacuated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,9 +59,9 @@ pub struct FailoverFacts<'a> {
     pub now: UnixTime,
     /// The same moment on the clock of `contacts`.
     pub boottime: Duration,
-    /// The answers to its questions.
+    /// The results of the node's probes.
     pub contacts: &'a Contacts,
-    /// The regions that another machine of its region hears.
+    /// The regions that another machine of the node's region can reach.
     pub heard_by_others: BTreeSet<RegionNumber>,
     /// The pairs of a region and a stand-in that may take over from it, each with the `after` that the
     /// stand-in has approved. One that has approved none is left out.
@@ -228,6 +228,8 @@ impl Ledger {
             request.change == change && is_meant(request) && self.is_confirmable(facts, request)
         });
         let step = FailoverStep { change, part: RequestPart::Confirmation, loss: None };
+        // A return ends the stand-in's service, so it waits until the region can issue tokens
+        // itself.
         (is_asked && facts.can_issue).then_some(step)
     }
 
@@ -262,7 +264,7 @@ impl Ledger {
     ) -> Option<FailoverStep> {
         let has_asked =
             |request: &WaitingChange| request.by == facts.own.region && facts.now <= request.until;
-        // Two regions cannot tell a loss from a cut, so a third one must be able to confirm.
+        // Two regions cannot tell a loss from a partition, so a third one must be able to confirm.
         let is_third =
             |region| ![home, facts.own.region].contains(&region) && self.is_active(region);
         if requests.iter().any(has_asked) || !self.regions().any(|(region, _)| is_third(region)) {
@@ -308,6 +310,7 @@ impl Ledger {
         stand_in: RegionNumber,
     ) -> Option<Loss> {
         let approved = *facts.ready_stand_ins.get(&(home, stand_in))?;
+        // Both regions have agreed to a delay, and neither may shorten that of the other.
         let after = self.failover_after(home)?.max(approved);
         let are_in_service = self.is_active(home) && self.is_active(stand_in);
         self.own_evidence(facts, home, Some(stand_in), after).filter(|_| are_in_service)
@@ -322,6 +325,8 @@ impl Ledger {
         after: Ttl,
     ) -> Option<Loss> {
         let own = facts.own.region;
+        // If another machine of this region reaches `home`, the fault is in this node's own
+        // network.
         if !self.serves(own) || facts.heard_by_others.contains(&home) {
             return None;
         }

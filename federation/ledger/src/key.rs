@@ -291,9 +291,9 @@ impl IdentityKey {
         }
     }
 
-    /// Returns whether `signature` is this key's signature of `message`. A P-256 signature with `s`
-    /// in the upper half of the order is refused, so that each signature has only one valid
-    /// encoding.
+    /// Returns whether `signature` is this key's signature of `message`. ECDSA is malleable: with
+    /// `(r, s)`, `(r, n - s)` is valid too. So a P-256 signature with `s` in the upper half of the
+    /// order is refused, and each signature has only one valid encoding.
     #[must_use]
     pub fn verify(&self, message: &[u8], signature: &Signature) -> bool {
         let algorithm = match self {

@@ -64,6 +64,8 @@ impl Ledger {
             if proposal.command.is_signed() {
                 times = BatchTime::default();
             }
+            // Refusals are folded too, so that nodes whose rules differ are detected at the first
+            // proposal on which they disagree.
             self.fold(index, position, proposal.command.kind(), outcome);
             outcomes.push(outcome);
         }
@@ -85,6 +87,7 @@ impl Ledger {
         if let Some(verdict) = verdict {
             rules::take(&mut self.state, verdict);
         }
+        // A refused command still reports its region's time and uses up its serial.
         rules::note(&mut self.state, proposal, now, taken);
         outcome
     }
@@ -106,8 +109,8 @@ impl Ledger {
     }
 
     /// Folds an outcome into the running digest: SHA-256(previous digest ‖ index ‖ position in the
-    /// entry ‖ kind ‖ outcome), with numbers in network byte order. The digest of genesis is the
-    /// first previous digest.
+    /// entry ‖ kind ‖ outcome), with numbers in network byte order. The chain begins with the
+    /// digest of the genesis.
     fn fold(&mut self, index: u64, position: u32, kind: Kind, outcome: Outcome) {
         let mut bytes = Vec::with_capacity(48);
         bytes.extend_from_slice(self.digest.bytes());

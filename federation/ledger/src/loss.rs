@@ -1,8 +1,8 @@
-//! Decides for how long a region has been lost, from one node's own questions to its machines.
+//! Decides for how long a region has been lost, from one node's own probes of its machines.
 //!
-//! The ledger is no evidence: its leader decides which reports of a region it contains, and any region
-//! can choose to lead. All times here are those since the boot of the node's machine, so that a
-//! suspension shows as a gap between two rounds of questions.
+//! The ledger is no evidence: its leader decides which reports of a region it contains, and any
+//! region can choose to lead. All times here are those since the boot of the node's machine, so
+//! that a suspension shows as a gap between two rounds of probes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Ledger, RegionState};
 
-/// The time limit for the answer to a question.
+/// The timeout of a probe.
 pub const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// The longest interval between two rounds of questions to a region.
+/// The longest interval between two rounds of probes of a region.
 pub const ASK_EVERY_MAX: Duration = Duration::from_secs(3);
 /// A round, or a gap between two, that lasts longer shows that the node was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(4_500);
@@ -42,21 +42,21 @@ pub enum LossCause {
     KeyStore,
 }
 
-/// A loss that lasts.
+/// An ongoing loss of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The cause in the last round of questions.
+    /// The cause in the last round of probes.
     pub cause: LossCause,
     /// The time since the first round that found any cause.
     pub length: Duration,
 }
 
-/// One question to each machine of a region.
+/// One probe of each machine of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    /// The time of the questions.
+    /// The time at which the probes were sent.
     pub asked_at: Duration,
-    /// The time at which the last one was answered or given up.
+    /// The time at which the last probe was answered or timed out.
     pub ended_at: Duration,
     /// What each machine that answered has said: its outage, if it has one.
     pub answers: Vec<Option<Outage>>,
@@ -116,12 +116,14 @@ impl Contact {
 }
 
 impl Contacts {
-    /// Adds a round of questions to a region.
+    /// Records a round of probes of a region.
     pub fn record(&mut self, ledger: &Ledger, region: RegionNumber, round: &Round) {
         let cause = round.cause();
         let state = service_state(ledger, region);
         let is_silent = round.answers.is_empty();
         let is_whole = round.ended_at.saturating_sub(round.asked_at) < PAUSE_MIN;
+        // Silence covers the whole round, unless this node was paused in it. An answer proves only
+        // the moment at which it arrived.
         let began = if is_silent && is_whole { round.asked_at } else { round.ended_at };
         let mut next = Contact {
             ended_at: round.ended_at,

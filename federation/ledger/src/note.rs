@@ -107,6 +107,7 @@ impl VerifierKey {
         let encoded = from_base64_padded(rest.split_once('+')?.1)?;
         if let Some(key) = ecdsa::read_key(&encoded) {
             let key = Self { name: name.to_owned(), role: Role::Log, key };
+            // The text must be exactly what the key encodes to, which also checks its id.
             return (key.to_ecdsa()? == text).then_some(key);
         }
         let ed25519 = encoded.last_chunk().map(|x| IdentityKey::Ed25519(FixedBytes(*x)));
@@ -358,9 +359,7 @@ impl Ledger {
             let name = witness_name(&cluster, *region);
             note.push_str(&signature(&name, Role::Witness, &signer, &timed));
         }
-        let size = anchor.head.size;
-        let anchored_at = anchor.anchored_at;
-        Some(FinalHead { size, anchored_at, note })
+        Some(FinalHead { size: anchor.head.size, anchored_at: anchor.anchored_at, note })
     }
 }
 

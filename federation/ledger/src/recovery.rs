@@ -81,6 +81,8 @@ impl Ledger {
         let other = RecoveryFault::Genesis(Objection::Genesis);
         let Command::Genesis(begins) = &genesis.command else { return Err(other) };
         let [survivor] = begins.founders.items() else { return Err(other) };
+        // The genesis is derived again instead of trusted, so that a recovery cannot change the
+        // regions, the level or the policy.
         if self.next_genesis(*survivor)? != *begins {
             return Err(other);
         }

@@ -219,6 +219,7 @@ impl Ledger {
             let row = move |own: &'a OwnKey| Some((own.kid, self.key(region, own.kid)?));
             own.keys.iter().filter_map(row)
         };
+        // Either clock may be behind, and an end that is too early would invalidate tokens.
         let verifies_until = self.time().max(own.now).plus(own.overlap);
         let settled = move |row: &KeyRow| {
             let taken_over = row.published_at.plus(PUBLISHED_BEFORE).plus(SIDE_BY_SIDE);
@@ -275,6 +276,8 @@ impl Ledger {
         let head = |(log, row): (&LogName, &Arc<LogRow>)| {
             let marked = &row.marked.anchor;
             let is_newest = marked.head == row.anchor.head;
+            // Once a larger tree head is anchored, `now` would claim that the marked one is still
+            // the latest.
             let at = if is_newest { now } else { marked.anchored_at.min(now) };
             HeadToCosign { log: *log, head: marked.head, at }
         };

@@ -272,6 +272,7 @@ fn need_for_key(
     schedule: &Schedule,
 ) -> Option<Need> {
     let Schedule { periods, common, .. } = *schedule;
+    // No key signs yet. One is waiting to be activated, and a further key would not help.
     let signs = keys.iter().rfind(|key| key.state == Some(KeyState::Active))?;
     let current = keys.iter().rev().filter(|key| is_current(key.state));
     let waiting = current.take_while(|key| key.state != Some(KeyState::Active)).count();

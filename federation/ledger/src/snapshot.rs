@@ -150,6 +150,8 @@ pub(super) fn open<E: From<SnapshotError>>(
     let end = length.checked_sub(END_BYTES as u64).ok_or(TRUNCATED)?;
     let last = read(end, END_BYTES)?;
     let digest = envelope::open_only(&last, Kind::SnapshotEnd, 32).map_err(SnapshotError::from)?;
+    // Offsets come from unverified lengths, so `Frames` checks each one against `end` before it
+    // reads.
     let mut frames = Frames { read: &mut read, at: 0, end, digest: Context::new(&SHA256) };
     let begin = read_header(&frames.frame()?, genesis)?;
     let state = State {
@@ -287,6 +289,8 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
             return Ok(T::default());
         }
         let rows: T = self.table(number)?;
+        // An empty table is left out, so a present but empty one would be a second encoding of the
+        // same ledger.
         if rows == T::default() { Err(SnapshotError::Form.into()) } else { Ok(rows) }
     }
 
@@ -306,6 +310,7 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
         let mut owners = std::collections::BTreeMap::new();
         while self.at < self.end {
             let (region, owner): (RegionNumber, Owner) = self.table(Number::Revocations)?;
+            // The order is part of the canonical form, and excludes a second table of one region.
             if owners.last_key_value().is_some_and(|(last, _)| *last >= region) {
                 return Err(SnapshotError::Form.into());
             }

@@ -154,6 +154,8 @@ impl FollowerFacts<'_> {
                 let given = yielding.to;
                 return Err(FollowError::OtherCandidate { given, founder, epoch });
             }
+            // A node that has yielded no longer takes part in its epoch, so its vote and its leader
+            // do not matter.
             Some(_) => {}
             None if self.votes => return Err(FollowError::Votes { founder, epoch }),
             None if self.leaderless < LEADERLESS_MIN => {

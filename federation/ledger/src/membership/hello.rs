@@ -98,6 +98,7 @@ impl Greeting {
     /// the connection by exported keying material (RFC 8446 section 7.5).
     #[must_use]
     pub fn signing_bytes(&self, end: End, channel: &FixedBytes<32>) -> Vec<u8> {
+        // The signature covers the end, so that a greeting cannot be reflected to its sender.
         let end: u8 = match end {
             End::Initiator => 1,
             End::Responder => 2,

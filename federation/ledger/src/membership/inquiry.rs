@@ -109,6 +109,7 @@ impl Inquiry {
         let proof = facts.identities.get(&self.region).zip(self.signature.as_ref());
         let is_signed =
             proof.is_some_and(|(identity, signature)| identity.verify(&signed, signature));
+        // A region is revoked when its identity key may be stolen, so that key then proves nothing.
         if is_signed && !row.revoked {
             return Ok(());
         }

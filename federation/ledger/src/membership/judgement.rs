@@ -13,7 +13,7 @@ use crate::{IdentityKey, KeyThumbprint, Member};
 /// The node and region that a certificate names, after its chain was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CertifiedNode {
-    /// The region whose authority signed the certificate.
+    /// The region whose CA signed the certificate.
     pub region: RegionNumber,
     /// The node.
     pub node: NodeId,
@@ -134,6 +134,8 @@ impl Judgement<'_> {
         // much.
         let is_key = match self.peer_status {
             PeerStatus::Member { key, .. } => key.is(&hello.key),
+            // No key of a newcomer is known yet. It must still prove possession of the key that it
+            // shows.
             PeerStatus::Newcomer => true,
             PeerStatus::Stranger => false,
         };

@@ -14,8 +14,8 @@ use exequatur_core::region::RegionNumber;
 use super::{NodeId, voters::is_quorum};
 use crate::Membership;
 
-/// The number of looks after a move in which the same node makes no other. A successor that loses its
-/// election would otherwise cost an election every few seconds.
+/// The number of checks after a transfer of leadership in which the same node makes no other. A
+/// successor that loses its election would otherwise cause an election every few seconds.
 const REST_LOOKS: u32 = 30;
 
 /// How much a region wants to lead, in ascending order.
@@ -61,8 +61,9 @@ pub struct Move {
 }
 
 impl MoveReason {
-    /// Returns the number of looks in a row that must find the same move. A region behind a broken link
-    /// is losing its view. The other moves can wait, so a link that comes and goes causes few of them.
+    /// Returns the number of consecutive checks that must find the same move. A region behind a
+    /// broken link is losing its view. The other moves can wait, so a flapping link causes few of
+    /// them.
     const fn looks_min(self) -> u32 {
         match self {
             Self::BrokenLink => 3,
@@ -97,24 +98,25 @@ pub fn better_leader(
             Rank::Tiebreaker => MoveReason::Tiebreaker,
             Rank::Ordinary | Rank::Preferred => MoveReason::Preference,
         };
+        // The node id breaks ties, so that consecutive checks find the same successor.
         let merit = (theirs.len(), candidate.rank, Reverse(candidate.node));
         Some((merit, Move { to: candidate.node, reason }))
     });
     judged.max_by_key(|(merit, _)| *merit).map(|(_, found)| found)
 }
 
-/// Delays a move until several looks in a row have found it. Looks are counted and not time, so that
-/// a pause of the machine counts as one.
+/// Delays a move until several consecutive checks have found it. It counts checks instead of time,
+/// so that a pause of the machine counts as one check.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Patience {
-    /// The move of the last look, and the number of looks in a row that have found it.
+    /// The move of the last check, and the number of consecutive checks that have found it.
     found: Option<(Move, u32)>,
-    /// The number of looks until this node may make its next move.
+    /// The number of checks until this node may make its next move.
     rest: u32,
 }
 
 impl Patience {
-    /// Counts a look, and returns its move if that is to be made now.
+    /// Counts a check, and returns its move if that is due now.
     pub fn count(&mut self, found: Option<Move>) -> Option<Move> {
         let before = self.found.filter(|(known, _)| Some(*known) == found);
         let looks = before.map_or(1, |(_, looks)| looks.saturating_add(1));

@@ -246,6 +246,8 @@ impl RegionRequest {
         let Applicant { region, approval, expires_at, identity, node: registration, .. } =
             &self.applicant;
         let RegisteredNode { ticket, address, .. } = &registration.node;
+        // The applicant's own signatures show only that it has the key. The approval below shows
+        // that it was invited.
         let is_signed = identity.verify(&self.applicant.signing_bytes(), &self.signature)
             && registration.verify(identity)
             && ticket.verify(identity);
@@ -265,6 +267,7 @@ impl RegionRequest {
             return Err(RegionRequestError::NoAddress { region: name() });
         }
         let id = registration.node.id();
+        // A repeated request finds its own node among the registrations.
         let mut others = host.nodes.iter().map(|known| &known.node).filter(|node| node.id() != id);
         match others.find(|node| node.address == *address) {
             Some(other) => Err(RegionRequestError::Address {

@@ -273,6 +273,7 @@ impl RecoveryFacts<'_> {
     /// Returns the reason if the node does not yield.
     pub fn may_yield(&self, to: NodeId, its: LogEnd) -> Result<BallotContent, RecoveryRefusal> {
         match self.given {
+            // The same promise is returned again, so that the command can be repeated.
             Some(Ballot { yielding, .. }) if yielding.to == to => return Ok(*yielding),
             Some(Ballot { yielding, .. }) => {
                 return Err(RecoveryRefusal::YieldedToOther { given: yielding.to, to });
@@ -339,6 +340,7 @@ impl RecoveryFacts<'_> {
         if to != self.here {
             return Err(BallotFault::OtherCandidate { node, to });
         }
+        // The founder's log must contain every entry that a yielding node may have seen committed.
         if last > self.last {
             let its = LogEnd::from_log_id(&last);
             let own = self.end();

@@ -295,8 +295,7 @@ impl Home {
         expires_at: UnixTime,
     ) -> Result<Invitation, CapacityError> {
         let Self { ledger, genesis, region, members } = self;
-        let cluster = ledger.cluster;
-        let epoch = ledger.epoch;
+        let LedgerId { cluster, epoch } = ledger;
         let members = List::new(members)?;
         Ok(Invitation { cluster, epoch, genesis, node, region, expires_at, members })
     }

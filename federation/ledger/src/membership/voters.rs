@@ -85,6 +85,7 @@ pub fn faults(voters: impl IntoIterator<Item = RegionNumber>, regions: usize) ->
     if by_region.len() < VOTER_REGIONS_MIN {
         faults.push(VoterFault::FewRegions { regions: by_region.len() });
     }
+    // The voters outside any one region must be a majority.
     let max = (count - 1) / 2;
     let over = by_region.into_iter().filter(|(_, got)| *got > max);
     faults.extend(over.map(|(region, got)| VoterFault::Concentrated { region, got, count, max }));
@@ -220,6 +221,8 @@ pub fn all_voters(membership: &Membership) -> BTreeSet<NodeId> {
 /// Returns whether the reachable nodes are a majority of every set of voters.
 #[must_use]
 pub fn is_quorum(membership: &Membership, reached: &BTreeSet<NodeId>) -> bool {
+    // During a change of voters, Raft's joint consensus needs a majority of the old and of the new
+    // set.
     let sets = membership.configurations.items();
     !sets.is_empty() && sets.iter().all(|voters| is_majority(voters.items(), reached))
 }

@@ -52,6 +52,7 @@ impl<'a> Admission<'a> {
     ) -> Result<Self, Objection> {
         let header = &proposal.header;
         let region = state.regions.get(&header.region).ok_or(Objection::UnknownRegion)?;
+        // The identity key and the machines of a revoked region may be in an attacker's hands.
         if region.revoked {
             return Err(Objection::NotAuthorised);
         }
@@ -66,6 +67,8 @@ impl<'a> Admission<'a> {
         }
         if proposal.command.is_signed() {
             check_signature(federation, region, proposal)?;
+            // Only signed commands use the window. Unsigned ones are idempotent, and a leader could
+            // forge them to use up a node's serials.
             let window = state.windows.get(&header.node).copied().unwrap_or_default();
             match window.serial_status(header.serial) {
                 SerialStatus::Not => {}
@@ -152,6 +155,8 @@ fn time_with(
     };
     let mut times: Vec<UnixTime> = state.active().filter_map(reported).collect();
     times.sort_unstable();
+    // With the lower median, fast clocks in half of the regions cannot advance the time and have
+    // revocations purged early.
     let median = times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or_default();
     federation.time.max(median)
 }
@@ -163,6 +168,7 @@ pub(crate) fn note(state: &mut State, proposal: &Proposal, now: UnixTime, taken:
         federation.time = now;
     }
     if let Some(row) = state.regions.get(&header.region) {
+        // A leader can forge an unsigned proposal, so only a signed one moves `signed_at`.
         let signed_at =
             if proposal.command.is_signed() { header.proposed_at } else { row.signed_at };
         let times = (latest_time(row, header.proposed_at), signed_at);

@@ -76,6 +76,7 @@ pub(super) fn anchor(case: &Case<'_>, command: &AnchorCheckpoint) -> Judgement {
         None => room(case, name.region)?,
         Some(row) => follows(&row.anchor.head, &head, command.proof.items())?,
     }
+    // Anchoring the same tree head again only marks it. The time of its first anchoring stays.
     let anchored_at = again.map_or(case.now, |row| row.anchor.anchored_at);
     let anchor = Head { head, kid: command.kid, signature: command.signature, anchored_at };
     let marked = before.filter(|row| !row.is_mark_due(at)).map(|row| row.marked.clone());
@@ -99,6 +100,7 @@ pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
     for cosignature in command.cosignatures.items() {
         let name = cosignature.log;
         let head = cosignature.head;
+        // A region cannot witness its own log.
         if name.region == witness {
             return Err(Objection::NotAuthorised);
         }
@@ -159,6 +161,7 @@ fn follows(old: &TreeHead, new: &TreeHead, proof: &[Digest]) -> Result<(), Objec
     if new == old {
         return if proof.is_empty() { Ok(()) } else { Err(Objection::Proof) };
     }
+    // An append-only log never shrinks, and has only one root for each size.
     if new.size <= old.size {
         return Err(Objection::Fork);
     }

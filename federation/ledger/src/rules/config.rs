@@ -84,6 +84,7 @@ fn judge_failover(
     config.own = Some(revision);
     let region = case.header.region;
     let before = case.state.failovers.get(&region);
+    // A lower minimum would let a stand-in serve a copy that has a withdrawn client again.
     let floor = before.map_or(0, |before| before.rules.minimum_revision);
     rules.minimum_revision = rules.minimum_revision.max(floor);
     let row = FailoverRow { revision: revision.version, rules };
@@ -149,9 +150,12 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateConfig) -> Judgement {
     let staged =
         staged_policy(case, case.header.region).filter(|staged| staged.policy == command.policy);
     let staged = staged.ok_or(Objection::NotReady)?;
+    // The whole staged policy is compared, so that all regions agree on the list of regions as well
+    // as on the digest.
     if !case.state.active().all(|region| staged_policy(case, region) == Some(staged)) {
         return Err(Objection::NotReady);
     }
+    // Regions may have been removed, and nodes may have joined, since the policy was staged.
     check_numbers(case.state, &staged.regions)?;
     check_members(case.state, &staged.regions)?;
     let switch = Switch { policy: staged.policy, regions: staged.regions.clone(), at: case.now };
@@ -179,6 +183,7 @@ fn decides_alone(case: &Case<'_>) -> bool {
 pub(super) fn take(state: &mut State, switch: &Switch) {
     let Some(federation) = &mut state.federation else { return };
     federation.policy = switch.policy;
+    // At level 1, nodes of 0.2.0 apply the same entry, and their state must stay equal.
     let ends_identities = federation.level >= Feature::Readmission.level();
     let before = std::mem::take(&mut state.regions);
     let row = |entry: &RegionEntry| {
@@ -220,8 +225,9 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
     }
 }
 
-/// Ends all that a region's earlier identity key has vouched for, because the lost key store may be in other
-/// hands. The region's revocations, audit logs, revision and stand-in are not touched.
+/// Ends everything that a region's earlier identity key has vouched for, because an attacker may
+/// have the lost key store. The region's revocations, audit logs, revision and stand-in do not
+/// change.
 fn end_identity(state: &mut State, earlier: &RegionRow, at: UnixTime) {
     let region = earlier.entry.region;
     let keys = Arc::make_mut(&mut state.keys).iter_mut();
@@ -271,6 +277,7 @@ pub(super) fn check_regions(regions: &[RegionEntry]) -> Result<(), Objection> {
     }
     let mut identities = BTreeSet::new();
     for entry in regions {
+        // A shared identity key would let one party count as two regions.
         if entry.identity.to_public().is_err() || !identities.insert(entry.identity) {
             return Err(Objection::Invalid);
         }

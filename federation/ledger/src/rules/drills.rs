@@ -54,6 +54,7 @@ fn begin(case: &Case<'_>, command: &AnnounceDrill) -> Judgement {
         }
     }
     let mut drills = drills_of(case.state, by);
+    // A region keeps one drill of each of the two classes, which bounds the table.
     drills.retain(|(drill, _)| takes_region(drill) != takes_region(command));
     drills.push((*command, PendingRow { by, at: case.now }));
     Ok(Verdict::take(Effect::Drills(Box::new(Change { row: case.region.clone(), drills }))))

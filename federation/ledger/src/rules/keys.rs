@@ -51,11 +51,13 @@ pub(crate) const fn keys_max(level: u16) -> usize {
 pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
     let region = case.header.region;
     if let Some(row) = case.state.keys.get(&(region, command.kid)) {
+        // A retired or revoked key must not become usable by being published again.
         let same = (row.purpose, &row.key) == (command.purpose, &command.key) && row.is_current();
         return if same { Ok(Verdict::duplicate()) } else { Err(Objection::Conflict) };
     }
     let public = command.key.to_public().map_err(|_| Objection::Invalid)?;
     let thumbprint = from_base64url(public.thumbprint().as_str());
+    // The `kid` must be the key's thumbprint, so that it cannot name another key.
     if thumbprint.as_deref() != Some(command.kid.bytes()) || !suits(command) {
         return Err(Objection::Invalid);
     }
@@ -92,6 +94,7 @@ pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
 
 /// Judges a node's acknowledgement of a key. The node must belong to the proposing region.
 pub(super) fn acknowledge(case: &Case<'_>, command: &AcknowledgeKey) -> Judgement {
+    // A region must not acknowledge for the nodes of another one, which may lack the key.
     let member = case.state.members.get(&command.node).ok_or(Objection::UnknownNode)?;
     if member.region != case.header.region {
         return Err(Objection::NotAuthorised);
@@ -173,6 +176,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeKey) -> Judgement {
     let next = KeyRow { state, acknowledged: List::empty(), ..row.clone() };
     let action = PendingAction::RevokeKey(*command);
     let effect = Effect::Key(command.region, command.kid, Box::new(next));
+    // A region need not wait for a second one to revoke its own stolen key.
     if itself {
         return Ok(Verdict { settles: Some(action), ..Verdict::take(effect) });
     }

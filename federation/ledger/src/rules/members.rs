@@ -42,6 +42,7 @@ pub(super) fn join(case: &Case<'_>, command: &Join) -> Judgement {
     }
     let row = member(ticket);
     if let Some(before) = case.state.members.get(&said.node) {
+        // An id belongs to one region and key, so a ticket cannot take over another node's id.
         if (before.region, before.key) != (row.region, row.key) {
             return Err(Objection::Conflict);
         }
@@ -79,6 +80,7 @@ pub(super) fn raise_level(case: &Case<'_>, command: &RaiseLevel) -> Judgement {
     if level.checked_add(1) != Some(command.level) {
         return Err(Objection::WrongState);
     }
+    // Learners count too, because every member applies the entries of the new level.
     if !case.state.members.values().all(|member| member.levels.contains(command.level)) {
         return Err(Objection::NotReady);
     }

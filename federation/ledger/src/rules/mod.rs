@@ -116,6 +116,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
 
 /// Applies the effect of a verdict.
 pub(super) fn take(state: &mut State, verdict: Verdict) {
+    // Tables are copied on write, so another pointer shows that the regions may have changed.
     let before = std::sync::Arc::clone(&state.regions);
     effect::take(state, verdict.effect);
     if !std::sync::Arc::ptr_eq(&before, &state.regions) {

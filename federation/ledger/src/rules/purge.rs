@@ -70,6 +70,8 @@ pub(crate) fn purge(state: &mut State) {
 
 fn small_tables(state: &mut State, now: UnixTime) {
     let has_expired = |action: &PendingAction, row: &PendingRow| {
+        // These two kinds of row record a state instead of a waiting proposal, so they do not
+        // expire.
         !matches!(action, PendingAction::RemoveStandIn(_) | PendingAction::Return(_))
             && is_over(row, now)
     };
@@ -86,6 +88,7 @@ fn small_tables(state: &mut State, now: UnixTime) {
             is_past(until.plus(EVIDENCE_KEPT), now)
         }
         KeyState::Retired(until) => is_past(until, now),
+        // A revoked key keeps its row, so that it cannot be published again.
         KeyState::Published | KeyState::Active | KeyState::Revoked(_) => false,
     };
     if state.keys.values().any(forgotten) {

@@ -55,12 +55,14 @@ pub(super) fn change_effect(
     if (row.state, row.stand_in) == (command.state, command.stand_in) {
         return Ok(None);
     }
+    // A draining region with a stand-in is in a drill, and would return without an operator.
     if row.state == RegionState::Evacuated && command.state == RegionState::Draining {
         return Err(Objection::WrongState);
     }
     if command.state != RegionState::Active {
         another_stays(case, command.region)?;
     } else if row.revoked {
+        // A revoked region returns only after a policy has given it another identity key.
         return Err(Objection::WrongState);
     }
     let mut next = row.clone();

@@ -42,6 +42,8 @@ pub(super) fn judge(case: &Case<'_>, command: &RequestRegionState) -> Judgement 
     if matches!(command.part, RequestPart::Automatic(_)) {
         check_automatic(case, change)?;
     }
+    // Only an operator decides without a second region: a node cannot tell the loss of the only
+    // other region from a partition.
     if leaves && !is_automatic && is_only_other(case, change.region) {
         return Ok(Verdict::take(effect));
     }
@@ -51,6 +53,8 @@ pub(super) fn judge(case: &Case<'_>, command: &RequestRegionState) -> Judgement 
     // If an operator has asked too, the evacuation is that operator's.
     match waiting.map(|(first, _)| first.is_automatic).min() {
         Some(true) if is_automatic => {
+            // No operator has taken part, so the home region must have turned on automatic
+            // failover.
             check_automatic(case, change)?;
             let row = PendingRow { by: case.header.region, at: case.now };
             let mark = Effect::Wait(PendingAction::Return(change.region), row);
@@ -86,13 +90,14 @@ fn completes(case: &Case<'_>, first: &RequestedChange, row: &PendingRow) -> bool
     row.by != by && may_ask && has_region && !is_over(case, first, row)
 }
 
-/// Returns whether a request has ended. The proposer's time is exact, but is its own word. Replicated
-/// time is not, but a fast clock may have left it ahead, where it then stands still.
+/// Returns whether a request has ended. The proposer's time is exact, but cannot be verified.
+/// Replicated time needs no trust in one region, but a fast clock may have left it ahead, where it
+/// then stands still.
 fn is_over(case: &Case<'_>, request: &RequestedChange, row: &PendingRow) -> bool {
     case.header.proposed_at > request.until || case.now > request.until.max(row.at)
 }
 
-/// Lets a request wait in place of the region's last one.
+/// Stores a request in place of the proposing region's last one.
 fn wait(case: &Case<'_>, change: &SetRegionState, is_automatic: bool, length: Ttl) -> Verdict {
     let by = case.header.region;
     let until = case.header.proposed_at.plus(length);
@@ -101,6 +106,7 @@ fn wait(case: &Case<'_>, change: &SetRegionState, is_automatic: bool, length: Tt
     let has_operator = |(earlier, row): (RequestedChange, PendingRow)| {
         !earlier.is_automatic && !is_over(case, &earlier, &row)
     };
+    // A node's request must not replace that of an operator, which would then be withdrawn with it.
     if length.seconds() == 0 || is_automatic && earlier.is_some_and(has_operator) {
         return Verdict { outcome: Outcome::Pending, effect: Effect::Nothing, settles: None };
     }

@@ -219,6 +219,8 @@ impl Authority {
         if matches!(command.target, Target::Status(_)) {
             return Ok(Self::Ancestor);
         }
+        // Sessions, persons and clients belong to their home region. Any other region could lock
+        // them out.
         Err(Objection::NotAuthorised)
     }
 }
@@ -252,6 +254,7 @@ fn cut(
         CutRow { cutoff: case.position, expires_at: expires_at.max(known.expires_at), ..known };
     let row = match mode {
         Mode::Cutoff | Mode::Logout(_) => later,
+        // A block that arrives again after its lift must not block the target again.
         Mode::Block(id) | Mode::Lift(id) if is_lifted(id) => return Ok(None),
         Mode::Block(id) => CutRow {
             blocked_until: known.blocked_until.max(Some(expires_at)),

@@ -348,6 +348,8 @@ impl KeyRow {
         if delegated && self.published_at.plus(DELEGATED_LIFETIME) < now {
             return false;
         }
+        // A published key verifies before it is active, so that every verifier has it when it first
+        // signs.
         match self.state {
             KeyState::Published | KeyState::Active => true,
             KeyState::Retired(until) => now <= until,

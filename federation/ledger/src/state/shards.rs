@@ -244,6 +244,8 @@ where
                 let mut rows = ShardedMap::default();
                 let mut last = None;
                 while let Some((key, row)) = map.next_entry()? {
+                    // A snapshot may come from another node, so it gets no larger shard than the
+                    // rules allow.
                     if last.is_some_and(|last| last >= key) || !rows.has_room(&key) {
                         return Err(A::Error::custom("rows out of order, or too many"));
                     }
