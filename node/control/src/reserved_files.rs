@@ -48,6 +48,7 @@ impl ReservedFiles {
             .map(|path| resolve(&configured.directory, path))
             .chain(state)
             .chain(region_file);
+        // SQLite's journal or a replacement in progress is as sensitive as the file itself.
         let with_neighbours = paths.flat_map(|path| {
             let path = real_path(&path);
             BESIDE.map(|end| {
@@ -79,6 +80,8 @@ pub fn real_path(path: &Path) -> PathBuf {
             real.pop();
         } else {
             real.push(component);
+            // Each component is resolved before a following `..`, so that a symbolic link cannot
+            // hide a reserved file.
             real = real.canonicalize().unwrap_or(real);
         }
     }

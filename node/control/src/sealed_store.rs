@@ -103,6 +103,7 @@ impl SealedStore {
     ) -> Result<Zeroizing<Vec<u8>>, SealedError> {
         let sealed = with_deadline(ANSWER_MAX, self.store.object(digest.0)).await?;
         let opened = sealed.and_then(|sealed| self.open(digest, &sealed));
+        // An altered object counts as missing, so that a machine with a copy writes it again.
         opened.filter(|bytes| Fingerprint::new(bytes) == digest).ok_or(SealedError::Missing)
     }
 

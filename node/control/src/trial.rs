@@ -82,6 +82,7 @@ impl Trial {
 
     /// Queues a comparison, which `prepare` returns, unless too many wait.
     pub fn compare_later(&self, prepare: impl FnOnce() -> Job) {
+        // The place is reserved first, so that a full queue costs the request nothing.
         if let Ok(place) = self.queue.0.try_reserve() {
             place.send(prepare());
         }
@@ -92,6 +93,8 @@ impl Trial {
         let mut jobs = self.queue.1.lock().await;
         while let Some(job) = jobs.recv().await {
             job().inspect(|request| self.count(request));
+            // A comparison never awaits, so a long queue would keep the thread from serving
+            // requests.
             tokio::task::yield_now().await;
         }
         std::future::pending().await
@@ -105,6 +108,7 @@ impl Trial {
         let found = differences(&request.client, before, after);
         let (tally, window) = &mut *lock(&self.measurement);
         tally.add(&request.request_id, found);
+        // A request that the revision in force refuses too says nothing against the candidate.
         if before.is_ok() {
             let subject = request.subject;
             let refusal = after.err();

@@ -107,7 +107,10 @@ impl AgreementKeeper {
             .found
             .retain(|(known, _)| staged.values().any(|policy| policy == known));
         for policy in
-            staged.values().filter(|policy| policy.version == document.version.saturating_add(1))
+            // A change is derived from the document in force, so only the next version has one.
+            staged
+                .values()
+                .filter(|policy| policy.version == document.version.saturating_add(1))
         {
             let is_found = lock(&self.staging).found.iter().any(|(known, _)| known == policy);
             if !is_found && let Some(next) = self.federation.find_document(*policy).await {
@@ -162,6 +165,7 @@ impl AgreementKeeper {
         let next = self.change_to_stage(&view);
         let next = next.and_then(|change| change.apply(document).ok().flatten());
         let is_staged = self.staged().remove(&own) == next.as_ref().map(FederationDocument::policy);
+        // To stage the document in force withdraws what the region has staged before.
         (!is_staged).then(|| next.unwrap_or_else(|| document.clone()))
     }
 

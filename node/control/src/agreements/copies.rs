@@ -156,6 +156,8 @@ impl AgreementKeeper {
             // One limit for all revisions that follow each other, so that they cannot put the minimum off.
             let began = Instant::now();
             while let Some(announcement) = self.next_announcement() {
+                // A stand-in stops as soon as the ledger's minimum is above its copy, so the copy
+                // goes first.
                 if self.raises_minimum(&announcement) && self.awaits_copies(began) {
                     self.pause_for_copies().await;
                     continue;
@@ -235,7 +237,8 @@ impl AgreementKeeper {
         found.map(|delivery| delivery.stand_in)
     }
 
-    /// Pauses between two looks at the copies. Nodes whose answer is missing are asked again meanwhile.
+    /// Pauses between two checks of the copies. Nodes whose answer is missing are asked again
+    /// meanwhile.
     async fn pause_for_copies(&self) {
         if let Some(stand_in) = self.partly_confirmed() {
             self.tell_again(&stand_in);

@@ -96,6 +96,8 @@ impl AgreementKeeper {
         } else {
             format!("{name} ({jurisdiction}) with the issuer {issuer} and the users {users:?}")
         }];
+        // `kept` is a future and has not run yet, so the audit log has the invite before it takes
+        // effect.
         describe(action, format!("invite of {name}"), &words).await?;
         kept.await?;
         Ok(invite)
@@ -247,6 +249,7 @@ impl AgreementKeeper {
         let is_admitted =
             document.identities().get(&applicant.region.number) == Some(&applicant.identity);
         match checked {
+            // The document has this key, so the end of the invite no longer matters.
             Ok(()) | Err(RegionRequestError::Expired { .. }) if is_admitted => {
                 return JoinAnswer::Admitted { document: document.canonical(), nodes };
             }
@@ -265,6 +268,8 @@ impl AgreementKeeper {
         if next.receive_request(&configured.compiled, applicant).is_ok() && next == *known {
             return JoinAnswer::Pending;
         }
+        // The request is not authenticated by the connection, so a flood must not queue for the
+        // database.
         let Ok(_turn) = self.applicants.try_acquire() else {
             return JoinAnswer::Unavailable(busy.to_owned());
         };

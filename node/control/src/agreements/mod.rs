@@ -202,7 +202,8 @@ fn unchanged(cause: impl std::fmt::Display) -> AdminError {
     AdminError::local(format!("the agreements cannot be changed now: {cause}"))
 }
 
-/// Returns the id under which a revision of the note is encrypted, so that none can replace another.
+/// Returns the id under which a revision of the note is encrypted, so that the ciphertext of one
+/// revision cannot be passed off as another.
 pub(crate) fn note_id(revision: u64) -> Fingerprint {
     Fingerprint::new(&[AGREEMENTS_NOTE, &revision.to_be_bytes()].concat())
 }
@@ -305,15 +306,17 @@ impl AgreementKeeper {
         }
     }
 
-    /// Reads the note, and serves by it unless this node has `known` a later one. Returns its revision.
+    /// Reads the note, and serves by it unless this node has `known` a later one. Returns the
+    /// revision that the database has.
     async fn read(&self, known: &mut u64) -> Result<u64, SealedError> {
         let notes = with_deadline(NOTE_MAX, self.sealed.store.small_notes()).await?;
         let note = notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE);
         let stored = note.as_ref().map_or(0, |note| note.revision);
         if let Some(Note { revision, value, .. }) =
+            // A database that has gone back must not restore an approval that was withdrawn since.
             note.filter(|note| note.revision >= (*known).max(1))
         {
-            // One that no node has written approves nothing, and the next change replaces it.
+            // A note that no node has written approves nothing, and the next change replaces it.
             if let Some(bytes) = self.sealed.open(note_id(revision), &value) {
                 let read: Agreements = serde_json::from_slice(&bytes).map_err(local)?;
                 *known = revision;
@@ -412,6 +415,8 @@ impl AgreementKeeper {
         for _ in 0..ATTEMPTS {
             let stored = self.read(&mut known).await.map_err(failed)?;
             let before = self.agreements();
+            // A machine that is behind would settle the agreements by outdated rules, and undo
+            // another machine's change.
             let in_force = self.in_force().filter(|in_force| before.is_current(in_force.progress));
             let behind = "this node lacks the latest revision, document or secret of its region";
             let mut in_force = in_force.ok_or_else(|| unchanged(behind))?;
@@ -436,6 +441,8 @@ impl AgreementKeeper {
             for (region, link) in &mut next.links {
                 Box::pin(self.renew_statement(&in_force, &facts, region, link)).await?;
             }
+            // If the database has gone back, the note is written again although nothing has
+            // changed.
             if next == *before && stored == *known {
                 return Ok(());
             }
@@ -463,6 +470,7 @@ impl AgreementKeeper {
                 self.sealed.write(&package.encode()).await?;
             }
         }
+        // The new revision is above both, so that machines that remember the lost note accept it.
         let revision = stored.max(known).saturating_add(1);
         let value =
             self.sealed.seal(note_id(revision), &serde_json::to_vec(agreements).map_err(local)?)?;

@@ -33,18 +33,15 @@ impl AgreementKeeper {
         }
         let agreements = self.agreements();
         let view = self.federation_view();
-        let unproposed = |subject: Subject, region: RegionId| {
-            let (proposal, awaited, waits_for, fault, ends_service_of) = Default::default();
-            OpenAgreement {
-                region,
-                subject,
-                proposal,
-                awaited,
-                waits_for,
-                fault,
-                ends_service_of,
-                awaits_only_keeping: false,
-            }
+        let unproposed = |subject: Subject, region: RegionId| OpenAgreement {
+            region,
+            subject,
+            proposal: None,
+            awaited: None,
+            waits_for: BTreeSet::new(),
+            fault: None,
+            ends_service_of: BTreeSet::new(),
+            awaits_only_keeping: false,
         };
         let document = &view.configured.compiled.federation;
         let change = |OpenChange { region, mut proposal, waits_for, rejected_by, fault }| {
@@ -160,6 +157,7 @@ impl AgreementKeeper {
             format!("{} of {id} with {region}", if *approves { "approval" } else { "rejection" });
         let decided =
             self.change(|agreements, facts| agreements.decide(facts, region, *id, *approves));
+        // `decided` is a future and has not run yet, so the record precedes the effect.
         describe(action, target, &words).await?;
         decided.await
     }
@@ -188,6 +186,8 @@ impl AgreementKeeper {
             facts.staged.iter().any(|(by, staged)| by != here && staged == change);
         let proposes = is_removal && approves && !is_staged_elsewhere;
         let decided = self.change(|agreements, facts| {
+            // The operator has decided about the change with this id, which depends on the
+            // document.
             if change.id(&facts.compiled.federation) != id {
                 return Err(
                     "the federation has changed meanwhile: run `exequatur approve`".to_owned()

@@ -138,6 +138,8 @@ impl RegionSecrets {
     /// Returns the keys for the region of a binding, up to a version. Each comes from the region's own
     /// key of that version, so no further secret has to be stored or backed up.
     fn border(&self, binding: Fingerprint, newest: u16) -> SecretVersions {
+        // Each pair of regions has keys of its own, so one region cannot read the trailers for
+        // another.
         let derive = |own: &Secret| Secret(*derive_key(&own.0, "border", &binding.0));
         SecretVersions(
             self.trailers

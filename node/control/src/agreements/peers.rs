@@ -1,4 +1,4 @@
-//! Tells other regions this one's statements, delivers packages, and takes theirs.
+//! Sends this region's statements and packages to other regions, and receives theirs.
 //!
 //! A statement goes to every node of the other region, again and again until all that answer have it.
 //! Its package goes to one of them, and the others read it from their database.
@@ -93,7 +93,8 @@ impl AgreeResponder for AgreementKeeper {
 }
 
 impl AgreementKeeper {
-    /// Tells each region when it is due. One that does not answer delays no other.
+    /// Sends each region its statement when that is due. A region that does not answer delays no
+    /// other.
     pub(super) async fn tell_regions(&self) -> Infallible {
         let mut attempts = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
@@ -159,6 +160,8 @@ impl AgreementKeeper {
             self.in_force().ok_or("this node lacks the revision or the document in force")?;
         let configured = &in_force.configured;
         let number = self.federation.region_number(region).map_err(|error| error.to_string())?;
+        // The statement was made for another binding of the two regions, so its package must not be
+        // sent.
         if configured.compiled.binding(region) != Some(link.binding) {
             return Ok(None);
         }
@@ -228,6 +231,8 @@ impl AgreementKeeper {
                 .map_or(Ok(None), |refusal| Err(sanitise(refusal)));
         }
         let key = outgoing.and_then(|outgoing| outgoing.package.newest_key());
+        // This region seals trailers with a new key only after the other region has confirmed that
+        // it can open them.
         if key > link.key {
             let confirmed = self.change(|agreements, _| {
                 let same =
@@ -262,6 +267,8 @@ impl AgreementKeeper {
                 .await?;
         }
         let link = link().ok_or_else(unknown)?;
+        // The sender is behind its own later statement, as after a restore, and learns of that one
+        // here.
         if link.received.as_ref() != Some(&statement) {
             return Ok(AgreeResponse {
                 later: link.received.map(String::from),
@@ -301,6 +308,7 @@ impl AgreementKeeper {
     async fn check_copy(&self, home: &RegionId, package: &Package) -> Result<(), AdminError> {
         let Some(offered) = package.copy_version() else { return Ok(()) };
         let number = self.federation.region_number(home)?;
+        // The identity key of a revoked region may be stolen, and a copy decides who gets tokens.
         if self.federation.ledger().region(number).is_none_or(|row| row.revoked) {
             return Err(AdminError::refused("the stand-in takes no copy from a revoked region"));
         }
@@ -331,6 +339,7 @@ impl AgreementKeeper {
         let named = link.theirs().and_then(|theirs| theirs.package);
         let bytes =
             self.receiver.as_ref().and_then(|key| key.open(&route(link.binding, region), sealed));
+        // HPKE does not authenticate the sender. The digest in the signed statement does.
         let bytes = bytes.filter(|bytes| Some(Fingerprint::new(bytes)) == named);
         let bytes = bytes.ok_or_else(|| {
             unchanged("the package is for another key, or is not that of the statement")
@@ -342,6 +351,7 @@ impl AgreementKeeper {
         let label = package.stand_in.as_ref().and_then(|stand_in| stand_in.label);
         let needs = link.theirs().and_then(|theirs| theirs.offers.stand_in.clone());
         let copy = label.zip(needs).map(|(label, needs)| ArrivedCopy { label, needs });
+        // The record comes first, so that no key is stored without one.
         self.record_hand_over(Action::TakeKey, &format!("{} from {region}", package.names()), link)
             .await?;
         self.sealed.write(&bytes).await.map_err(unchanged)?;

@@ -1,5 +1,5 @@
-//! Asks every machine of every region for its summary. The answers are the only evidence of a loss, for
-//! the decision to evacuate as well as for the status and the metrics.
+//! Probes every machine of every region for its summary. The answers are the only evidence of a
+//! loss, for the decision to evacuate as well as for the status and the metrics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +23,11 @@ use tokio::time::{sleep, sleep_until};
 
 use super::Failover;
 
-/// The interval between two rounds while a second counts: for a region with automatic failover, whose
-/// loss must be noticed, and for all regions while one that is in service is lost.
+/// The interval between two rounds when the delay matters: for a region with automatic failover,
+/// whose loss must be noticed, and for all regions while one that is in service is lost.
 const ASK_EVERY_MIN: Duration = Duration::from_secs(1);
 
-/// What this node's questions to all regions have found.
+/// The results of this node's probes of all regions.
 pub struct RegionContacts {
     clock: Arc<dyn Clock>,
     found: Mutex<Found>,
@@ -171,7 +171,8 @@ impl Failover {
             .collect()
     }
 
-    /// Returns the regions that a machine of this region hears. This one is among the machines.
+    /// Returns the regions that a machine of this region can reach. This node is among the
+    /// machines.
     pub(super) fn heard_in_region(&self, found: &Found) -> BTreeSet<RegionNumber> {
         let summaries = found.summaries.get(&self.node.own().region).into_iter().flatten();
         let heard: BTreeSet<&String> = summaries.flat_map(|summary| &summary.hears).collect();

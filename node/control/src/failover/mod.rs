@@ -82,7 +82,7 @@ pub struct Failover {
     /// The operators' commands that wait on this node, by the region that they are about. They are in
     /// memory only, so a node that starts withdraws the requests that it has made before.
     commands: Mutex<BTreeMap<RegionNumber, WaitingCommand>>,
-    /// Signals that a round of questions has found a loss.
+    /// Signals that a round of probes has found a loss.
     changed: Notify,
 }
 
@@ -95,13 +95,19 @@ impl Failover {
         recorder: Recorder,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let (commands, changed) = Default::default();
-        Arc::new(Self { node, contacts, recorder, clock, commands, changed })
+        Arc::new(Self {
+            node,
+            contacts,
+            recorder,
+            clock,
+            commands: Mutex::default(),
+            changed: Notify::new(),
+        })
     }
 
     /// Asks all regions, and takes the steps that follow from their answers. Never returns.
     pub async fn run(self: Arc<Self>) -> Infallible {
-        // A step waits for the database and for a quorum. The questions must go on meanwhile.
+        // A step waits for the database and for a quorum. The probes must go on meanwhile.
         tokio::select! {
             biased;
             never = self.keep_asking() => never,
@@ -181,6 +187,7 @@ impl Failover {
         let propose = |_| async { self.node.decide(command).await.map_err(AdminError::from) };
         match self.recorder.act(&Operator::node(FAILOVER), intent, propose).await {
             Ok(()) => true,
+            // A request is meant to wait in the ledger, but a confirmation must complete one.
             Err(error) if error.cause == Cause::Pending => part != RequestPart::Confirmation,
             Err(error) => {
                 tracing::warn!(action = action.as_str(), region, %error,

@@ -28,8 +28,8 @@ const CONFIRMATION_MARGIN: Ttl = Ttl::from_seconds(25);
 const RETURN_WAIT: Ttl = Ttl::from_seconds(45);
 /// The time after the end of a request for which its command waits for the withdrawal.
 const WITHDRAWAL_WAIT: Ttl = Ttl::from_seconds(10);
-/// The number of looks, one a second, after which a command that asks nothing counts as gone. Looks are
-/// counted, and not seconds, so that a pause of the machine does not end a command.
+/// The number of checks, one a second, after which a command that no longer polls counts as gone.
+/// Checks are counted instead of seconds, so that a pause of the machine does not end a command.
 const UNATTENDED_LOOKS_MAX: u32 = 5;
 
 /// An operator's request to change the state of a region.
@@ -49,7 +49,7 @@ pub struct RegionRequest {
 pub(super) struct WaitingCommand {
     change: SetRegionState,
     until: UnixTime,
-    /// The number of looks since its last question, or `None` if it need not ask.
+    /// The number of checks since the command last polled, or `None` if it need not poll.
     unattended: Option<u32>,
 }
 
@@ -75,6 +75,8 @@ impl Failover {
         let detail = format!("{}, waits up to {} s", self.describe(change), wait.seconds());
         action.describe(&detail, &[]).await?;
         if change.state == RegionState::Active {
+            // A second region could otherwise complete the earlier request, and evacuate the region
+            // again.
             self.withdraw_evacuation(&ledger, region).await?;
             let obstacle = self.node.issuance_obstacle();
             if let Some(obstacle) = obstacle.filter(|_| is_own && !ledger.serves(region)) {
@@ -86,8 +88,7 @@ impl Failover {
         if wait.seconds() > 0 {
             // The command cannot ask for the progress before it has the reply to this request.
             let until = self.clock.now().plus(wait);
-            let unattended = None;
-            lock(&self.commands).insert(region, WaitingCommand { change, until, unattended });
+            lock(&self.commands).insert(region, WaitingCommand { change, until, unattended: None });
         }
         // Another region has agreed to the end of a drill with the plain command.
         let command = if change.state == RegionState::Active && ledger.drill(region).is_some() {
@@ -129,7 +130,7 @@ impl Failover {
             awaited.is_some_and(|change| (change.state, change.stand_in) != (state, stand_in))
         };
         let unserved = match stand_in {
-            // The questions take seconds if a machine hangs, in which the command would count as gone.
+            // The probes take seconds if a machine hangs, in which the command would count as gone.
             Some(stand_in) if !is_waiting => self.unserved(&ledger, region, stand_in).await,
             Some(_) => Some("the stand-in was not asked, because a request waits".to_owned()),
             None => None,

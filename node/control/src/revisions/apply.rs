@@ -277,6 +277,7 @@ impl Revisions {
             unless(self.overtaken(), Box::pin(self.compare(request.source.clone()))).await??;
         // INVARIANT: this is the head of the plan. The checks follow later ones, and the commit fails then.
         let (before, head) = self.head.clone().unzip();
+        // The author's role is checked before the check below opens files and calls servers.
         self.check_author(action.operator(), &checked)?;
         check_request(&request, &checked).map_err(refused)?;
         Box::pin(self.check_for_apply(action, &checked)).await?;
@@ -297,11 +298,14 @@ impl Revisions {
             plan, parent, rollback_to, removed, is_own_file, last_withdrawal, ..
         } = checked;
         let candidate = Arc::clone(&self.checked);
+        // The number is above the ledger's too, because a restored database may lack revisions that
+        // were announced.
         let number = head
             .as_ref()
             .map_or(0, |head| head.number)
             .max(self.announced().map_or(0, |announced| announced.version))
             + 1;
+        // The other machines read the content from the database in order to check it.
         self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
         let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
         let now = self.parts.seams.clock.now();
@@ -370,6 +374,7 @@ impl Revisions {
         &mut self,
         content: Fingerprint,
     ) -> Result<(Vec<String>, Vec<String>), AdminError> {
+        // The number is random, so that an answer to an earlier request is not taken for this one.
         let number =
             u64::from_be_bytes(draw(self.parts.seams.entropy.as_ref()).map_err(unchanged)?);
         self.state.asks = Some((number, content));
@@ -443,6 +448,7 @@ impl Revisions {
         match replaced {
             Ok(Some(note)) => Ok(note),
             Ok(None) => Err(refused(OUTRUN)),
+            // The database may have committed the write although its answer is lost.
             Err(error) => Err(AdminError::new(
                 Cause::Deadline,
                 format_args!(

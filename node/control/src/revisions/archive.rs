@@ -94,6 +94,7 @@ impl Archive {
     pub(super) fn verify(&mut self, text: String) -> Option<RevisionHeader> {
         let key = self.objects.identity()?;
         let header = is_signed_by(&text, &key).then(|| parse_header(&text))??;
+        // The signature alone does not show for which region the header was made.
         (header.region == self.region).then(|| {
             self.headers.insert(Fingerprint::new(text.as_bytes()), (text, header.clone()));
             header

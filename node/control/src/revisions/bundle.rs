@@ -228,6 +228,7 @@ impl RevisionBundle {
                 return Err(BundleError::OtherRegion { found, expected: region.clone() });
             }
             let digest = Some(Fingerprint::new(text.as_bytes()));
+            // The numbers may have gaps, because a recovery skips those of lost revisions.
             let is_parent =
                 |later: &RevisionHeader| later.parent == digest && later.number > header.number;
             if !history.last().is_none_or(is_parent) {

@@ -134,6 +134,7 @@ impl Revisions {
     ) -> Result<Vec<String>, AdminError> {
         let check = self.checker().check(compared.content.clone(), compared.configured.clone());
         let mut check = pin!(unless(self.overtaken(), Box::pin(check)));
+        // The node keeps following revisions during a check, which may take half a minute.
         let verdict = loop {
             tokio::select! {
                 biased;

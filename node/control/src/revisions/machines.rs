@@ -167,6 +167,7 @@ impl Machines {
     pub(super) fn label(&self, node: &str, own: &MachineState) -> String {
         let mut names = MachineNames::default();
         for (node, state) in self.running().chain([(&self.own, own)]) {
+            // Names come from the notes of other machines, and end up in an operator's terminal.
             if let Some(name) = state.name.as_ref().and_then(|name| MachineName::new(name).ok()) {
                 // All of them are of one region, so its name is never a part of a label.
                 names.insert(node.clone(), String::new(), name);

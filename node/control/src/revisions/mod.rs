@@ -328,6 +328,8 @@ impl Revisions {
         let note_read = self.parts.installer.begin_head_read();
         let mut read = self.read_notes().await;
         let mut fault = None;
+        // If the ledger knows a revision, the region is not new but has lost its database. Its
+        // files may have a client that was removed since.
         if read.is_ok() && self.head.is_none() && announced.is_none() {
             fault = self.make_first_revision().await.err();
             read = self.read_notes().await;
@@ -412,6 +414,7 @@ impl Revisions {
             }
         }
         let compiled = &self.served.prepared.configured().compiled;
+        // A restored database may have given the same number to another revision.
         if announced.is_some_and(|own| own.version == number && !compiled.has_digest(&own.digest.0))
         {
             self.publish_roles(None);
@@ -574,7 +577,7 @@ impl Revisions {
         uses.retain(|secret| rotating.contains(secret));
     }
 
-    /// Gives the database back what it has lost of the revision in force and of the candidate.
+    /// Writes the revision in force and the candidate back to a database that has lost them.
     async fn restore(&mut self) {
         let Some(loaded) = &self.loaded else { return };
         if self.restored_at.is_some_and(|at| at.elapsed() < RESTORE_INTERVAL) {

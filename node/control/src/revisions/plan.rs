@@ -364,6 +364,7 @@ impl Revisions {
         let machines =
             std::iter::once(&self.state).chain(self.machines.running().map(|(_, state)| state));
         let set_limits: BTreeSet<bool> = machines.map(|machine| machine.sets_limits).collect();
+        // All machines must compute the same digest, whether or not their own files set limits.
         if set_limits.contains(&true)
             && let Some(text) = with_limits_table(&content.region)
         {
@@ -376,6 +377,8 @@ impl Revisions {
         // Without the revision in force, the machine's last copy is the best that is known of it.
         let old = Arc::clone(in_force.as_ref().unwrap_or(self.served.prepared.configured()));
         let mut kept_periods = Vec::new();
+        // A shorter retention period would delete audit records, which no later revision can bring
+        // back.
         if rollback_to.is_some() {
             let earlier = &configured.compiled.settings.audit;
             let kept = keep_longer_periods(&content.region, earlier, &old.compiled.settings.audit);
@@ -387,6 +390,7 @@ impl Revisions {
         }
         let keeps_roles = rollback_to.is_some()
             && configured.compiled.settings.roles != old.compiled.settings.roles;
+        // A rollback must not give roles back to an operator who was removed since.
         if keeps_roles {
             content.region = keep_roles(&content.region, &old.content.region).map_err(failed)?;
             configured = self.compile(content.clone()).await.map_err(unusable)?;
@@ -550,8 +554,8 @@ pub(super) fn last_withdrawal(
             None => Ok((header.number, header.minimum_revision())),
         };
     }
-    // After a restore, the digest in the ledger vouches for files that equal the lost revision. It does
-    // not cover the authorities of providers.
+    // After a restore, the digest in the ledger vouches for files that equal the lost revision. It
+    // does not cover the CA certificates of providers.
     let mut providers = new.compiled.settings.upstreams.values();
     let is_covered = providers.all(|provider| provider.ca_file.is_none());
     let equal = announced.filter(|own| is_covered && new.compiled.has_digest(&own.digest.0));

@@ -1,8 +1,9 @@
 //! The operators' requests that wait for the task.
 //!
-//! Each kind has places of its own, and the most urgent one goes first. Otherwise a viewer, or a pipeline
-//! that plans in a loop, could fill the queue and prevent a rollback. A rollback does not wait for the
-//! request in progress either: that one gives way, unless it has begun to replace the head.
+//! Each kind has a bounded queue of its own, and the most urgent kind goes first. Otherwise a
+//! viewer, or a pipeline that plans in a loop, could fill the queue and prevent a rollback. A
+//! rollback does not wait for the request in progress either: that request is cancelled, unless it
+//! has begun to replace the head.
 
 use exequatur_operator::{AdminError, Cause};
 use futures_util::future::BoxFuture;
@@ -22,13 +23,13 @@ pub(super) enum Lane {
     /// Rollbacks, their plans, and withdrawals of a candidate.
     Rollbacks,
     Changes,
-    /// Requests of those who may deploy, which change nothing.
+    /// Requests of deployers that change nothing.
     Checks,
     /// Requests that every role may make.
     Reads,
 }
 
-/// The end at which requests are added.
+/// The sending end of the queue.
 pub(super) struct Entrance<T> {
     /// In the order of [`Lane`].
     lanes: [mpsc::Sender<T>; 4],
@@ -36,7 +37,7 @@ pub(super) struct Entrance<T> {
     rollbacks: watch::Sender<usize>,
 }
 
-/// The end of the task.
+/// The receiving end of the queue, which the task owns.
 pub(super) struct Queue<T> {
     pub(super) entrance: Entrance<T>,
     lanes: [mpsc::Receiver<T>; 4],
@@ -67,7 +68,7 @@ impl<T> Clone for Entrance<T> {
 }
 
 impl<T> Entrance<T> {
-    /// Adds a request. Returns false if all places of its kind are taken, or the task has ended.
+    /// Adds a request. Returns false if the queue of its kind is full, or the task has ended.
     pub(super) fn add(&self, lane: Lane, request: T) -> bool {
         let [rollbacks, changes, checks, reads] = &self.lanes;
         let places = match lane {

@@ -72,7 +72,7 @@ pub(super) struct Revision {
     pub(super) headers: Vec<String>,
 }
 
-/// A note without its code.
+/// A note without its HMAC.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedNote {
     pub(super) name: String,

@@ -66,7 +66,8 @@ pub struct Draft {
     secrets: Secrets,
     key: WriterKey,
     contents: Contents,
-    /// The next revision of the note `backup` with its code, and the revision that the database has.
+    /// The next revision of the note `backup` with its HMAC, and the revision that the database
+    /// has.
     note: (Note, u64),
     forged_revocations: usize,
 }
@@ -158,6 +159,7 @@ impl Draft {
             }
         };
         let all = outbox.len();
+        // A restore authenticates the rows anew, so a forged row must not get into the backup.
         outbox.retain(|row| rows.outbox_mac(row.key, &row.revoke).matches(&row.mac));
         contents.revocations = outbox.iter().map(Revocation::new).collect();
         Ok(Self {
@@ -312,7 +314,7 @@ fn parse<T: DeserializeOwned>(json: &[u8], what: &'static str) -> Result<T, Back
     serde_json::from_slice(json).map_err(|_| BackupError::OtherRelease(what))
 }
 
-/// Returns the later of the database's note and the machine's copy, without its code.
+/// Returns the later of the database's note and the machine's copy, without its HMAC.
 fn newest_note(
     name: &[u8],
     stored: &[Note],

@@ -112,6 +112,7 @@ fn chunk_key(
     random: &[u8; 32],
     header: &[u8],
 ) -> Result<LessSafeKey, BackupError> {
+    // The key depends on the header, which is thus authenticated by every chunk.
     let of_writer = derive_key(writer, "backup header", header);
     let key = derive_key(random, "backup chunks", of_writer.as_slice());
     let key = UnboundKey::new(&AES_256_GCM, key.as_slice());
@@ -235,6 +236,7 @@ impl<'i> ChunkReader<'i> {
         let parts = [Part::Secret, Part::Contents, Part::Database, Part::End];
         let part = parts.into_iter().find(|part| *part as u8 == number).ok_or_else(damaged)?;
         let length = u32::from_be_bytes(length) as usize;
+        // The length is not authenticated yet, and must not decide how much memory is allocated.
         if length > CHUNK_BYTES + TAG_BYTES {
             return Err(damaged());
         }

@@ -12,8 +12,8 @@
 //!   revoke. The ids of lists are 64 random bits, so a new one repeats none.
 //! - The notes of machines and of lost records, which describe what is gone.
 //!
-//! Every `store` here is the database itself, and not an `AuthenticatedStore`: this module checks and
-//! computes the codes of rows, and repairs nothing while it reads.
+//! Every `store` here is the database itself, and not an `AuthenticatedStore`: this module checks
+//! and computes the HMACs of rows, and repairs nothing while it reads.
 
 mod contents;
 mod draft;

@@ -1,8 +1,9 @@
 //! The file by which an interrupted recovery is finished.
 //!
-//! Each step of a recovery removes a sign of the loss: afterwards the database has tables, or the key store
-//! has an identity key. A repetition that only looked again would end no tokens, and a node would start
-//! without the note. So the decision is written first, and removed last.
+//! Each step of a recovery removes a sign of the loss: afterwards the database has tables, or the
+//! key store has an identity key. A repetition that only gathered the facts again would end no
+//! tokens, and a node would start without the note. So the decision is written first, and removed
+//! last.
 
 use std::{
     collections::BTreeSet,

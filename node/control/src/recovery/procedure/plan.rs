@@ -181,6 +181,7 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
     if facts.may_rejoin() {
         return Ok(rejoin(facts));
     }
+    // A machine that still runs would go on issuing tokens that the recovered region does not know.
     if facts.is_database_in_use || !facts.answering.is_empty() {
         return Err(machine_runs(facts));
     }

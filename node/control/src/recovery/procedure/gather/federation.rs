@@ -83,11 +83,12 @@ impl Survey<'_> {
         Ok(())
     }
 
-    /// Tells the region's own nodes from the latest registrations of the others.
+    /// Separates the region's own nodes from the latest registrations of the other regions.
     fn sort_nodes(&mut self) {
         let number = self.number();
         let identities = self.found.document.as_ref().map(FederationDocument::identities);
         let identities = identities.unwrap_or_default();
+        // The order lets the latest registration of each node replace the earlier ones below.
         self.nodes.sort_by_key(|known| (known.node.epoch, known.node.registered_at));
         let mut foreign = BTreeMap::new();
         for known in &self.nodes {

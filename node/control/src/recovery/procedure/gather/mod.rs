@@ -92,7 +92,7 @@ struct Survey<'a> {
     found: Findings,
 }
 
-/// Looks at everything that a recovery depends on.
+/// Reads everything that a recovery depends on.
 ///
 /// # Errors
 /// The key store, the database or a file cannot be read, or the invite cannot be used.
@@ -114,6 +114,8 @@ pub async fn gather(
         return Ok(survey.found);
     }
     let mut reports = Box::pin(survey.ask_others(machine)).await?;
+    // The best report comes last: one that a quorum has confirmed, then that of the latest epoch
+    // and document.
     reports.sort_by_key(|(_, report)| (report.is_fresh, report.epoch, report.document.version));
     survey.take_reports(&reports);
     if let Some((_, best)) = reports.last() {

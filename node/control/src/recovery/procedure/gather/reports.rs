@@ -1,4 +1,4 @@
-//! Asks the other regions, and calls the region's other machines.
+//! Requests reports from the other regions, and probes the region's other machines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,7 +71,8 @@ impl Survey<'_> {
         self.found.facts.answering = answering;
         let mut reports = Vec::new();
         let mut lines = Vec::new();
-        // Anyone on the way can send that alert, so it does not count for a node that a later release has made.
+        // A TLS alert is not authenticated, so it does not count for a node that a later release
+        // has made.
         let is_later = |node: NodeId| {
             let mut own = self.nodes.iter().filter(|known| known.node.id() == node);
             own.any(|known| known.node.ticket.description.levels.highest >= REPORTS_LEVEL)
