@@ -81,6 +81,8 @@ async fn confirm(
     age: &ViewAge,
     consensus: &Consensus,
 ) -> Result<(), HoldError> {
+    // The time is taken before the request, because the lock is only known to be held at some
+    // moment after it.
     let asked = age.now();
     let database = Box::pin(hold.confirm(store.log(), store.writer_epoch())).await?;
     age.held(asked);

@@ -28,7 +28,7 @@ use crate::{configured::LoadedConfig, node_files::save_document, registry::Regis
 
 /// The part of the node that reports a document which it lacks or cannot save.
 const PART: &str = "federation document";
-/// The pause before the node looks again whether an activation is due.
+/// The pause before the node checks again whether an activation is due.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 /// The pause after a fault.
 const AFTER_FAULT: Duration = Duration::from_millis(500);
@@ -116,6 +116,7 @@ impl DocumentFollower {
         let verify = |text: &[u8]| {
             let found =
                 KnownDocument::from(FederationDocument::parse(str::from_utf8(text).ok()?).ok()?);
+            // Neither the database nor the other node is trusted. The digest in the ledger is.
             (found.policy == policy).then_some(found)
         };
         let stored = within(DATABASE_MAX, store.object(policy.digest.0)).await;
@@ -136,6 +137,8 @@ impl DocumentFollower {
     ) -> Result<(), String> {
         let policy = document.policy();
         let regions = document.regions_table().map_err(|error| error.to_string())?;
+        // The document is saved first, because the ledger has only its digest, and every node must
+        // be able to find it.
         let kept = within(
             DATABASE_MAX,
             store.keep_object(policy.digest.0, document.canonical().into_bytes()),
@@ -241,6 +244,7 @@ impl DocumentFollower {
             *due = None;
             return false;
         };
+        // A node without others need not wait for them to prepare.
         let delay = if ledger.members().nth(1).is_some() { PREPARE_FOR } else { Duration::ZERO };
         due.take_if(|(known, _)| *known != policy);
         let (_, at) = due.get_or_insert_with(|| (policy, Instant::now() + delay));

@@ -263,9 +263,8 @@ impl<'c> Membership<'c> {
     ) -> Result<(Arc<dyn Signer>, IdentityKey), IdentityError> {
         let algorithm: Algorithm = IDENTITY_ALGORITHM;
         let purpose = Purpose::Identity;
-        let missing = algorithm.as_str();
         let found = keys.find(purpose, algorithm).map_err(RegionKeysError::from);
-        let missing = RegionKeysError::KeyMissing { purpose, algorithm: missing };
+        let missing = RegionKeysError::KeyMissing { purpose, algorithm: algorithm.as_str() };
         let signer = found.and_then(|signer| signer.ok_or(missing));
         let signer = signer.map_err(|error| IdentityError::KeyStore(Box::new(error)))?;
         let ours = IdentityKey::from_public(signer.public_key()).ok_or(LedgerSignError::Kind)?;
@@ -440,6 +439,7 @@ fn refuse_wiped(
     membership: &Membership<'_>,
     directory: &ClusterDirectory,
 ) -> Result<(), IdentityError> {
+    // A new node under a remembered anchor would hide that a voter has lost its log and its votes.
     let anchor = membership.file_anchor(directory)?;
     match anchor.read()? {
         None => Ok(()),

@@ -1,4 +1,5 @@
-//! Tells a registration that another identity key of its region has signed from a forged one.
+//! Distinguishes a registration that an earlier or later identity key of its region has signed from
+//! a forged one.
 //!
 //! A region that has lost its key store returns with a new identity key. The databases of all regions
 //! still have the registrations that the old key has signed. And while a new document spreads, one

@@ -36,6 +36,8 @@ impl KnownRegions {
     /// The signature of an unknown region cannot be checked, and [`Self::verified`] omits its rows.
     pub(crate) fn is_authentic(&self, stored: &StoredRegistration) -> bool {
         let is_signed = |known: Registration| {
+            // The id is compared so that a valid registration cannot be copied into another node's
+            // row.
             known.node.id().bits() == stored.node
                 && (self.name(known.node.region()).is_none() || self.verify(&known))
         };

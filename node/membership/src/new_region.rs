@@ -141,6 +141,7 @@ pub(crate) async fn with_invitation(
     own_address(configured).await?;
     let mut document = FederationDocument::parse(&invitation.federation)?;
     let mut profile = configured.compiled.description.profile.clone();
+    // The region has no users before all regions have approved its admission.
     profile.users.clear();
     let own = RegionDescription {
         number: invited.number,
@@ -244,6 +245,8 @@ impl Joining {
     /// Sends the request to the nodes of that region, until one of them answers.
     pub async fn send(&self) -> Result<JoinAnswer, NewRegionFault> {
         let mut nodes = self.invitation.nodes.clone();
+        // Only the inviting region's nodes are asked: its fingerprint is the one that the operator
+        // has compared.
         nodes.retain(|known| known.verify(&self.invitation.identity));
         let directory = peer_directory(
             &self.configured,
@@ -300,6 +303,8 @@ impl Joining {
         let kept = keep_nodes(store.as_ref(), &configured, nodes).await;
         store.close().await;
         kept?;
+        // The invite is removed last. After a crash before that, the node asks again and repeats
+        // these steps.
         save_document(&configured.node_directory(), &configured.compiled.federation)?;
         node_files::remove(&configured.node_directory(), INVITE_FILE)?;
         Ok(configured)

@@ -1,6 +1,6 @@
 //! The registrations of nodes in the region's database. From them, the nodes of a federation know
 //! each other's addresses, and a machine learns that it was removed. Each node registers itself,
-//! and the regions tell each other what they have.
+//! and the regions send each other the registrations that they have.
 
 use std::{
     collections::BTreeMap,
@@ -202,6 +202,8 @@ impl Registry {
         let known = stored.iter().find(|stored| stored.node == id);
         let known = known.and_then(|stored| Registration::open(&stored.document).ok());
         let last = known.as_ref().map(|known| known.node.registered_at);
+        // An unchanged registration keeps its signature and its time, so the other regions need not
+        // store it again.
         if let (Some(known), Some(registered_at)) = (known, last)
             && known.node == (RegisteredNode { registered_at, ..node.clone() })
         {
@@ -296,6 +298,7 @@ impl Registry {
         age: Option<&ViewAge>,
         seen: &mut Vec<StoredRegistration>,
     ) -> Result<bool, RegisterError> {
+        // The times are taken before the read, because the rows may be as old as that.
         let asked = self.clock.monotonic();
         let moment = age.map(ViewAge::now);
         let (mut stored, unsigned) = self.regions().read(store, seen).await?;
@@ -418,6 +421,8 @@ fn is_accepted(
         // That of a removed node is empty, and never replaced.
         return open(known).is_some_and(|Registration { node: known, .. }| {
             let is_later = known.registered_at < received.registered_at;
+            // The ledger has confirmed the sender's region for this id, so the row of another
+            // region is false.
             if known.region() == region { is_later } else { member.is_some() }
         });
     }

@@ -113,6 +113,7 @@ impl<'c> StoredSecrets<'c> {
             });
         let generation =
             |sealed: &Option<SealedSecrets>| sealed.as_ref().map(|secrets| secrets.generation);
+        // A database that was restored may lack the newest generation, or any.
         let is_only_here = generation(&row) < generation(&copy);
         let (newest, other) = if is_only_here { (copy, row) } else { (row, copy) };
         let database = location(&configured.compiled.settings, &configured.directory);

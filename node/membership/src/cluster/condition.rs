@@ -1,4 +1,5 @@
-//! Finds out whether a stopped node could start with its directory, and makes way for a new node if not.
+//! Finds out whether a stopped node could start with its directory, and moves the directory aside
+//! for a new node if not.
 
 use std::{
     fs, io,
@@ -69,6 +70,8 @@ pub fn examine_node(
     let ticket = match has_node.then(|| directory.open()).transpose() {
         Ok(node) => node.map(|node| node.ticket),
         Err(error) if is_damage(&error) => None,
+        // A file that cannot be read is not a lost one: the answer decides whether the node is
+        // replaced.
         Err(error) => return Err(error.into()),
     };
     let (anchor, has_anchor) = match membership.file_anchor(&directory).and_then(|file| file.read())

@@ -79,6 +79,7 @@ impl LocalPeerState for NodePeerState {
                 .member(node)
                 .map(|row| PeerStatus::Member { region: row.region, key: KnownKey::Whole(row.key) })
         };
+        // This node's ledger may be behind, so only a tombstone shows that a node is no member.
         let unknown =
             || if ledger.is_tombstone(node) { PeerStatus::Stranger } else { PeerStatus::Newcomer };
         known.unwrap_or_else(unknown)

@@ -142,10 +142,16 @@ impl ClusterPart {
         runtime: Option<Runtime>,
         view: ViewParts,
     ) -> Self {
-        let ClusterComponents { running, greeter, opener, port, following, registry, .. } =
-            assembled;
-        let fault = assembled.fault;
-        let anchors = assembled.anchors;
+        let ClusterComponents {
+            running,
+            greeter,
+            opener,
+            port,
+            fault,
+            following,
+            anchors,
+            registry,
+        } = assembled;
         let consensus = running.consensus;
         let blocking = Arc::clone(&opener.machine.seams().blocking);
         let (found_diverged, diverged) = watch::channel(None);
@@ -238,6 +244,8 @@ impl ClusterPart {
     /// Leaves the federation: hands over leadership, waits for running calls, stops consensus and
     /// closes the log.
     pub async fn stop(mut self) {
+        // Leadership moves while Raft still runs, so that the others need not wait for an election
+        // timeout.
         if !self.consensus.is_draining() {
             hand_over(&self.consensus).await;
         }

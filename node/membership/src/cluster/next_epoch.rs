@@ -133,6 +133,8 @@ impl EpochWatch {
     fn facts(&self, notice: &EpochNotice, leaderless: Duration) -> FollowerFacts<'static> {
         let view = self.consensus.view();
         let facts = self.following.facts(notice);
+        // The identity key of a revoked region may be stolen, and must not lead this node into
+        // another epoch.
         let revoked = view.ledger.region(notice.start.region).is_some_and(|row| row.revoked);
         FollowerFacts {
             last: self.consensus.last_entry(),
@@ -156,6 +158,7 @@ impl EpochWatch {
     async fn follow(&self, notice: EpochNotice) -> bool {
         let epoch = notice.start.epoch;
         let founder = notice.start.founder;
+        // The decision is saved before the restart, which finds it in the directory.
         let directory = self.following.directory.clone();
         if let Err(error) = self.on_disk(move || directory.write_next_epoch(&notice)).await {
             tracing::error!(error, epoch, "cannot follow into the next epoch");
@@ -294,6 +297,8 @@ async fn enter_next_epoch<M: MemberMachine>(
         last: None,
     };
     LogStore::create_after(&machine.disk(next.path()), &log)?;
+    // The outbox is reopened before the directories are exchanged. After a crash in between, the
+    // next start repeats both.
     send_again(configured, machine, found.node, start.epoch, start.committed).await?;
     directory.exchange(&next)?;
     tracing::info!(epoch = start.epoch, before = %next.path().display(),

@@ -109,6 +109,8 @@ impl<M: MemberMachine> PortOpener<M> {
             Some(port) => port,
             None => self.open_when_asked(&mut requests).await,
         };
+        // From now on other regions can revoke, so the view is only as fresh as the leader
+        // confirms.
         prober.age.become_member();
         let limits = PeerLimits::default();
         let meters = self.metrics.connections("peer");

@@ -127,6 +127,8 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         }
         let OpenedLog { store, facts: found } = opened.map_err(ClusterError::LogOpen)?;
         let facts = facts(&node, &pin, Some(found));
+        // A directory that was rolled back must neither found an epoch nor yield: its log lacks
+        // entries that the node has acknowledged.
         remembering.examine(&facts).map_err(ClusterError::Refused)?;
         let (_, state) = open_state(machine, data, &store, pin.genesis, &fault)?;
         let (head, ledger) = state.replay_whole_log().map_err(ClusterError::Machine)?;
@@ -287,6 +289,8 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         snapshots.save(head, ledger.clone()).await.map_err(RecoverError::Write)?;
         LogStore::create_after(disk.as_ref(), &log).map_err(ClusterError::LogOpen)?;
 
+        // The exchange is the commit point. Until then, the node's directory is that of the old
+        // epoch.
         directory.exchange(&next)?;
         Ok(NextEpoch { epoch, genesis: ledger.genesis(), before: next.path().to_owned() })
     }

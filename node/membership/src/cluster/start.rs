@@ -73,6 +73,8 @@ pub(super) async fn assemble<M: MemberMachine>(
     let clock = &machine.seams().clock;
     let membership = Membership::from_config(&configured)?;
     let identity = open_identity_with(&membership, keys.as_ref())?;
+    // A ballot may already count for another survivor's epoch, so the node must not vote in the old
+    // one again.
     if let Some(ballot) = identity.directory.ballot()? {
         return Err(YieldedError::by(&ballot).into());
     }
@@ -303,6 +305,8 @@ impl Place {
     /// Returns the first members of Raft, but only on the node that has founded the ledger.
     fn founders(&self) -> Option<Vec<(RaftId, RaftMember)>> {
         let members = self.pinned.iter().map(|(node, m)| (RaftId(*node), RaftMember(*m)));
+        // Only the founder has the genesis in its directory. All other nodes get the members from
+        // the leader.
         self.genesis.is_some().then(|| members.collect())
     }
 }
