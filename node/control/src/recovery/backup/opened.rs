@@ -154,7 +154,7 @@ impl Backup {
             .collect()
     }
 
-    /// Returns the note with this name, without its code.
+    /// Returns the note with this name, without its HMAC.
     pub(crate) fn note(&self, name: &[u8]) -> Option<Note> {
         self.contents.notes.iter().find(|note| note.name.as_bytes() == name).map(SavedNote::to_note)
     }
