@@ -10,8 +10,8 @@ use crate::RowMac;
 pub const LEAVES_PAGE: u32 = 8_192;
 
 /// Selects the newest log in the chain of logs that starts with `$1`. Both databases use this
-/// query. A writer of the database can close the chain to a circle. Each log has one predecessor, so the
-/// circle leads back to `$1`, where the query ends.
+/// query. A writer of the database can turn the chain into a cycle. Each log has one predecessor,
+/// so the cycle leads back to `$1`, where the query ends.
 pub(super) const NEWEST: &str = "WITH RECURSIVE chain (log, place) AS (\
      SELECT log, 0 FROM audit_log WHERE log = $1 UNION ALL \
      SELECT a.log, c.place + 1 FROM audit_log a JOIN chain c ON a.predecessor = c.log \
@@ -25,12 +25,12 @@ pub struct StoredEdge {
     pub log: LogId,
     /// The right edge.
     pub edge: Frontier,
-    /// The code over both other fields.
+    /// The HMAC of both other fields.
     pub mac: RowMac,
 }
 
 impl StoredEdge {
-    /// Creates a row that has no code yet.
+    /// Creates a row that has no HMAC yet.
     #[must_use]
     pub fn new(log: LogId, edge: Frontier) -> Self {
         Self { log, edge, mac: RowMac::default() }

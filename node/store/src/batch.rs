@@ -31,6 +31,7 @@ pub fn admit<'a>(
     let mut admitted = AdmittedBatch::new(base, batch);
     let mut used = BTreeSet::new();
     for item in batch {
+        // A value may also be used twice within one batch, which the database cannot know.
         let is_used =
             |entry: &&ReplayEntry| known.contains(&entry.key) || used.contains(&entry.key);
         if let Some(ReplayEntry { key, .. }) = item.replays.iter().find(is_used) {
@@ -41,6 +42,7 @@ pub fn admit<'a>(
         admitted.taken_back.extend(&item.taken_back);
         admitted.push(item);
     }
+    // A refused item must not use up its other single-use values.
     admitted.replays.retain(|key, _| used.contains(key));
     admitted
 }

@@ -397,7 +397,7 @@ pub struct IssuedToken {
     pub kid: Option<[u8; 32]>,
     /// True if other regions accept the token, or tokens that were derived from it.
     pub abroad: bool,
-    /// The code over all other fields.
+    /// The HMAC of all other fields.
     pub mac: RowMac,
 }
 
@@ -499,7 +499,7 @@ pub struct StatusList {
     pub used_at: UnixTime,
     /// The seed of the list's decoys, or `None` for lists from before decoys existed.
     pub decoy_seed: Option<[u8; 32]>,
-    /// The code over all other fields except `used_at`.
+    /// The HMAC of all other fields except `used_at`, which the database updates in place.
     pub mac: RowMac,
 }
 

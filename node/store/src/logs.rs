@@ -1,8 +1,8 @@
 //! What a writer needs to notice that the database has lost commits, and to save them again.
 //!
 //! The row of a log names the timeline on which its writer last found all its records. A writer
-//! that stops in order clears it. So a log with another timeline than the server's has a writer that
-//! never looked after a failover, and may lack records.
+//! that shuts down cleanly clears it. So a log with another timeline than the server's has a writer
+//! that has not checked it since a failover, and may lack records.
 //!
 //! From feature level 2 on, the column `frontier` has the region's HMAC behind the right edge. Nodes of
 //! 0.2.0 share the schema until then, so the HMAC has no column of its own.
@@ -99,7 +99,7 @@ pub struct StoredLog {
     /// True if an [`AuthenticatedStore`](crate::AuthenticatedStore) has verified `end_mac`: a node of
     /// the region has written this tree. The log may have been longer since.
     pub is_authentic: bool,
-    /// The code over `log` and `predecessor`, if it has one.
+    /// The HMAC of `log` and `predecessor`, if the row has one.
     pub mac: RowMac,
     /// The timeline on which its writer last found all records; `None` if it has no writer.
     pub timeline: Option<i64>,
@@ -148,7 +148,7 @@ pub struct LogClaim {
     pub log: LogId,
     /// The log that it continues.
     pub predecessor: Option<LogId>,
-    /// The code over `log` and `predecessor`.
+    /// The HMAC of `log` and `predecessor`.
     pub mac: RowMac,
     /// The server on which the log is claimed.
     pub server: ServerIdentity,
@@ -219,7 +219,7 @@ impl StoredLog {
         }
     }
 
-    /// Returns whether the log's writer has not looked at it since a failover.
+    /// Returns whether the log's writer has not checked it since a failover.
     #[must_use]
     pub fn missed_failover(&self, server: ServerIdentity) -> bool {
         self.timeline.zip(server.timeline).is_some_and(|(seen, present)| seen != present)

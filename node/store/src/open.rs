@@ -52,7 +52,7 @@ pub struct LoginFiles {
 /// The region of a database and the selected log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
-    /// The number of the log.
+    /// The region that owns the database.
     pub region: RegionId,
     /// The log.
     pub log: LogId,
@@ -208,7 +208,8 @@ pub fn add_secrets<'a>(
 }
 
 /// Does the same as [`NoteStore::replace_note`](crate::NoteStore::replace_note) without opening a log, so
-/// nodes may be running. The note must [have its code](crate::RowKey::seal_note), and a revision above 0.
+/// nodes may be running. The note must [have its HMAC](crate::RowKey::seal_note), and a revision
+/// above 0.
 ///
 /// # Errors
 /// The database cannot be written.

@@ -34,7 +34,7 @@ pub struct OutboxRow {
     pub key: OutboxKey,
     /// The revocation. It contains no personal data.
     pub revoke: Revoke,
-    /// The code over `key` and `revoke`.
+    /// The HMAC of `key` and `revoke`.
     pub mac: RowMac,
     /// The time of the request.
     pub created_at: UnixTime,
@@ -49,7 +49,7 @@ pub struct StoredRow {
     pub key: OutboxKey,
     /// The revocation.
     pub revoke: Revoke,
-    /// The code over `key` and `revoke`.
+    /// The HMAC of `key` and `revoke`.
     pub mac: RowMac,
     /// The delivery state.
     pub state: OutboxState,
@@ -99,7 +99,7 @@ pub struct OutboxQuery {
     pub now: UnixTime,
 }
 
-/// Selects the rows that a node takes over to send them.
+/// A request to lease the pending rows that no other node is sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The new lease.
@@ -139,7 +139,7 @@ impl Claim {
 }
 
 impl OutboxRow {
-    /// Creates a row that has no code yet.
+    /// Creates a row that has no HMAC yet.
     #[must_use]
     pub fn new(key: OutboxKey, revoke: Revoke, created_at: UnixTime, lease: Lease) -> Self {
         Self { key, revoke, mac: RowMac::default(), created_at, lease }

@@ -1,5 +1,5 @@
-//! What a node needs beside [`prove_records`]: the head against which a log can be proven, and whether the
-//! records that a proof leaves out were deleted by a node.
+//! What a node needs in addition to [`prove_records`]: the tree head against which a log can be
+//! proven, and whether the records that a proof leaves out were deleted by a node.
 
 use std::{collections::BTreeMap, ops::Range};
 

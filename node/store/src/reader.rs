@@ -192,8 +192,8 @@ impl LogReader for DatabaseLogs<'_> {
     }
 }
 
-/// Reads the note of the holds. A process without the region's keys finds a code after the JSON, which it
-/// cannot check. A note that cannot be read excuses no row.
+/// Reads the note of the legal holds. A process without the region's keys finds an HMAC after the
+/// JSON, which it cannot check. A note that cannot be read excuses no row.
 fn read_holds(note: &Note) -> Holds {
     let mut values = serde_json::Deserializer::from_slice(&note.value).into_iter();
     let by_name = values.next().and_then(Result::ok).unwrap_or_default();

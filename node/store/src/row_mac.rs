@@ -14,7 +14,7 @@ const PURPOSE: &[u8] = b"exequatur database row";
 #[derive(Clone)]
 pub struct RowKey(hmac::Key);
 
-/// The message authentication code of a row. The default is that of a row without one.
+/// The truncated HMAC-SHA-256 of a row. The default is that of a row without one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RowMac(pub [u8; 16]);
 
@@ -26,13 +26,13 @@ impl RowKey {
         Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
     }
 
-    /// Derives the key that encrypts live tokens. The input of a row's code begins with a length, so
-    /// no code equals this key. Returns `None` if the cryptographic library fails.
+    /// Derives the key that encrypts live tokens. The input of a row's HMAC begins with a length, so
+    /// no HMAC equals this key. Returns `None` if the cryptographic library fails.
     pub(crate) fn live_token_key(&self) -> Option<LiveTokenKey> {
         LiveTokenKey::new(hmac::sign(&self.0, b"exequatur live tokens").as_ref())
     }
 
-    /// Returns the code of a row. The columns must include the row's primary key.
+    /// Returns the HMAC of a row. The columns must include the row's primary key.
     #[must_use]
     pub fn mac(&self, table: &str, columns: &[&[u8]]) -> RowMac {
         let mut context = hmac::Context::with_key(&self.0);
@@ -49,13 +49,13 @@ impl RowKey {
 }
 
 impl RowMac {
-    /// Reads a column. One of another length has no code.
+    /// Reads a column. One of another length has no HMAC.
     #[must_use]
     pub fn from_column(column: &[u8]) -> Self {
         Self(column.try_into().unwrap_or_default())
     }
 
-    /// Compares two codes in constant time.
+    /// Compares two HMACs in constant time.
     #[must_use]
     pub fn matches(&self, other: &Self) -> bool {
         verify_slices_are_equal(&self.0, &other.0).is_ok()

@@ -22,12 +22,12 @@ pub struct StreamPosition {
     pub log: LogId,
     /// The number of the first record that the stream has not copied.
     pub next: u64,
-    /// The code over the name of the stream and both other fields.
+    /// The HMAC of the name of the stream and both other fields.
     pub mac: RowMac,
 }
 
 impl StreamPosition {
-    /// Creates a position that has no code yet.
+    /// Creates a position that has no HMAC yet.
     #[must_use]
     pub fn new(log: LogId, next: u64) -> Self {
         Self { log, next, mac: RowMac::default() }

@@ -1,4 +1,4 @@
-//! Reports false rows in the log, in `/readyz`, and so in the metrics of conditions.
+//! Reports forged rows in the log, in `/readyz`, and so in the metrics of conditions.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// The table of notes.
 pub(super) const NOTES: &str = "region_note";
 
-/// The time for which a table is reported after its last false row. The node repairs some rows at once,
+/// The time for which a table is reported after its last forged row. The node repairs some rows at once,
 /// so this must be longer than the 15 minutes for which the alert `ExequaturDegraded` waits.
 const REPORTED_FOR: Duration = Duration::from_secs(20 * 60);
 
@@ -20,7 +20,7 @@ pub(super) struct Alarm {
 
 #[derive(Default)]
 struct Findings {
-    /// The time at which each table last had a false row.
+    /// The time at which each table last had a forged row.
     tables: BTreeMap<&'static str, Instant>,
     /// True while the node does not know the revision in force.
     lacks_head: bool,
@@ -36,7 +36,7 @@ impl Alarm {
         Self { condition, findings: Mutex::default() }
     }
 
-    /// Reports a false row of a table. Only the first one of an alarm is logged.
+    /// Reports a forged row of a table. Only the first one of an alarm is logged.
     pub(super) fn raise(&self, table: &'static str) {
         let mut findings = lock(&self.findings);
         if findings.tables.insert(table, Instant::now()).is_none() {
@@ -45,7 +45,7 @@ impl Alarm {
         }
     }
 
-    /// Reports a note that is missing, or true and older than the one that the node knows.
+    /// Reports a note that is missing, or authentic and older than the one that the node knows.
     pub(super) fn raise_for_older_note(&self) {
         let mut findings = lock(&self.findings);
         if findings.is_starting {
@@ -74,7 +74,7 @@ impl Alarm {
         }
     }
 
-    /// Ends the report of the tables that have had no false row for [`REPORTED_FOR`].
+    /// Ends the report of the tables that have had no forged row for [`REPORTED_FOR`].
     pub(super) fn expire(&self, now: Instant) {
         let mut findings = lock(&self.findings);
         let before = findings.tables.len();
@@ -84,7 +84,7 @@ impl Alarm {
         }
     }
 
-    /// Reports whether the note of the revision in force is false, and the node knows no true one.
+    /// Reports whether the note of the revision in force is forged, and no authentic one is known.
     pub(super) fn set_lacks_head(&self, lacks: bool) {
         let mut findings = lock(&self.findings);
         if std::mem::replace(&mut findings.lacks_head, lacks) != lacks {

@@ -1,4 +1,5 @@
-//! The columns that the code of each table covers. Each code covers the primary key of its row.
+//! The columns that the HMAC of each table covers. Each HMAC covers the table's name and the
+//! primary key of its row, so that a row cannot be copied to another table or key.
 
 use exequatur_audit::Frontier;
 use exequatur_ledger::Revoke;
@@ -7,7 +8,7 @@ use crate::{
     IssuedToken, LogId, Note, OutboxKey, RowKey, RowMac, StatusList, StoredEdge, StreamPosition,
 };
 
-/// Computes the codes of rows.
+/// Computes the HMACs of rows.
 pub(super) struct Codes(pub(super) RowKey);
 
 impl Codes {
@@ -48,9 +49,9 @@ impl Codes {
     }
 }
 
-// These are public for commands that use the database beside the nodes.
+// These are public for commands that use the database while nodes run.
 impl RowKey {
-    /// Returns the code that an authentic row of the outbox has.
+    /// Returns the HMAC that an authentic row of the outbox has.
     #[must_use]
     pub fn outbox_mac(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
         self.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
@@ -62,7 +63,7 @@ impl RowKey {
         self.mac("audit_log.frontier", &[&log.0.to_be_bytes(), &edge.to_bytes()])
     }
 
-    /// Returns the note as it is saved: its code follows its value.
+    /// Returns the note as it is saved: its HMAC follows its value.
     #[must_use]
     pub fn seal_note(&self, mut note: Note) -> Note {
         let mac = self.note(&note);
@@ -70,7 +71,7 @@ impl RowKey {
         note
     }
 
-    /// Returns a saved note without its code, or `None` if it is not authentic.
+    /// Returns a saved note without its HMAC, or `None` if it is not authentic.
     #[must_use]
     pub fn open_note(&self, saved: &Note) -> Option<Note> {
         let (value, mac) = saved.value.split_last_chunk()?;

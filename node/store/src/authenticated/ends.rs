@@ -138,6 +138,7 @@ impl AuthenticatedStore {
         while let Some(log) = before {
             own.push(log);
             before =
+                // Each row is used once, so a forged cycle of predecessors ends the loop.
                 rows.extract_if(.., |row| row.log == log).next().and_then(|row| row.predecessor);
         }
         Ok(own)

@@ -47,6 +47,8 @@ impl AuthenticatedStore {
         if !lost.is_empty() {
             lists = self.true_lists(since).await?;
         }
+        // Forged rows are removed before the limit applies, so that they cannot push out authentic
+        // ones.
         lists.truncate(STATUS_LISTS_MAX as usize);
         let mut known = lock(&self.lists);
         known.retain(|_, list| list.used_at >= since.minus(REMEMBERED));

@@ -1,17 +1,17 @@
-//! Authenticates the rows from which a node takes orders, for every kind of database. Without the
-//! region's key, a writer of the database cannot make such a row, alter it, or move it to another
-//! key. A row that fails the check raises the alarm, and hides no other row:
+//! Authenticates the rows on which a node acts, for every kind of database. Without the region's
+//! key, a writer of the database cannot make such a row, alter it, or move it to another key. A row
+//! that fails the check raises the alarm, and hides no other row:
 //!
 //! | table | such a row |
 //! |---|---|
 //! | `outbox`, `status_list`, `audit_edge` | is left out |
 //! | a token in `audit_segment` | counts as revoked |
 //! | `audit_stream` | makes the stream copy the log again |
-//! | `audit_log` | prevents the start, if it continues this node's log; halts the writer, if it has a false end |
+//! | `audit_log` | prevents the start, if it continues this node's log; halts the writer, if it has a forged end |
 //! | `config_object` | is refused by its reader, which knows its digest |
-//! | `region_note` | is replaced by the last true one, and so is an older or a missing one |
+//! | `region_note` | is replaced by the last authentic one, and so is an older or a missing one |
 //!
-//! A code does not show that a row is current. The ledger refuses an old lift, and the node
+//! An HMAC does not show that a row is current. The ledger refuses an old lift, and the node
 //! remembers notes and status lists. That also brings them back after a failover.
 
 mod alarm;
@@ -67,7 +67,7 @@ pub struct AuthenticatedStore {
 }
 
 impl AuthenticatedStore {
-    /// Wraps a database. `condition` names the tables that had false rows in the last 20 minutes.
+    /// Wraps a database. `condition` names the tables that had forged rows in the last 20 minutes.
     #[must_use]
     pub fn new(
         database: Arc<dyn Store>,
@@ -100,6 +100,7 @@ impl AuthenticatedStore {
         let mut log = self.database.log();
         let mut logs = if log == first { Vec::new() } else { self.database.audit_logs().await? };
         while log != first {
+            // Each row is used once, so a forged cycle of predecessors ends the loop.
             let stored = logs.extract_if(.., |stored| stored.log == log).next();
             let before = stored.and_then(|stored| {
                 let is_true = |before: &LogId| self.codes.log(log, *before).matches(&stored.mac);
@@ -113,7 +114,7 @@ impl AuthenticatedStore {
         Ok(())
     }
 
-    /// Computes the codes of the rows of a batch.
+    /// Computes the HMACs of the rows of a batch.
     fn authenticate(&self, batch: &mut [AppendItem]) {
         for item in batch {
             for row in &mut item.outbox {
@@ -180,7 +181,7 @@ impl Store for AuthenticatedStore {
 
     fn outbox(&self, mut which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         Box::pin(async move {
-            // An empty result is the end, so read past pages without a true row.
+            // An empty result is the end, so read past pages without an authentic row.
             loop {
                 let page = self.database.outbox(which).await?;
                 which.after = page.last().map(|row| row.key);
@@ -204,7 +205,7 @@ impl Store for AuthenticatedStore {
 
     fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         Box::pin(async move {
-            // False rows are leased too, so the next claim returns others.
+            // Forged rows are leased too, so the next request returns others.
             loop {
                 let page = self.database.claim_outbox(claim).await?;
                 let is_last = page.is_empty() || page.len() < claim.limit as usize;
@@ -238,6 +239,7 @@ impl Store for AuthenticatedStore {
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.database.settle_outbox(settled.clone()).await?;
+            // Only a database on a server can fail over and lose these outcomes.
             if self.database.is_shared() {
                 let mut latest = lock(&self.settled);
                 latest.extend(settled);
@@ -270,7 +272,7 @@ impl Store for AuthenticatedStore {
         self.alarm.raise(table);
     }
 
-    // The rest needs no code. The ledger vouches for the audit log, registrations and final heads
+    // The rest needs no HMAC. The ledger vouches for the audit log, registrations and final heads
     // are signed, and the data of tokens is encrypted.
 
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {

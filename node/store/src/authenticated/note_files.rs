@@ -152,6 +152,7 @@ impl NoteFile {
 
     fn write(&self, note: &Note) {
         let mut has_failed = lock(&self.has_failed);
+        // Another write may have saved a later revision while this one waited for the lock.
         if !self.lacks(note) {
             return;
         }

@@ -1,6 +1,6 @@
-//! Authenticates notes, and keeps them from going back. The node remembers the latest revision of
-//! each note, and writes it again if the database has a false, an older or no one. After a failover,
-//! and at a start with a restored database, an older or a missing one raises no alarm.
+//! Authenticates notes, and protects them against rollback. The node remembers the latest revision
+//! of each note, and writes it again if the row in the database is forged, older or missing. After
+//! a failover, and at a start with a restored database, an older or a missing note raises no alarm.
 //!
 //! [`ERASURE_MARK_NOTE`] is only authenticated. It describes the rows of its own database, so it must go
 //! back with them.
@@ -37,14 +37,15 @@ enum Extent {
 
 /// What the row of a note is, compared with what the node knows.
 enum Finding {
-    /// The row is true and not older, or rightly missing.
+    /// The row is authentic and not older, or rightly missing.
     Current(Note),
-    /// The row is another true note of the same revision. Each node keeps its own until the next
-    /// revision, because two nodes would replace each other's notes without an end.
+    /// The row is another authentic note of the same revision. Each node keeps its own until the
+    /// next revision, because two nodes would replace each other's notes endlessly.
     Forked,
-    /// The row is false, older or missing, and this note belongs in its place.
+    /// The row is forged, older or missing, and this note belongs in its place.
     Wrong(Note),
-    /// The row of the revision in force is false, and the node has never seen a true one or its absence.
+    /// The row of the revision in force is forged, and the node has never seen an authentic one or
+    /// its absence.
     Unknown,
 }
 
@@ -76,8 +77,10 @@ impl AuthenticatedStore {
                 Ordering::Equal | Ordering::Greater => Finding::Current(read),
             },
             (None, Some(known)) => Finding::Wrong(known.clone()),
+            // Treating this note as absent would let the node make its own files the first
+            // revision.
             (None, None) if name == HEAD_NOTE => Finding::Unknown,
-            // The node of a true note writes it again.
+            // The node of an authentic note writes it again.
             (None, None) => Finding::Wrong(absent()),
         }
     }

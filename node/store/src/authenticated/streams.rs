@@ -1,5 +1,5 @@
-//! Authenticates the positions of audit streams. A false position could skip records, so the stream
-//! returns to the beginning of that log.
+//! Authenticates the positions of audit streams. A forged position could skip records, so the
+//! stream returns to the beginning of that log.
 
 use std::ops::Range;
 

@@ -30,7 +30,7 @@ const POSTGRES_URL: &str = "EXEQUATUR_TEST_POSTGRES_URL";
 /// The digest of the person in [`issuing`].
 pub(super) const PERSON: FixedBytes<16> = FixedBytes([1; 16]);
 
-/// A code that the database saves as it is.
+/// An HMAC that the database saves as it is.
 pub(super) const MAC: RowMac = RowMac([3; 16]);
 
 pub(super) struct Fixture {

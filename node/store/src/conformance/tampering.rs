@@ -234,7 +234,7 @@ pub(super) async fn a_column_that_hides_records_is_named(fixture: &Fixture) {
 
 pub(super) async fn a_hold_excuses_only_its_own_records(fixture: &Fixture) {
     let (store, _) = with_tiles(fixture).await;
-    // A code follows the JSON, as it does for a command that has no key.
+    // An HMAC follows the JSON, as it does for a command that has no key.
     let value = b"{\"case\":{\"from\":1000,\"to\":1299,\"client\":null}}\xff\x01".to_vec();
     store.write_note(Note { name: HOLDS_NOTE.into(), revision: 1, value }).await.unwrap();
     let hold = Hold { from: at(1_000), to: Some(at(1_299)), client: None };

@@ -64,6 +64,8 @@ impl LiveTokens {
         after: Option<IssuedToken>,
         now: UnixTime,
     ) -> Result<Vec<IssuedToken>, StoreError> {
+        // Only the first page reads the database, so that all pages of a search cover the same
+        // commits or more.
         if after.is_none() {
             self.catch_up(backend).await?;
         }
@@ -106,6 +108,8 @@ impl LiveTokens {
 
     /// Reads all tokens that were committed before the call. Callers that wait share one reading.
     async fn catch_up<B: Backend>(&self, backend: &B) -> Result<(), StoreError> {
+        // A reading that began before this call may have missed a commit, so only a later one
+        // counts.
         let too_early = self.begun.load(Ordering::SeqCst);
         let mut progress = self.progress.lock().await;
         if progress.finished > too_early {

@@ -106,6 +106,8 @@ impl PostgresStore {
         session.release_ready();
         let count = used.len();
         unused.retain(|key| used.iter().any(|used| used == key));
+        // A key that was not sent would not shrink the batch, and the caller would try again
+        // endlessly.
         if unused.len() == count {
             Ok(unused)
         } else {

@@ -45,6 +45,7 @@ impl Endpoint {
     /// Returns the endpoints of the host at a position of the URL.
     pub(super) async fn resolve(position: usize, host: &Host) -> io::Result<Vec<Self>> {
         let mut addresses = addresses(host).await?;
+        // Resolvers return addresses in varying order, and all machines must rank them alike.
         addresses.sort_unstable();
         addresses.dedup();
         let at = |address| Self { position, host: host.clone(), address };
@@ -64,6 +65,8 @@ impl Endpoint {
         let mut tasks = JoinSet::new();
         if let Some(address) = self.address {
             options = match options.get_ssl_mode() {
+                // Without required TLS, the driver needs no name and can connect to the address
+                // itself.
                 PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer => {
                     options.host(&address.ip().to_string())
                 }
@@ -113,6 +116,7 @@ async fn bridge(
     tasks.spawn(async move {
         let mut driver = loop {
             let Ok((client, _)) = listener.accept().await else { return };
+            // An abstract socket has no file permissions, so any local process could connect to it.
             if client.peer_cred().is_ok_and(|peer| peer.pid() == own) {
                 break client;
             }

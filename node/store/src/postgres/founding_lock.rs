@@ -88,9 +88,11 @@ impl FoundingLock {
                 .await
                 .map_err(error)?;
             if let Some(got) = name.filter(|name| name != region.as_str()) {
-                let location = location.to_owned();
-                let expected = region.clone();
-                return Err(OpenError::OtherRegion { location, expected, got });
+                return Err(OpenError::OtherRegion {
+                    location: location.to_owned(),
+                    expected: region.clone(),
+                    got,
+                });
             }
             let mut registrations: Vec<Vec<u8>> = Vec::new();
             if has_nodes {

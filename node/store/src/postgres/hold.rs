@@ -81,6 +81,7 @@ pub(crate) async fn hold(
             tried.await.map_err(|error| OpenError::from_store_error(&location, error))?;
         match locked {
             None => return Err(OpenError::Missing { location }),
+            // A node that had to wait must start again: what it has read before may be out of date.
             Some(true) if tries == 0 => {
                 let session = Some(session);
                 return Ok(Hold { route, location, sharing, session, backend, _watch: watch });
@@ -137,6 +138,7 @@ impl Hold {
             match asked.await {
                 // A smaller epoch is what a failover has left. The writer claims its log again.
                 Ok((epoch, time)) if epoch <= writer_epoch => Ok(to_time(time)?),
+                // A later process has become the writer of this log.
                 Ok(_) => Err(self.taken()),
                 Err(error) => {
                     self.session = None;

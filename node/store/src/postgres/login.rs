@@ -65,6 +65,7 @@ impl Login {
     /// Reads the URL and the files.
     pub(super) async fn new(url: &str, files: &LoginFiles) -> Result<Self, OpenError> {
         let url = DatabaseUrl::parse(url, files.user.is_some()).map_err(OpenError::Url)?;
+        // The driver would read this file whatever its permissions are.
         if let Some(key) = url.parameter("sslkey") {
             drop(private_file::read_async(Path::new(key), 1, KEY_BYTES_MAX).await?);
         }

@@ -6,8 +6,9 @@
 //! statements.
 //!
 //! The way to a server, from the bottom: `login` has the URL and the credentials, `endpoint` connects
-//! to one address, `session` asks the server what it is, `choice` selects among several, and `route`
-//! keeps all connections of the process on that one. `pool` and `hold` use them.
+//! to one address, `session` queries the server's role and timeline, `choice` selects among
+//! several, and `route` keeps all connections of the process on that one. `pool` and `hold` use
+//! them.
 
 mod append;
 mod choice;
@@ -226,6 +227,7 @@ impl Backend for PostgresStore {
             delete.fetch_all(&mut *tx).await.map_err(classify)?;
         deleted.sort_unstable();
         let insert = query::<Postgres>(INSERT_TILE, tile.row);
+        // A segment that was erased meanwhile must not come back in the tile.
         let is_packed = deleted == tile.segments
             && insert.execute(&mut *tx).await.map_err(classify)?.rows_affected() == 1;
         if is_packed { tx.commit().await } else { tx.rollback().await }.map_err(classify)?;
@@ -265,6 +267,7 @@ fn server_error_text(error: &sqlx::Error) -> Option<String> {
 }
 
 fn describe_server_error(code: &str, message: &str) -> String {
+    // Messages of other classes may quote the values of a row, which can be personal data.
     if !code.get(..2).is_some_and(|class| WITHOUT_DATA.contains(&class)) {
         return code.to_owned();
     }

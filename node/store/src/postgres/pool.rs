@@ -52,7 +52,8 @@ pub(super) struct Pool {
     route: Arc<Route>,
     permits: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Session>>>,
-    /// The task that closes idle sessions when their term ends, and those that return sessions.
+    /// The task that closes idle sessions when their generation ends, and those that return
+    /// sessions.
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -115,6 +116,8 @@ impl Pool {
         let term = self.route.term();
         let left = async {
             // The pool keeps the sender.
+            // A server that the node has left may never answer, so the operation gets only a short
+            // time to end.
             let _ = departures.changed().await;
             sleep(LEAVE_MAX).await;
             departures.borrow().clone()
@@ -132,6 +135,7 @@ impl Pool {
     /// Waits for running statements, and closes all connections.
     pub(super) async fn close(&self) {
         let closing = async {
+            // Holding all permits shows that no statement runs.
             let _all = self.permits.acquire_many(CONNECTIONS).await;
             let sessions = std::mem::take(&mut *lock(&self.idle));
             self.permits.close();
@@ -184,7 +188,7 @@ impl Pool {
     }
 }
 
-/// Adds a session that has just answered to the idle ones, unless its term has ended.
+/// Adds a session that has just answered to the idle ones, unless its generation has ended.
 fn make_idle(mut session: Session, idle: &Mutex<Vec<Session>>, route: &Route) {
     let mut idle = lock(idle);
     if session.term == route.term() {

@@ -1,8 +1,9 @@
 //! Keeps all connections of a process on one server, the primary, and finds the next one.
 //!
-//! The time on one server is a term. It ends when a session finds the server read-only, silent or
-//! replaced. All sessions of the term are then closed, and the next connection asks every address of
-//! the URL. A running node also asks them periodically, because an old primary may still work.
+//! The connections to one primary form a generation. It ends when a session finds the server
+//! read-only, silent or replaced. All sessions of the generation are then closed, and the next
+//! connection probes every address of the URL. A running node also probes them periodically,
+//! because an old primary may still accept writes.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +47,7 @@ const FIRST_CONNECT_MAX: Duration = Duration::from_secs(10);
 const SEARCH_WAIT: Duration = Duration::from_secs(1);
 /// The minimum time between the starts of two searches.
 const SEARCH_EVERY: Duration = Duration::from_millis(250);
-/// The pause of a running node between two looks at all servers.
+/// The interval at which a running node probes all servers.
 const WATCH_EVERY: Duration = Duration::from_secs(3);
 /// The time for which a timeline excludes older ones after its server was last seen. An old primary
 /// is not used while the new one restarts, but a restored backup needs no restart of the node.
@@ -58,12 +59,12 @@ static ROUTES: Mutex<Vec<(Key, Weak<Route>)>> = Mutex::new(Vec::new());
 type Key = (String, LoginFiles, OpenMode);
 type Search = Shared<BoxFuture<'static, Option<Result<Arc<Primary>, Faults>>>>;
 
-/// The way to the primary of one URL.
+/// The connection state for the primary of one URL.
 pub(super) struct Route {
     login: Login,
     pub(super) access: OpenMode,
     state: Mutex<State>,
-    /// The cause for which the last term ended.
+    /// The cause for which the last generation ended.
     left: watch::Sender<StoreError>,
 }
 
@@ -133,19 +134,19 @@ impl Route {
         self.connect_within(limit).await.map_err(|faults| faults.to_store_error())
     }
 
-    /// Returns the number of the present term.
+    /// Returns the number of the current generation.
     pub(super) fn term(&self) -> u64 {
         lock(&self.state).term
     }
 
-    /// Returns true if a session belongs to the present term and has the latest user. An earlier
-    /// user may lose its rights at any time.
+    /// Returns true if a session belongs to the current generation and has the latest user. An
+    /// earlier user may lose its rights at any time.
     pub(super) fn is_current(&self, session: &Session) -> bool {
         let state = lock(&self.state);
         session.term == state.term && session.user == state.user
     }
 
-    /// Returns a receiver that changes whenever a term ends, and then holds the cause.
+    /// Returns a receiver that changes whenever a generation ends, and then holds the cause.
     pub(super) fn departures(&self) -> watch::Receiver<StoreError> {
         self.left.subscribe()
     }
@@ -163,7 +164,8 @@ impl Route {
         Err(StoreError::unavailable(fault.to_string()))
     }
 
-    /// Runs short queries in a session of a term. The term ends if the server is silent.
+    /// Runs short queries on a connection of this generation, with a timeout. If the server does
+    /// not answer, all connections to it are closed.
     pub(super) async fn ask<T>(
         &self,
         term: u64,
@@ -177,7 +179,7 @@ impl Route {
         answer.inspect_err(|error| self.notice(term, error))
     }
 
-    /// Ends a term if the error of one session shows that all its sessions are useless.
+    /// Ends a generation if the error of one session shows that all its sessions are useless.
     pub(super) fn notice(&self, term: u64, error: &StoreError) {
         if let StoreError::Unavailable { code } = error
             && (code.contains(POOL_MODE)
@@ -187,7 +189,7 @@ impl Route {
         }
     }
 
-    /// Ends the term whenever new connections would choose another server. Never returns.
+    /// Ends the generation whenever new connections would choose another server. Never returns.
     pub(super) async fn watch(self: Arc<Self>) {
         loop {
             sleep(WATCH_EVERY).await;
@@ -203,6 +205,8 @@ impl Route {
 
     fn leave(&self, term: u64, cause: &StoreError) {
         let mut state = lock(&self.state);
+        // Several sessions report the same failure, and a late one must not end the next
+        // generation.
         let Some(primary) = state.primary.take_if(|primary| primary.term == term) else { return };
         state.term += 1;
         state.timelines.insert(primary.identity.timeline, Instant::now());
@@ -233,6 +237,8 @@ impl Route {
                         }
                     }
                 };
+                // A refused login or a full server says nothing against the connections that are
+                // open.
                 let is_final = fault.spares_sessions();
                 let faults = Faults::at(&primary.endpoint, fault);
                 if !is_final {
@@ -245,7 +251,7 @@ impl Route {
         })
     }
 
-    /// Returns the primary of this term, and searches for it if there is none.
+    /// Returns the primary of this generation, and searches for it if there is none.
     async fn primary(self: &Arc<Self>, limit: Duration) -> Result<Arc<Primary>, Faults> {
         let (search, faults) = {
             let mut state = lock(&self.state);
@@ -270,7 +276,7 @@ impl Route {
         })
     }
 
-    /// Asks all addresses, and begins a term with the best server.
+    /// Probes all addresses, and begins a generation with the best server.
     async fn search(self: Arc<Self>, limit: Duration) -> Result<Arc<Primary>, Faults> {
         let last_search = lock(&self.state).last_search;
         if let Some(last) = last_search {
@@ -354,7 +360,8 @@ impl Route {
         probes.flatten_stream().boxed()
     }
 
-    /// Opens a session with the credentials of now, and notes what it has learned.
+    /// Opens a session with the current credentials, and records the server's timeline and the
+    /// user.
     async fn log_in(&self, endpoint: &Endpoint, limit: Duration) -> Result<Session, Fault> {
         let credentials = self.login.credentials().await;
         let opening = contain_panic(Box::pin(Session::open(endpoint, &credentials)));

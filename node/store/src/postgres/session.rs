@@ -1,4 +1,4 @@
-//! A connection that has asked its server what it is.
+//! A connection, with the role and the timeline that its server has reported.
 //!
 //! Each session sets a mark. A session that finds another one's mark, or loses its own, runs behind
 //! a pooler in transaction mode. The queries here are not prepared, so they work there too.
@@ -49,7 +49,7 @@ pub(super) struct Session {
     pub(super) answered: Instant,
     /// The state of the server when the session began.
     pub(super) status: Status,
-    /// The term of the [`Route`](super::route::Route) to which the session belongs.
+    /// The generation of the [`Route`](super::route::Route) to which the session belongs.
     pub(super) term: u64,
 }
 
@@ -89,7 +89,7 @@ impl Session {
         self.connection.execute(AssertSqlSafe(text)).await.map(drop)
     }
 
-    /// Ends the session in order.
+    /// Closes the session cleanly.
     pub(super) async fn close(mut self) -> Result<(), sqlx::Error> {
         self.connection.close().await?;
         self.bridge.join_next().await;

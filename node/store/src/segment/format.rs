@@ -137,7 +137,7 @@ pub fn read_times(column: &[u8]) -> Option<Vec<UnixTime>> {
     Some(times.iter().map(|time| UnixTime::from_seconds(u64::from_be_bytes(*time))).collect())
 }
 
-/// Writes flags, list, index, expiry, code, the key if there is one, and the trailer without the
+/// Writes flags, list, index, expiry, HMAC, the key if there is one, and the trailer without the
 /// zeros at its end.
 fn write_token(token: &IssuedToken) -> Vec<u8> {
     let IssuedToken { list_id, index, expires_at, trailer, kid, abroad, mac } = token;

@@ -135,7 +135,7 @@ pub(crate) async fn next_row(
 
 /// Implements [`RetentionStore::indexed_logs`](crate::RetentionStore::indexed_logs).
 pub(crate) async fn indexed_logs(backend: &impl Backend) -> Result<Vec<IndexedLog>, StoreError> {
-    // The bounds keep a false row from making the sum overflow.
+    // The bounds keep a forged row from making the sum overflow.
     let text = "SELECT log, size, (SELECT CAST(coalesce(sum(records), 0) AS BIGINT) \
          FROM audit_index WHERE audit_index.log = audit_log.log AND kind = 1 \
          AND records BETWEEN 0 AND 1099511627776) FROM audit_log ORDER BY log";
