@@ -88,6 +88,8 @@ impl Leader {
             // The node reads the clock before it serves its first request.
             return Err(SubmitError::Again);
         }
+        // The limits are per region, so that one region's flood does not keep out the others'
+        // proposals.
         let room = self.admission.enter(bearer.region, batch.len(), batch.sealed().len());
         let _room = room.map_err(SubmitError::Later)?;
         let (mut answers, taken) = self.judge(batch, bearer, database);
@@ -104,6 +106,7 @@ impl Leader {
         failpoint!("leader-written");
         let index = written.log_id.index;
         let mut outcomes = written.data.0.into_iter();
+        // The entry has only the accepted proposals, in their order, so its outcomes fill the gaps.
         for slot in answers.iter_mut().filter(|slot| slot.is_none()) {
             *slot = outcomes.next().map(|outcome| Answer::Decided { index, outcome });
         }

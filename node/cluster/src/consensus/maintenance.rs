@@ -231,6 +231,8 @@ impl Maintenance {
         let consensus = &self.consensus;
         let Some(reported) = consensus.reported_at() else { return };
         let now = consensus.clock.now();
+        // Without this case, a region whose clock was ahead would not report until it has reached
+        // that time again.
         let set_back = reported.since(now) > CLOCK_SECONDS_APART_MAX;
         if !set_back && now.since(reported) < u64::from(QUIET_MAX.seconds()) {
             consensus.report(CLOCK, None);

@@ -77,6 +77,8 @@ impl Members {
             let joined = self.raft.add_learner(RaftId(node), RaftMember(member), false).await;
             joined.map_err(|error| self.control_error(&error))?;
         }
+        // Only a tombstone counts. The ledger of a new leader may not have applied the latest
+        // `Join` yet.
         let gone: BTreeSet<NodeId> =
             known.keys().copied().filter(|node| published.ledger.is_tombstone(*node)).collect();
         if gone.is_empty() {

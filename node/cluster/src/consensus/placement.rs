@@ -20,7 +20,8 @@ use super::{
     maintenance::{Maintenance, is_time_confirmed},
 };
 
-/// The interval at which the leader looks for a better one. A look takes longer while a member is silent.
+/// The interval at which the leader checks for a better one. A check takes longer while a member is
+/// silent.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Maintenance {
@@ -93,6 +94,7 @@ impl Consensus {
         let (mut reached, candidates) = join(self.reached_members(), candidates).await;
         reached.extend(heard.iter().map(|machine| machine.node));
         let candidates: Vec<Candidate> = candidates.into_iter().flatten().collect();
+        // The probes take time, in which this node may have lost the leadership.
         better_leader(&self.view().membership, rank, &reached, &candidates).filter(|_| self.leads())
     }
 

@@ -78,6 +78,7 @@ impl LeaderReads {
             let read_index = self.ledger.load().applied.map_or(0, |id| id.index);
             ProbeReply::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
         });
+        // A lease of zero makes openraft confirm the leadership with a quorum for every request.
         let at_next_heartbeat = LinearizerOption::new(Some(Duration::ZERO), false);
         let (id, _) = match self.raft.get_read_log_id(at_next_heartbeat).await {
             Ok(read) => read,

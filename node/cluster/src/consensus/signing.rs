@@ -53,6 +53,7 @@ impl ProposalMaker {
         level: u16,
     ) -> Result<Proposal, LedgerSignError> {
         if !command.is_signed() {
+            // Unsigned commands are idempotent by content, so the ledger ignores their serial.
             return Ok(Proposal { header: self.header(level, 0), command, signature: None });
         }
         let header = self.header(level, self.serial.fetch_add(1, Ordering::Relaxed));

@@ -116,6 +116,7 @@ impl ClusterDirectory {
             return Err(DirectoryError::NoDirectory { path });
         }
         let mode = found.mode() & MODE_PERMISSIONS;
+        // The directory has the node's private key.
         if mode & MODE_SHARED != 0 {
             return Err(DirectoryError::Exposed { path, mode });
         }
@@ -154,6 +155,7 @@ impl ClusterDirectory {
             Contents::Missing => {
                 let made = DirBuilder::new().mode(MODE_OWNER_ONLY).create(&self.path);
                 made.map_err(|source| PrivateFileError::from_io(&self.path, "made", source))?;
+                // The new directory's entry is durable only after its parent is synced.
                 let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
                 let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(failed)?;
                 parent.sync_all().map_err(failed)?;

@@ -194,6 +194,7 @@ impl ClusterDirectory {
             other: other.path.clone(),
             source: errno.into(),
         })?;
+        // The exchange is durable only after the parent directory is synced.
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let synced =
             File::open(parent.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all());

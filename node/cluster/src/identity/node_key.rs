@@ -49,6 +49,7 @@ impl NodeKey {
     pub fn sign(&self, message: &[u8]) -> Option<Signature> {
         let signature = self.pair.sign(&self.random, message).ok()?;
         let signature: [u8; 64] = signature.as_ref().try_into().ok()?;
+        // The ledger accepts only the signature with the lower `s`.
         Some(with_low_s(&FixedBytes(signature)))
     }
 }

@@ -8,8 +8,8 @@
 //! **Order of writes.** At each start, for each vote, and for flushed entries, the directory is
 //! written first, and then the anchor. After a crash between the two writes, the anchor is behind
 //! by one start, or by a vote or entries, which is accepted. In the reverse order, the anchor could
-//! be ahead, and every such crash would look like a rollback. `Anchor::flushed` names an entry that
-//! is known to be committed, because other entries may still be removed from the log.
+//! be ahead, and every such crash would look like a rollback. For the same reason, the anchor is
+//! lowered before the log is truncated.
 
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::{

@@ -1,7 +1,7 @@
-//! A node's TLS credentials: its own certificate and key, and the authority of each region. They
-//! are replaced together while the node runs, when a file or the regions change, or when the node renews its own
-//! certificate. Open connections continue. Invalid files are reported, and the old credentials stay
-//! in use.
+//! A node's TLS credentials: its own certificate and key, and the CAs of each region. They are
+//! replaced together while the node runs, when a file or the regions change, or when the node
+//! renews its own certificate. Open connections continue. Invalid files are reported, and the old
+//! credentials stay in use.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -34,7 +34,7 @@ use super::{
 /// The time until the next attempt if the region's identity key did not certify the node.
 const CERTIFY_AGAIN: Ttl = Ttl::from_seconds(300);
 
-/// The sources of a node's certificate and of the regions' authorities.
+/// The sources of a node's certificate and of the regions' CAs.
 #[derive(Clone, Debug)]
 pub struct CredentialFiles {
     /// The federation's name.
@@ -43,7 +43,7 @@ pub struct CredentialFiles {
     pub own: PeerName,
     /// The source of the node's certificate.
     pub certificate: CertificateSource,
-    /// The regions, with the authorities of their nodes.
+    /// The regions, with the CAs of their nodes.
     pub regions: Regions,
 }
 
@@ -250,6 +250,7 @@ impl PeerCredentials {
         let none = || rustls::Error::NoCertificatesPresented;
         let (leaf, intermediates) =
             self.own.cert.split_first().ok_or_else(none).map_err(refused)?;
+        // Nodes connect in both directions, so the certificate needs both extended key usages.
         for usage in [Usage::Server, Usage::Client] {
             let (name, _) =
                 self.authorities.verify(leaf, intermediates, usage, now).map_err(refused)?;

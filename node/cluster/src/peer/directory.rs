@@ -79,12 +79,14 @@ impl Regions {
     /// Replaces all regions by those of another document.
     pub fn replace(&self, document: &FederationDocument) {
         let known = |(name, region): (&RegionId, &RegionDescription)| {
-            let number = region.number;
-            let identity = region.identity;
-            let ca = region.roles.ca.clone();
-            let prefer_leader = region.roles.prefer_leader;
-            let is_tiebreaker = region.profile.tiebreaker;
-            (name.clone(), KnownRegion { number, identity, ca, prefer_leader, is_tiebreaker })
+            let known = KnownRegion {
+                number: region.number,
+                identity: region.identity,
+                ca: region.roles.ca.clone(),
+                prefer_leader: region.roles.prefer_leader,
+                is_tiebreaker: region.profile.tiebreaker,
+            };
+            (name.clone(), known)
         };
         self.0.send_replace(Arc::new(document.regions.iter().map(known).collect()));
     }

@@ -127,6 +127,7 @@ impl Greeter {
             Ok(()) => hello.seal(),
             Err(refused) => {
                 let notice = self.local_peer_state.notice_for(&theirs.greeting);
+                // Only a node that is refused for its epoch can use the notice.
                 let notice = notice.filter(|_| refused == HelloRefusal::Cluster);
                 notice.map_or_else(|| refused.seal(), |notice| notice.seal())
             }
@@ -186,6 +187,7 @@ async fn write<Io: AsyncWrite + Unpin>(io: &mut Io, frame: &[u8]) -> io::Result<
 
 async fn read<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<Vec<u8>, GreetError> {
     let length = usize::from(io.read_u16().await?);
+    // The length comes from the peer, and must not decide how much memory is allocated.
     if length > HELLO_BYTES_MAX {
         let error = EnvelopeError::Size { got: length, max: HELLO_BYTES_MAX };
         return Err(GreetError::Frame(error));

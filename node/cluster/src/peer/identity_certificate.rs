@@ -112,6 +112,7 @@ pub(super) async fn certify(
     let (_, message) = encode(&parameters, &key, signer.public_key(), Vec::new())?;
     let signature = in_x509(signer.public_key(), signer.sign(&message).await?);
     let (certificate, signed) = encode(&parameters, &key, signer.public_key(), signature)?;
+    // The signature is valid only if the second encoding has the same bytes as the first.
     if signed != message {
         return Err(rcgen::Error::RemoteKeyError.into());
     }

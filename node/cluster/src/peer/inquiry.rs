@@ -48,6 +48,7 @@ async fn send(io: &mut impl PeerIo, message: &[u8]) -> io::Result<()> {
 
 async fn receive(io: &mut impl PeerIo, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut message = Vec::new();
+    // One more byte shows that the message is too large, instead of cutting it silently.
     io.take(bytes_max as u64 + 1).read_to_end(&mut message).await?;
     if message.len() > bytes_max {
         return Err(io::Error::other(format!("the message has more than {bytes_max} bytes")));

@@ -119,6 +119,8 @@ impl<A, S: PeerHandler> PeerServer<A, S> {
                 }
                 accepted = next_connection(&mut listener, &listening) => accepted,
             };
+            // A client is not authenticated before its handshake, so it is refused instead of
+            // queued.
             let Ok(place) = Arc::clone(&shared.handshakes).try_acquire_owned() else {
                 shared.server.meters.refused.inc();
                 continue;
@@ -233,6 +235,7 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
             Ok(Err(error)) => return refused(&*error),
             Err(slow) => return refused(&slow),
         };
+        // The peer is authenticated now, and counts against its own limit instead.
         drop(place);
         let max = server.limits.connections_per_node_max;
         let Some(counted) = CountedConnection::try_acquire(&self.open, certified.node, max) else {
@@ -252,6 +255,7 @@ impl<A, S: PeerHandler> ListenerState<A, S> {
     where
         A: PeerAcceptor<Raw>,
     {
+        // INVARIANT: read the progress before the TLS handshake: see `Greeter::judge`.
         let progress = self.server.greeter.observations.progress_of_all();
         let mut secured = match self.server.acceptor.secure(raw).await? {
             Accepted::Node(secured) => secured,

@@ -140,6 +140,7 @@ pub(super) fn read_entries(
         let index = key.value();
         let read =
             LogEntry::open(frame.value()).map_err(|cause| ReadError::Entry { index, cause })?;
+        // The checksum of a frame does not cover the key under which it is stored.
         if read.id.index != index {
             return Err(ReadError::Displaced { index, got: read.id.index });
         }
@@ -160,6 +161,7 @@ pub(super) fn verify(database: &Database, state: &LogState) -> Result<(), ReadEr
         last = Some(entry.id);
         Ok(())
     })?;
+    // An entry that is missing at the end leaves no gap, so only the state record reveals it.
     if last != state.last {
         return Err(ReadError::Last { expected: state.last, got: last });
     }

@@ -204,8 +204,11 @@ impl Queue {
             | LogChange::Anchor { .. } => None,
         });
         let end = last.map_or(0, |index| index + 1);
+        // A waiting append or truncation may replace entries that were just written, so those do
+        // not count as durable.
         self.durable_next = waiting.min().map_or(end, |first| first.min(end));
         while self.tail_bytes > TAIL_BYTES_MAX {
+            // An entry that is not durable yet exists only here, and must stay readable.
             let Some(first) = self.tail.first_entry().filter(|e| *e.key() < self.durable_next)
             else {
                 break;

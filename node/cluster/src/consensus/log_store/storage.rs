@@ -35,6 +35,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("vote-save");
         let (done, saved) = oneshot::channel();
         self.shared.enqueue(LogChange::Vote { vote: from_vote(vote), done })?;
+        // Raft may answer a candidate only when the vote survives a crash. Otherwise the node could
+        // vote twice in one term.
         saved.await.map_err(|_| gone())??;
         failpoint!("vote-saved");
         self.shared.queue().vote = Some(*vote);
@@ -82,6 +84,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+        // A batch that is larger than the queue would wait endlessly for its permits.
         let room = Arc::clone(&self.shared.room)
             .acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
             .await

@@ -67,6 +67,8 @@ impl LogStoreState {
             match written {
                 Ok(last) => {
                     self.queue().written(last.map(|id| id.index));
+                    // The task that updates the anchor waits for this signal, and would otherwise
+                    // wake itself.
                     if !is_only_anchor(&changes) {
                         self.durable.send_replace(last);
                     }
@@ -102,6 +104,8 @@ impl LogStoreState {
             }
         }
         let voted = changes.iter().any(|change| matches!(change, LogChange::Vote { .. }));
+        // INVARIANT: the log has the vote before the anchor, so that a crash in between does not
+        // look like a rollback.
         if voted && let Some(vote) = &writer.state.vote {
             failpoint!("anchor-vote");
             self.anchored(self.parts.anchor.vote(vote))?;

@@ -91,6 +91,7 @@ where
                 Err(connection.error_of_follower(RPCTypes::AppendEntries, &error).await)
             }
         };
+        // After a conflict or a higher vote, the appends that are still in flight are useless.
         let continues = matches!(answer, Ok(Ok(_)));
         Some((answer, continues.then_some(answers)))
     })))

@@ -1,5 +1,6 @@
 //! Lanes: a node uses a separate connection for each purpose, so that a heartbeat never waits
-//! behind a snapshot. A lane connects on first use and reconnects after a failure.
+//! behind a snapshot (head-of-line blocking). A lane connects on first use and reconnects after a
+//! failure.
 
 use std::{
     collections::BTreeMap,

@@ -43,10 +43,9 @@ pub(super) async fn send<C: PeerConnector>(
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
     let meta = snapshot.meta;
     let snapshot = snapshot.snapshot;
-    let digest = snapshot.digest;
     let length = snapshot.length;
     let lane = &connection.lane;
-    let offer = Offer { vote, digest, length, meta };
+    let offer = Offer { vote, digest: snapshot.digest, length, meta };
     let offer = wire_offer(&offer).map_err(|error| {
         CallError::from(Status::internal(format!("the membership has no record: {error}")))
     })?;
@@ -111,6 +110,8 @@ impl Transfer {
                             // The first response contains the position from which an interrupted
                             // transfer resumes.
                             let most = if started { sent } else { length };
+                            // The receiver cannot have more than was sent. A larger offset would
+                            // underflow `end - received`.
                             if offset > most {
                                 return Err(WireError::Field { what }.into());
                             }

@@ -90,6 +90,7 @@ where
     });
     let results = raft.stream_append(input).map(move |result| match result {
         Ok(result) => {
+            // A leader that was replaced is no contact with a leader.
             if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
                 gate.follows(leader);
             }

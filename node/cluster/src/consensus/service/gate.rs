@@ -121,6 +121,7 @@ impl Gate {
         caller: CertifiedNode,
         vote: &VoteOf<TypeConfig>,
     ) -> Result<(), Status> {
+        // A vote names its node in the message, but only the connection authenticates the sender.
         let named = from_vote(vote).node;
         if named == caller.node {
             return Ok(());

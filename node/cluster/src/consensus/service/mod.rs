@@ -274,6 +274,7 @@ where
         let last = last_appended(&append);
         let answer =
             self.raft.append_entries(append).await.map_err(|error| stopped_status(&error))?;
+        // A leader that was replaced is no contact with a leader.
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.gate.follows(leader);
         }
@@ -327,6 +328,7 @@ where
         let transfer = read_transfer(request.get_ref()).map_err(|error| refuse(&error))?;
         self.gate.leads(leader, transfer.from_leader())?;
         self.gate.may_lead(transfer.to_node_id().0)?;
+        // A leader with a full disk could not write its first entry.
         if transfer.to_node_id() == self.raft.node_id() && !(self.room)(0) {
             return Err(Status::resource_exhausted(NO_ROOM));
         }
@@ -361,6 +363,8 @@ where
     ) -> Result<Response<proto::ProposeResponse>, Status> {
         let from = self.gate.member(&request)?;
         let batch = read_proposals(request.get_ref()).map_err(|error| refuse(&error))?;
+        // A node speaks only for its own region. Unsigned proposals have no other proof of their
+        // origin.
         if let Some(foreign) = batch.proposals().find(|p| p.header.region != from.region) {
             return Err(Status::permission_denied(format!(
                 "node {} of region {} forwarded a proposal of region {}",

@@ -134,6 +134,8 @@ impl IncomingSnapshot {
         let Offer { vote, digest, length, meta } = offer;
         let offered = OfferedSnapshot { digest, length, meta };
         let mut partial = lock(&self.partial);
+        // The call that was running fails at its next chunk, because it no longer has the latest
+        // number.
         partial.call += 1;
         let begun = partial.offered.as_ref().filter(|(before, _)| *before == offered);
         let begun = begun.map(|(_, file)| Arc::clone(file));
@@ -211,6 +213,7 @@ impl Transfer {
             let step = async {
                 let transfer = &mut state.transfer;
                 if state.began && !transfer.is_complete()? {
+                    // The sender may lose its membership or its leadership during a long transfer.
                     (state.may_continue)()?;
                     transfer.receive().await?;
                 }
@@ -259,6 +262,7 @@ impl Transfer {
         let end = self.partial()?.check_next_chunk(&chunk, self.offered.length)?;
         let file = Arc::clone(&self.file);
         let written = self.incoming.snapshots.receive(file, chunk.offset, chunk.data).await;
+        // Another call may have taken over during the write.
         let mut partial = self.partial()?;
         if let Err(error) = written {
             // It is unknown how much was written.
