@@ -14,7 +14,7 @@ const REMEMBERED: Ttl = Ttl::from_seconds(3_600);
 
 impl AuthenticatedStore {
     pub(super) async fn draw_list(&self, list: StatusList) -> Result<bool, StoreError> {
-        let list = StatusList { mac: self.codes.list(&list), ..list };
+        let list = StatusList { mac: self.macs.list(&list), ..list };
         let is_new = self.database.draw_status_list(list).await?;
         if is_new {
             lock(&self.lists).insert(list.list_id, list);
@@ -62,7 +62,7 @@ impl AuthenticatedStore {
     async fn true_lists(&self, since: UnixTime) -> Result<Vec<StatusList>, StoreError> {
         let mut lists = self.database.status_lists(since).await?;
         let all = lists.len();
-        lists.retain(|list| self.codes.list(list).matches(&list.mac));
+        lists.retain(|list| self.macs.list(list).matches(&list.mac));
         if lists.len() < all {
             self.alarm.raise("status_list");
         }

@@ -16,7 +16,7 @@ impl AuthenticatedStore {
     /// Sets whether later batches save the HMAC of the log's end. It covers all earlier records too, so
     /// the caller must know that a node has written those. Nodes of feature level 1 cannot read such a row.
     pub fn authenticate_ends(&self, is_on: bool) {
-        self.database.set_end_key(is_on.then(|| Arc::new(self.codes.0.clone())));
+        self.database.set_end_key(is_on.then(|| Arc::new(self.macs.0.clone())));
     }
 
     /// Returns whether the database proves that a node has written every record of a log that was read
@@ -33,9 +33,9 @@ impl AuthenticatedStore {
 
     /// Verifies the HMAC of a log's end, and drops a predecessor that no node has named.
     fn checked_log(&self, mut stored: StoredLog) -> StoredLog {
-        let expected = || self.codes.0.end_mac(stored.log, &stored.edge);
+        let expected = || self.macs.0.end_mac(stored.log, &stored.edge);
         stored.is_authentic = stored.end_mac.is_some_and(|mac| expected().matches(&mac));
-        let is_true = |before: &LogId| self.codes.log(stored.log, *before).matches(&stored.mac);
+        let is_true = |before: &LogId| self.macs.log(stored.log, *before).matches(&stored.mac);
         stored.predecessor = stored.predecessor.filter(is_true);
         stored
     }
@@ -60,7 +60,7 @@ impl AuditLogStore for AuthenticatedStore {
     }
 
     fn claim_log(&self, claim: LogClaim) -> BoxFuture<'_, Result<Frontier, StoreError>> {
-        let mac = claim.predecessor.map(|before| self.codes.log(claim.log, before));
+        let mac = claim.predecessor.map(|before| self.macs.log(claim.log, before));
         self.database.claim_log(LogClaim { mac: mac.unwrap_or_default(), ..claim })
     }
 

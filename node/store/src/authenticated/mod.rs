@@ -15,11 +15,11 @@
 //! remembers notes and status lists. That also brings them back after a failover.
 
 mod alarm;
-mod codes;
 mod end_file;
 mod ends;
 mod lists;
 mod logs;
+mod macs;
 mod note_files;
 mod notes;
 mod streams;
@@ -35,7 +35,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use futures_util::future::BoxFuture;
 
-use self::{alarm::Alarm, codes::Codes, notes::Timelines};
+use self::{alarm::Alarm, macs::RowMacs, notes::Timelines};
 use super::{
     AppendItem, AppendResult, Claim, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
     OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, RetentionStore, StatusList, Store,
@@ -54,7 +54,7 @@ const SETTLED_MAX: usize = 65_536;
 /// whatever the caller has given.
 pub struct AuthenticatedStore {
     database: Arc<dyn Store>,
-    codes: Codes,
+    macs: RowMacs,
     alarm: Alarm,
     /// The latest revision of each note that this node has seen.
     known: Mutex<BTreeMap<Vec<u8>, Note>>,
@@ -81,7 +81,7 @@ impl AuthenticatedStore {
         let known = files.at_start().map(|note| (note.name.clone(), note.clone()));
         Self {
             database,
-            codes: Codes(key),
+            macs: RowMacs(key),
             alarm: Alarm::new(condition),
             known: Mutex::new(known.collect()),
             files,
@@ -103,7 +103,7 @@ impl AuthenticatedStore {
             // Each row is used once, so a forged cycle of predecessors ends the loop.
             let stored = logs.extract_if(.., |stored| stored.log == log).next();
             let before = stored.and_then(|stored| {
-                let is_true = |before: &LogId| self.codes.log(log, *before).matches(&stored.mac);
+                let is_true = |before: &LogId| self.macs.log(log, *before).matches(&stored.mac);
                 stored.predecessor.filter(is_true)
             });
             log = before.ok_or(StoreError::damaged(
@@ -118,10 +118,10 @@ impl AuthenticatedStore {
     fn authenticate(&self, batch: &mut [AppendItem]) {
         for item in batch {
             for row in &mut item.outbox {
-                row.mac = self.codes.outbox(row.key, &row.revoke);
+                row.mac = self.macs.outbox(row.key, &row.revoke);
             }
             for token in item.issued.iter_mut().chain(&mut item.acting) {
-                token.mac = self.codes.token(token);
+                token.mac = self.macs.token(token);
             }
         }
     }
@@ -129,7 +129,7 @@ impl AuthenticatedStore {
     /// Returns the authentic ones of these rows.
     fn true_rows(&self, mut rows: Vec<StoredRow>) -> Vec<StoredRow> {
         let is_false =
-            |row: &mut StoredRow| !self.codes.outbox(row.key, &row.revoke).matches(&row.mac);
+            |row: &mut StoredRow| !self.macs.outbox(row.key, &row.revoke).matches(&row.mac);
         let false_rows: Vec<StoredRow> = rows.extract_if(.., is_false).collect();
         if let Some(first) = false_rows.first() {
             self.alarm.raise("outbox");
@@ -141,8 +141,7 @@ impl AuthenticatedStore {
 
     /// Makes the tokens that are not authentic count as revoked.
     fn checked_tokens(&self, mut tokens: Vec<IssuedToken>) -> Vec<IssuedToken> {
-        for token in tokens.iter_mut().filter(|token| !self.codes.token(token).matches(&token.mac))
-        {
+        for token in tokens.iter_mut().filter(|token| !self.macs.token(token).matches(&token.mac)) {
             self.alarm.raise("audit_segment");
             token.trailer = UNREADABLE_TRAILER;
         }
@@ -253,7 +252,7 @@ impl Store for AuthenticatedStore {
     fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {
         Box::pin(async move {
             let mut edges = self.database.audit_edges(of).await?;
-            if edges.extract_if(.., |kept| !self.codes.edge(kept).matches(&kept.mac)).count() > 0 {
+            if edges.extract_if(.., |kept| !self.macs.edge(kept).matches(&kept.mac)).count() > 0 {
                 self.alarm.raise("audit_edge");
             }
             Ok(edges)
@@ -265,7 +264,7 @@ impl Store for AuthenticatedStore {
         kept: StoredEdge,
         anchored: u64,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.database.keep_audit_edge(StoredEdge { mac: self.codes.edge(&kept), ..kept }, anchored)
+        self.database.keep_audit_edge(StoredEdge { mac: self.macs.edge(&kept), ..kept }, anchored)
     }
 
     fn report_row(&self, table: &'static str) {

@@ -68,7 +68,7 @@ impl AuthenticatedStore {
 
     fn examine(&self, name: &[u8], row: Option<&Note>, known: Option<&Note>) -> Finding {
         let absent = || Note { name: name.to_vec(), revision: 0, value: Vec::new() };
-        let read = row.map_or_else(|| Some(absent()), |row| self.codes.0.open_note(row));
+        let read = row.map_or_else(|| Some(absent()), |row| self.macs.0.open_note(row));
         match (read, known) {
             (Some(read), None) => Finding::Current(read),
             (Some(read), Some(known)) => match read.revision.cmp(&known.revision) {
@@ -95,7 +95,7 @@ impl AuthenticatedStore {
         let changes_often = name.starts_with(CHECK_NOTE_PREFIX.as_bytes())
             || name == ERASURES_NOTE
             || [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name);
-        changes_often && row.is_none_or(|row| self.codes.0.open_note(row).is_some())
+        changes_often && row.is_none_or(|row| self.macs.0.open_note(row).is_some())
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
@@ -136,14 +136,14 @@ impl AuthenticatedStore {
                 Finding::Forked if self.may_lag(name, row) => {}
                 Finding::Forked => self.alarm.raise(NOTES),
                 Finding::Wrong(note) => {
-                    if row.is_some_and(|row| self.codes.0.open_note(row).is_none()) {
+                    if row.is_some_and(|row| self.macs.0.open_note(row).is_none()) {
                         self.alarm.raise(NOTES);
                     } else if !self.may_lag(name, row) && !self.has_failed_over().await? {
                         self.alarm.raise_for_older_note();
                     }
                     let found = row.map_or(0, |row| row.revision);
                     // If the row has changed again, the next read examines it.
-                    self.database.replace_note(self.codes.0.seal_note(note), found).await?;
+                    self.database.replace_note(self.macs.0.seal_note(note), found).await?;
                 }
                 Finding::Unknown => {
                     self.alarm.raise(NOTES);
@@ -201,7 +201,7 @@ impl NoteStore for AuthenticatedStore {
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
-            let sealed = self.codes.0.seal_note(note.clone());
+            let sealed = self.macs.0.seal_note(note.clone());
             let is_saved = self.database.replace_note(sealed, before).await?;
             if is_saved && note.name != ERASURE_MARK_NOTE {
                 self.remember(note).await;

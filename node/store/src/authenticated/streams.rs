@@ -16,7 +16,7 @@ impl AuthenticatedStore {
         stream: &str,
         found: StreamPosition,
     ) -> Result<StreamPosition, StoreError> {
-        if self.codes.stream(stream, found).matches(&found.mac) {
+        if self.macs.stream(stream, found).matches(&found.mac) {
             return Ok(found);
         }
         self.alarm.raise("audit_stream");
@@ -72,7 +72,7 @@ impl StreamStore for AuthenticatedStore {
         from: Option<u64>,
         to: StreamPosition,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
-        let to = StreamPosition { mac: self.codes.stream(stream, to), ..to };
+        let to = StreamPosition { mac: self.macs.stream(stream, to), ..to };
         self.database.move_stream(stream, from, to)
     }
 }

@@ -73,7 +73,7 @@ pub(crate) async fn hold(
     watch.spawn(Arc::clone(&route).watch());
     let mut tries = 0_u32;
     loop {
-        let tried = route.ask(session.term, async {
+        let tried = route.ask(session.generation, async {
             route.check(&mut session).await?;
             try_lock(&mut session, sharing).await.map_err(classify)
         });
@@ -131,7 +131,7 @@ impl Hold {
             .bind(log.0.cast_signed())
             // A pooler in transaction mode could run another session's statement of the same name.
             .persistent(false);
-            let asked = self.route.ask::<(i64, i64)>(session.term, async {
+            let asked = self.route.ask::<(i64, i64)>(session.generation, async {
                 self.route.check(session).await?;
                 row.fetch_one(&mut **session).await.map_err(classify)
             });
@@ -157,8 +157,8 @@ impl Hold {
 
     async fn reacquire(&mut self) -> Result<Session, HoldError> {
         let mut session = self.route.connect().await?;
-        let term = session.term;
-        let tried = self.route.ask(term, async {
+        let generation = session.generation;
+        let tried = self.route.ask(generation, async {
             session.apply(&KEEPALIVE).await.map_err(classify)?;
             try_lock(&mut session, self.sharing).await.map_err(classify)
         });
@@ -178,7 +178,7 @@ impl Hold {
         .bind(self.backend)
         .fetch_one(&mut *session);
         let by_another: bool =
-            self.route.ask(term, async { holders.await.map_err(classify) }).await?;
+            self.route.ask(generation, async { holders.await.map_err(classify) }).await?;
         if by_another { Err(self.taken()) } else { Err(StoreError::unavailable("lock").into()) }
     }
 

@@ -99,7 +99,7 @@ impl Pool {
             if !route.is_current(&session) || session.opened.elapsed() > LIFETIME {
                 drop(within(LEAVE_MAX, Box::pin(session.close())).await);
             } else if session.answered.elapsed() < unchecked_for
-                || route.ask(session.term, route.check(&mut session)).await.is_ok()
+                || route.ask(session.generation, route.check(&mut session)).await.is_ok()
             {
                 break session;
             }
@@ -113,7 +113,7 @@ impl Pool {
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let mut departures = self.route.departures();
-        let term = self.route.term();
+        let generation = self.route.generation();
         let left = async {
             // The pool keeps the sender.
             // A server that the node has left may never answer, so the operation gets only a short
@@ -126,7 +126,7 @@ impl Pool {
             biased;
             done = within(OPERATION_MAX, contain_panic(operation)) => {
                 let done = done.unwrap_or_else(|_| Err(StoreError::unavailable("deadline")));
-                done.inspect_err(|error| self.route.notice(term, error))
+                done.inspect_err(|error| self.route.notice(generation, error))
             }
             cause = left => Err(cause),
         }
@@ -159,15 +159,19 @@ impl Pool {
         if self.route.access == OpenMode::Read {
             settings.push(("default_transaction_read_only", "on"));
         }
-        let term = session.term;
-        self.route.ask(term, async { session.apply(&settings).await.map_err(classify) }).await?;
+        let generation = session.generation;
+        self.route
+            .ask(generation, async { session.apply(&settings).await.map_err(classify) })
+            .await?;
         Ok(session)
     }
 
     /// Makes a session idle once its last statement, or the rollback of its transaction, has ended.
     fn release(&self, mut session: Session, permit: OwnedSemaphorePermit) {
         let mut departures = self.route.departures();
-        let (Ok(runtime), true) = (Handle::try_current(), session.term == self.route.term()) else {
+        let (Ok(runtime), true) =
+            (Handle::try_current(), session.generation == self.route.generation())
+        else {
             return;
         };
         let route = Arc::clone(&self.route);
@@ -191,7 +195,7 @@ impl Pool {
 /// Adds a session that has just answered to the idle ones, unless its generation has ended.
 fn make_idle(mut session: Session, idle: &Mutex<Vec<Session>>, route: &Route) {
     let mut idle = lock(idle);
-    if session.term == route.term() {
+    if session.generation == route.generation() {
         session.answered = Instant::now();
         idle.push(session);
     }

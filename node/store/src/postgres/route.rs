@@ -70,7 +70,7 @@ pub(super) struct Route {
 
 #[derive(Default)]
 struct State {
-    term: u64,
+    generation: u64,
     primary: Option<Arc<Primary>>,
     /// The search in progress. It is a task, so it outlasts the deadlines of its callers.
     search: Option<Search>,
@@ -84,7 +84,7 @@ struct State {
 }
 
 struct Primary {
-    term: u64,
+    generation: u64,
     endpoint: Endpoint,
     identity: Identity,
 }
@@ -135,15 +135,15 @@ impl Route {
     }
 
     /// Returns the number of the current generation.
-    pub(super) fn term(&self) -> u64 {
-        lock(&self.state).term
+    pub(super) fn generation(&self) -> u64 {
+        lock(&self.state).generation
     }
 
     /// Returns true if a session belongs to the current generation and has the latest user. An
     /// earlier user may lose its rights at any time.
     pub(super) fn is_current(&self, session: &Session) -> bool {
         let state = lock(&self.state);
-        session.term == state.term && session.user == state.user
+        session.generation == state.generation && session.user == state.user
     }
 
     /// Returns a receiver that changes whenever a generation ends, and then holds the cause.
@@ -153,7 +153,7 @@ impl Route {
 
     /// Checks that a session may be used now. Call it inside [`ask`](Self::ask).
     pub(super) async fn check(&self, session: &mut Session) -> Result<(), StoreError> {
-        if session.term != self.term() {
+        if session.generation != self.generation() {
             return Err(self.left.borrow().clone());
         }
         let fault = match session.check().await {
@@ -168,24 +168,24 @@ impl Route {
     /// not answer, all connections to it are closed.
     pub(super) async fn ask<T>(
         &self,
-        term: u64,
+        generation: u64,
         queries: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let Ok(answer) = within(ANSWER_MAX, contain_panic(Box::pin(queries))).await else {
             let error = StoreError::unavailable(Fault::silent().to_string());
-            self.leave(term, &error);
+            self.leave(generation, &error);
             return Err(error);
         };
-        answer.inspect_err(|error| self.notice(term, error))
+        answer.inspect_err(|error| self.notice(generation, error))
     }
 
     /// Ends a generation if the error of one session shows that all its sessions are useless.
-    pub(super) fn notice(&self, term: u64, error: &StoreError) {
+    pub(super) fn notice(&self, generation: u64, error: &StoreError) {
         if let StoreError::Unavailable { code } = error
             && (code.contains(POOL_MODE)
                 || code.starts_with(READ_ONLY) && self.access == OpenMode::Write)
         {
-            self.leave(term, error);
+            self.leave(generation, error);
         }
     }
 
@@ -198,17 +198,23 @@ impl Route {
             let survey = self.survey(limit, limit).await;
             let own = (primary.endpoint.rank(), primary.identity);
             if let Some(fault) = reason_to_leave(own, &survey.ranked(), &self.timelines()) {
-                self.leave(primary.term, &Faults::at(&primary.endpoint, fault).to_store_error());
+                self.leave(
+                    primary.generation,
+                    &Faults::at(&primary.endpoint, fault).to_store_error(),
+                );
             }
         }
     }
 
-    fn leave(&self, term: u64, cause: &StoreError) {
+    fn leave(&self, generation: u64, cause: &StoreError) {
         let mut state = lock(&self.state);
         // Several sessions report the same failure, and a late one must not end the next
         // generation.
-        let Some(primary) = state.primary.take_if(|primary| primary.term == term) else { return };
-        state.term += 1;
+        let Some(primary) = state.primary.take_if(|primary| primary.generation == generation)
+        else {
+            return;
+        };
+        state.generation += 1;
         state.timelines.insert(primary.identity.timeline, Instant::now());
         self.left.send_replace(cause.clone());
         drop(state);
@@ -226,10 +232,12 @@ impl Route {
                 let fault = match self.log_in(&primary.endpoint, limit).await {
                     Err(fault) => fault,
                     Ok(mut session) => {
-                        session.term = primary.term;
+                        session.generation = primary.generation;
                         let is_same = session.status.identity == primary.identity;
                         match session.status.fault(self.access, &self.timelines()) {
-                            None if is_same && session.term == self.term() => return Ok(session),
+                            None if is_same && session.generation == self.generation() => {
+                                return Ok(session);
+                            }
                             fault => {
                                 self.end(session).await;
                                 fault.unwrap_or(Fault::Replaced)
@@ -242,7 +250,7 @@ impl Route {
                 let is_final = fault.spares_sessions();
                 let faults = Faults::at(&primary.endpoint, fault);
                 if !is_final {
-                    self.leave(primary.term, &faults.to_store_error());
+                    self.leave(primary.generation, &faults.to_store_error());
                 }
                 if is_final || std::mem::replace(&mut is_last, true) {
                     return Err(faults);
@@ -286,16 +294,16 @@ impl Route {
         let survey = self.survey(limit, SEARCH_WAIT).await;
         let chosen = survey.decide(self.access, &self.timelines());
         let mut state = lock(&self.state);
-        let term = state.term;
+        let generation = state.generation;
         let found =
-            chosen.map(|(endpoint, identity)| Arc::new(Primary { term, endpoint, identity }));
+            chosen.map(|(endpoint, identity)| Arc::new(Primary { generation, endpoint, identity }));
         match &found {
-            Ok(primary) if term > 0 => {
+            Ok(primary) if generation > 0 => {
                 let server = primary.endpoint.to_string();
                 let timeline = primary.identity.timeline;
                 tracing::info!(server, timeline = timeline.number, "found the database's primary");
             }
-            Err(faults) if term > 0 && state.faults.as_ref() != Some(faults) => {
+            Err(faults) if generation > 0 && state.faults.as_ref() != Some(faults) => {
                 let error = faults.to_store_error();
                 tracing::warn!(%error, "found no database server that this node can use");
             }

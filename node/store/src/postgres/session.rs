@@ -50,7 +50,7 @@ pub(super) struct Session {
     /// The state of the server when the session began.
     pub(super) status: Status,
     /// The generation of the [`Route`](super::route::Route) to which the session belongs.
-    pub(super) term: u64,
+    pub(super) generation: u64,
 }
 
 impl Session {
@@ -72,7 +72,7 @@ impl Session {
         };
         let status = Status { identity: Identity { timeline, started }, is_standby, is_read_only };
         let opened = Instant::now();
-        Ok(Self { connection, bridge, mark, user, opened, answered: opened, status, term: 0 })
+        Ok(Self { connection, bridge, mark, user, opened, answered: opened, status, generation: 0 })
     }
 
     /// Checks that the session still works and is not shared. Returns true if it is read-only.

@@ -9,9 +9,9 @@ use crate::{
 };
 
 /// Computes the HMACs of rows.
-pub(super) struct Codes(pub(super) RowKey);
+pub(super) struct RowMacs(pub(super) RowKey);
 
-impl Codes {
+impl RowMacs {
     /// The state and the lease are not covered: the database changes them by itself.
     pub(super) fn outbox(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
         self.0.outbox_mac(key, revoke)
