@@ -14,8 +14,8 @@ use exequatur_platform::{
     telemetry::health::Condition,
 };
 use exequatur_store::{
-    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState,
-    Store, StoreError, StoredRow,
+    Lease, LeaseRequest, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery,
+    OutboxState, Store, StoreError, StoredRow,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
@@ -338,8 +338,8 @@ impl OutboxSender {
         let now = self.outbox.clock.now();
         let holder = consensus.own().node.bits();
         let lease = Lease { holder, until: now.plus(LEASE) };
-        let claim = Claim { lease, now, limit: OUTBOX_PAGE };
-        let claimed = self.store.claim_outbox(claim).await?;
+        let request = LeaseRequest { lease, now, limit: OUTBOX_PAGE };
+        let claimed = self.store.lease_outbox(request).await?;
         if claimed.iter().all(|row| self.mine.contains(&row.key)) {
             self.claim_at = Instant::now() + CLAIM_REST;
         }

@@ -77,8 +77,8 @@ pub use open::{
     create, enter, hold, local_address, newest_secrets, open, registered, save_note,
 };
 pub use outbox::{
-    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxRow,
-    OutboxState, StoredRow,
+    Lease, LeaseRequest, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery,
+    OutboxRow, OutboxState, StoredRow,
 };
 pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
@@ -291,7 +291,10 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     ) -> BoxFuture<'_, Result<OutboxChanges, StoreError>>;
 
     /// Leases pending rows whose lease has expired, the oldest leases first, and returns them.
-    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
+    fn lease_outbox(
+        &self,
+        request: LeaseRequest,
+    ) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
 
     /// Records the results of pending rows. Rows that are no longer pending do not change.
     fn settle_outbox(

@@ -101,7 +101,7 @@ pub struct OutboxQuery {
 
 /// A request to lease the pending rows that no other node is sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct LeaseRequest {
     /// The new lease.
     pub lease: Lease,
     /// The current time, at which expired leases may be taken over.
@@ -128,7 +128,7 @@ impl OutboxKey {
     }
 }
 
-impl Claim {
+impl LeaseRequest {
     /// Returns the latest end of a lease. A later one was made by a node whose clock is ahead. The
     /// ledger refuses the proposals of such a node, so another one must send its rows.
     #[must_use]

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
 use super::{
-    AppendItem, AppendResult, Claim, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE, OpenMode,
+    AppendItem, AppendResult, IssuedToken, LEAVES_PAGE, LeaseRequest, LogId, OUTBOX_PAGE, OpenMode,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PAGE_RECORDS_MAX,
     PurgeCounts, RetentionStore, StatusList, Store, StoreError, StoredEdge, StoredRecord,
     StoredRegistration, StoredRow, TokenData,
@@ -274,7 +274,10 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn lease_outbox(
+        &self,
+        request: LeaseRequest,
+    ) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         Box::pin(async move {
             let text = format!(
                 "UPDATE outbox SET lease_holder = $1, lease_until = $2 \
@@ -285,11 +288,11 @@ impl<B: Backend> Store for B {
                 B::SKIP_LOCKED
             );
             let values = vec![
-                Number(claim.lease.holder.cast_signed()),
-                time(claim.lease.until),
-                time(claim.now),
-                Number(claim.limit.into()),
-                time(claim.latest_lease()),
+                Number(request.lease.holder.cast_signed()),
+                time(request.lease.until),
+                time(request.now),
+                Number(request.limit.into()),
+                time(request.latest_lease()),
             ];
             let rows = self.rows(OpenMode::Write, AssertSqlSafe(text), values).await?;
             rows.into_iter().map(column::to_outbox).collect()

@@ -23,10 +23,10 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AppendItem, AppendResult, Claim, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
-    OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, PAGE_RECORDS_MAX,
-    PurgeCounts, RegionNodes, RetentionStore, RowKey, ServerIdentity, StatusList, Store,
-    StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
+    AppendItem, AppendResult, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LeaseRequest, LogId,
+    OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState,
+    PAGE_RECORDS_MAX, PurgeCounts, RegionNodes, RetentionStore, RowKey, ServerIdentity, StatusList,
+    Store, StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -416,18 +416,21 @@ impl Store for Connection {
         })
     }
 
-    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn lease_outbox(
+        &self,
+        request: LeaseRequest,
+    ) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         self.change(move |tables| {
             let free = |row: &&mut Row| {
                 let until = row.lease.until;
-                row.is_pending() && (until < claim.now || until > claim.latest_lease())
+                row.is_pending() && (until < request.now || until > request.latest_lease())
             };
             let mut open: Vec<&mut Row> = tables.outbox.values_mut().filter(free).collect();
             open.sort_by_key(|row| row.lease.until);
-            open.truncate(rows(claim.limit));
+            open.truncate(rows(request.limit));
             for row in &mut open {
-                row.lease = claim.lease;
-                row.stored.holder = claim.lease.holder;
+                row.lease = request.lease;
+                row.stored.holder = request.lease.holder;
             }
             Ok(open.iter().map(|row| row.stored).collect())
         })

@@ -18,8 +18,8 @@ use exequatur_ledger::{FinalHead, Target};
 use exequatur_platform::{entropy::EntropyError, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::OnLoss;
 use exequatur_store::{
-    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, FoundLog, Head,
-    IssuedToken, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
+    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, FoundLog, Head, IssuedToken,
+    LeaseRequest, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
     OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProvenTile, PurgeCounts, RecordId,
     Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets, StatusList, Store,
     StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
@@ -426,8 +426,11 @@ impl Store for FaultyStore {
         self.real.outbox_changes(since)
     }
 
-    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
-        self.real.claim_outbox(claim)
+    fn lease_outbox(
+        &self,
+        request: LeaseRequest,
+    ) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+        self.real.lease_outbox(request)
     }
 
     fn settle_outbox(

@@ -37,7 +37,7 @@ use futures_util::future::BoxFuture;
 
 use self::{alarm::Alarm, macs::RowMacs, notes::Timelines};
 use super::{
-    AppendItem, AppendResult, Claim, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
+    AppendItem, AppendResult, IssuedToken, LeaseRequest, LogId, Note, OutboxChanges, OutboxKey,
     OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, RetentionStore, StatusList, Store,
     StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
     UNREADABLE_TRAILER,
@@ -202,12 +202,15 @@ impl Store for AuthenticatedStore {
         })
     }
 
-    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn lease_outbox(
+        &self,
+        request: LeaseRequest,
+    ) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         Box::pin(async move {
             // Forged rows are leased too, so the next request returns others.
             loop {
-                let page = self.database.claim_outbox(claim).await?;
-                let is_last = page.is_empty() || page.len() < claim.limit as usize;
+                let page = self.database.lease_outbox(request).await?;
+                let is_last = page.is_empty() || page.len() < request.limit as usize;
                 let rows = self.true_rows(page);
                 if !rows.is_empty() || is_last {
                     return Ok(rows);

@@ -8,8 +8,8 @@ use sqlx::{Connection as _, PgConnection};
 
 use super::fixture::{Fixture, MAC, append, at, item, once, replayed};
 use crate::{
-    AppendItem, AppendOutcome, Claim, Lease, Location, OUTBOX_PAGE, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxQuery, OutboxRow, OutboxState, Store, StoredRow,
+    AppendItem, AppendOutcome, Lease, LeaseRequest, Location, OUTBOX_PAGE, OutboxChanges,
+    OutboxKey, OutboxMoment, OutboxQuery, OutboxRow, OutboxState, Store, StoredRow,
 };
 
 const HERE: u64 = u64::MAX - 1;
@@ -54,7 +54,8 @@ async fn read(store: &dyn Store, which: OutboxQuery) -> Vec<(OutboxKey, OutboxSt
 
 pub(super) async fn claim(store: &dyn Store, holder: u64, now: u64) -> Vec<OutboxKey> {
     let lease = Lease { holder, until: at(now + 10) };
-    let claimed = store.claim_outbox(Claim { lease, now: at(now), limit: 100 }).await.unwrap();
+    let claimed =
+        store.lease_outbox(LeaseRequest { lease, now: at(now), limit: 100 }).await.unwrap();
     assert!(claimed.iter().all(|row| row.holder == holder));
     let mut keys: Vec<OutboxKey> = claimed.into_iter().map(|row| row.key).collect();
     keys.sort_unstable();
@@ -147,7 +148,8 @@ pub(super) async fn reopened_rows_are_leased_in_the_order_of_their_creation(fixt
     store.reopen_outbox(1, 0).await.unwrap();
     for expected in [2, 1, 3] {
         let lease = Lease { holder: HERE, until: at(510) };
-        let claimed = store.claim_outbox(Claim { lease, now: at(500), limit: 1 }).await.unwrap();
+        let claimed =
+            store.lease_outbox(LeaseRequest { lease, now: at(500), limit: 1 }).await.unwrap();
         assert_eq!(claimed.iter().map(|row| row.key).collect::<Vec<_>>(), [key(expected, 0)]);
     }
 }
@@ -211,8 +213,8 @@ pub(super) async fn one_node_at_a_time_sends_a_row(fixture: &Fixture) {
     assert_eq!(claim(&*store, THERE, 101).await, all, "of a node that is gone");
     assert!(claim(&*store, HERE, 101).await.is_empty());
     let lease = Lease { holder: HERE, until: at(500) };
-    let few = Claim { lease, now: at(200), limit: 2 };
-    assert_eq!(store.claim_outbox(few).await.unwrap().len(), 2);
+    let few = LeaseRequest { lease, now: at(200), limit: 2 };
+    assert_eq!(store.lease_outbox(few).await.unwrap().len(), 2);
 }
 
 pub(super) async fn fast_clock_cannot_hold_a_lease(fixture: &Fixture) {
