@@ -39,7 +39,7 @@ use super::{
     kept_open::KeptOpen,
     name::{PeerName, Usage},
     transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
-    verifier::{AnyNode, DialledNodeVerifier},
+    verifier::{DialledNodeVerifier, PeerCertificateVerifier},
 };
 
 /// The label for the id that both ends derive for their connection (RFC 8446 section 7.5).
@@ -240,8 +240,10 @@ impl ServerConfigs {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             Ok::<_, rustls::Error>(Arc::new(config))
         };
-        let of_nodes =
-            config(Arc::new(AnyNode::new(Arc::clone(credentials), provider)), PEER_PROTOCOL)?;
+        let of_nodes = config(
+            Arc::new(PeerCertificateVerifier::new(Arc::clone(credentials), provider)),
+            PEER_PROTOCOL,
+        )?;
         let of_applicants = config(WebPkiClientVerifier::no_client_auth(), JOIN_PROTOCOL)?;
         let of_inquirers = config(WebPkiClientVerifier::no_client_auth(), INQUIRY_PROTOCOL)?;
         Ok(Self { of_nodes, of_applicants, of_inquirers })

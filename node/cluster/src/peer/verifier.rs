@@ -31,14 +31,14 @@ pub(super) struct DialledNodeVerifier {
     pub(super) authorities: Arc<Authorities>,
 }
 
-/// Verifies that the client is any node of the federation.
+/// Verifies the certificate of a client, which may be that of any node of the federation.
 #[derive(Debug)]
-pub(super) struct AnyNode {
+pub(super) struct PeerCertificateVerifier {
     pub(super) credentials: Arc<CurrentCredentials>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl AnyNode {
+impl PeerCertificateVerifier {
     pub(super) fn new(credentials: Arc<CurrentCredentials>, provider: &CryptoProvider) -> Self {
         Self { credentials, algorithms: provider.signature_verification_algorithms }
     }
@@ -134,7 +134,7 @@ impl ServerCertVerifier for DialledNodeVerifier {
     }
 }
 
-impl ClientCertVerifier for AnyNode {
+impl ClientCertVerifier for PeerCertificateVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         // The node has only one certificate.
         &[]
