@@ -358,7 +358,7 @@ async fn decoys_accumulate_and_stay_set() {
 }
 
 #[tokio::test]
-async fn restart_forgets_old_decoys_and_marks_alike() {
+async fn node_that_starts_later_marks_only_recent_decoys() {
     let mut lab = Lab::at(DAY).await;
     lab.draw(1, Some(SEED)).await;
     // Another node starts an hour later, while the list is in use.
