@@ -238,6 +238,18 @@ fn next_epoch_directory_survives_an_interrupted_attempt() {
 }
 
 #[test]
+fn next_epoch_directory_takes_over_a_large_file() {
+    let lab = Lab::with_node();
+    let note = vec![7; 3 * 1_024 * 1_024];
+    Replacement::begin(&lab.path("evidence-keys")).unwrap().commit(&note).unwrap();
+    let notice = notice(2);
+    let begins = EpochDocument::Notice(&notice);
+    let next = lab.directory.create_for_epoch(FixedBytes([1; 32]), begins, 0, &["evidence-keys"]);
+    let copy = fs::read(next.unwrap().path().join("evidence-keys")).unwrap();
+    assert_eq!(sha256(&copy), sha256(&note));
+}
+
+#[test]
 fn decisions_and_losses_are_kept() {
     let lab = Lab::with_node();
     lab.directory.write_next_epoch(&notice(2)).unwrap();

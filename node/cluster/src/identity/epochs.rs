@@ -32,8 +32,9 @@ const GENESIS_BEFORE: &str = "genesis.before";
 const BALLOT: &str = "ballot";
 /// The file with the nodes that were declared lost when this epoch was founded, one per line.
 const LOST: &str = "lost";
-/// The maximum size of a configuration file.
-const KEPT_BYTES_MAX: usize = 1_024 * 1_024;
+/// The maximum size of a file that the next directory takes over. It must not be lower than the
+/// limit of the node's copies of notes, which are the largest of these files.
+const KEPT_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
 /// The document that begins the epoch of a new directory.
 #[derive(Clone, Copy, Debug)]
