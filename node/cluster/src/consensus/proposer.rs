@@ -266,9 +266,9 @@ fn fill(pending: &mut VecDeque<PendingProposal>) -> (Batch, Vec<ReplySlot>) {
     let mut slots = Vec::new();
     while let Some(next) = pending.pop_front() {
         if builder.push(&next.proposal) {
-            // A proposal that fits into no batch would otherwise block the queue.
             slots.push(next.slot);
         } else if builder.is_empty() {
+            // A proposal that fits into no batch would otherwise block the queue.
             next.slot.call.fail(ProposeError::TooLarge);
         } else {
             pending.push_front(next);

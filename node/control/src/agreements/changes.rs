@@ -106,11 +106,9 @@ impl AgreementKeeper {
         lock(&self.staging)
             .found
             .retain(|(known, _)| staged.values().any(|policy| policy == known));
+        // A change is derived from the document in force, so only the next version has one.
         for policy in
-            // A change is derived from the document in force, so only the next version has one.
-            staged
-                .values()
-                .filter(|policy| policy.version == document.version.saturating_add(1))
+            staged.values().filter(|policy| policy.version == document.version.saturating_add(1))
         {
             let is_found = lock(&self.staging).found.iter().any(|(known, _)| known == policy);
             if !is_found && let Some(next) = self.federation.find_document(*policy).await {

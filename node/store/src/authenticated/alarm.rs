@@ -8,8 +8,8 @@ use tokio::time::Instant;
 /// The table of notes.
 pub(super) const NOTES: &str = "region_note";
 
-/// The time for which a table is reported after its last forged row. The node repairs some rows at once,
-/// so this must be longer than the 15 minutes for which the alert `ExequaturDegraded` waits.
+/// The time for which a table is reported after its last forged row. The node repairs some rows at
+/// once, so this must be longer than the 15 minutes for which the alert `ExequaturDegraded` waits.
 const REPORTED_FOR: Duration = Duration::from_secs(20 * 60);
 
 /// The alarm.

@@ -81,11 +81,11 @@ pub(crate) async fn hold(
             tried.await.map_err(|error| OpenError::from_store_error(&location, error))?;
         match locked {
             None => return Err(OpenError::Missing { location }),
-            // A node that had to wait must start again: what it has read before may be out of date.
             Some(true) if tries == 0 => {
                 let session = Some(session);
                 return Ok(Hold { route, location, sharing, session, backend, _watch: watch });
             }
+            // A node that had to wait must start again: what it has read before may be out of date.
             Some(true) => {
                 unlock(session).await;
                 return Err(OpenError::Released { location });
