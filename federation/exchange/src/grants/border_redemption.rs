@@ -136,7 +136,8 @@ pub(crate) fn accept<'a>(
     if context.revocations.is_revoked(&revocable, now) {
         return Err(unacceptable.because("the grant, its login or its region is revoked"));
     }
-    // A `jti` is unique only for its issuer (RFC 7519 section 4.1.7).
+    // Each region chooses its own `jti` values. With the issuer in the key, one region cannot use
+    // up the grants of another.
     let key = replay_key("border_grant", issuer, token.token().token_id());
     let made_at = issued_at(token.token().payload()).or(Some(expires.minus(GRANT_TTL)));
     Ok(Grant {

@@ -258,8 +258,8 @@ impl AuditWriter {
             lacks_rows: false,
             last_recorded_at: stored.last_recorded_at,
         };
-        // The log was already shorter than this anchor when the node started. That is a loss while
-        // no writer ran, and no change.
+        // The log was already shorter than this anchor when the node started. So records were lost
+        // while no writer ran, which does not count as a change.
         if let Some(((head, anchored_at), (found, started))) = anchor.zip(self.at_start.as_ref())
             && (found.log == self.log && anchored_at < *started && found.edge.size() < head.size)
         {
@@ -277,7 +277,8 @@ impl AuditWriter {
         if let Some(HaltedLog { why, displaced }) = &self.halt {
             let mut gap = why.gap;
             let displaced = displaced.clone();
-            // The gap extends to the present, because the log was not anchored while it was halted.
+            // The halt keeps only its first gap, and more records may have been lost since. So the
+            // gap extends to the present.
             gap.lost_until = gap.lost_until.max(self.losses()?.clock.now());
             let stored = timed(self.store.log_state()).await?.stored;
             self.continue_log(&stored, gap, displaced).await?;

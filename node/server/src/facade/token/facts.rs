@@ -213,7 +213,6 @@ pub(super) fn proved_key(
         now: call.now,
         nonces: &call.facade.seal.digest,
     };
-    // If the request has both, the token is bound to the key of the DPoP proof.
     Ok(prove(&proofs(headers)?, &facts)?.or(certificate))
 }
 
