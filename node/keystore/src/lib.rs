@@ -37,7 +37,7 @@ pub use records::Records;
 pub use remote::{DEADLINE_DEFAULT, Intervals, RemoteStore};
 pub use secrets::{Differences, Secret32, SecretWrapper, Secrets};
 
-/// The message that a key signs to prove that its private and public key match.
+/// The message of the pairwise consistency test, which shows that a private and a public key match.
 const PROOF: &[u8] = b"exequatur pairwise test";
 
 /// The purpose of a key. Each purpose has its own keys, so that a signature for one purpose never
@@ -255,6 +255,7 @@ pub struct HeldKey {
 impl HeldKey {
     /// Returns the creation time of a new key at `now`, given the existing keys, oldest first.
     fn next_creation_time(keys: &[Self], now: UnixTime) -> UnixTime {
+        // The creation time orders the keys, so it must increase even if the clock goes back.
         let next = |newest: &Self| newest.made_at.plus(Ttl::from_seconds(1));
         keys.last().map_or(now, |newest| next(newest).max(now))
     }
@@ -276,7 +277,7 @@ pub struct Revision(Vec<Vec<u8>>);
 /// line, or on a thread for blocking work.
 pub trait KeyStore: Send + Sync {
     /// Returns the keys of `purpose`, oldest first. The first time that a key is found, it must
-    /// prove itself with a signature. This method never creates a key.
+    /// make a signature that its public key verifies. This method never creates a key.
     ///
     /// # Errors
     /// See [`KeyStoreError`]. An invalid key causes an error here, or in [`Self::check`].
@@ -320,7 +321,8 @@ pub trait KeyStore: Send + Sync {
     /// Returns the key that protects the region's secrets.
     fn wrapper(&self) -> &dyn SecretWrapper;
 
-    /// Returns what a store outside the process offers in addition, or `None` for any other store.
+    /// Returns the additional operations of a store outside the process, or `None` for any other
+    /// store.
     fn remote(&self) -> Option<&dyn RemoteStore> {
         None
     }
@@ -361,7 +363,7 @@ pub trait KeyStoreExt: KeyStore {
         }
     }
 
-    /// Returns the intervals at which a node asks the store without a cause.
+    /// Returns the intervals at which a node polls the store.
     fn intervals(&self) -> Intervals {
         self.remote().map_or(Intervals::DEFAULT, RemoteStore::pace)
     }

@@ -119,6 +119,7 @@ impl SharedKey {
         if first.copy != second.copy || first.region != second.region {
             return Err(RecoveryError::UnrelatedShares { first: first.copy, second: second.copy });
         }
+        // A share combined with itself would give a key of zeros.
         if one.expose() == other.expose() {
             return Err(RecoveryError::SameShare);
         }
@@ -166,6 +167,7 @@ pub fn restore(secrets: &mut Secrets, copy: &Secrets) -> Result<RestoredSecrets,
             Some(_) => return Err(RecoveryError::Differs { name }),
         }
     }
+    // Secrets are added only after all were compared, so that a conflict changes nothing.
     for (name, secret) in copy.iter() {
         secrets.add(name, secret.clone());
     }

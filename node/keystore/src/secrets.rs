@@ -173,6 +173,7 @@ impl Secrets {
         let Some((fingerprints, wrapped, body)) = parts else { return Ok(None) };
         let Some(key) = wrapper.unwrap_secret(&wrapped)? else { return Ok(None) };
         let opened = Self::decrypt(&key, &context(region, generation), &body);
+        // The fingerprints are outside the ciphertext, so only this comparison detects a change.
         let opened = opened.filter(|opened| opened.fingerprints() == fingerprints);
         Ok(opened.map(|opened| Self { wrapped: Some(wrapped), ..opened }))
     }
@@ -186,6 +187,7 @@ impl Secrets {
         let theirs = serde_json::from_slice(sealed).map(|envelope: Envelope| envelope.fingerprints);
         for (name, fingerprint) in theirs.unwrap_or_default() {
             match own.get(&name) {
+                // The name is not authenticated, so control characters in it are escaped.
                 None => differences.missing.push(name.escape_debug().to_string()),
                 Some(own) if *own != fingerprint => differences.conflict = Some(name),
                 Some(_) => {}

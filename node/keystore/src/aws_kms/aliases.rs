@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::api::Alias;
 use crate::remote::KeyName;
 
-/// The beginning of the region's aliases, with a slash at its end.
+/// The prefix of the region's aliases, with a trailing slash.
 pub(super) struct Names(String);
 
 /// The region's aliases at one time.
@@ -22,7 +22,8 @@ impl Names {
         Self(format!("alias/{prefix}/"))
     }
 
-    /// An alias cannot have dots.
+    /// Returns the alias of a signing key. Slashes replace the dots of its name, because an alias
+    /// cannot contain dots.
     pub(super) fn signing(&self, name: &KeyName) -> String {
         format!("{}{}", self.0, name.text.replace('.', "/"))
     }

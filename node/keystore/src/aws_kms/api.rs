@@ -39,7 +39,7 @@ pub(super) enum Age {
     New,
     /// KMS lists it, so only "not found" can be lag.
     Listed,
-    /// Every answer is believed.
+    /// No error is attributed to eventual consistency.
     Settled,
 }
 
@@ -116,6 +116,7 @@ impl Api {
                 (Some(marker), _) if !marker.is_empty() => {
                     request = json!({ "Limit": 100, "Marker": marker });
                 }
+                // The listing is truncated, but has no marker with which to read the rest.
                 (_, Some(Value::Bool(true))) => return Err(answer.malformed()),
                 _ => return Ok(entries),
             }
@@ -160,6 +161,8 @@ impl Api {
         let steps = [("DisableKey", json!({ "KeyId": key_id })), ("ScheduleKeyDeletion", schedule)];
         for (operation, request) in steps {
             if let Err(error) = self.call(operation, &request, Age::Listed) {
+                // KMS refuses both calls for a key that is pending deletion. The same error code
+                // covers other states, so the state is read.
                 let is_done = error.is_wrong_state()
                     && self.describe(key_id, Age::Settled)?.is_pending_deletion();
                 return if is_done { Ok(()) } else { Err(error) };
@@ -197,7 +200,7 @@ impl Api {
         to_jose(algorithm, bytes(&answer, "Signature")?).ok_or_else(|| answer.malformed())
     }
 
-    /// Does the same, but repeats the call for a moment while KMS throttles it.
+    /// Signs like [`Self::sign`], but retries for [`SIGN_PATIENCE`] while KMS throttles the call.
     pub(super) fn sign_insistently(
         &self,
         arn: &str,

@@ -107,6 +107,8 @@ impl Connection {
         if error.has_stale_credentials() {
             self.renew_credentials(now);
         } else {
+            // After a slow failure, a second attempt would probably end after the caller's
+            // deadline.
             let has_time = now.saturating_sub(started) < self.deadline / 2;
             let is_away = matches!(error, KmsError::Unavailable { .. });
             if !is_away || !has_time || operation == CREATE_KEY {
@@ -137,6 +139,7 @@ impl Connection {
             .map_err(|error| KmsError::Setup(with_causes(&error)))?;
         // The wait for credentials has a limit of its own. A shorter one would cancel each renewal.
         self.credentials.sign("kms", &mut request).await?;
+        // The session token is kept so that it can be removed from an error message of KMS.
         let token = request.headers().get("x-amz-security-token").cloned();
         let deadline = if operation == CREATE_KEY { CREATE_MAX } else { self.deadline };
         let (status, body) = match within(deadline, self.exchange(request)).await {

@@ -69,7 +69,7 @@ pub enum KmsError {
     WinnerUnlisted { alias: String },
 }
 
-/// The codes with which KMS refuses credentials that others could replace.
+/// The error codes after which fresh credentials may succeed.
 const STALE_CREDENTIALS: [&str; 5] = [
     "ExpiredToken",
     "ExpiredTokenException",

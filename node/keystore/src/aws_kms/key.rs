@@ -54,6 +54,7 @@ impl KeyMetadata {
         if self.arn.split(':').nth(3) != Some(aws_region) {
             return Some("it is in another AWS region than `keys.aws_kms.region`");
         }
+        // The id of a multi-Region key begins with `mrk-`, even if the answer lacks the member.
         if self.multi_region == Some(true) || self.key_id.starts_with("mrk-") {
             return Some(
                 "it is a multi-Region key (`MultiRegion`), which can be copied to other AWS regions",
@@ -115,6 +116,7 @@ pub(super) fn to_jose(algorithm: Algorithm, signature: Vec<u8>) -> Option<Vec<u8
         let bytes: &[u8] = integer.as_ref();
         // DER puts a zero before a number whose highest bit is set.
         let digits = bytes.strip_prefix(&[0]).unwrap_or(bytes);
+        // DER omits leading zeros, but JOSE needs the full width.
         jose.extend(std::iter::repeat_n(0_u8, 32_usize.checked_sub(digits.len())?));
         jose.extend_from_slice(digits);
     }

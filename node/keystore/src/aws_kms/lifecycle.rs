@@ -49,8 +49,8 @@ impl KmsKeyStore {
             return Err(KeyStoreError::Unsupported { algorithm, detail: detail.to_owned() });
         }
         let held = self.read(purpose, &self.list()?)?.held;
-        // A region has one identity. Machines that create it at once ask for the same alias, and KMS
-        // grants that only once. A key too many of another purpose does no harm.
+        // A region has one identity. Machines that create it at once ask for the same alias, and
+        // KMS grants that only once. A surplus key of another purpose does no harm.
         let is_contended = purpose == Purpose::Identity && held.is_empty();
         let (made_at, random) = if is_contended {
             (UnixTime::from_seconds(0), 0)
@@ -59,6 +59,8 @@ impl KmsKeyStore {
         };
         let name = KeyName::new(self.config.region.as_str(), purpose, algorithm, made_at, random);
         let alias_name = self.names.signing(&name);
+        // The key gets its alias only after it has passed all checks, because other nodes use a key
+        // as soon as they find the alias.
         let (metadata, signer) = self.generate(&alias_name, algorithm)?;
         let alias = Alias { name: alias_name, key_id: metadata.key_id.clone() };
         match self.claim(&alias) {
@@ -200,6 +202,7 @@ impl KmsKeyStore {
         }
         lock(&self.leftovers).remove(&marker.key_id);
         self.note_finding();
+        // The marker is deleted last, so that another node finishes the work after a crash.
         let mut names = alias.into_iter().chain([marker.name.as_str()]);
         names.try_for_each(|name| self.api.delete_alias(name))
     }
@@ -268,7 +271,7 @@ impl KmsKeyStore {
     }
 }
 
-/// Logs that the key of a machine that was second to an alias remains.
+/// Logs that a new key remains although this machine has lost the race for its alias.
 pub(super) fn warn_of_unused_key(key_id: &str, error: &KmsError) {
     tracing::warn!(
         key_id,

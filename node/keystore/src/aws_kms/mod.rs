@@ -64,7 +64,7 @@ const INTERVALS: Intervals = Intervals {
     test: Duration::from_secs(10),
 };
 
-/// The location of a region's keys, and the way to them.
+/// The location of a region's keys, and the connection settings.
 #[derive(Clone, Debug)]
 pub struct KmsConfig {
     /// The region that owns the keys.
@@ -119,7 +119,7 @@ pub struct KmsKeyStore {
     findings: AtomicU64,
 }
 
-/// A key that has proved itself.
+/// A key that has passed the pairwise consistency test.
 #[derive(Clone)]
 struct KnownKey {
     purpose: Purpose,
@@ -158,6 +158,7 @@ impl KmsKeyStore {
         };
         let settings = PoolSettings {
             workers: config.connections.get().into(),
+            // KMS makes one signature per request, so a worker takes one call at a time.
             batch: Some(NonZeroU8::MIN),
             deadline: config.deadline,
         };

@@ -26,7 +26,7 @@ pub(super) struct Reading {
     pub(super) fault: Option<KeyStoreError>,
 }
 
-/// What became of an alias.
+/// The result of examining the key of an alias.
 enum Finding {
     /// The key is held, although it may have a fault.
     Held(KnownKey, Option<KeyStoreError>),
@@ -42,6 +42,7 @@ impl KmsKeyStore {
     ) -> Result<Reading, KeyStoreError> {
         let _reading = lock(&self.reading);
         let mut aliases = listing.0.clone();
+        // A listing may lag, so the known keys are examined even if it lacks them.
         aliases.extend(lock(&self.known).keys().cloned());
         let mut reading = Reading::default();
         let mut gone = BTreeSet::new();

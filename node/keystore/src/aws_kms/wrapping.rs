@@ -40,7 +40,7 @@ impl KmsKeyStore {
         Ok(Some((metadata, age)))
     }
 
-    /// Creates the wrapping key, or returns that of a machine that was quicker.
+    /// Creates the wrapping key, or returns the one that another machine has created first.
     fn create_wrapping_key(&self) -> Result<(KeyMetadata, Age), KeyStoreError> {
         let name = self.names.wrapping();
         let metadata = self.api.create_key(&name, KeyType::WRAPPING)?;
@@ -88,6 +88,8 @@ impl SecretWrapper for KmsKeyStore {
         let Some((key_id, ciphertext)) = split(wrapped) else { return Ok(None) };
         let find = || self.wrapping_key(&self.list()?);
         let mut found = find()?;
+        // Callers treat `None` as the loss of the secrets. If the key itself exists, only its alias
+        // is missing, or the listing lags.
         if found.is_none() && self.is_wrapping_key(key_id)? {
             found = self.api.repeat(Age::Listed, find, |found| matches!(found, Ok(None)))?;
             if found.is_none() {

@@ -43,9 +43,10 @@ const SESSIONS_FAILED_MAX: u32 = 2;
 /// The libraries that this process has loaded, by their canonical path.
 static MODULES: Mutex<BTreeMap<PathBuf, Arc<Module>>> = Mutex::new(BTreeMap::new());
 
-/// A loaded library.
+/// The login state of each token, by its label and serial number.
 type Logins = BTreeMap<(String, String), Arc<Mutex<Login>>>;
 
+/// A loaded library.
 pub(super) struct Module {
     pkcs11: Pkcs11,
     /// The calls that `pkcs11` lacks.
@@ -192,6 +193,7 @@ impl Module {
     /// Restarts the library if `life` is still its current life and no thread is inside. Returns
     /// whether a new life has begun. All sessions of the old life are lost.
     pub(super) fn restart(&self, life: u64, reason: &str) -> bool {
+        // A thread may be stuck in the library. A waiting writer could block all other callers too.
         let Ok(mut current) = self.life.try_write() else { return false };
         if *current != life {
             return true;
@@ -355,6 +357,7 @@ impl From<Error> for DeviceError {
 }
 
 fn initialize(pkcs11: &Pkcs11) -> Result<(), Error> {
+    // Several threads call the library at once, so it must use locks of its own.
     match pkcs11.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
         Ok(()) | Err(Error::Pkcs11(RvError::CryptokiAlreadyInitialized, _)) => Ok(()),
         Err(error) => Err(error),

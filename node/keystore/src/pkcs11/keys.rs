@@ -157,6 +157,7 @@ pub(super) fn find_again(
     ];
     let found = session.find_objects(&template)?;
     let [handle] = *found.as_slice() else { return Err(DeviceError::KeyAbsent) };
+    // Label and id can be given to another object, so the attributes are checked at each lookup.
     check_attributes(session, handle)?;
     Ok(handle)
 }
@@ -181,6 +182,8 @@ pub(super) fn create(
     label: &str,
     algorithm: Algorithm,
 ) -> Result<[u8; 32], DeviceError> {
+    // The id is the thumbprint, which is known only after the generation. Until it is set, the pair
+    // has a label that no node searches for.
     let (public, private) = mechanisms::generate(session, LABEL_UNFINISHED, algorithm)?;
     let named = name(session, public, private, label, algorithm);
     if named.is_err() {
@@ -297,6 +300,7 @@ pub(super) fn public_key(
 /// a DER OCTET STRING.
 fn point(value: &[u8], length: usize) -> Option<&[u8]> {
     const OCTET_STRING: u8 = 0x04;
+    // The length decides, because an uncompressed point also begins with 0x04.
     if value.len() == length {
         return Some(value);
     }

@@ -62,6 +62,7 @@ impl Login {
         file: &mut PinFile,
         now: Duration,
     ) -> Result<(), DeviceError> {
+        // In PKCS#11, all sessions of an application with a token share one login state.
         let state = session.get_session_info()?.session_state();
         if matches!(state, SessionState::RoUser | SessionState::RwUser) {
             return Ok(());
@@ -73,6 +74,7 @@ impl Login {
         {
             return Err(DeviceError::PinRefused { reason: last.reason });
         }
+        // The last attempt is spent only on a PIN that the slot has accepted before.
         if token.is_at_final_try && self.accepted != Some(file.digest) {
             return Err(DeviceError::PinAtRisk);
         }

@@ -123,11 +123,16 @@ impl Pkcs11KeyStore {
         let sessions = device::sessions(device, Arc::clone(&failures));
         let machinery =
             SignerState::start(sessions, clock, settings).map_err(Pkcs11OpenError::Thread)?;
-        let region = config.region;
-        let library = config.module;
-        let signers = Mutex::default();
-        let keys_in_making = AtomicUsize::new(0);
-        Ok(Self { slot, library, region, entropy, machinery, signers, failures, keys_in_making })
+        Ok(Self {
+            slot,
+            library: config.module,
+            region: config.region,
+            entropy,
+            machinery,
+            signers: Mutex::default(),
+            failures,
+            keys_in_making: AtomicUsize::new(0),
+        })
     }
 
     fn family(&self, purpose: Purpose) -> String {
@@ -282,6 +287,7 @@ impl Pkcs11KeyStore {
         let family = self.family(purpose);
         self.in_session(&family, Access::Write, |session| {
             self.refuse_unsupported(&family, algorithm)?;
+            // The wrapping key is never destroyed, so it is made the first object of the slot.
             if libraries::needs_first_object(&self.library) {
                 self.ensure_store_key(session)?;
             }
@@ -308,6 +314,8 @@ impl Pkcs11KeyStore {
                 keys::destroy(session, id).map_err(concerning)?;
             }
             match made {
+                // The device has just generated this key, so the fault is in what its library
+                // reports.
                 Err(KeyStoreError::Exposed { key, attribute }) if key == label => {
                     let slot = self.slot.label().to_owned();
                     Err(KeyStoreError::OriginUnknown { slot, attribute })

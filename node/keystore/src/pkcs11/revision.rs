@@ -23,6 +23,7 @@ pub(super) fn names(session: &Session) -> Result<Vec<Vec<u8>>, DeviceError> {
         }
         names.push(name);
     }
+    // A search returns objects in no defined order, and another order must not look like a change.
     names.sort_unstable();
     Ok(names)
 }

@@ -197,6 +197,7 @@ impl OpenSlot {
             }
             Ok(token) => return self.logged_in(&entered, token, access),
         };
+        // A restart needs the library's lock exclusively.
         drop(entered);
         let is_restarted = self.restart_library_if_needed(life, cause);
         match token {
@@ -268,6 +269,7 @@ impl OpenSlot {
     /// Returns the slot's number in the current life of the library.
     fn number(&self, entered: &LibraryGuard<'_>) -> Result<Slot, DeviceError> {
         let mut found = lock(&self.found);
+        // A library may number its slots differently after each initialization.
         if found.0 != entered.generation() {
             let slot = search(&self.module, entered, &self.name);
             let (slot, _) = slot.map_err(|error| DeviceError::Failed(error.to_string()))?;
@@ -278,6 +280,7 @@ impl OpenSlot {
 
     /// Returns whether the library has a life other than `life`. Restarts the library if necessary.
     fn restart_library_if_needed(&self, life: u64, cause: Cause) -> bool {
+        // Another thread has restarted the library since the caller saw the fault.
         if self.module.enter().generation() != life {
             return true;
         }

@@ -183,6 +183,7 @@ impl StoreKey {
         let input = Input::new(Algorithm::Rs256, name);
         let signature = mechanisms::sign(session, *private, Algorithm::Rs256, &input)?;
         let signature = Zeroizing::new(signature);
+        // A faulty signature would give a key that can never be derived again.
         if !public.verify(Algorithm::Rs256, name, &signature) {
             return Err(failed("the device's signature does not verify"));
         }

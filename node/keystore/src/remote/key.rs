@@ -42,6 +42,7 @@ impl KeyName {
             UnixTime::from_seconds(made_at.parse().ok()?),
             u32::from_str_radix(random, 16).ok()?,
         );
+        // The parsers of numbers also accept other spellings, such as a sign or leading zeros.
         (name.text == text).then_some(name)
     }
 }
@@ -56,6 +57,7 @@ pub(crate) fn public_key_from_der(algorithm: Algorithm, der: &[u8]) -> Option<Pu
         Algorithm::Es256 => PublicKey::p256_from_point(bits).ok(),
         Algorithm::Ps256 | Algorithm::Rs256 => {
             let ParsedKey::RSA(rsa) = info.parsed().ok()? else { return None };
+            // DER puts a zero before a modulus whose highest bit is set, and a JWK has none.
             PublicKey::rsa(rsa.modulus.strip_prefix(&[0])?, rsa.exponent).ok()
         }
     }

@@ -1,8 +1,9 @@
 //! Waits for a server that has not seen the last write yet.
 //!
-//! A standby of OpenBao serves reads from its own copy, and does not report that it lags, as Vault does
-//! with the status 412. Behind a load balancer, any request may reach such a server, even after another
-//! one has found the key. So "not found" is believed only after some seconds if the key should exist.
+//! A standby of OpenBao serves reads from its own copy, and does not report that it lags, as Vault
+//! does with the status 412. Behind a load balancer, any request may reach such a server, even
+//! after another one has found the key. So if the key should exist, "not found" is accepted only
+//! after some seconds.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -33,7 +34,7 @@ impl NewKeys {
 
     /// Records a listing. Returns its names and those of the new keys that it lacks, in order.
     pub(crate) fn complete(&mut self, listed: &[String], now: Duration) -> Vec<String> {
-        // The keys of the first listing have not appeared: they were there.
+        // The keys of the first listing are not new: they existed before this process started.
         let until = if self.has_listed { now.saturating_add(LAG_MAX) } else { Duration::ZERO };
         self.has_listed = true;
         self.until.retain(|name, until| now < *until || listed.contains(name));

@@ -172,6 +172,7 @@ impl SessionPool {
         loop {
             match within_parts(patience, &mut answer, passed).await {
                 Ok(Ok(Answer { signature, others })) => {
+                    // This sends the results of the other calls that the worker took.
                     drop(others);
                     return signature;
                 }
@@ -181,8 +182,8 @@ impl SessionPool {
         }
     }
 
-    /// Returns whether half of the calls wait that the queue accepts. The other half is for calls
-    /// that do not depend on the number of requests, such as those for the ledger.
+    /// Returns whether the queue is at least half full. The other half is for calls that do not
+    /// depend on the number of requests, such as those for the ledger.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.shared.is_filled(&mut lock(&self.shared.state), 2)
     }

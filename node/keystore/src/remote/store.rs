@@ -34,12 +34,13 @@ pub trait RemoteStore: Send + Sync {
     }
 }
 
-/// The intervals at which a node asks its key store without a cause.
+/// The intervals at which a node polls its key store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
     /// The time between two calls of [`KeyStore::check`](crate::KeyStore::check) that pass.
     pub check: Duration,
-    /// The least time between two looks for keys that were created or destroyed outside the node.
+    /// The minimum time between two searches for keys that were created or destroyed outside the
+    /// node.
     pub look: Duration,
     /// The time between two test signatures of a node on which a failover depends.
     pub test: Duration,

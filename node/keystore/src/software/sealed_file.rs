@@ -117,6 +117,7 @@ impl SealedFile {
         entropy: &dyn Entropy,
         change: impl FnOnce(&mut Content) -> Result<T, KeyStoreError>,
     ) -> Result<T, KeyStoreError> {
+        // The replacement begins before the read, so that a concurrent change is not overwritten.
         let replacement = Replacement::begin(&self.path)?;
         let mut content = self.load()?;
         let result = change(&mut content)?;
@@ -141,12 +142,14 @@ impl SealedFile {
         key.seal_in_place_append_tag(nonce(), Aad::from(self.authenticated(&header)), &mut *body)
             .map_err(|_| unsealable())?;
         let bytes = [header.as_slice(), &body].concat();
+        // `load` refuses a larger file, so writing it would make all keys unreadable.
         if bytes.len() > FILE_BYTES_MAX {
-            let path = self.path.clone();
-            let got = bytes.len();
-            let min = HEADER_BYTES;
-            let max = FILE_BYTES_MAX;
-            return Err(PrivateFileError::WrongLength { path, got, min, max }.into());
+            return Err(KeyStoreError::File(PrivateFileError::WrongLength {
+                path: self.path.clone(),
+                got: bytes.len(),
+                min: HEADER_BYTES,
+                max: FILE_BYTES_MAX,
+            }));
         }
         Ok(replacement.commit(&bytes)?)
     }
@@ -157,19 +160,22 @@ impl SealedFile {
         if let Err(PrivateFileError::Missing { .. }) = read
             && self.path.exists()
         {
-            let passphrase = path.to_owned();
-            let sealed = self.path.clone();
-            return Err(KeyStoreError::PassphraseLost { passphrase, sealed });
+            return Err(KeyStoreError::PassphraseLost {
+                passphrase: path.to_owned(),
+                sealed: self.path.clone(),
+            });
         }
         let mut text = read.map_err(unread)?;
         // Editors and `echo` end a file with a newline that does not belong to the passphrase.
         let length = text.trim_ascii_end().len();
         text.truncate(length);
         if length < PASSPHRASE_BYTES_MIN {
-            let path = path.to_owned();
-            let min = PASSPHRASE_BYTES_MIN;
-            let max = PASSPHRASE_BYTES_MAX;
-            return Err(PrivateFileError::WrongLength { path, got: length, min, max }.into());
+            return Err(KeyStoreError::File(PrivateFileError::WrongLength {
+                path: path.to_owned(),
+                got: length,
+                min: PASSPHRASE_BYTES_MIN,
+                max: PASSPHRASE_BYTES_MAX,
+            }));
         }
         Ok(text)
     }

@@ -61,13 +61,13 @@ impl Engine {
         Ok(Self { mount: config.mount.clone(), login, clock, new_keys: Mutex::default(), thread })
     }
 
-    /// See [`Login::examine`].
+    /// Looks up and renews the token, and returns its lifetime. See [`Login::examine`].
     pub(super) fn examine_token(&self) -> Result<Duration, TransitError> {
         let login = Arc::clone(&self.login);
         self.wait(async move { login.examine().await })
     }
 
-    /// See [`Login::retry`].
+    /// Ends the pause after a refused login. See [`Login::retry`].
     pub(super) fn retry_login(&self) {
         self.login.retry();
     }
@@ -114,6 +114,7 @@ impl Engine {
 
     pub(super) fn delete(&self, name: &str) -> Result<(), TransitError> {
         lock(&self.new_keys).remove(name);
+        // Transit refuses to delete a key unless its configuration allows that.
         let allow = Operation::Update(json!({ "deletion_allowed": true }));
         let calls =
             [allow.at(format!("keys/{name}/config")), Operation::Delete.at(format!("keys/{name}"))];
@@ -148,6 +149,7 @@ impl Engine {
             |answer| lacks_key(answer) && self.is_new(&key.label),
         )?;
         let Data { batch_results } = response.data()?;
+        // Results belong to inputs only by their position.
         if batch_results.len() != inputs.len() {
             return Err(response.malformed());
         }

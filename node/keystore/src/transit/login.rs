@@ -40,7 +40,7 @@ const LOCKOUT_PAUSE: Duration = Duration::from_secs(16 * 60);
 /// that its role has got since.
 const DENIED_AGE: Duration = Duration::from_secs(30);
 
-/// The way to get a token. Each file is read again at each login.
+/// The method of authenticating to Vault. Each file is read again at each login.
 #[derive(Clone, Debug)]
 pub enum AuthMethod {
     /// The auth method `approle`.
@@ -65,7 +65,7 @@ pub enum AuthMethod {
     TokenFile(PathBuf),
 }
 
-/// The servers with a token.
+/// An authenticated client for the servers of one cluster.
 pub(super) struct Login {
     servers: Servers,
     method: AuthMethod,
@@ -282,6 +282,7 @@ impl Login {
 
     /// Logs in, unless another request has already replaced the token `old`.
     async fn replace(&self, old: Option<&Arc<Token>>) -> Result<Arc<Token>, TransitError> {
+        // The lock is held for the whole login, so that concurrent requests cause only one.
         let mut refusal = self.refusal.lock().await;
         if let Some(new) =
             self.present().filter(|present| old.is_none_or(|old| !Arc::ptr_eq(old, present)))

@@ -57,7 +57,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const WRAPPING_KEY: &str = "wrapping";
 const WRAPPING_TYPE: &str = "aes256-gcm96";
 
-/// The location of a mount, and the way to it.
+/// The location of a mount, and the connection settings.
 #[derive(Clone, Debug)]
 pub struct TransitConfig {
     /// The region that owns the keys.
@@ -70,7 +70,7 @@ pub struct TransitConfig {
     pub namespace: Option<String>,
     /// The PEM file with the only CAs that are trusted, or `None` for those of the system.
     pub ca_file: Option<PathBuf>,
-    /// The way to get a token.
+    /// The method of authenticating to Vault.
     pub auth: AuthMethod,
     /// The number of requests for signatures at the same time.
     pub connections: NonZeroU8,
@@ -118,9 +118,11 @@ impl TransitKeyStore {
         let engine = Arc::new(Engine::start(&config, Arc::clone(&clock))?);
         let mut names = engine.list()?.into_iter().filter_map(|text| KeyName::parse(&text));
         if let Some(other) = names.find(|name| name.region != config.region.as_str()) {
-            let mount = config.mount;
-            let expected = config.region.to_string();
-            return Err(TransitError::ForeignKeys { mount, expected, found: other.region }.into());
+            return Err(KeyStoreError::Transit(TransitError::ForeignKeys {
+                mount: config.mount,
+                expected: config.region.to_string(),
+                found: other.region,
+            }));
         }
         let session = TransitSession { engine: Arc::clone(&engine), failures: Arc::default() };
         let settings = PoolSettings {
@@ -179,6 +181,7 @@ impl TransitKeyStore {
             if let Some(attribute) = info.exposure() {
                 signer.mark_exposed(attribute);
             }
+            // An administrator can delete a key and create another one with the same name.
             let is_replaced = info.public_key(name.algorithm).as_ref() != Some(signer.public_key());
             reading.fault = reading.fault.or_else(|| self.fault(purpose, &signer, is_replaced));
             lock(&self.known).insert(name.text.clone(), (purpose, Arc::clone(&signer)));
@@ -238,8 +241,8 @@ impl TransitKeyStore {
         self.prove(name, algorithm, &info)
     }
 
-    /// Deletes a key whose creation has failed, and returns the error to report. Nodes would otherwise
-    /// publish a key of which the operator was told that it was not made.
+    /// Deletes a key whose creation has failed, and returns the error to report. Nodes would
+    /// otherwise publish a key whose creation was reported as failed.
     fn take_back(&self, name: &str, cause: KeyStoreError) -> KeyStoreError {
         let Err(deletion) = self.engine.delete(name) else { return cause };
         KeyStoreError::Transit(TransitError::KeyRemains {

@@ -141,6 +141,8 @@ impl Servers {
             };
             faults.push(format!("`{}` {fault}", address.origin().ascii_serialization()));
         }
+        // The text must not depend on which address was asked first, because callers log each new
+        // text.
         faults.sort();
         // Any other server may come back with a certificate that is trusted.
         if untrusted == faults.len() {

@@ -21,6 +21,7 @@ impl SigningSession for TransitSession {
     fn sign(&mut self, requests: &[Request]) -> Vec<Result<Vec<u8>, SignError>> {
         let mut results = vec![Err(SignError::Unavailable(Outage::DeviceFailed)); requests.len()];
         let mut pending: Vec<_> = requests.iter().zip(&mut results).collect();
+        // A request to Transit names one key in its path, so the inputs are grouped by key.
         pending.sort_by_key(|(request, _)| request.key.id);
         for batch in pending.chunk_by_mut(|(one, _), (other, _)| one.key.id == other.key.id) {
             let Some(&(Request { key, .. }, _)) = batch.first() else { continue };
