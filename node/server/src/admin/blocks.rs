@@ -170,8 +170,8 @@ fn check_serves_one_home(facade: &Facade, subject: &BlockedSubject) -> Result<()
     Ok(())
 }
 
-/// Returns the other regions that may be the subject's home. Refuses to call a subject not blocked if only
-/// they can tell.
+/// Returns the other regions that may be the subject's home. Fails if no block was found and only
+/// those regions can know of one.
 fn unchecked_homes(
     policy: &RegionPolicy,
     subject: &BlockedSubject,
@@ -180,7 +180,7 @@ fn unchecked_homes(
     let mut homes = revocation::homes(policy, &RevocationTarget::Subject(subject.party()));
     let is_home = homes.remove(&policy.region);
     let elsewhere: Vec<String> = homes.iter().map(ToString::to_string).collect();
-    // "Not blocked" would be true of this region, and a script would take it for true of the person.
+    // "Not blocked" would apply only to this region, but a script would apply it to the person.
     if !is_blocked && !is_home && !elsewhere.is_empty() {
         let text = format_args!(
             "`{}` is not the home region of this upstream's subjects, and only that can tell: ask {}",
@@ -257,6 +257,7 @@ async fn read_record(store: &dyn Store, key: OutboxKey) -> Result<Option<BlockRe
             let start = unread.end.saturating_sub(PAGE_RECORDS_MAX.into()).max(unread.start);
             for stored in read_records(&logs, summary.log, start..unread.end).await? {
                 let json = &stored.sealed.record;
+                // The search in the bytes is cheap, so only a likely record is hashed and parsed.
                 if memchr::memmem::find(json, receipt.as_bytes()).is_some()
                     && stored.verify().is_ok()
                     && let Ok(record) = serde_json::from_slice::<BlockRecord>(json)

@@ -26,14 +26,14 @@ use crate::facade::ActiveFacade;
 
 /// The longest time for which a request waits, in seconds.
 const WAIT_SECONDS_MAX: u32 = 10;
-/// The interval at which a request that waits looks at the node's memory.
+/// The interval at which a waiting request polls the state of the erasure, which is in memory.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.erasures.clone()).record(order_erasure).read(show_erasure);
 }
 
-/// What the handlers need of a node.
+/// The parts of a node that the handlers of erasures use.
 #[derive(Clone)]
 pub(crate) struct Erasures {
     pub(crate) eraser: Arc<Eraser>,
@@ -87,7 +87,8 @@ async fn order_erasure(
     let facade = erasures.facade.load();
     let policy = facade.policy();
     let user = Subject { issuer: &issuer, tenant: tenant.as_deref(), value: value.expose() };
-    // Every region gets a name, so that the ledger shows no visit.
+    // The order has a pseudonym for every region, so that the ledger does not show which regions
+    // the user has visited.
     let hosts = policy.region_numbers.iter().filter(|(host, number)| {
         **host != policy.region && !erasures.consensus.is_tiebreaker(**number)
     });
@@ -189,7 +190,8 @@ async fn show_erasure(
 }
 
 impl ErasureState {
-    /// Returns whether a region is waiting that can confirm soon.
+    /// Returns whether a confirmation is missing that can arrive soon. Other regions cannot confirm
+    /// an order that waits for the feature level.
     fn waits(&self, own: &RegionId) -> bool {
         let is_sent = self.stage != ErasureStage::WaitsForFeatureLevel;
         self.regions
@@ -208,7 +210,7 @@ pub struct OpenErasure {
 }
 
 impl Erasures {
-    /// Returns the open ones of the erasures that this region has ordered for a person.
+    /// Returns the erasures that this region has ordered for a person, and that are still open.
     pub(super) fn open_of(&self, person: &PersonDigest) -> Vec<OpenErasure> {
         let all = self.eraser.erasures_of(person).into_iter().map(|(id, at)| {
             let regions = self.state(id).regions.into_iter();

@@ -19,10 +19,10 @@ use super::{
 };
 use crate::node::rfc3339;
 
-/// The interval at which the node is asked for the progress.
+/// The interval at which the command polls the progress.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// The number of these questions within which a stand-in must serve. After the loss of the leader its
-/// view of revocations needs some seconds.
+/// The number of polls within which a stand-in must serve. After the loss of the leader its view of
+/// revocations needs some seconds.
 const UNSERVED_QUESTIONS_MAX: u32 = 32;
 
 /// The region that is to serve the users of an evacuated one.
@@ -117,6 +117,7 @@ pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacua
         // change it has, and the users must not stay without tokens because of that moment.
         request.stand_in = preferred().await?;
         if request.stand_in.is_some() {
+            // This is a different request, so it must not have the id of the first one.
             change(node, None, &request).await?;
         }
     }
@@ -214,7 +215,8 @@ fn attended(
     SetRegionState { region: region.clone(), state, stand_in, wait_seconds, is_attended: true }
 }
 
-/// Sends a request, and waits while it does. Returns whether an earlier request had already done it.
+/// Sends a request, and polls its progress while it is pending. Returns whether an earlier request
+/// had already done it.
 async fn change(
     node: &AdminClient,
     id: Option<OperatorRequestId>,
@@ -254,8 +256,8 @@ async fn until_served(node: &AdminClient, request: &SetRegionState) -> Option<St
     unserved
 }
 
-/// Says which users an evacuated region has stopped serving as a stand-in. Its own stand-in has no copy of
-/// their rules, so it does not take them over.
+/// Describes which users an evacuated region has stopped serving as a stand-in. Its own stand-in
+/// has no copy of their rules, so it does not take them over.
 async fn abandoned(node: &AdminClient, region: &RegionId) -> Option<String> {
     failpoint!("outage-not-reported", None);
     let homes = match progress(node, region).await {

@@ -95,7 +95,7 @@ impl KeyStoreAccess {
         Self { store, seams, turn: Arc::default() }
     }
 
-    /// Returns an access with a turn of its own, so that viewers cannot delay a rotation.
+    /// Returns a handle with a separate lock, so that viewers cannot delay a rotation.
     fn for_readers(&self) -> Self {
         Self { turn: Arc::default(), ..self.clone() }
     }
@@ -104,6 +104,8 @@ impl KeyStoreAccess {
         &self,
         work: impl FnOnce(&dyn KeyStore) -> Result<T, KeyError> + Send + 'static,
     ) -> Result<T, AdminError> {
+        // The guard moves into the blocking job. A cancelled request then releases the lock only
+        // when the device has answered.
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let store = Arc::clone(&self.store);
         let done = blocking::run(Arc::clone(&self.seams.blocking), move || {
@@ -356,6 +358,7 @@ async fn rotate_key(
     let now = key_store.seams.clock.now();
     let make =
         move |store: &dyn KeyStore| make_key(store, &configured.compiled.settings, purpose, now);
+    // The turn must end after a failure too, so the error is returned only afterwards.
     let made = key_store.run(make).await;
     rotator.end_turn(turn, PUBLICATION_MAX).await;
     let made = made?;

@@ -17,7 +17,8 @@ use exequatur_revocation::ViewAge;
 
 use crate::facade::ActiveFacade;
 
-/// Adds to the status of consensus what only the rest of the node knows.
+/// Combines the status of consensus with the node's view of revocations, its drills and its service
+/// as a stand-in.
 pub(crate) struct NodeView {
     pub(crate) consensus: Arc<Consensus>,
     pub(crate) view_age: Arc<ViewAge>,

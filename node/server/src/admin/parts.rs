@@ -27,7 +27,7 @@ pub(crate) type CustodianSource = Arc<dyn Fn() -> Result<Custodian, AdminError> 
 /// Asks every node, and returns what works.
 pub(crate) type OverviewSource = Arc<dyn Fn() -> BoxFuture<'static, Overview> + Send + Sync>;
 
-/// What the handlers need of a node.
+/// The parts of a node that the handlers use.
 pub(crate) struct AdminParts {
     pub(crate) audit: AuditLog,
     /// The revision in force, with the machine settings of this node.
@@ -52,7 +52,7 @@ pub(crate) struct AdminParts {
     pub(crate) view: Arc<NodeView>,
 }
 
-/// Returns an error of retention as an operator gets it.
+/// Converts an error of retention to an error of the admin API.
 pub(super) fn retention_error(error: RetentionError) -> AdminError {
     match error {
         RetentionError::Hold(error) => AdminError::refused(error),

@@ -37,7 +37,7 @@ pub(crate) struct LinkedPerson {
     pub tenant: Option<String>,
     /// The id at the issuer. For a visitor it is the `sub` of the border grant.
     pub value: Zeroizing<String>,
-    /// Is set if the person's home is another region.
+    /// The person's identity as a guest, if their home is another region.
     pub guest: Option<Guest>,
     /// True if the id is that of a service.
     pub is_service: bool,
@@ -108,6 +108,7 @@ impl LinkedPerson {
         let name = (&self.issuer, &self.tenant, self.value.as_str(), self.is_service);
         let mut json = Zeroizing::new(serde_json::to_vec(&name).ok()?);
         let padded = json.len().next_multiple_of(REFERRAL_BLOCK_BYTES);
+        // JSON allows trailing spaces, so the reader need not remove the padding.
         json.resize(padded, b' ');
         key.seal_referral(&json)
     }
@@ -139,7 +140,8 @@ impl LinkedPerson {
         )))
     }
 
-    /// Returns where the person belongs, without the id.
+    /// Describes the person by issuer, tenant and home region. The id is left out, because the text
+    /// appears in errors.
     pub(super) fn describe(&self) -> String {
         let kind = if self.is_service { "service" } else { "user" };
         let tenant = self.tenant.as_ref().map(|tenant| format!(", tenant `{tenant}`"));

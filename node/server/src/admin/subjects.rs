@@ -47,7 +47,8 @@ use crate::facade::{ActiveFacade, Facade};
 const STEP: Duration = Duration::from_secs(1);
 /// The number of records after which a request begins no further search.
 const RECORDS_MAX: usize = 4_096;
-/// The same for distinct sets of stored claims, each of which may have some kilobytes.
+/// The number of distinct sets of stored claims after which a request begins no further search.
+/// Each set may have some kilobytes.
 const CLAIM_SETS_MAX: usize = 256;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
@@ -153,7 +154,7 @@ async fn report_subject(
     let facade = subjects.facade.load();
     let custodian = (subjects.custodian)()?;
     let now = custodian.clock.now();
-    // The rest of the report is of use without them.
+    // Blocks that cannot be read are no error, because the rest of the report is still useful.
     answer.blocks = step.blocks(&facade);
     let policy = facade.policy();
     for home in policy.region_numbers.keys().filter(|home| **home != policy.region) {
@@ -209,7 +210,7 @@ async fn erase_subject(
     request: Recorded<EraseSubject>,
 ) -> Result<ErasedSubject, AdminError> {
     let (EraseSubject(step), action) = request.into_parts();
-    // A region of 0.2.0 answers with the whole records. They end here.
+    // A region of 0.2.0 answers with the whole records. The operator gets only their counts.
     let (page, next) = subjects.serve(&action, &step, true).await?;
     Ok(ErasedSubject { counts: ErasureCounts::of_page(&page), next })
 }
@@ -481,6 +482,7 @@ impl SubjectService {
         while let Some(&issuer) = issuers.get(usize::from(cursor.issuers)) {
             let is_full =
                 found.records.len() >= RECORDS_MAX || found.stored.len() >= CLAIM_SETS_MAX;
+            // Each request makes at least one step, so that the search always advances.
             if cursor != first && (is_full || began.elapsed() >= STEP) {
                 return Ok((found, Some(cursor)));
             }
@@ -530,7 +532,8 @@ impl SubjectService {
             let text = "`region` names this node's own region: leave it out to search here";
             return Err(AdminError::refused(text));
         }
-        // Only the second record names the region. What is no region could be a person's id.
+        // Only the second record names the region. A value that names no region could be a person's
+        // id.
         let number = self.consensus.region_number(host)?;
         action.set_target(format!("in {host}"));
         if self.consensus.is_tiebreaker(number) {
@@ -540,7 +543,8 @@ impl SubjectService {
         Ok(number)
     }
 
-    /// Asks the nodes of a region in the order in which they show that they run.
+    /// Sends the request to the nodes of a region, in the order in which they answer a probe, until
+    /// one succeeds.
     async fn ask(
         &self,
         host: RegionNumber,
@@ -572,6 +576,8 @@ impl SubjectResponder for SubjectService {
             let unknown =
                 || ControlError::Local("it does not know the region that asks".to_owned());
             let (home, _) = home.ok_or_else(unknown)?;
+            // `home` comes from the authenticated sender and not from the request, so a region can
+            // search only for its own users.
             let name = PersonName::of_guest(home, &pseudonym);
             let query = SubjectQuery { is_guest: true, ..query };
             let action = if query.erases { EraseSubject::ACTION } else { ReportSubject::ACTION };
@@ -595,7 +601,8 @@ impl SubjectResponder for SubjectService {
     }
 }
 
-/// The error of the parser could quote personal data.
+/// Returns the error for a message that cannot be parsed. It omits the parser's error, which could
+/// quote personal data.
 fn other_release() -> ControlError {
     ControlError::Local(
         "the regions do not understand each other: compare their releases".to_owned(),

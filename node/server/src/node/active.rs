@@ -30,7 +30,7 @@ pub(super) struct RevisionSettings {
     pub(super) max_staleness: watch::Sender<Duration>,
     /// The clients whose tokens stay valid.
     pub(super) clients: watch::Sender<Option<RegisteredClients>>,
-    /// What the ledger learns.
+    /// The configuration that the node announces in the ledger.
     pub(super) announcement: watch::Sender<Option<OwnConfiguration>>,
 }
 
@@ -121,6 +121,7 @@ impl ActiveRevision {
         let mut documents = self.documents.known();
         let mut approvals = self.builder.approvals.subscribe();
         loop {
+            // Both are marked before the rebuild, so that a change during it causes another one.
             documents.mark_unchanged();
             approvals.mark_unchanged();
             if let Err(cause) = self.rebuild().await {
@@ -154,6 +155,8 @@ impl ActiveRevision {
             tried.as_ref().map(|(_, trial)| Arc::clone(trial)),
             Some(&earlier),
         );
+        // The endpoints for a staged document are built in advance, so that they are ready when the
+        // ledger activates it.
         let mut next = None;
         if let Some(document) = &staged
             && let Ok(prepared) = self.under(&revision, document).await
@@ -172,7 +175,8 @@ impl ActiveRevision {
         Ok(Installed { revision, trial: tried })
     }
 
-    /// Returns a revision as it is under a document and the present approvals.
+    /// Returns the revision for this federation document and the current approvals. It is built
+    /// again only if either has changed.
     async fn under(
         &self,
         revision: &Arc<PreparedRevision>,
@@ -228,7 +232,7 @@ impl FacadeParts {
     }
 }
 
-/// Replaces a value, and wakes its subscribers only if it is another one.
+/// Replaces a value, and wakes its subscribers only if the value has changed.
 pub(super) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     if *sender.borrow() != value {
         sender.send_replace(value);

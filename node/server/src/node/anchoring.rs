@@ -42,10 +42,11 @@ impl AnchorTask {
             store: Arc::clone(store),
             log: log.clone(),
         };
-        let clock = Arc::clone(&seams.clock);
-        let consensus = Arc::clone(consensus);
-        let signers = signers.clone();
-        let witness = Witness { consensus, signers, clock };
+        let witness = Witness {
+            consensus: Arc::clone(consensus),
+            signers: signers.clone(),
+            clock: Arc::clone(&seams.clock),
+        };
         let (sealer, continuity) = Sealer::open(parts).await?;
         Ok((Self { sealer, keeper, witness }, continuity))
     }

@@ -21,12 +21,14 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Watches the region's backups.
 pub(super) struct BackupWatch {
     serving: TaskParts,
-    /// The result of the last look that has succeeded.
+    /// The result of the last successful read. The inner `None` means that the region has no
+    /// backup.
     last: Mutex<Option<Option<LastBackup>>>,
 }
 
 impl BackupWatch {
     pub(super) fn new(serving: &TaskParts) -> Arc<Self> {
+        // The default of 0 would look like a backup that was just made.
         serving.state.metrics.backup_age.set(-1);
         Arc::new(Self { serving: serving.clone(), last: Mutex::default() })
     }

@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// checkpoint takes up to a minute.
 const REPORTED_AFTER: Duration = Duration::from_secs(180);
 
-/// What the watch knows of a log.
+/// The extent to which checkpoints cover a log.
 #[derive(Debug, Default)]
 struct Coverage {
     /// The size of the newest checkpoint, or 0.
@@ -38,6 +38,8 @@ struct Coverage {
 impl Coverage {
     /// Notes the size of the log.
     fn note(&mut self, size: u64, now: Instant) {
+        // A busy log always has uncovered records. So the wait is measured for one size, until a
+        // checkpoint reaches it.
         let waiting = self.uncovered.filter(|(uncovered, _)| *uncovered > self.records);
         self.uncovered = waiting.or((size > self.records).then_some((size, now)));
         self.lacking_since = (self.lacking() > 0).then_some(self.lacking_since.unwrap_or(now));
@@ -80,6 +82,7 @@ pub(super) async fn watch_checkpoints(serving: TaskParts, consensus: Arc<Consens
     let mut coverage = Coverage::default();
     loop {
         ticks.tick().await;
+        // After a loss the node writes a new log, which the earlier figures do not describe.
         if store.log() != log {
             log = store.log();
             coverage = Coverage::default();

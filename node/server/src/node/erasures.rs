@@ -66,7 +66,8 @@ pub(super) fn start(tasks: &mut Tasks, serving: &TaskParts) -> Arc<Eraser> {
 
 /// Gives the eraser the erasures of this machine's earlier ledgers, once after each start.
 async fn adopt_former(serving: TaskParts, eraser: Arc<Eraser>) -> Infallible {
-    // Before that, all of them would seem to be missing.
+    // Until the node has received the current ledger, every erasure would seem to be missing from
+    // it.
     let mut published = serving.consensus.published();
     while serving.consensus.ledger().id().is_none() {
         SharedLedger::follow(&mut published).await;

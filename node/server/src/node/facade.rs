@@ -465,6 +465,8 @@ impl Preparation<'_> {
         earlier: Option<&KeySets>,
         is_unchanged: impl Fn(&str) -> bool,
     ) -> Result<KeySets, DuplicateIssuer> {
+        // The cached key sets fetch through the earlier proxy, so they are kept only if it is
+        // unchanged.
         match earlier.filter(|_| self.keeps_proxy()) {
             Some(earlier) => earlier.successor(sources, ages, is_unchanged),
             None => KeySets::new(sources, ages, Arc::clone(&self.builder.clock)),

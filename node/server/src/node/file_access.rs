@@ -8,10 +8,10 @@ use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::private_file::{FolderError, ForeignFiles, RequiredAccess};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
 
-/// The ends of the names of files that a process creates next to the node's data.
+/// The suffixes of the lock files and SQLite files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
 
-// What an operator changes to select another place.
+// The settings by which an operator selects another location. Errors name them.
 const ANCHOR: &str = "cluster.anchor";
 const DATABASE: &str = "store.url";
 const DIRECTORY: &str = "cluster.directory";

@@ -60,7 +60,7 @@ async fn try_providers(prepared: &PreparedRevision) -> Vec<String> {
     let new = providers().filter(|keys| keys.status().iter().any(|issuer| issuer.fetches == 0));
     let keys = within(PROVIDERS_MAX, join_all(new.map(|keys| keys.refresh_due())));
     let user_apis = &prepared.own.user_apis;
-    // Each keeps its own outcome.
+    // The results are read below from the state of each provider.
     let _ = join(keys, join_all(user_apis.values().map(|api| api.check()))).await;
     let unusable = providers().flat_map(|keys| keys.status()).filter(|issuer| !issuer.usable);
     let faults = user_apis.values().filter_map(|api| api.fault());
@@ -104,6 +104,8 @@ impl Installer for NodeInstaller {
             for fault in check_files(&prepared.configured, self.state.clock.now()).await {
                 let mut files = prepared.configured.compiled.files.iter();
                 let named = files.find(|file| file.path == fault.value && file.key == fault.key);
+                // A revision cannot repair a file of the machine settings, so a fault in one is
+                // only a warning.
                 if named.is_none_or(|file| file.part == ConfigPart::Revision) {
                     return Err(fault.message);
                 }

@@ -80,7 +80,8 @@ impl KeyStoreWatch {
         }
     }
 
-    /// Returns whether the region has a stand-in, or is one. Other regions then rely on this node's word.
+    /// Returns whether the region has a stand-in, or is one. Other regions then rely on the health
+    /// that this node reports.
     fn takes_part_in_failover(&self) -> bool {
         let facade = self.facade.load();
         !facade.policy().stand_ins.is_empty() || !facade.stand_ins().is_empty()
@@ -109,7 +110,8 @@ impl KeyStoreWatch {
         }
     }
 
-    /// Reads the keys back.
+    /// Checks the attributes of the keys, and that the key store can still decrypt the region's
+    /// secrets.
     async fn check(&self) -> Checked {
         let keys = Arc::clone(&self.keys);
         let secrets = self.secrets.clone();

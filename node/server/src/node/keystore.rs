@@ -80,6 +80,8 @@ pub async fn initialise_key_store(
 ) -> Result<Vec<String>, StartError> {
     check_file_access(configured)?;
     let stored = StoredSecrets::read_or_empty(configured).await?;
+    // Sealed secrets without their key file mean that the file is lost. A new file could not
+    // decrypt them.
     if let KeyStoreConfig::Software(config) = KeyStoreConfig::from(configured)
         && let Some(generation) = stored.generation()
         && new_pairwise != NewPairwise::RenamesEverySubject

@@ -283,6 +283,8 @@ impl<L: Listener> Listeners<L> {
             let meters = metrics.connections("mtls");
             (Server { service, tls, limits, meters }, listener)
         });
+        // This listener has no authentication. The check of the host keeps a web page from reading
+        // it through DNS rebinding.
         let known_hosts = middleware::from_fn_with_state(self.operations_hosts, check_host);
         let operations = Server {
             service: operations.merge(facade.keys_router()).layer(known_hosts),

@@ -71,7 +71,8 @@ pub struct Host {
     seams: Seams,
     /// The CA certificates of the operating system, which are read once.
     roots: OnceLock<TrustRoots>,
-    /// Has the address of `listen.operations` until the node opens its own listeners.
+    /// The temporary listener that occupies `listen.operations` until the node opens its own
+    /// listeners.
     waiting: Option<Arc<WaitingListener>>,
 }
 

@@ -121,6 +121,8 @@ impl Maintenance {
         loop {
             look.tick().await;
             let RevisionView { issuer_keys, introspectors, user_apis } = (self.revision)();
+            // A new revision replaces the key sets. The last fetches of the old ones are counted
+            // first, and the totals of the new ones then become the baseline.
             fetches.update(&counted.status());
             let status = issuer_keys.status();
             if !Arc::ptr_eq(&counted, &issuer_keys) {

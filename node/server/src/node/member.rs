@@ -206,7 +206,8 @@ fn answer_neighbours(
     parts.spawn(keep_alive(answers));
 }
 
-/// Keeps a part that answers other regions until the node stops. Consensus does not.
+/// Keeps a responder for other regions alive until the node stops. Consensus has only a weak
+/// reference to it.
 async fn keep_alive<T: ?Sized>(responder: Arc<T>) {
     std::future::pending::<()>().await;
     drop(responder);

@@ -266,6 +266,8 @@ impl<M: Machine> Node<M> {
         let ring = Arc::clone(signers.ring());
         let policy = &configured.compiled.federation.policy();
         let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
+        // The recovery has yet to revoke the tokens that the database cannot account for. Until
+        // then, the view would show them as valid.
         if opened.recovery.needs_finisher {
             view_age.withhold();
         }
@@ -508,6 +510,7 @@ impl<M: Machine> Node<M> {
         parts.shutdown().await;
         cluster.stop().await;
         shutdown::queue_last_records(state).await;
+        // The writer ends only when every handle of the audit log is dropped.
         drop(serving);
         let ended = within(shutdown::RECORDS_MAX, writing.join_next()).await;
         shutdown::close_database(store.as_ref(), hold).await;
@@ -532,11 +535,15 @@ async fn read_revocations(keys: &KeyRotator, cascade: &mut Cascade) -> Result<()
 
 fn build_cascade(serving: &TaskParts) -> Cascade {
     let SharedState { store, revocations, view_age, clock, outbox, audit, .. } = &serving.state;
-    let store = Arc::clone(store);
-    let clock = Arc::clone(clock);
-    Cascade::new(store, Arc::clone(revocations), Arc::clone(view_age), clock, outbox.clone())
-        .with_log(audit.clone())
-        .with_clients(serving.active.settings.clients.subscribe())
+    Cascade::new(
+        Arc::clone(store),
+        Arc::clone(revocations),
+        Arc::clone(view_age),
+        Arc::clone(clock),
+        outbox.clone(),
+    )
+    .with_log(audit.clone())
+    .with_clients(serving.active.settings.clients.subscribe())
 }
 
 /// Returns the name in the settings, or else that of the host. Nothing depends on a name, so a host

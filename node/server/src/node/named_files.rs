@@ -131,6 +131,7 @@ pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFa
     };
     for (certificate, private_key) in pairs(configured) {
         let paths = [certificate, private_key];
+        // A file that already has a fault would be reported a second time.
         if faults.iter().any(|fault| paths.contains(&fault.value.as_str())) {
             continue;
         }

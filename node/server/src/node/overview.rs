@@ -41,7 +41,8 @@ const SILENT_AFTER: Duration = Duration::from_secs(10);
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 /// The maximum size of a summary in bytes.
 const SUMMARY_BYTES_MAX: usize = 16 * 1024;
-/// The same with figures, which only a node of this region sends. They grow with its clients.
+/// The maximum size of a summary with figures, which only a node of this region sends. They grow
+/// with its clients.
 const FIGURES_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The time limit for a machine's counters. A drill checks its stop conditions between two questions.
 const COUNTERS_MAX: Duration = Duration::from_secs(2);
@@ -53,7 +54,7 @@ pub(super) struct FederationWatch {
     revisions: Option<RevisionsHandle>,
     started_at: UnixTime,
     pub(super) contacts: Arc<RegionContacts>,
-    /// The last name of each member's machine, by node id. A region that is lost tells none.
+    /// The last name of each member's machine, by node id. A lost region reports no names.
     names: Mutex<BTreeMap<String, MachineName>>,
 }
 
@@ -184,6 +185,7 @@ impl FederationWatch {
         }
         let bytes = within(ANSWER_MAX, self.consensus.ask_summary(node, with_figures)).await;
         let limit = if with_figures { FIGURES_BYTES_MAX } else { SUMMARY_BYTES_MAX };
+        // An answer beyond the limit is cut off, so it cannot be parsed and counts as missing.
         let answer = bytes.ok().flatten().and_then(|bytes| {
             serde_json::from_slice::<Answer>(bytes.get(..limit).unwrap_or(&bytes)).ok()
         });
@@ -207,7 +209,7 @@ impl FederationWatch {
         (loss.length >= shown_after(ledger, region, least)).then_some(shown)
     }
 
-    /// Returns the last name that a member's machine has told.
+    /// Returns the last name that a member's machine has reported.
     pub(super) fn known_name(&self, node: NodeId) -> Option<MachineName> {
         lock(&self.names).get(&node.to_string()).cloned()
     }

@@ -21,6 +21,7 @@ pub(super) async fn index_own_log(serving: TaskParts) -> Infallible {
     loop {
         look.tick().await;
         let log = serving.store.log();
+        // The size is rounded down, so the database is used only once for each full step.
         let size = serving.state.audit.head().size / INDEX_STEP_RECORDS * INDEX_STEP_RECORDS;
         if size == 0 || pass.has_finished(log, size) {
             continue;

@@ -20,7 +20,7 @@ pub(super) struct Readiness<'v> {
 }
 
 impl<'v> Readiness<'v> {
-    /// `answers` has the nodes of each region by id.
+    /// Collects the answers of the ledger's members. `answers` has the nodes of each region by id.
     pub(super) fn new(
         view: &'v LedgerView,
         answers: &BTreeMap<RegionNumber, BTreeMap<String, Option<Answer>>>,

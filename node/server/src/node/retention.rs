@@ -26,7 +26,7 @@ impl TaskParts {
         (!approvals.is_unread).then(|| configured.compiled.approved_audit(&approvals.hosted))
     }
 
-    /// Returns the part that ends the life of records, with the revision in force.
+    /// Returns the part that erases and deletes records, with the revision in force.
     pub(super) fn custodian(&self) -> Result<Custodian, AdminError> {
         let facade = self.active.facade.load();
         let lacks = "this node lacks the revision in force: see `exequatur status`";
@@ -103,6 +103,8 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
             Ok(()) = revisions.changed() => continue,
             outcome = erase_and_prune(&custodian, &archives) => outcome,
         };
+        // This is no failure. The next run begins without the usual pause, and reads the holds
+        // again.
         if matches!(outcome, Err(RetentionError::Store(StoreError::HoldsChanged))) {
             continue;
         }

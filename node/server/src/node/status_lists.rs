@@ -88,6 +88,7 @@ pub(super) async fn draw_list(
         let seed = draw(seams.entropy.as_ref())?;
         let drawn_at = seams.clock.now();
         let list = StatusList { decoy_seed: Some(seed), ..row(store, list_id, drawn_at) };
+        // If a list with this random id exists already, the loop draws another id.
         if store.draw_status_list(list).await? {
             let id = ListId::new(list_id);
             note(id, directory, seams).await;
@@ -106,9 +107,14 @@ async fn note(list: ListId, directory: PathBuf, seams: &Seams) {
 }
 
 fn row(store: &dyn Store, list_id: u64, now: UnixTime) -> StatusList {
-    let log = store.log();
-    let mac = RowMac::default();
-    StatusList { list_id, log, drawn_at: now, used_at: now, decoy_seed: None, mac }
+    StatusList {
+        list_id,
+        log: store.log(),
+        drawn_at: now,
+        used_at: now,
+        decoy_seed: None,
+        mac: RowMac::default(),
+    }
 }
 
 #[cfg(test)]

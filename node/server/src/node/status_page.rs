@@ -1,5 +1,6 @@
 //! `GET /` of the operations listener. A task asks what `exequatur status` asks, and a request only
-//! renders its last observation: whoever reaches the listener causes no query and no call.
+//! renders its last observation: a client of the listener cannot cause a query or a call to another
+//! node.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! A node's answer to the question for its summary, and what follows from the answers of one region.
 //!
-//! Everything in an answer is another node's word. It is read leniently, so that a node of another release
-//! still counts as answering, and no text of it is shown unchecked.
+//! Everything in an answer is an unverified claim of another node. It is read leniently, so that a
+//! node of another release still counts as answering, and no text of it is shown unchecked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ pub(super) struct OwnDrill {
     pub(super) stage: Option<SilenceStage>,
 }
 
-/// What the ledger has of a region's drills. A region that is silent tells nothing else of them.
+/// What the ledger has of a region's drills. For a silent region, this is the only source.
 #[derive(Debug, Default)]
 pub(super) struct LedgerDrills {
     /// True if the region has left service for a drill.
@@ -112,7 +112,8 @@ impl RegionAnswers {
         })
     }
 
-    /// Returns the valid names: of each machine that answers by its own word, and of others by its note.
+    /// Returns the valid names: the reported name of each machine that answers, and the noted name
+    /// of each silent one.
     pub(super) fn names(&self) -> impl Iterator<Item = (String, MachineName)> {
         let own = self.answered().map(|(node, answer)| (node, &answer.name));
         let all = own.chain(self.silent().map(|(node, noted)| (node, &noted.name)));
@@ -174,6 +175,7 @@ impl RegionAnswers {
         let overviews = Drill::ALL.into_iter().filter_map(|drill| {
             let runners = || running.iter().filter(|(_, own)| own.drill == drill.as_str());
             let longest = runners().map(|(_, own)| own.seconds_left).max();
+            // The time comes from another node, so it is limited to what a drill can last.
             let left = longest.map(|left| {
                 Ttl::from_seconds(left.try_into().unwrap_or(u32::MAX)).min(drill.length_max())
             });
@@ -187,7 +189,7 @@ impl RegionAnswers {
                 nodes: runners().map(|(node, _)| (*node).clone()).collect(),
                 seconds_left: left.map(|left| left.seconds().into()),
                 until: left.map(|left| now.plus(left)),
-                // Each of them adds up the region already.
+                // Each runner reports the total of the region, so a sum would count requests twice.
                 failed: runners().map(|(_, own)| own.failed).max().unwrap_or_default(),
                 uncounted: uncounted.clone(),
             })

@@ -51,7 +51,7 @@ const PERSONAL_RECORDS_MAX: usize = 10_000;
 const PERIOD_WAIT: Duration = Duration::from_secs(5);
 /// The time for which one request waits for an incident report.
 const INCIDENT_WAIT: Duration = Duration::from_secs(5);
-/// The time without a request after which nobody is taken to wait for an incident report.
+/// The time without a request after which an incident report counts as abandoned.
 const INCIDENT_ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
@@ -77,8 +77,8 @@ pub(crate) struct AuditLogs {
     deletions: Mutex<RecordedDeletions>,
     facade: ActiveFacade,
     pub(super) clock: Arc<dyn Clock>,
-    /// Is held while a request reads. Operators take turns, so that they cannot occupy the connections
-    /// that token requests need.
+    /// The lock that a request holds while it reads. Operators read one at a time, so that they
+    /// cannot occupy the connections that token requests need.
     turn: Mutex<()>,
     /// The one incident report that the node is making.
     incident: Mutex<Option<PendingIncident>>,

@@ -177,7 +177,7 @@ impl EncodedRow {
         let content = self.records.and_then(|entries| {
             let records = entries.into_iter().map(|(seq, entry)| {
                 let mut record = entry.into_record(seq);
-                // The leaf is computed here: the node's word for it would prove nothing.
+                // The leaf is computed here: a leaf that the node has sent would prove nothing.
                 record.sealed = SealedRecord::from_entry(&record.sealed.to_entry())?;
                 Some(record)
             });
@@ -250,6 +250,7 @@ fn shorten(span: &mut LogSpan, end_min: u64) {
         bytes > PAGE_BYTES_MAX
     });
     let Some(start) = first_too_many.map(|row| row.records.start) else { return };
+    // A reply has whole tiles, and at least one, so that the client always advances.
     let end = (start - start % TILE_WIDTH).max(end_min);
     span.rows.retain(|row| row.records.start < end);
     span.heads.retain(|head| head.size <= end);

@@ -52,7 +52,7 @@ pub async fn check_machine(
     let Listen { public, mtls, peer, admin, operations, .. } = settings.listen;
     let public = [("public", public), ("mtls", mtls), ("operations", Some(operations))];
     for (key, address) in public.into_iter().chain([("peer", peer), ("admin", admin)]) {
-        // The node itself may have the port.
+        // The running node may occupy the port, so port 0 tests only the address.
         if let Some(address) = address
             && let Err(error) = std::net::TcpListener::bind((address.ip(), 0))
         {
