@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{Custodian, RetentionError};
 
-/// The time after which no more records are read, and the same again for stored logins.
+/// The time limit for reading records. Stored logins have a limit of the same length.
 const COUNTING_MAX: Duration = Duration::from_secs(2);
 /// The longest lifetime of an access token.
 const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
@@ -89,6 +89,7 @@ impl Custodian {
                 }
                 let content = match self.store.tile(stored.log, index).await {
                     Ok(tile) => tile.content,
+                    // A damaged tile must not prevent a plan. The count becomes a lower bound.
                     Err(StoreError::Altered { .. }) => {
                         is_complete = false;
                         continue;

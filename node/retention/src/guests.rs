@@ -1,9 +1,10 @@
-//! Ends the life of records of other regions' users, where their home region has approved shorter periods
-//! than this region has.
+//! Erases and deletes the records of other regions' users, where their home region has approved
+//! shorter periods than this region has.
 //!
-//! The columns by which the store finds what is due know one period for all records. So this reads the logs
-//! in order instead, which happens only while an approval is missing. How far it is, it keeps in the rows of
-//! audit streams, as archives do. A row that is lost or put back makes it read records again.
+//! The columns by which the store finds what is due know one period for all records. So this reads
+//! the logs in order instead, which happens only while an approval is missing. It keeps its
+//! position in the rows of audit streams, as archives do. A row that is lost or put back makes it
+//! read records again.
 
 use std::collections::BTreeSet;
 
@@ -133,7 +134,8 @@ impl Custodian {
                     step.due.iter().map(|seq| seq - seq % TILE_WIDTH).collect();
                 firsts.dedup();
                 if !firsts.is_empty() {
-                    // The step has only chosen tiles. Whose record is deleted, the proven content decides.
+                    // The step has read unproven rows, so it only chooses tiles. Their proven
+                    // content decides which records are deleted.
                     let (tiles, records) = self.select(log, &firsts, &head, &sweep.rules).await?;
                     self.announce(log, &records, &sweep.rules).await?;
                     let rows = self.store.retention();
@@ -206,6 +208,8 @@ impl Custodian {
                 || records
                     .iter()
                     .any(|(_, record)| sweep.concerns(record) && sweep.is_young(record));
+            // The position passes only tiles without a gap before them, so an open tile is read
+            // again.
             if step.settled == first && !is_open {
                 step.settled += TILE_WIDTH;
             }

@@ -60,6 +60,7 @@ impl Custodian {
         holds.by_name.extend(hold.map(|hold| (name.to_owned(), hold)));
         let revision = holds.revision + 1;
         let value = json!(holds.by_name).to_string().into_bytes();
+        // The write fails if another node has saved this revision first, so no hold is overwritten.
         let is_saved =
             self.store.write_note(Note { name: HOLDS_NOTE.into(), revision, value }).await?;
         Ok(is_saved.then_some(()).ok_or(StoreError::HoldsChanged)?)

@@ -1,5 +1,6 @@
-//! Ends the life of a region's audit records: erases personal parts and deletes records after their
-//! periods, keeps the holds that prevent this, and finds and erases one person's data.
+//! Applies the retention periods to a region's audit records: erases personal parts and deletes
+//! records after their periods, keeps the holds that prevent this, and finds and erases one
+//! person's data.
 //!
 //! [`exequatur_audit::Retention`] has the rules, and [`exequatur_store::RetentionStore`] changes the
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.

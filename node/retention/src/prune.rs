@@ -79,7 +79,8 @@ impl Custodian {
             if due.is_empty() {
                 return Ok(deleted);
             }
-            // The number of a row comes from the database too.
+            // The first numbers come from the database too, so they are checked before they are
+            // used.
             if due.iter().any(|first| !first.is_multiple_of(TILE_WIDTH)) {
                 return Err(RetentionError::Mismatch(log));
             }
@@ -139,6 +140,8 @@ impl Custodian {
         let mut due = RangeSet::new();
         let mut predecessor_at = None;
         for &first in firsts {
+            // `may_delete` needs the time of the record before this tile, so that tile is proven
+            // too.
             if tree.size() < first {
                 let (_, before) = self.add_tile(log, first - TILE_WIDTH, &mut tree).await?;
                 let last = before.entries().and_then(|entries| entries.last());
@@ -201,8 +204,8 @@ impl Custodian {
         }
         let last = self.audit.head().size.saturating_sub(1);
         for _ in 0..LOOKS_MAX {
-            // Anyone can write the row of a checkpoint, so it is the anchor that counts. But a bundle can
-            // show the record only with a checkpoint.
+            // A writer of the database can forge the row of a checkpoint, so it is the anchor that
+            // counts. But a bundle can show the record only with a checkpoint.
             let anchor = self.heads.anchored().remove(&history.log);
             let is_final = anchor.is_some_and(|head| head.size > last)
                 && self.store.final_head(history.log, Some(last)).await?.is_some();

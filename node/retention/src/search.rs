@@ -30,7 +30,7 @@ pub struct FoundRecord {
 }
 
 impl FoundRecord {
-    /// Returns what the rules of retention go by.
+    /// Returns the facts by which the rules of retention judge the record.
     pub(crate) fn facts(&self) -> RecordFacts {
         RecordFacts::read(&self.stored.sealed.record, self.stored.recorded_at)
     }
@@ -80,8 +80,8 @@ impl Custodian {
         self.search_step(person, after, Scope::RecordsAndEntries).await
     }
 
-    /// Does the same, but ends after the last record. Stored entries have no index, so reading them takes
-    /// far longer in a region with many opaque tokens.
+    /// Searches like [`Self::search`], but ends after the last record. Stored entries have no
+    /// index, so reading them takes far longer in a region with many opaque tokens.
     ///
     /// # Errors
     /// The database fails. The step can be repeated.

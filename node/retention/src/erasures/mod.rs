@@ -124,11 +124,12 @@ pub struct Eraser {
 struct OrderState {
     /// All of them.
     unsent: Vec<ErasureOrder>,
-    /// Those that are no longer left to their command.
+    /// Those that the node may carry out. Until then, the command erases and counts the data
+    /// itself.
     released: BTreeSet<ErasureId>,
     /// Those that this machine has carried out since its database has last gone back.
     done: BTreeMap<ErasureId, Option<Revisit>>,
-    /// The number of times that this machine has proposed each of them in vain.
+    /// The number of this machine's failed proposals of each of them.
     failures: BTreeMap<ErasureId, u64>,
     /// The reason why the last proposal of an order has failed.
     fault: Option<String>,
@@ -162,9 +163,9 @@ impl Eraser {
         self.wakes.send_replace(());
     }
 
-    /// Saves the order to erase the data of a user of this region up to now. `guests` has the user's name
-    /// in every other region that keeps records. The order is left alone until it is
-    /// [released](Self::release), or is a minute old.
+    /// Saves the order to erase the data of a user of this region up to now. `guests` has the
+    /// user's name in every other region that keeps records. The node neither proposes nor carries
+    /// out the order until it is [released](Self::release), or is a minute old.
     ///
     /// # Errors
     /// The node's clock is not confirmed, the database fails, or too many orders wait for the ledger.
@@ -204,7 +205,8 @@ impl Eraser {
     pub fn adopt(&self, erasures: Vec<Erasure>) {
         let former = to_recovered(erasures, self.parts.region, self.parts.clock.now());
         {
-            // The proposing half adds to the note whatever this list has and the ledger lacks.
+            // The task that proposes orders adds to the note whatever this list has and the ledger
+            // lacks.
             let mut state = lock(&self.orders);
             let mut orders = ErasureOrders(std::mem::take(&mut state.unsent));
             let ledger = self.parts.federation.ledger();

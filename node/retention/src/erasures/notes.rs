@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use super::plan::Mark;
 use crate::RetentionError;
 
-/// The time after which a machine takes over the work of one that has not touched the mark.
+/// The lease of the working machine: another one takes over if the mark does not change for this
+/// time.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
-/// The interval at which a machine at work touches the mark.
+/// The interval at which the working machine renews its lease by saving the mark.
 const RENEWAL: Duration = Duration::from_secs(5);
 
 /// The reason why a pass has ended early. It can be repeated.
@@ -71,7 +72,7 @@ impl Notes {
     }
 }
 
-/// Changes the mark as long as no other machine does.
+/// Updates the mark by compare-and-swap, so a save fails once another machine has changed it.
 pub(crate) struct MarkWriter {
     pub(super) store: Arc<dyn Store>,
     pub(super) audit: AuditLog,
@@ -99,8 +100,10 @@ impl MarkWriter {
         Ok(())
     }
 
-    /// Shows the other machines that this one is still at work.
+    /// Renews this machine's lease on the work, if that is due.
     pub(crate) async fn renew(&mut self) -> Result<(), PassError> {
+        // A repair of the audit log shows that the database has gone back, which may have undone a
+        // part of this pass.
         if self.audit.history() != self.history {
             return Err(PassError::Overtaken);
         }

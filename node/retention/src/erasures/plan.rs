@@ -22,8 +22,9 @@ const IN_FLIGHT: Ttl = Ttl::from_seconds(10);
 /// The times after [`Job::until`] at which a guest's erasure has further passes. By the first, the border
 /// grants that it covers have expired, and by the second also those that calls have issued.
 const GRANT_PASSES: [Ttl; 2] = [Ttl::from_seconds(20), Ttl::from_seconds(140)];
-/// The same for the last pass of every erasure. By then the tokens for those grants have expired, and with
-/// them every chain of calls that has stayed ahead of the earlier passes.
+/// The time after [`Job::until`] at which every erasure has its last pass. By then the tokens for
+/// those grants have expired, and with them every chain of calls that has stayed ahead of the
+/// earlier passes.
 pub(super) const LAST_PASS: Ttl = Ttl::from_seconds(140 + TOKEN_LIFETIME_MAX.seconds());
 /// The shortest and about the longest pause before an erasure that is held back is tried again.
 const RETRY_MIN: Ttl = Ttl::from_seconds(60);
@@ -215,7 +216,8 @@ impl Outcome {
 }
 
 impl Revisit {
-    /// A time that no pass can have set shows that a clock was wrong.
+    /// Returns whether the pass is due. It also is if its time is further ahead than any pass can
+    /// have set it, because then a clock was wrong.
     pub(super) fn is_due(self, now: UnixTime) -> bool {
         self.due <= now || self.due > now.plus(RETRY_MAX).plus(RETRY_MAX)
     }

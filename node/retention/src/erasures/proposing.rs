@@ -113,6 +113,7 @@ fn in_turn<'o>(
     let mut chosen: Vec<&ErasureOrder> = orders.iter().rev().collect();
     chosen.sort_by_key(|order| count(order));
     chosen.truncate(PROPOSED_AT_ONCE);
+    // The chosen orders are proposed oldest first among equals, because the sort is stable.
     chosen.reverse();
     chosen.sort_by_key(|order| count(order));
     chosen

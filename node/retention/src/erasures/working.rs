@@ -81,7 +81,8 @@ impl Eraser {
             self.report(stepped.as_ref().err().filter(|_| failures >= FAILURES_REPORTED));
             let pause = match stepped {
                 Ok(true) => {
-                    // Lets the proposing half confirm the new mark, and begins the next step at once.
+                    // Lets the task that proposes confirm the new mark, and begins the next step at
+                    // once.
                     self.wake();
                     LOOK_INTERVAL
                 }
@@ -204,6 +205,8 @@ impl Eraser {
             memory.repeat_since = None;
             return Ok(true);
         }
+        // The lease is measured on this machine's monotonic clock, from the last change that it has
+        // seen. So the machines' clocks need not agree.
         if memory.seen.0 != notes.mark_revision {
             memory.seen = (notes.mark_revision, Instant::now());
         }
@@ -221,7 +224,8 @@ impl Eraser {
             let (ends, late) =
                 custodian.find_late_records(&writer.mark.ends, now).await.map_err(failed)?;
             memory.examined_at = Instant::now();
-            // Whatever save has the new ends also has the erasures that the old ones have reopened.
+            // The new ends and the reopened erasures are saved together, so a crash cannot lose
+            // only the reopening.
             writer.mark.ends = ends;
             if let Some(since) = late {
                 reopen(&mut writer.mark, since.minus(DERIVED_WITHIN));
@@ -254,6 +258,7 @@ impl Eraser {
             }
             outcomes = self.make_durable_pass(custodian, &jobs, &waiting, &mut writer).await?;
         }
+        // An erasure that the ledger has purged since has no job, and would otherwise stay due.
         for number in repeated {
             writer.mark.settle(number, None);
         }

@@ -6,7 +6,7 @@
 use exequatur_audit::StoredKind;
 use serde_json::{Map, Value};
 
-/// What takes the place of a secret.
+/// The text that replaces a secret.
 const WITHHELD: &str = "(withheld)";
 /// The claims that name other persons (GDPR Article 15(4)).
 const OF_OTHERS: [&str; 2] = ["act", "may_act"];
