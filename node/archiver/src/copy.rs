@@ -3,9 +3,9 @@
 //! Tiles are written first, then `edges/SIZE` and `heads/SIZE`, and the position in the database last. So
 //! a copy that was interrupted is repeated. Every file is proven before it is written.
 //!
-//! An archive that another region has not approved gets only the leaves of the records of that region's
-//! users, in the files for deleted records. So it verifies, and has the region's own records. After the
-//! approval it gets the whole files beside those.
+//! An archive that another region has not approved gets only the leaves of the records of that
+//! region's users, in the files for deleted records. So it verifies, and has the region's own
+//! records. After the approval it gets the complete files in addition.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -30,7 +30,7 @@ use crate::{
 /// The text of a file below [`CONTENT`]. Only its name counts.
 const CONTENT_TEXT: &str = "The archive has this content from this record on.\n";
 
-/// One log on its way into an archive.
+/// The copying of one log to one archive.
 pub(crate) struct LogCopy<'a> {
     pub(crate) store: &'a dyn Store,
     pub(crate) prover: &'a Prover<'a>,
@@ -101,6 +101,8 @@ impl LogCopy<'_> {
         };
         if from < size {
             Box::pin(self.declare_content(from)).await?;
+            // The gap is noted before the tiles are written, so that a crash cannot leave withheld
+            // records that `fill_gaps` does not know of.
             if !self.archive.withheld.is_empty() {
                 Progress::withheld(self.store, &self.archive.to).raise(self.log, size).await?;
             }
@@ -387,8 +389,9 @@ impl LogCopy<'_> {
         Ok(read)
     }
 
-    /// Checks that the region has deleted the records that the database lacks. A hash proves as well as its
-    /// record, so a writer of the database could hide a record just while it is archived.
+    /// Checks that the region has deleted the records that the database lacks. A proof is equally
+    /// valid with a leaf hash in place of its record, so a writer of the database could hide a
+    /// record just while it is archived.
     async fn explain(
         &self,
         lacking: &RangeSet<u64>,
@@ -479,7 +482,7 @@ impl LogCopy<'_> {
     }
 }
 
-/// Reads a file, and tells one in cold storage from an archive that fails.
+/// Reads a file. A file in cold storage cannot be read, but is no error of the archive.
 pub(crate) async fn look(to: &Destination, path: &str) -> Result<Found, DestinationError> {
     match to.read(path).await {
         Ok(file) => Ok(file.map_or(Found::Nothing, Found::File)),

@@ -35,7 +35,7 @@ pub(crate) struct Destination {
     server: Option<Server>,
 }
 
-/// What only a bucket needs.
+/// The connection to the server of a bucket.
 struct Server {
     /// The same files, with a header that only uploads may have.
     uploads: Box<dyn ObjectStore>,
@@ -155,8 +155,9 @@ impl Destination {
         Ok(Some(found.bytes().await.map_err(|error| failed(path, &error))?.into()))
     }
 
-    /// Does the same, but of a file that is too long it returns a beginning that is too long as well. A
-    /// verifier holds that against the file's own log, and not against the whole bucket.
+    /// Reads like [`Self::read`], but truncates an oversized file to a length that is still over
+    /// the limit. A verifier holds that against the file's own log, and not against the whole
+    /// bucket.
     pub(crate) async fn read_beginning(
         &self,
         path: &str,
@@ -336,7 +337,8 @@ fn attributes(path: &str) -> Attributes {
     attributes
 }
 
-/// The body of a refusal may quote the credentials, so only its error code is kept.
+/// Converts an error of the library. The body of a refusal may quote the credentials, so only its
+/// error code is kept.
 fn failed(path: &str, error: &(dyn StdError + 'static)) -> DestinationError {
     let path = path.to_owned();
     let causes = || successors(Some(error), |&cause| cause.source());

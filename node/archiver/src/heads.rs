@@ -1,4 +1,4 @@
-//! Proves heads and deletions before an archive gets anything on their strength.
+//! Verifies heads and deletions before anything that depends on them is written to an archive.
 //!
 //! The table `final_head` is not authenticated, and a bucket with object lock keeps a wrong file for years.
 
@@ -69,6 +69,7 @@ impl<'a> Prover<'a> {
                 Some(of) => *of == log && known.key.has_signed(&alone),
                 None => known.key.cosigned_at(&alone).is_some(),
             });
+            // Each key counts once, so a repeated line cannot raise the number of signatures.
             if let Some((place, known)) = signer
                 && signers.insert(place)
             {

@@ -56,7 +56,8 @@ const ABANDONED_AFTER: Ttl = Ttl::from_seconds(300);
 /// A turn is overdue when it has taken a whole interval, but not before this time: a busy machine may need
 /// longer than a very short interval.
 const OVERDUE_MIN: Duration = Duration::from_secs(10);
-/// The number of records that are verified and written together. It keeps the core for milliseconds.
+/// The number of records that are verified and written together. Verifying them occupies a CPU core
+/// for milliseconds.
 const STEP_RECORDS: u64 = 1_024;
 const DAY_SECONDS: u64 = 86_400;
 /// The content of the file [`BEGUN`].
@@ -85,7 +86,8 @@ pub struct Archiver {
     pub keys: KeySource,
 }
 
-/// What a node has finished in an archive since it began to write there. It only saves requests.
+/// What a node has finished in an archive since it began to write there. It is only a cache that
+/// avoids requests.
 #[derive(Default)]
 struct Finished {
     /// The path of the list of keys that was written last.
@@ -201,7 +203,7 @@ impl Archiver {
             let outcome = match tokio::time::timeout(limit, &mut turn).await {
                 Ok(outcome) => outcome,
                 Err(_) => {
-                    // The fault of the last turn says more.
+                    // A fault of the previous turn is more informative, so it is not replaced.
                     let has_fault = lock(&faults).contains_key(archive.name.as_str());
                     if !has_fault {
                         report(&archive.name, Some(describe_overdue(limit)));
@@ -360,6 +362,7 @@ impl Archiver {
         let digest: String =
             sha256(&file).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
         let day = self.clock.now().seconds() / DAY_SECONDS;
+        // No list of keys is ever replaced, so a list that changes during a day needs another name.
         let path = format!("{}/{KEYS}{day}-{digest}.json", self.region);
         if finished.keys.as_ref() != Some(&path) {
             create(to, path.clone(), &file, |kept| kept == file.as_slice()).await?;

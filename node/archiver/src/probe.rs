@@ -200,8 +200,8 @@ impl Turn<'_> {
         if file.header("x-amz-version-id").is_none() {
             return ObjectLock::Unlocked;
         }
-        // Without the permission, Amazon S3 and MinIO leave the headers out in silence. This request
-        // tells a file without a lock from one whose lock is hidden.
+        // Without the permission, Amazon S3 and MinIO omit the headers without an error. This
+        // request tells a file without a lock from one whose lock is hidden.
         match to.describe(self.path, "?retention").await {
             Ok(Description { body, .. }) => {
                 self.judge(element(&body, "Mode"), element(&body, "RetainUntilDate"))

@@ -35,7 +35,8 @@ impl<'a> Progress<'a> {
         Self::new(store, "archive-supplied", to)
     }
 
-    /// The name depends on the place alone: an archive that is renamed still has what it had.
+    /// Creates the counter of one `kind`. Its name depends only on the archive's location, so an
+    /// archive that is renamed keeps its progress.
     fn new(store: &'a dyn Store, kind: &str, to: &ArchiveTarget) -> Self {
         let place = match to {
             ArchiveTarget::Folder(path) => format!("file\n{path}"),
