@@ -26,7 +26,7 @@ pub struct Routes<'a, S, T> {
     select: fn(&S) -> T,
 }
 
-/// What is known of a kind of request without an instance.
+/// The static description of a kind of request: its route, permission, size limit and schemas.
 #[derive(Clone)]
 pub(super) struct Operation {
     pub(super) route: Route,
@@ -62,7 +62,8 @@ pub(super) struct ParsedRequest {
     pub(super) handler: Handler,
 }
 
-/// A handler, which runs only if it is given what it demands.
+/// A handler that is ready to run. One that changes something takes a [`RecordedAction`], so it
+/// cannot run before its record exists.
 pub(super) enum Handler {
     Reading(Box<dyn FnOnce(Operator) -> ReplyFuture + Send>),
     Recorded(Intent, RecordedHandler),
@@ -77,7 +78,7 @@ impl<S> Default for Api<S> {
 }
 
 impl<S: 'static> Api<S> {
-    /// Begins routes whose handlers get what `select` takes from the state.
+    /// Begins a group of routes. Their handlers get the part of the state that `select` returns.
     pub const fn with<T>(&mut self, select: fn(&S) -> T) -> Routes<'_, S, T> {
         Routes { api: self, select }
     }

@@ -122,6 +122,7 @@ impl AdminClient {
         } else {
             serde_json::to_string(request).map_err(unsendable)?
         };
+        // The node would refuse the request too. A check before sending can name the actual size.
         if input.len() > R::BYTES_MAX {
             let text = format!("it has {} bytes, but at most {} fit", input.len(), R::BYTES_MAX);
             return Err(unsendable(text));
@@ -186,7 +187,8 @@ fn broken(error: &(dyn std::error::Error + 'static)) -> CallError {
     CallError::Broken { message: with_causes(error) }
 }
 
-/// The parser's own message could quote personal data.
+/// Returns the error for a reply that cannot be parsed. It omits the parser's message, which could
+/// quote personal data.
 fn other_release(error: &serde_json::Error) -> CallError {
     let message = format!(
         "it is not what this release expects at byte {}: check whether the node runs another release",

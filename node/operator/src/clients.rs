@@ -131,6 +131,7 @@ impl CurrentClients {
 }
 
 async fn read(path: &Path) -> Result<Vec<u8>, ClientsError> {
+    // One further byte distinguishes a file that is too long from one of the maximum length.
     let read = read_at_most(path.to_owned(), PEM_BYTES_MAX + 1).await;
     let bytes = read.map_err(|source| ClientsError::Read { path: path.to_owned(), source })?;
     if bytes.len() as u64 > PEM_BYTES_MAX {

@@ -133,6 +133,7 @@ pub(super) async fn tls(
 ) -> Result<tokio_rustls::client::TlsStream<TcpStream>, ConnectError> {
     let no_address = || ConnectError::Address { address: address.to_owned() };
     let (host, port) = address.rsplit_once(':').ok_or_else(no_address)?;
+    // An IPv6 address has brackets before a port, but none as a server name.
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
     let port: u16 = port.parse().map_err(|_| no_address())?;
     let name = ServerName::try_from(host.to_owned()).map_err(|_| no_address())?;

@@ -1,4 +1,5 @@
-//! The one way of every operator's request: permission, rate, request id, record, run, record.
+//! The steps of every operator's request: check the permission, the rate and the request id, record
+//! the intent, run the handler, and record the outcome.
 //!
 //! A recorded request runs in a task of the [`AdminWorker`], and not in that of its connection. So it
 //! reaches its second record even if the operator disconnects.
@@ -57,7 +58,8 @@ pub(super) struct Dispatcher {
     ordinary_places: Arc<Semaphore>,
     exclusive_places: Arc<Semaphore>,
     urgent_places: Arc<Semaphore>,
-    /// Is held while an exclusive action runs. Waiters get it in the order of their arrival.
+    /// The lock that an exclusive action holds while it runs. Waiters get it in the order of their
+    /// arrival.
     exclusive_turn: Arc<AsyncMutex<()>>,
     jobs: mpsc::UnboundedSender<Job>,
 }
@@ -124,7 +126,7 @@ impl Dispatcher {
         counted: Arc<CountedRefusals>,
         clock: Arc<dyn Clock>,
     ) -> (Self, AdminWorker) {
-        // The places limit the length of the channel.
+        // The semaphores limit the length of the channel, because each job holds a permit.
         let (sender, receiver) = mpsc::unbounded_channel();
         let dispatcher = Self {
             recorder,
@@ -153,6 +155,8 @@ impl Dispatcher {
             }
             Ok(_) | Err(_) => None,
         };
+        // The request is parsed first so that the record of a refusal can name its target. A
+        // missing permission still takes precedence over a malformed body.
         let admitted = check_permission(&call.operator, call.operation).and(parsed);
         // A refusal writes a record, so it counts against the rate too, and never in a better lane.
         let lane = admitted.as_ref().map_or(Lane::Ordinary, |request| request.lane);
@@ -190,11 +194,13 @@ impl Dispatcher {
         })
     }
 
-    /// Returns the place for the reply to a request id, which an earlier request may have filled.
+    /// Returns the slot for the reply to a request id, which an earlier request may have filled.
     fn kept_reply(&self, call: &Call<'_>) -> Result<KeptReply, AdminError> {
         if call.operation.recording.is_none_or(|recording| !recording.keeps_reply) {
             return Ok(KeptReply::default());
         }
+        // Several people can share an account. With the name in the digest, one of them cannot get
+        // the reply to another's request by repeating its id.
         let sender = format!("{} {} ", call.operator.name(), call.operation.route.path);
         let digest = sha256(&[sender.as_bytes(), &sha256(call.input)].concat());
         self.with_account(&call.operator, |Account { requests, .. }| {
@@ -225,6 +231,7 @@ impl Dispatcher {
         intent: Intent,
         handler: RecordedHandler,
     ) -> Result<Reply, AdminError> {
+        // Only exclusive actions share a lock. Every other action gets a new one, and never waits.
         let (places, turn, limit) = match lane {
             Lane::Exclusive => {
                 (&self.exclusive_places, Arc::clone(&self.exclusive_turn), EXCLUSIVE_MAX)
@@ -257,6 +264,7 @@ impl Dispatcher {
                 timeout(limit, handler(action)).await.unwrap_or_else(|_| Err(late(limit)))
             };
             let outcome = recorder.act_as(id, &operator, intent, limited).await;
+            // Only a success is kept, so a failed request can be retried with the same id.
             *kept = outcome.clone().ok();
             // The caller may have gone by now. The audit log has the outcome.
             let _ = answer.send(outcome.map(|json| Reply { json, is_repeated: false }));
@@ -277,7 +285,7 @@ impl Dispatcher {
         error: AdminError,
     ) -> AdminError {
         let Operation { route, recording, .. } = call.operation;
-        // A mistake in a mere reading is of no interest to an auditor.
+        // A malformed read-only request is of no interest to an auditor, but a denied one is.
         if recording.is_none() && error.cause != Cause::NotPermitted {
             return error;
         }

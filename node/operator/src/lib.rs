@@ -1,8 +1,9 @@
 //! The machinery of a node's admin API, and its client. The API is JSON over HTTP, on a Unix socket or
 //! over mutual TLS.
 //!
-//! A request is one type that implements [`AdminRequest`], and [`RecordedRequest`] if it changes something.
-//! The requests of a node and their handlers are in `exequatur_server::admin`. Each takes the same way:
+//! A request is one type that implements [`AdminRequest`], and [`RecordedRequest`] if it changes
+//! something. The requests of a node and their handlers are in `exequatur_server::admin`. Each
+//! passes the same steps:
 //!
 //! 1. [`AdminService`] identifies the caller, and finds the route in an [`Api`].
 //! 2. The dispatcher checks the permission, the rate and the request id.

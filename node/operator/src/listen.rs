@@ -178,6 +178,7 @@ fn mutual(certificate: &CertificateWatch, clients: &ClientsWatch) -> Result<Tls,
         .with_client_cert_verifier(clients.current())
         .with_cert_resolver(certificate.current());
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    // An attacker can replay early data (RFC 8446 section 8).
     config.max_early_data_size = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -1,5 +1,5 @@
-//! A socket in memory, for operators in the node's own process, such as those of a simulated world. Above
-//! it, their requests take the same way as those on the Unix socket.
+//! A socket in memory, for operators in the node's own process, such as those of a simulated world.
+//! Above it, their requests are handled like those on the Unix socket.
 
 use std::io;
 

@@ -844,7 +844,7 @@ impl Overview {
         {
             return faults.clone();
         }
-        // A node of 0.2.0 does not judge, so only the word of the stand-in's machines is known.
+        // A node of 0.2.0 does not judge, so only the reports of the stand-in's machines are known.
         let answers =
             self.region(stand_in).into_iter().flat_map(|other| other.nodes.values().flatten());
         let faults = answers.map(|node| node.as_stand_in(home).faults);
@@ -865,6 +865,7 @@ impl Overview {
     #[must_use]
     pub fn automatic_failover(&self, home: &str) -> Option<u64> {
         let region = self.region(home)?;
+        // One other region must request the evacuation, and a second one must confirm it.
         self.regions.iter().filter(|other| other.serves && other.region != home).nth(1)?;
         let approved = region.stand_ins.iter().filter_map(|stand_in| {
             let machines = self.region(stand_in)?.nodes.values().flatten();

@@ -10,7 +10,8 @@ use super::Cause;
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The id that the request has in the audit log.
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// Is `true` in the reply that an earlier request with the same id has got.
+/// The header that is `true` if the reply is a repetition of that to an earlier request with the
+/// same id.
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// The name of an operator on the Unix socket who has no login.
 pub(super) const OPERATOR_NAME: HeaderName = HeaderName::from_static("exequatur-operator");

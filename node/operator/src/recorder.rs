@@ -89,8 +89,9 @@ impl Recorder {
         Self { audit, clock, entropy, outbox }
     }
 
-    /// Records an intent, runs its effect, and records the outcome, all under a new request id. This
-    /// is for actions that come by no request, such as those of the node's watch of its files.
+    /// Records an intent, runs its effect, and records the outcome, all under a new request id.
+    /// This is for actions that no request has caused, such as those of the node's watch of its
+    /// files.
     ///
     /// # Errors
     /// The error of the effect, or [`Cause::AuditUnavailable`] if the intent cannot be recorded. The
@@ -104,7 +105,7 @@ impl Recorder {
         self.act_as(self.draw_id()?, operator, intent, effect).await
     }
 
-    /// Does the same under the id of a request.
+    /// Acts like [`Self::act`], under the id of an operator's request.
     pub(super) async fn act_as<T, F: Future<Output = Result<T, AdminError>>>(
         &self,
         id: OperatorRequestId,

@@ -91,7 +91,8 @@ impl Route {
     }
 }
 
-/// A class of requests. Each has a rate limit and room of its own, so that no class delays another.
+/// A class of requests. Each has its own rate limit and its own limit of concurrent requests, so
+/// that no class delays another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Requests that need nothing special.

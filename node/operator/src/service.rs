@@ -119,6 +119,8 @@ impl AdminService {
             Ok(operator) => operator,
             Err(error) => return error_response(error),
         };
+        // Routing follows authentication, so a caller without a role learns nothing about the
+        // routes.
         let at_path = || self.0.endpoints.iter().filter(|(op, _)| op.route.path == head.uri.path());
         let Some(endpoint) = at_path().find(|(op, _)| op.route.method == head.method) else {
             return no_route(
@@ -205,8 +207,8 @@ fn refuse_browser(headers: &HeaderMap) -> Result<(), AdminError> {
     Err(AdminError::new(Cause::NoRole, text))
 }
 
-/// Tells the command line of 0.2, which speaks gRPC, what to do. It shows the message of a status that has
-/// a cause.
+/// Answers the command line of 0.2, which speaks gRPC. That command shows the message of a status
+/// that has a cause.
 fn refuse_grpc() -> Response {
     const FAILED_PRECONDITION: &str = "9";
     let headers = [
@@ -224,7 +226,7 @@ async fn read_input(head: &Parts, body: &mut Body, bytes_max: usize) -> Result<B
     if head.method == Method::GET {
         return Ok(Bytes::copy_from_slice(query.as_bytes()));
     }
-    // To ignore it would let `?dry_run=true` do the real thing.
+    // If the query were ignored, a request with `?dry_run=true` would be carried out.
     if !query.is_empty() {
         return Err(AdminError::malformed(
             "a POST has no query: send the fields as JSON in the body",

@@ -84,6 +84,7 @@ pub fn check_socket_path(path: &Path) -> Result<(), SocketError> {
         found => found,
     };
     let found = found.map_err(|source| SocketError::Make { path: path.to_owned(), source })?;
+    // In a sticky directory such as `/tmp`, other users cannot remove or rename the socket.
     if found.mode() & WORLD_WRITABLE != 0 && found.mode() & STICKY == 0 {
         return Err(SocketError::OpenDirectory { directory: directory.to_owned() });
     }
@@ -204,6 +205,7 @@ impl Listener for OperatorSocket {
 impl Drop for OperatorSocket {
     /// Removes the file if it is still this socket.
     fn drop(&mut self) {
+        // Another process may have bound a new socket at this path by now.
         let ours = fs::symlink_metadata(&self.path)
             .is_ok_and(|found| Identity::from_metadata(&found) == self.identity);
         if ours && let Err(error) = fs::remove_file(&self.path) {

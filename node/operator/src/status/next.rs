@@ -66,13 +66,15 @@ struct Advisor<'a> {
 }
 
 impl Advisor<'_> {
-    /// A region that is silent on purpose finds all others lost, and has no leader.
+    /// Returns the step during a silent drill of this region. It comes first, because such a region
+    /// finds all others lost and has no leader.
     fn in_silent_drill(&self) -> Option<NextStep> {
         let is_silent = self.overview.region(&self.status.region)?.is_silent_by_drill();
         is_silent.then(|| wait("when the drill has ended, or end it: exequatur drill stop"))
     }
 
-    /// Without a leader, no region can be taken out of service or brought back.
+    /// Returns the step if this node knows no leader. Without one, no region can be taken out of
+    /// service or brought back.
     fn without_leader(&self) -> Option<NextStep> {
         if self.status.leader.is_some() {
             return None;
@@ -104,8 +106,8 @@ impl Advisor<'_> {
         })
     }
 
-    /// A region in service issues no tokens. If it answers and no stand-in can help, its machines are
-    /// repaired like any others.
+    /// Returns the step for a region that is in service, but issues no tokens. If it answers and no
+    /// stand-in can help, its machines are repaired like any others.
     fn for_lost_region(&self, home: &RegionOverview) -> Option<NextStep> {
         home.lost_seconds().filter(|_| home.serves)?;
         let name = &home.region;
@@ -135,7 +137,8 @@ impl Advisor<'_> {
         })
     }
 
-    /// A stand-in of a lost region is out of service itself, and can take over only after its return.
+    /// Returns the step if a stand-in of a lost region is out of service itself. It can take over
+    /// only after its return.
     fn return_of_stand_in(&self, home: &RegionOverview) -> Option<NextStep> {
         let stand_ins = home.stand_ins.iter().filter_map(|other| self.overview.region(other));
         stand_ins
@@ -200,7 +203,8 @@ impl Advisor<'_> {
             .noting(format!("{who}{limit}"))
     }
 
-    /// The home region cannot send the next copy, and nothing else keeps the stand-in from serving.
+    /// Returns the step to accept an outdated copy, if nothing else keeps the stand-in from
+    /// serving. The lost home region cannot send the next copy.
     fn older_copy(&self, home: &RegionOverview) -> Option<NextStep> {
         let name = &home.region;
         let (Outlook::WouldNotBeServed { faults } | Outlook::NotServed { faults }) =
@@ -223,7 +227,7 @@ impl Advisor<'_> {
         )))
     }
 
-    /// The users of an evacuated region get no tokens from its stand-in.
+    /// Returns the step if the users of an evacuated region get no tokens from its stand-in.
     fn for_failing_stand_in(&self, home: &RegionOverview) -> Option<NextStep> {
         match Outlook::of(home, self.overview) {
             Outlook::NotServed { faults } if !faults.is_empty() && can_issue(home) => {
@@ -236,7 +240,8 @@ impl Advisor<'_> {
         }
     }
 
-    /// This machine comes before all others. Otherwise machines with a common fault would name each other.
+    /// Returns the step for a fault of this machine, which comes before those of all others.
+    /// Otherwise machines with a common fault would name each other.
     fn for_own_fault(&self) -> Option<NextStep> {
         let unmet = || self.overview.faults.iter().filter(|fault| !fault.is_met);
         // Without its database a node cannot load a revision, so that fault is the cause of the other.
@@ -264,7 +269,8 @@ impl Advisor<'_> {
         })
     }
 
-    /// An approval that ends a stand-in which serves is no step. It becomes one when the region is back.
+    /// Returns the agreements whose approval may be advised. One that would end a serving stand-in
+    /// is advised only when the home region is back.
     fn harmless_agreements(&self) -> impl Iterator<Item = &OpenAgreement> {
         self.overview.agreements.iter().filter(|open| open.ends_service_of.is_empty())
     }
@@ -304,7 +310,7 @@ impl Advisor<'_> {
         })
     }
 
-    /// Another machine of a region is silent, or fails a health check.
+    /// Returns the step if another machine of a region is silent, or fails a health check.
     fn for_machines(&self, region: &RegionOverview) -> Option<NextStep> {
         let (node, answer) = region.nodes.iter().find(|(node, answer)| {
             let is_amiss = answer.as_ref().is_none_or(|summary| !summary.failed.is_empty());
@@ -319,7 +325,7 @@ impl Advisor<'_> {
         })
     }
 
-    /// A region that is out of service could issue again.
+    /// Returns the step for a region that is out of service, but could issue tokens again.
     fn for_return(&self, home: &RegionOverview) -> Option<NextStep> {
         failpoint!("return-not-advised", None);
         // A region returns from a drill by itself, and the ledger refuses a revoked one.
@@ -343,7 +349,7 @@ impl Advisor<'_> {
         Some(NextStep::new(Action::Return { region }, place))
     }
 
-    /// A region that is out of service cannot return yet.
+    /// Returns the step for a region that is out of service, and cannot return yet.
     fn for_absent_region(&self, home: &RegionOverview) -> Option<NextStep> {
         let name = &home.region;
         if home.serves {
@@ -400,7 +406,7 @@ impl Advisor<'_> {
         })
     }
 
-    /// A voter answers, but does not follow the leader.
+    /// Returns the step for a voter that answers, but does not follow the leader.
     fn for_voters(&self) -> Option<NextStep> {
         let amiss = || {
             self.voters().filter(|voter| voter.problem.is_some() && self.answer(voter).is_some())
@@ -412,7 +418,7 @@ impl Advisor<'_> {
         Some(NextStep::new(Action::Status, self.machine(&voter.node.to_string(), &voter.region)))
     }
 
-    /// A stand-in has a fault that no earlier rule has explained.
+    /// Returns the step for a fault of a stand-in that no earlier rule has explained.
     fn for_stand_ins(&self, home: &RegionOverview) -> Option<NextStep> {
         let name = &home.region;
         let concerned = home.stand_ins.iter();
@@ -457,7 +463,8 @@ impl Advisor<'_> {
         })
     }
 
-    /// Only the home region knows why its copy has not arrived, so all other regions refer to it.
+    /// Returns the step for a missing or outdated copy. Only the home region knows why its copy has
+    /// not arrived, so all other regions refer to it.
     fn for_copy(&self, home: &RegionOverview, stand_in: &str) -> Option<NextStep> {
         if self.status.region != home.region {
             // A region that cannot issue is repaired first, which another rule says.
@@ -502,7 +509,8 @@ impl Advisor<'_> {
             .noting("or, to withdraw the candidate: exequatur config rollback")
     }
 
-    /// A stand-in could not take over from the region that decides.
+    /// Returns the step if a stand-in could not take over, because the ledger has no quorum without
+    /// the home region.
     fn for_missing_quorum(&self) -> Option<NextStep> {
         let regions = &self.overview.regions;
         let mut faults = regions.iter().flat_map(|home| home.stand_in_faults.values());

@@ -44,7 +44,7 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Returns the status page. `refreshes` says whether the browser is told to load it again.
+    /// Returns the status page. `refreshes` is true if the browser reloads it periodically.
     ///
     /// # Errors
     /// The template is faulty.
@@ -97,7 +97,7 @@ impl Observation {
             "last_drill": last_drill,
             "last_drill_on": last_drill.and_then(|drill| Some(names.label(drill.node.as_ref()?))),
         });
-        // The name makes the library escape every value.
+        // The extension `.html` makes the library escape every value.
         TEMPLATES.render_named_str("page.html", include_str!("page.html"), Serde(&values))
     }
 

@@ -188,7 +188,7 @@ impl fmt::Display for NextStep {
         if !remarks.is_empty() {
             text = format!("{text}  ({})", remarks.join(", "));
         }
-        // The names of conditions are another node's word.
+        // The names of conditions come from another node, and could contain control characters.
         f.write_str(&printable(&text))
     }
 }
