@@ -61,7 +61,7 @@ pub const AUDIT_CHECK_SOON: &str = "audit-check-soon";
 /// When set to `return`, a node writes a heartbeat each second, also at feature level 1.
 pub const HEARTBEAT_SOON: &str = "heartbeat-soon";
 
-/// When set to `return`, a log that nobody reads drops lines after the first few.
+/// When set to `return`, a log without a reader drops lines after the first few.
 pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
 
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
@@ -78,13 +78,15 @@ pub const EARLIER_BUILD: &str = "earlier-build";
 /// that still matters.
 pub const LEADER_LIES: &str = "leader-lies";
 
-/// Is passed by the common statements of both databases. `panic` stands for a panic of the driver.
+/// The failpoint in the common statements of both databases. `panic` stands for a panic of the
+/// driver.
 pub const DATABASE_STATEMENT: &str = "database-statement";
 
-/// Is passed before each use of a session with PostgreSQL, also of the one with the lock.
+/// The failpoint before each use of a session with PostgreSQL, also of the one with the lock.
 pub const DATABASE_SESSION: &str = "database-session";
 
-/// Comes just before the index of persons is changed. The simulated database has no such index.
+/// The failpoint just before the index of persons is changed. The simulated database has no such
+/// index.
 pub const AUDIT_INDEX: &str = "audit-index";
 
 /// Steps at which a crash, a pause or a panic must cause no damage.

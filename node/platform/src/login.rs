@@ -17,6 +17,7 @@ pub fn user_name(uid: u32) -> String {
 }
 
 fn parse_uid(text: &str) -> Option<u32> {
+    // The kernel reports -1, as an unsigned number, for a process without a login.
     text.trim().parse().ok().filter(|uid| *uid != u32::MAX)
 }
 

@@ -195,6 +195,7 @@ impl Replacement {
     /// Acquires the right to replace `path` with a lock on a separate file in the same directory.
     pub fn begin(path: &Path) -> Result<Self, PrivateFileError> {
         let failed = |source| PrivateFileError::from_io(path, "written", source);
+        // The lock is on a separate file, because the rename gives `path` another inode.
         let lock = OpenOptions::new()
             .create(true)
             .append(true)
@@ -227,6 +228,8 @@ impl Replacement {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut file = File::from(rustix::fs::open(&spare, flags, Mode::RUSR | Mode::WUSR)?);
         file.write_all(bytes)?;
+        // The file is truncated only after the write, because a truncation first would free the
+        // blocks that a full disk cannot give back.
         file.set_len(bytes.len() as u64)?;
         file.sync_all()?;
         renameat_with(CWD, &spare, CWD, &self.path, RenameFlags::EXCHANGE)?;
@@ -235,6 +238,8 @@ impl Replacement {
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         let unfinished = self.path.with_added_extension("new");
+        // A file that a crash has left is removed and not reused. `create_new` then follows no
+        // symbolic link, and the file has the mode for secrets.
         match fs::remove_file(&unfinished) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
@@ -245,6 +250,8 @@ impl Replacement {
             .mode(MODE_OWNER_ONLY)
             .open(&unfinished)?;
         file.write_all(bytes)?;
+        // The content is synced before the rename. Otherwise a crash could leave an empty file
+        // under the final name.
         file.sync_all()?;
         fs::rename(&unfinished, &self.path)?;
         // The rename is durable only after the directory was synced.

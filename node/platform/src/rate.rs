@@ -81,6 +81,7 @@ impl ClientRateLimiter {
 
 impl From<Duration> for RetryAfter {
     fn from(wait: Duration) -> Self {
+        // The time is rounded up, so that a client that waits this long is not refused again.
         let partial = u64::from(wait.subsec_nanos() > 0);
         Self { seconds: (wait.as_secs() + partial).max(1) }
     }

@@ -1,4 +1,4 @@
-//! A clock that leaves out the time in which the whole machine or process stood still.
+//! A clock that excludes the time for which the whole machine or process was paused.
 
 use std::{
     sync::{Arc, Mutex},
@@ -11,8 +11,8 @@ use super::Clock;
 use crate::sync::lock;
 
 /// A clock whose monotonic time advances by at most `step_max` between two readings. A reader that
-/// waits for something reads it more often than that. A longer step then means that the reader
-/// stood still too, and what it waits for as well.
+/// waits for something reads it more often than that. A longer step then means that the reader was
+/// paused, and so was the work that it waits for.
 pub struct RunningClock {
     clock: Arc<dyn Clock>,
     step_max: Duration,

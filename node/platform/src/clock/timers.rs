@@ -22,6 +22,7 @@ pub fn align_timers() {
 #[must_use]
 pub fn every(period: Duration) -> Interval {
     let mut ticks = interval_at(period_start(period), period);
+    // Unlike `Delay`, `Skip` keeps later ticks on the common schedule.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
 }

@@ -143,6 +143,8 @@ impl Activity {
     }
 
     fn note_bytes_received(&self) {
+        // Only the first byte starts the time of a head. Otherwise a peer could keep the connection
+        // by sending one byte at a time (Slowloris).
         if self.bytes_are_heads.load(Ordering::Relaxed)
             && self.in_flight.load(Ordering::Relaxed) == 0
             && self.head_since.load(Ordering::Relaxed) == NEVER
@@ -153,6 +155,8 @@ impl Activity {
 
     fn write_waits(&self, waits: bool) {
         let blocked = self.write_blocked_since.load(Ordering::Relaxed) != NEVER;
+        // The time is set only when the blocking begins, so that a repeated poll does not extend
+        // it.
         if waits != blocked {
             let since = if waits { self.now() } else { NEVER };
             self.write_blocked_since.store(since, Ordering::Relaxed);

@@ -48,9 +48,11 @@ pub(crate) struct Slot {
 
 impl Bodies {
     pub(crate) fn new(limits: &Limits) -> Arc<Self> {
-        let max = limits.bodies_max;
-        let per_connection = limits.bodies_per_connection;
-        Arc::new(Self { max, per_connection, table: Mutex::default() })
+        Arc::new(Self {
+            max: limits.bodies_max,
+            per_connection: limits.bodies_per_connection,
+            table: Mutex::default(),
+        })
     }
 
     /// Allocates a slot for a body of `connection`. If no slot is free, another body loses its
@@ -74,6 +76,7 @@ impl Table {
     /// oldest body.
     fn make_room(&mut self, connection: &Arc<Activity>, share: usize) {
         let is_own = |body: &BodyInProgress| Arc::ptr_eq(&body.connection, connection);
+        // One HTTP/2 connection can have many slow bodies, and must not evict those of all others.
         let has_share = self.in_progress.values().filter(|body| is_own(body)).count() >= share;
         let oldest = self.in_progress.iter().find(|(_, body)| !has_share || is_own(body));
         if let Some(number) = oldest.map(|(number, _)| *number) {

@@ -71,6 +71,7 @@ pub enum BodyError {
 /// See [`BodyError`]. Only bodies from the server loop have a size limit.
 pub async fn read_body(mut body: Body) -> Result<Bytes, BodyError> {
     let Some(first) = next_data(&mut body).await? else { return Ok(Bytes::new()) };
+    // A body of one frame is returned without a copy.
     let Some(second) = next_data(&mut body).await? else { return Ok(first) };
     let mut all = BytesMut::from(first);
     all.extend_from_slice(&second);
@@ -147,6 +148,8 @@ impl http_body::Body for RequestBody {
             Poll::Ready(frame) => frame,
             Poll::Pending if self.is_abandoned(cx) => {
                 self.wait = None;
+                // A body that has lost its slot ends early. The error then has the time that it
+                // really had.
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 let read_time = self.read_time.saturating_sub(left);
                 return Poll::Ready(Some(Err(BodyError::TooSlow { read_time })));

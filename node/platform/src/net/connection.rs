@@ -104,7 +104,7 @@ fn boxed(io: impl Transport) -> Box<dyn Transport> {
     Box::new(io)
 }
 
-/// The bytes of a connection.
+/// The byte stream of a connection, with or without TLS.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<Io: AsyncRead + AsyncWrite + Unpin + Send + 'static> Transport for Io {}

@@ -92,7 +92,7 @@ impl TrustRoots {
         self.with_ca_pem(path, &std::fs::read(path).map_err(unreadable)?)
     }
 
-    /// Does the same as [`Self::with_ca_file`] with the content of the file.
+    /// Returns these CA certificates and those in `pem`. `path` only names the file in errors.
     pub fn with_ca_pem(&self, path: &Path, pem: &[u8]) -> Result<Self, RootsError> {
         let unreadable = |e: rustls_pki_types::pem::Error| RootsError::Unreadable {
             path: path.to_owned(),
@@ -120,7 +120,8 @@ impl TrustRoots {
         self.client_config_with(tls::provider())
     }
 
-    /// Does the same with another provider, such as [`tls::hybrid_first_provider`].
+    /// Returns the settings of [`Self::client_config`] with another provider, such as
+    /// [`tls::hybrid_first_provider`].
     pub fn client_config_with(
         &self,
         provider: Arc<CryptoProvider>,

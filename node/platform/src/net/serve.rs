@@ -86,6 +86,7 @@ impl<S: Answers> Server<S> {
             );
             open.insert(task.id(), activity);
         }
+        // New connections are refused from now on, and do not wait in the backlog during the drain.
         drop(listener);
         open.values().for_each(|activity| activity.end(limits.drain));
         drain(connections, &limits).await

@@ -29,6 +29,7 @@ pub(crate) fn names_one_addressee<B>(request: &Request<B>) -> bool {
         return false;
     }
     match request.version() {
+        // `Host` must not differ from `:authority` (RFC 9113 section 8.3.1).
         Version::HTTP_2 => match (request.uri().authority(), host) {
             (Some(authority), Some(host)) => {
                 authority.as_str().as_bytes().eq_ignore_ascii_case(host.as_bytes())
@@ -36,6 +37,7 @@ pub(crate) fn names_one_addressee<B>(request: &Request<B>) -> bool {
             (authority, host) => authority.is_some() || host.is_some(),
         },
         Version::HTTP_11 => host.is_some(),
+        // HTTP/1.0 does not require `Host`.
         _ => true,
     }
 }

@@ -1,8 +1,8 @@
 //! The queue between the threads that log and the one thread that writes to standard error.
 //!
-//! A write to a pipe blocks while nobody reads it, as when journald or a container runtime hangs. So
-//! only one thread writes. While it is blocked, lines wait up to a limit, and further ones are
-//! dropped and counted.
+//! A write to a pipe blocks while its reader is stalled, as when journald or a container runtime
+//! hangs. So only one thread writes. While it is blocked, lines wait up to a limit, and further
+//! ones are dropped and counted.
 //!
 //! `tracing-appender` 0.2.6 does not fit: if its queue is full at the exit, `WorkerGuard` reports that
 //! with `println!`, which blocks if standard output is the same pipe. It also flushes only by ending

@@ -3,8 +3,8 @@
 //! The configured level applies to the crates of this project. Libraries log at `warn` at most,
 //! because their debug output contains headers and frames, and thus credentials.
 //!
-//! No thread waits for standard error, except in a flush of limited length. If nobody reads the
-//! output, lines are dropped and counted.
+//! No thread waits for standard error, except in a flush of limited length. If the output is not
+//! read, lines are dropped and counted.
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -51,7 +51,8 @@ pub enum LogFormat {
 }
 
 /// Installs the process's log output at `level`. Call this function once, before anything is
-/// logged. The messages of panics then take the same way. `main` must hold a [`FlushGuard`].
+/// logged. The messages of panics then go through the same queue. `main` must hold a
+/// [`FlushGuard`].
 ///
 /// # Errors
 /// See [`LogsError`].
@@ -154,6 +155,7 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
         text = format!("{text}{backtrace}\n");
     }
     QUEUE.push(text.as_bytes());
+    // While the output is blocked, each panic would otherwise wait for the whole time limit.
     if !QUEUE.is_stalled() {
         QUEUE.flush(PANIC_FLUSH_MAX);
     }

@@ -1,4 +1,4 @@
-//! What a request does on its way, for the spans that `exequatur-traces` exports.
+//! Records the operations of a request, for the spans that `exequatur-traces` exports.
 //!
 //! The types of this module are the whole vocabulary of a span. None has room for a text of the
 //! caller, so that no token, claim, subject, path or query can reach a collector.

@@ -55,6 +55,7 @@ impl SpanIds {
         let parent_id = hex(fields.next()?, 16)?;
         let flags = u8::from_str_radix(hex(fields.next()?, 2)?, 16).ok()?;
         let has_more = fields.next().is_some();
+        // The specification forbids version `ff`, and only later versions may have further fields.
         let is_valid = version != "ff" && !(version == "00" && has_more);
         let trace = u128::from_str_radix(trace_id, 16).ok()?;
         let span = u64::from_str_radix(parent_id, 16).ok()?;

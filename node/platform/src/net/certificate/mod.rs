@@ -65,8 +65,8 @@ impl CertificateWatch {
         Self::measured(files, clock, metrics, not_after).await
     }
 
-    /// Does the same as [`open`](Self::open), for a certificate with its own metric of the expiry
-    /// time.
+    /// Reads the files like [`open`](Self::open), for a certificate with its own metric of the
+    /// expiry time.
     ///
     /// # Errors
     /// The files do not contain a usable certificate and key.

@@ -24,7 +24,7 @@ use crate::{
 /// The maximum size of a PEM file in bytes. A chain of ten RSA-4096 certificates needs a quarter of
 /// it.
 const PEM_BYTES_MAX: u64 = 64 * 1024;
-/// The same for the file of a private key, which may also contain the certificates.
+/// The maximum size in bytes of the file of a private key, which may also contain the certificates.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// The paths of a certificate chain and its private key, both in PEM.
@@ -129,6 +129,7 @@ impl PairContents {
 /// # Errors
 /// The file cannot be read or is too large.
 pub async fn read_bounded(path: &Path) -> Result<Vec<u8>, PairError> {
+    // One further byte distinguishes a file that is too long from one of the maximum length.
     let read = read_at_most(path.to_owned(), PEM_BYTES_MAX + 1).await;
     let bytes = read.map_err(|source| PairError::Read { path: path.to_owned(), source })?;
     if bytes.len() as u64 > PEM_BYTES_MAX {

@@ -18,7 +18,8 @@ pub struct DrillMeters {
     shown: Mutex<Vec<DrillLabels>>,
 }
 
-/// The second label is that of `region_silent_seconds`, so that a rule can match the two.
+/// The labels of a drill. The second one is that of `region_silent_seconds`, so that a rule can
+/// match the two.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 struct DrillLabels {
     drill: &'static str,

@@ -60,7 +60,8 @@ impl RegionMeters {
     }
 }
 
-/// The label is not `region`, which collectors often give to the node's own region.
+/// The labels of a silent region. The name is not `region`, which collectors often give to the
+/// node's own region.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct SilentLabels {
     other_region: String,
