@@ -340,9 +340,10 @@ impl Report {
         // Nodes run in their own folders, so they need an absolute path.
         let folder = &folder.canonicalize()?;
         let [json, statement] = ["report.json", "report.jwt"].map(|name| folder.join(name));
+        // The signature of an earlier report must not remain next to the new files.
         match fs::remove_file(&statement) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _gone => {}
+            Ok(()) | Err(_) => {}
         }
         let html = self.html(charts);
         let signed = SignedPart {

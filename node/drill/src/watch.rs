@@ -18,7 +18,7 @@ use crate::{DrillRunner, DrilledMachines, DrilledRegion};
 
 /// The interval at which the ledger is checked for drills.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while the region falls silent, is silent, or catches up.
+/// The interval of that check while the region falls silent, is silent, or catches up.
 const SILENT_INTERVAL: Duration = Duration::from_millis(250);
 /// The time for which a machine stays silent without an answer of the node that runs the drill.
 const SILENCE_LEASE: Duration = Duration::from_secs(10);
@@ -109,7 +109,8 @@ impl DrillWatch {
         part.attended.as_mut()?.1.renew(answer, self.clock.monotonic())
     }
 
-    /// Lets this machine be as silent as the lease says. Both effects end by themselves.
+    /// Applies the lease: the machine refuses clients, and in the silent stage also stops talking
+    /// to other regions. Both effects expire unless the lease is renewed.
     fn keep(&self, lease: Option<(SilenceStage, Duration)>, part: &mut Part) {
         let (stage, left) = lease.unwrap_or_default();
         let before = std::mem::replace(&mut part.stage, stage);

@@ -17,8 +17,8 @@ const NOTICED_WITHIN_S: f64 = 20.0;
 /// The maximum time from the end of `failover.after` until the evacuation. The region takes seconds to
 /// fall silent, and may have had the leader.
 const EVACUATED_WITHIN_S: f64 = 15.0;
-/// The criteria that rest on what the machines count. Lost revocations are found in the database, and
-/// the operator's command makes the calls of the service.
+/// The criteria that depend on the machines' counters. Lost revocations are found in the database,
+/// and the operator's command makes the calls of the service.
 const COUNTING: [&str; 3] =
     ["served_again_s", "gateway_requests_lost", "introspections_and_revocations_failed"];
 
@@ -26,6 +26,7 @@ pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
     let planned = Criterion::holds("ended_as_planned", !figures.is_aborted());
     let ending = ending(&figures.why, figures.seconds, &figures.failures);
     let mut found = vec![planned.worded("No stop condition ends the drill.", ending)];
+    // The node has recorded no figures, so no other criterion can be judged.
     if figures.why == NODE_LOST {
         return found;
     }
@@ -134,11 +135,12 @@ fn stand_in(figures: &Figures) -> [Criterion; 3] {
         clients.ok = false;
         clients.finding = format!("{left_out} asked, and got none");
     }
-    let age = (Some(figures.view_age_s), figures.view_age_max_s.into());
+    let age = Some(figures.view_age_s);
+    let age_max = f64::from(figures.view_age_max_s);
     [
         clients,
         within("back_s", "After the drill, the region serves again", figures.back_after_s, back),
-        within("revocation_age_s", "The stand-in learns of every revocation", age.0, age.1)
+        within("revocation_age_s", "The stand-in learns of every revocation", age, age_max)
             .tested_if(has_served),
     ]
 }

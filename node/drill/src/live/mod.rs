@@ -137,8 +137,9 @@ impl FailureFigures {
     }
 }
 
-/// What the other regions made of a region's silence. The times are in seconds since the region began to
-/// refuse clients, by the stand-in's answers once a second. `None` means that it did not happen.
+/// How the other regions reacted to a region's silence. The times are in seconds since the region
+/// began to refuse clients, by the stand-in's answers once a second. `None` means that it did not
+/// happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SilenceFigures {
     /// The region's `failover.after`, or `None` if an operator had to evacuate it.

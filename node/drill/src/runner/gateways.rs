@@ -66,6 +66,8 @@ impl Gateways {
             let Answers { refused_at_home, at_stand_in, tolerated } = answers;
             let GatewayVerdicts { allowed, denied, undecided } = at_stand_in;
             let answered = allowed.saturating_add(denied).saturating_add(undecided);
+            // A stand-in that has allowed nothing has not served this gateway, so every request is
+            // lost, even those of the switch.
             let lost = if allowed == 0 {
                 refused_at_home.max(answered)
             } else {

@@ -61,6 +61,7 @@ where
             sleep(BACK_INTERVAL).await;
         }
     };
+    // After the timeout, the rows that are still pending count as lost.
     let _ = timeout(DRAIN_MAX, drain).await;
     left
 }

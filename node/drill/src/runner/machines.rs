@@ -159,6 +159,8 @@ impl RegionTally {
                         machine.add(&now, &last, at.saturating_sub(asked_at));
                         self.add_refusals(&now, &last, asked_at, at);
                     }
+                    // The machine has restarted, so its counters have begun at zero again. Its
+                    // requests between the last answer and the restart are missing.
                     Some((_, asked_at)) => {
                         machine.lost = Some(FigureGap::Restarted);
                         let nothing = MachineCounters::default();

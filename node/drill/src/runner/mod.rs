@@ -101,7 +101,7 @@ struct ActiveDrill {
     tally: RegionTally,
     /// The stand-in's machines whose figures were missing from one of its answers.
     silent_there: BTreeSet<NodeId>,
-    /// What the others have made of the region's silence, if the drill has one.
+    /// The other regions' reaction to the region's silence, if the drill has one.
     silence: Option<SeenSilence>,
 }
 
@@ -266,7 +266,7 @@ impl DrillRunner {
         failures
     }
 
-    /// Adds what has happened since the last look. Returns the state of the stand-in.
+    /// Adds what has happened since the last call. Returns the state of the stand-in.
     async fn observe(&self, drill: &mut ActiveDrill) -> StandInState {
         // A gateway asks the stand-in after the region, so the region's counters are read first.
         let at = self.count(drill).await;
@@ -290,7 +290,7 @@ impl DrillRunner {
         at
     }
 
-    /// Goes on observing after the return, until the probe has reached the service again.
+    /// Continues to observe after the return, until the probe has reached the service again.
     async fn observe_return(&self, drill: &mut ActiveDrill, took: Duration) {
         let shown = self.passed(drill) + AFTER_RETURN;
         let is_wanted = |drill: &ActiveDrill| {

@@ -126,7 +126,7 @@ pub(super) struct DrillObservations {
     every: u32,
     /// The answered and the served token requests of the region and of its stand-in.
     last: [u64; 4],
-    /// The same for each period.
+    /// The increments of `last` in each period.
     issued: Vec<[u64; 4]>,
     gateways: Gateways,
     pub(super) probe: ProbeCalls,
@@ -160,6 +160,8 @@ impl DrillObservations {
         for client in &answer.clients {
             let known = self.clients.entry(client.client.clone()).or_default();
             known.note_times(client, at);
+            // An answer lacks the counts of the stand-in's silent machines, so a smaller number
+            // must not replace a larger one.
             known.tokens = known.tokens.max(client.tokens);
             known.failed = known.failed.max(client.failed);
             known.rejected = known.rejected.max(client.rejected);
@@ -239,9 +241,12 @@ impl DrillObservations {
         let region = policy.region.to_string();
         let stand_in = plan.stand_in.as_ref().map(ToString::to_string);
         let at_home = COUNTED.iter().zip(counts.requests).map(|((_, class), [served, failed])| {
-            let region = region.clone();
-            let class = *class;
-            RequestFigures { region, class, answered: served + failed, failed }
+            RequestFigures {
+                region: region.clone(),
+                class: *class,
+                answered: served + failed,
+                failed,
+            }
         });
         let [_, _, answered, tokens] = self.last;
         let there = stand_in.iter().map(|region| RequestFigures {

@@ -1,4 +1,4 @@
-//! Leads a region into the silence of a drill, and follows what the other regions make of it.
+//! Leads a region into the silence of a drill, and observes how the other regions react.
 
 use std::time::Duration;
 
