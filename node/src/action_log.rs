@@ -31,6 +31,7 @@ pub(super) fn record_share(
         let node = Connection::local(files);
         let own = configured.compiled.policy.region.as_str();
         let asked = node.send(&GetStatus::default())?.region;
+        // The socket may belong to the node of another region, whose log would then get the record.
         if asked != own {
             let text = format_args!("the node belongs to `{asked}`: ask a node of `{own}`");
             return Err(CliError::new(Exit::Local, text));

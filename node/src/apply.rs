@@ -110,6 +110,8 @@ impl Apply {
         }
         let request = ApplyRequest {
             source: planned.source.clone(),
+            // The request always names a plan, so the node refuses it if the revision in force has
+            // changed since the operator saw the plan.
             plan: Some(self.plan.clone().unwrap_or_else(|| planned.plan.id.clone())),
             trial,
             overwrite: self.overwrite,

@@ -223,6 +223,8 @@ impl Change {
         mut command: impl AsyncFnMut(&AdminClient, OperatorRequestId) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         let drawn = || OperatorRequestId::draw(&SystemEntropy::default());
+        // The id is drawn before the first attempt, so every retry has the same one and the node
+        // applies the change only once.
         let id = self.request_id.map_or_else(drawn, Ok)?;
         self.connection.call(Some(id), async |node| command(node, id).await)
     }

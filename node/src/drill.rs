@@ -222,7 +222,7 @@ impl Start {
         Ok(DrillPlan { drill, length, stand_in: Some(stand_in), silent })
     }
 
-    /// Says who evacuates the region in a silent drill. Other drills need no evacuation.
+    /// Describes who evacuates the region in a silent drill. Other drills need no evacuation.
     fn evacuation(&self, plan: &DrillPlan) -> Result<Option<String>, CliError> {
         let Some(other) = plan.stand_in.as_ref().filter(|_| plan.silent) else { return Ok(None) };
         let node = self.change.connection();
@@ -306,7 +306,7 @@ impl Start {
                     .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
             }
         }
-        // A region that is silent cannot tell.
+        // This is asked before the drill begins, because a silent region does not answer.
         let evacuation = self.evacuation(&plan)?;
         let done = self.change.send(&BeginDrill(plan.clone())).map_err(|error| {
             if plan.drill != Kind::LeaderLoss || error.exit != Exit::Refused {

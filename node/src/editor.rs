@@ -46,7 +46,7 @@ pub(crate) struct Edit {
     pub(crate) new_file: Option<String>,
 }
 
-/// What has become of a change.
+/// The outcome of a change.
 pub(crate) enum Edited {
     /// The file could not be written. The text says what to do with the lines.
     Unwritten(String),
@@ -110,7 +110,7 @@ impl Edit {
         Ok(rules.revision.is_none().then_some(self.text.as_str()))
     }
 
-    /// Says where the lines belong.
+    /// Returns the instruction that says where the lines belong.
     pub(crate) fn place(&self) -> String {
         match &self.file {
             Some(name) => format!("replace the content of `{name}` by these lines"),
@@ -177,6 +177,8 @@ impl<'a> Editor<'a> {
                     "changed `{name}`. If a repository has this file, commit the change, or its next apply undoes it"
                 ),
             )),
+            // Only a refusal proves that nothing was applied. After any other error the change may
+            // be in force, so the file keeps it.
             Err(error) if error.exit == Exit::Refused => {
                 install(&path, before.map_or("", String::as_str))
                     .map_err(|cause| CliError::unwritten(&path, cause))?;

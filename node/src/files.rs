@@ -151,8 +151,8 @@ impl Files {
         ))
     }
 
-    /// Does the same as [`Self::load`] for a command that must work with broken files too. It then
-    /// warns, and uses the machine's copy of the revision in force.
+    /// Loads the files like [`Self::load`], for a command that must work with broken files too. It
+    /// then warns, and uses the machine's copy of the revision in force.
     pub(super) fn load_file_or_copy(&self) -> Result<LoadedConfig, CliError> {
         static WARNED: Once = Once::new();
         let (configured, fault) = self.or_copy(compile)?;
@@ -245,6 +245,7 @@ pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
     if fs::read_to_string(path).is_ok_and(|present| present == text) {
         return Ok(());
     }
+    // The rename must replace the target of a symbolic link, and not the link.
     let Ok(path) = path.canonicalize() else { return fs::write(path, text) };
     let old = fs::metadata(&path)?;
     if old.permissions().readonly() {

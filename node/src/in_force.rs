@@ -47,12 +47,12 @@ pub(crate) struct Rules {
 pub(crate) struct RevisionInForce {
     /// The number of the revision.
     pub(crate) revision: u64,
-    /// The share of the candidate that is being tried beside it, in hundredths of a percent.
+    /// The share of the candidate that is being tried at the same time, in hundredths of a percent.
     pub(crate) candidate_share: Option<u16>,
     /// Its content, with the machine settings that the node has started with.
     ///
-    /// Its paths and addresses are those of the node's machine. Unless the connection
-    /// [is local](Connection::is_local), a command must open none of them: whoever wrote the revision
+    /// Its paths and addresses are those of the node's machine. Unless the connection [is
+    /// local](Connection::is_local), a command must open none of them: the author of the revision
     /// could otherwise make an operator's laptop send one of its files to a server.
     pub(crate) configured: LoadedConfig,
 }

@@ -366,6 +366,7 @@ pub(super) fn lock(region_file: &Path) -> Result<File, CliError> {
 }
 
 pub(super) fn witness_name(text: &str) -> Result<String, &'static str> {
+    // A line break in a name could forge further lines wherever the record is printed.
     let is_line = !text.trim().is_empty() && !text.contains(char::is_control);
     is_line.then(|| text.to_owned()).ok_or("a name must be one line of text")
 }

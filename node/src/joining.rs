@@ -19,7 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The maximum length of a text of another region.
 const SHOWN_CHARS_MAX: usize = 500;
 
-/// Returns a text of another region as one line of ASCII.
+/// Returns a text of another region as one line of ASCII, so that it cannot forge log lines or
+/// control the terminal.
 pub(super) fn printable(text: &str) -> String {
     text.chars().filter(|character| (' '..='~').contains(character)).take(SHOWN_CHARS_MAX).collect()
 }
@@ -34,8 +35,8 @@ pub(super) fn refused(host: &str, reason: &str) -> CliError {
 pub(super) enum Admission {
     /// The region belongs to the federation, and the node starts with this configuration.
     Granted(Box<LoadedConfig>),
-    /// The key store or the database is away. The next attempt needs a new process: that one reads the
-    /// files again, and a PKCS#11 library may recover in no other way.
+    /// The key store or the database is unavailable. The next attempt needs a new process: that one
+    /// reads the files again, and a PKCS#11 library may recover in no other way.
     Interrupted,
 }
 
@@ -119,6 +120,7 @@ async fn ask_until_admitted(
                 printable(&cause)
             ),
         };
+        // The wait can last for hours, so only a change of the state is logged.
         if logged.replace(state.clone()).as_ref() != Some(&state) {
             tracing::warn!("{state}");
         }

@@ -272,6 +272,7 @@ pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> ExitCode {
         Ok(()) | Err(CliError { exit: Exit::Unread, .. }) => ExitCode::SUCCESS,
         Err(error) => {
             let label = if error.is_pending { "pending" } else { "error" };
+            // The message may quote a provider or another region.
             let text = output::escape_controls(&error.message);
             // Nothing more can be done if standard error is closed.
             let _ = writeln!(err, "{label}: {text}");

@@ -42,6 +42,7 @@ pub(super) fn person() -> Option<Person> {
 /// The answer is not "yes", or there is no terminal.
 pub(super) fn confirm(question: &str) -> Result<(), CliError> {
     let declined = |why| CliError::new(Exit::Local, format_args!("nothing was changed: {why}"));
+    // Piped input is not a person's consent.
     if !io::stdin().is_terminal() {
         return Err(declined("there is no terminal to ask on, so add --yes"));
     }

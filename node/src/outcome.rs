@@ -64,6 +64,8 @@ pub(crate) fn call_error(error: &CallError, id: Option<OperatorRequestId>) -> Cl
         CallError::Broken { .. } => (Exit::Remote, true),
         CallError::NotUnderstood { .. } => (Exit::Remote, true),
     };
+    // After a timeout or a broken connection the change may have been applied. Only the same id
+    // makes a repetition safe.
     match id {
         Some(id) if unknown => {
             CliError::new(exit, format_args!("{error}\nto send it again: --request-id {id}"))

@@ -62,7 +62,7 @@ impl<'a> Output<'a> {
         written.map_err(|error| CliError::from_output_error(&error))
     }
 
-    /// Does the same as [`Self::result`], and returns the error of the stream.
+    /// Writes a result like [`Self::result`], but returns the error of the stream.
     pub fn write<T: Serialize>(
         &mut self,
         value: &T,

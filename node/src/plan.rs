@@ -177,6 +177,7 @@ pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, 
 
 /// Returns compiled files as the source of a revision.
 pub(super) fn source(connection: &Connection, configured: &LoadedConfig) -> Source {
+    // A path of this machine means nothing to a node on another one.
     let path = connection.files().config.canonicalize().ok().filter(|_| connection.is_local());
     Source::Files { content: configured.content.clone(), path }
 }
@@ -313,8 +314,8 @@ impl FilesPlan {
     }
 }
 
-/// Returns a warning for each file with keys or authorities that lies beside a region file, and that no
-/// revision carries. An operator who changes it there has changed nothing on the machines.
+/// Returns a warning for each file with keys or authorities that lies next to a region file, and
+/// that no revision carries. An operator who changes it there has changed nothing on the machines.
 fn unsent_files(configured: &LoadedConfig) -> impl Iterator<Item = String> {
     let unsent = configured.compiled.files.iter().filter(|file| {
         [FileContent::Authorities, FileContent::KeySet].contains(&file.content)

@@ -32,7 +32,7 @@ pub(super) fn answer(
     answer_with_details(output, revocation, revoked, None::<&()>)
 }
 
-/// Does the same as [`answer`]. The members of `details` join those of a result in JSON.
+/// Writes the result like [`answer`], and adds the members of `details` to its JSON form.
 pub(super) fn answer_with_details<T: Serialize>(
     output: &mut Output<'_>,
     revocation: &RequestedRevocation<'_>,

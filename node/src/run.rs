@@ -111,7 +111,8 @@ impl Run {
         };
         let outcome = runtime.block_on(async {
             let after = Duration::from_secs(self.after.unwrap_or_default());
-            // The sender is dropped if the process receives a signal to stop.
+            // The sender is dropped if the process receives a signal to stop, which cancels the
+            // start on its thread.
             let (_wanted, unwanted) = oneshot::channel();
             let own = configured.clone();
             let starting = spawn_blocking(move || start(own, seams, after, unwanted));
@@ -237,7 +238,9 @@ enum NextStep {
 /// Replaces this process with the same program and arguments, which keeps the process id. The new
 /// program waits before it starts. Returns only on failure.
 fn restart(after: Duration) -> CliError {
+    // The delay of an earlier drill must not apply to this restart.
     let mut arguments = std::env::args_os().filter(|word| !is_wait_argument(word));
+    // This path names the running program even if an update has replaced its file.
     let mut command = std::process::Command::new("/proc/self/exe");
     if let Some(name) = arguments.next() {
         command.arg0(name);

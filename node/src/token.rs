@@ -34,6 +34,7 @@ pub(super) fn read_token_text(path: &Path) -> Result<Zeroizing<String>, CliError
                    name a file that holds it, or `-` for standard input";
         return Err(CliError::new(Exit::Local, why));
     }
+    // The two further bytes are for a line ending.
     let limit = TOKEN_BYTES_MAX as u64 + 2;
     let mut text = Zeroizing::new(String::new());
     let read = if path.as_os_str() == "-" {

@@ -335,7 +335,7 @@ impl Deciding<'_> {
         }
     }
 
-    /// Waits while keys, statements or a document are on their way. Returns what is open then.
+    /// Waits until keys, statements or a document are delivered. Returns what is open then.
     ///
     /// `removal` is the id of the proposal, if the region is to leave. A proposal also disappears when it
     /// is withdrawn, so only the document shows that the region has left.

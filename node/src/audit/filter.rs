@@ -57,6 +57,7 @@ impl Filter {
         let period = period(self.since, self.until)?;
         let mut found = Vec::new();
         source.read_each(async |logs, log| {
+            // One further record shows whether there are earlier ones.
             let records = self.search(logs, log, &period, count + 1).await?;
             found.extend(records.into_iter().map(|record| (log, record)));
             Ok(())
@@ -90,7 +91,8 @@ impl Filter {
         Ok(found)
     }
 
-    /// A record that cannot be read is selected, so that it is reported.
+    /// Returns whether the filter selects a record. One that cannot be read is selected, so that it
+    /// is reported.
     fn selects(&self, period: &Range<UnixTime>, record: &LogRecord) -> bool {
         let members = serde_json::from_slice(&record.sealed.record).ok();
         members.is_none_or(|Members { at, event, client }| {

@@ -120,7 +120,8 @@ pub(super) fn verify(
     }
 }
 
-/// Says what was checked beside the signature. `verdict` is that of the file, if it is a drill's report.
+/// Describes what was checked in addition to the signature. `verdict` is that of the file, if it is
+/// a drill's report.
 fn describe_file(is_compared: bool, verdict: Option<Verdict>) -> String {
     match (is_compared, verdict) {
         (false, _) => {

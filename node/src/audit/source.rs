@@ -154,7 +154,7 @@ pub(super) fn with_any_log<T>(
     runtime()?.block_on(async {
         let mut opened = open(&place, &own, OpenMode::Read).await;
         let own = opened.as_ref().ok().map(|store| store.log());
-        // A database is opened by the row of a log. Any one serves.
+        // Opening a database needs the row of a log, and any log will do.
         for log in anchored {
             if matches!(opened, Err(OpenError::NoLog { .. })) {
                 let other = Binding::exactly(region.clone(), *log);

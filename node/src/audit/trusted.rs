@@ -20,7 +20,7 @@ use exequatur_store::{CheckpointKeys, LogId};
 use super::source::with_any_log;
 use crate::{CliError, Exit, connection::Connection, keys::secrets, run::system_seams};
 
-/// What a node knows about logs without believing their rows.
+/// What a node knows about logs without trusting their rows.
 pub(super) struct Trusted {
     /// The anchored size of each log of the node's region. It is empty if the ledger cannot be read.
     pub(super) anchored: BTreeMap<LogId, u64>,

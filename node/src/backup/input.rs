@@ -103,8 +103,9 @@ impl BackupInput {
         Ok(backup)
     }
 
-    /// A file that does not open stops nothing, because the folder may have backups of other regions. The plan
-    /// names the time of the newest one that was read.
+    /// Adds the erasures of the other backups in the same folder. A file that does not open stops
+    /// nothing, because the folder may have backups of other regions. The plan names the time of
+    /// the newest one that was read.
     fn add_erasures_beside(&self, backup: &mut Backup, shares: [&[u8]; 2]) {
         let folder = Path::new(".").join(parent(&self.file));
         let listed = fs::read_dir(&folder).and_then(|entries| {
@@ -130,8 +131,9 @@ impl BackupInput {
         }
     }
 
-    /// Does the same as [`Self::open`], and also returns the SQLite database if the backup has one. That is
-    /// not checked yet, and needs space on the file system of `directory`, where it has no name.
+    /// Opens the backup like [`Self::open`], and also returns the SQLite database if the backup has
+    /// one. That is not checked yet, and needs space on the file system of `directory`, where it
+    /// has no name.
     pub(crate) fn open_with_database(
         &self,
         runtime: &Runtime,

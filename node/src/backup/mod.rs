@@ -126,6 +126,7 @@ impl BackUp {
         } else {
             write_file(&draft, database, file, entropy, &mut unfinished)?
         };
+        // The files are complete and durable, so a later error must not remove them.
         unfinished.0.clear();
         announce(&configured, &draft)?;
         if let Err(error) = keep_copy(&configured, &draft, &secrets) {
@@ -164,7 +165,7 @@ impl BackUp {
     ) -> Result<(), CliError> {
         for (path, share) in self.shares.iter().zip(shares) {
             if is_stream(path) {
-                // A reader that has gone is an error here: nobody would have the share.
+                // A reader that has gone is an error here: the share would be lost.
                 let written = stream.write_all(share).and_then(|()| stream.flush());
                 written.map_err(|error| CliError::unwritten(path, error))?;
             } else {
@@ -267,7 +268,7 @@ fn sync_directory(path: &Path) -> Result<(), CliError> {
     synced.map_err(|error| CliError::unwritten(path, error))
 }
 
-/// Tells the region of a complete backup, and of its shares.
+/// Records a complete backup and its shares in the region's database.
 fn announce(configured: &LoadedConfig, draft: &Draft) -> Result<(), CliError> {
     let place = location(&configured.compiled.settings, &configured.directory);
     let (note, before) = draft.note();

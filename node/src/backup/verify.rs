@@ -105,7 +105,8 @@ impl Verify {
         Err(CliError::new(Exit::Degraded, text))
     }
 
-    /// Fails only if the backup is not of the region here. That region may well be broken.
+    /// Compares the backup with the region on this machine. It fails only if the backup belongs to
+    /// another region, because this one may well be broken.
     fn compare(&self, runtime: &Runtime, backup: &Backup) -> Result<Comparison, CliError> {
         let skipped = |why: String| Comparison { not_compared: Some(why), ..Comparison::default() };
         let configured = match self.files.load_file_or_copy() {
@@ -133,7 +134,8 @@ impl Verify {
     }
 }
 
-/// The secrets of the backup authenticate the note, so this needs no key store.
+/// Returns the number of the revision in force. The secrets of the backup authenticate the note, so
+/// this needs no key store.
 async fn revision_in_force(
     configured: &LoadedConfig,
     backup: &Backup,

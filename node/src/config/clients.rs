@@ -325,6 +325,7 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
     let list = auth.get_mut(HASHES).and_then(Item::as_array_mut).ok_or_else(missing)?;
     let new = Array::from_iter(hashes.iter().copied());
     let lines = format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n");
+    // The decor has the operator's comments and spacing around the value.
     let decor = list.decor().clone();
     *list = new;
     *list.decor_mut() = decor;

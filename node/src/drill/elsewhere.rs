@@ -11,7 +11,7 @@ use exequatur_server::admin::status::{GetOverview, GetStatus};
 
 use crate::{CliError, Exit, connection::Connection};
 
-/// What the node that is asked knows of its region's drills.
+/// The drills of a region, as one of its nodes reports them.
 pub(super) struct RegionDrills {
     own: String,
     leader: Option<String>,

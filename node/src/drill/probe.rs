@@ -113,7 +113,8 @@ impl ProbeArguments {
                 format_args!("--stand-in: the federation has no region `{stand_in}`"),
             )
         })?;
-        // RFC 6749 section 2.3.1.
+        // RFC 6749 section 2.3.1 requires form encoding of the id and the secret before they are
+        // joined.
         let encode =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let pair = format!("{}:{}", encode(client), encode(&read_token_text(file)?));
@@ -243,6 +244,7 @@ impl Probe<'_> {
                     break;
                 }
                 Ok(_) => unreported = 0,
+                // The node may be unreachable for a moment, which must not end the probe.
                 Err(_) if unreported < UNREPORTED_MAX => unreported += 1,
                 Err(error) => {
                     let text = format_args!(

@@ -135,6 +135,8 @@ impl Search {
                         its records were deleted after `audit.records.changes`: repeat the drill";
             return Err(CliError::new(Exit::Local, text));
         };
+        // `leader-loss` restarts the node by design, and records its figures afterwards. Any other
+        // drill ends with its process, so after a start no figures will come.
         let is_lost = if command
             .target
             .as_ref()
@@ -193,6 +195,8 @@ impl Report {
         let folder = self.out.clone().unwrap_or_else(usual);
         let signed = self.write_signed(&figures, &federation, &folder, &change);
         let signed_by = signed.as_ref().ok().and_then(Option::as_ref).map(ToString::to_string);
+        // If signing has failed, the files may already name a signer, so they are written again
+        // without one.
         let report = figures.report(&federation, signed_by.as_deref());
         if signed_by.is_none() {
             report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;

@@ -60,7 +60,7 @@ enum Answer {
     Unusable(String),
 }
 
-/// The way to a node's JWK set.
+/// The interface through which a node's JWK set is fetched.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum KeySetSource<'a> {
     /// `listen.operations` of this machine, which needs no role.
@@ -133,7 +133,7 @@ impl<'a> KeySetSource<'a> {
         JwkSet::parse(&response.body).map_err(|error| failed(Exit::Remote, &error))
     }
 
-    /// Says that the node does not run.
+    /// Returns the message for a node that does not run.
     pub(super) fn describe_absence(self) -> String {
         match self {
             Self::Operations(address) => format!("no node runs at `{address}`"),

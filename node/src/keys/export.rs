@@ -80,6 +80,8 @@ impl Export {
         let mut texts = BTreeMap::new();
         for jwk in set.keys() {
             let kid = jwk.key.thumbprint();
+            // A service finds the file by the `kid` of a token. Only a thumbprint is safe as a file
+            // name, because the set may come from any file.
             if jwk.kid.as_deref() != Some(kid.as_str()) {
                 let text =
                     "the JWK set is not a region's: the `kid` of a key is not its thumbprint";
@@ -87,6 +89,7 @@ impl Export {
             }
             texts.insert(format!("{kid}{}", self.format.extension()), self.format.text(jwk)?);
         }
+        // With --prune, an empty set would delete every key of the service.
         if texts.is_empty() {
             let text = "the region has no public keys: run `exequatur init`";
             return Err(CliError::new(Exit::Local, text));
@@ -103,6 +106,7 @@ impl Export {
                 exported.written.push(name.clone());
             }
         }
+        // New keys are written first, so the service is never left without a key.
         if self.prune {
             let removed = self.remove_others(&texts);
             exported.removed = removed.map_err(|error| unwritten(directory, &error))?;

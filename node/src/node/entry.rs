@@ -59,6 +59,7 @@ impl Entry {
         let entry = from_base64url(&entry.frame).and_then(|frame| LogEntry::open(&frame).ok());
         let other = "this program cannot read the entry: use the program of the node's release";
         let entry = entry.ok_or_else(|| CliError::new(Exit::Remote, other))?;
+        // The dump is encoded from the decoded entry, so both show the same content.
         let frame = entry.seal();
         let shown = describe_entry(&entry, &frame);
         output.result(&shown, |out| write(out, &shown, &frame))

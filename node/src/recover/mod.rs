@@ -166,7 +166,7 @@ impl Recover {
         if files.config == Path::new(INSTALLED) && !parent(&files.config).exists() {
             files.config = HERE.into();
         }
-        // Only a backup can mend anything beside a node that runs.
+        // While the node runs, only its secrets can be restored, and that needs a backup.
         let is_running = files.has_running_node();
         if is_running && self.input.is_none() {
             return Err(refused(&PlanRefusal::NodeRuns));
@@ -231,6 +231,8 @@ impl Recover {
                 write_next(if has_work { "afterwards" } else { "next" }, &plan.next, out)
             });
         }
+        // The records of the recovery need a name, so a missing one must fail before the first
+        // change.
         let operator = person().ok_or(UnnamedOperator)?.to_string();
         if output.format() == Format::Text {
             output.result(&(), |out| shown.write_plan(out))?;

@@ -105,13 +105,15 @@ impl Quorum {
 
     /// Yields, or founds the next epoch.
     pub(super) fn run(&self, files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+        // Yielding cannot be undone, so the output is checked first.
         if self.print_ballot {
             refuse_terminal()?;
         }
         self.examine(files, output).map(drop)
     }
 
-    /// Says how to go on if no majority of the voters can be reached, and returns whether that is so.
+    /// Prints the next steps if no majority of the voters can be reached, and returns whether that
+    /// is so.
     pub(super) fn report(files: &Files, output: &mut Output<'_>) -> Result<bool, CliError> {
         Self::default().examine(files, output)
     }

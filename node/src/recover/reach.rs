@@ -25,6 +25,7 @@ pub(super) fn reachable_nodes(
     known: &BTreeMap<NodeId, NodeEntry>,
 ) -> BTreeSet<NodeId> {
     let addresses = nodes.filter_map(|node| Some((node, known.get(&node)?.address.clone())));
+    // Collecting starts all threads before the first is joined, so the timeouts overlap.
     let asked: Vec<_> =
         addresses.map(|(node, address)| (node, thread::spawn(move || answers(&address)))).collect();
     let reached = asked.into_iter().filter_map(|(node, asked)| {

@@ -102,6 +102,7 @@ impl Invite {
         let name = self.region.to_string();
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
         let uses_stream = is_stream(&to);
+        // A new invite replaces the earlier one, so the destination is checked before the request.
         if uses_stream {
             refuse_terminal()?;
         } else {

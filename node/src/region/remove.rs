@@ -58,7 +58,7 @@ impl Remove {
     }
 }
 
-/// Says which region decides, if two regions have nodes. The region that leaves has none.
+/// Describes which region decides, if two regions have nodes. The region that leaves has none.
 fn describe_last_two(status: &ClusterStatus, document: &FederationDocument) -> Option<String> {
     let has_node = |region: &RegionId, must_vote: bool| {
         status.nodes.iter().any(|node| node.region == region.as_str() && (node.voter || !must_vote))

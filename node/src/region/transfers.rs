@@ -107,7 +107,8 @@ struct ProviderIdEntry<'a> {
     resource: &'a str,
     /// The provider's issuer.
     issuer: &'a str,
-    /// The last day on which the id is beside the pseudonym, or `None` if the id is `sub`.
+    /// The last day on which tokens have the id in addition to the pseudonym, or `None` if the id
+    /// is `sub`.
     last_day: Option<String>,
     /// True if everyone who holds a token can read the id, and not only the service.
     is_readable: bool,

@@ -24,7 +24,8 @@ use crate::{
     output::{count_with_noun, format_duration},
 };
 
-/// Says what the node's test of a bucket has found. The condition `audit_buckets` has the reasons.
+/// Describes the result of the node's test of a bucket. The condition `audit_buckets` has the
+/// reasons.
 fn describe_archive(archive: &ArchiveOverview) -> String {
     let Some(probe) = &archive.probe else {
         let text = if archive.is_bucket { "not tested yet" } else { "a folder; no lock is tested" };

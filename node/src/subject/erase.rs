@@ -51,7 +51,7 @@ enum LedgerState {
     Kept,
     WaitsForLedger,
     WaitsForFeatureLevel,
-    /// The node has not said it, for this reason.
+    /// The node has not reported the state, for this reason.
     Unknown(String),
 }
 
@@ -157,7 +157,8 @@ fn not_reached(search: &Search, regions: &BTreeMap<RegionId, RegionReceipt>) -> 
 }
 
 impl Receipt {
-    /// Takes over how far the orders are. There is one for each issuer, and the slowest counts.
+    /// Records the progress of the erasure orders. There is one for each issuer, and the slowest
+    /// counts.
     fn add_states(&mut self, states: &[Result<ErasureState, CliError>]) {
         let ledger = states.iter().map(|state| match state.as_ref().map(|state| &state.stage) {
             Ok(ErasureStage::InLedger) => LedgerState::Kept,
@@ -244,7 +245,7 @@ impl Receipt {
 }
 
 impl LedgerState {
-    /// Says what becomes of the data that earlier tokens and border grants still lead to.
+    /// Describes what happens to the data that earlier tokens and border grants still lead to.
     const fn describe_later(&self) -> &'static str {
         match self {
             Self::Kept => {
@@ -291,7 +292,8 @@ impl RegionReceipt {
         self.fault.is_none() && self.counts.unreadable == 0
     }
 
-    /// Returns whether nothing is left. What the steps have seen counts more than a confirmation.
+    /// Returns whether nothing is left. Data that the steps have seen outweighs the region's
+    /// confirmation.
     const fn is_done(&self) -> bool {
         !self.counts.has_kept()
             && self.counts.unreadable == 0

@@ -94,6 +94,7 @@ impl Map {
                         interrupted table for a whole one";
             return Err(CliError::new(Exit::Local, text));
         }
+        // This fails early, before a long conversion. `persist_noclobber` below closes the race.
         if self.out.symlink_metadata().is_ok() {
             return Err(CliError::unwritten(
                 &self.out,
@@ -119,6 +120,8 @@ impl Map {
             };
             CliError::new(error.exit, format_args!("{error}\nno file was written"))
         })?;
+        // The content must be durable before the name is, or a crash could leave a truncated table
+        // under the final name.
         partial.as_file().sync_all().map_err(unwritten)?;
         partial.persist_noclobber(&self.out).map_err(|failed| unwritten(failed.error))?;
         File::open(directory).and_then(|directory| directory.sync_all()).map_err(unwritten)?;
@@ -249,12 +252,14 @@ impl<R: BufRead> Lines<R> {
 
     /// Returns the id on the next line, or what is wrong with that line.
     fn next_line(&mut self) -> io::Result<Option<Result<PersonalText, &'static str>>> {
+        // The buffer never grows, so no reallocation leaves a copy of an id that is not zeroed.
         let mut line = Zeroizing::new(Vec::with_capacity(LINE_BYTES_MAX));
         let length = (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
         if length == 0 {
             return Ok(None);
         }
         self.number += 1;
+        // The rest of an overlong line must not be read as another id.
         if length == LINE_BYTES_MAX && !line.ends_with(b"\n") {
             self.input.skip_until(b'\n')?;
         }

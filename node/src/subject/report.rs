@@ -99,7 +99,7 @@ enum Reason {
     Member,
 }
 
-/// What only the home region tells.
+/// The data that only the home region reports.
 #[derive(Default)]
 struct Accounts {
     services: Vec<ServiceAccount>,
@@ -158,6 +158,7 @@ fn reasons(
     let mut add = |reason: Reason, regions: Vec<RegionId>| {
         all.extend(regions.into_iter().map(|region| (region, reason)));
     };
+    // A later reason replaces an earlier one, so the weakest comes first.
     add(Reason::Member, processing.regions.keys().cloned().collect());
     add(Reason::OpenErasure, erasures.iter().flat_map(|open| &open.regions).cloned().collect());
     add(Reason::Named, also.to_vec());
@@ -298,8 +299,8 @@ impl Report {
         }
     }
 
-    /// Takes over the terms that are in force. This region's own settings apply to a guest only as far as
-    /// the guest's home has approved them.
+    /// Applies the terms that are in force. This region's own settings apply to a guest only as far
+    /// as the guest's home has approved them.
     fn apply_terms(&mut self, transfers: Vec<OnwardTransfer>) {
         let here = self.processing.home.clone();
         // Without terms, as at feature level 1, the settings apply as they are.
@@ -358,7 +359,7 @@ impl Report {
         home.map(|home| home.found.records.as_slice()).unwrap_or_default()
     }
 
-    /// Returns what the operator may have to search besides.
+    /// Returns notes on where else the operator may have to search.
     fn notes(&self) -> Vec<String> {
         let others = self.processing.regions.keys().filter(|name| **name != self.processing.home);
         let records = self.regions.values().flat_map(|region| &region.found.records);

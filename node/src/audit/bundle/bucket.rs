@@ -42,7 +42,7 @@ pub(super) struct BucketAccess {
     s3_ca_file: Option<String>,
 }
 
-/// A bucket, for a verifier that does not wait asynchronously.
+/// A blocking reader of a bucket, because the verifier is synchronous.
 pub(super) struct BucketFiles {
     url: String,
     reader: RefCell<BucketReader>,

@@ -12,7 +12,7 @@ use crate::output::count_with_noun;
 
 const SECOND: Ttl = Ttl::from_seconds(1);
 
-/// What is said instead of a verdict.
+/// The text that replaces a verdict if there is no period.
 pub(super) const NOT_CHECKED: &str = "Completeness was not checked, so records may be missing. To check a \
                                       period, give `--from` and `--to`, without `--log`.";
 

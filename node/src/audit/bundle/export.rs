@@ -148,6 +148,7 @@ impl Bundle {
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(|error| unwritten(path, &error))?;
         let written = self.write(path, &file, period);
+        // A partial file must not be taken for a bundle, and would block the next attempt.
         let written = written.inspect_err(|_| drop(fs::remove_file(path)))?;
         output.result(&written, |out| {
             writeln!(out, "wrote `{}`", path.display())?;

@@ -197,6 +197,7 @@ impl BundleFiles {
         let parts: Vec<_> =
             parts.collect::<Option<_>>().ok_or_else(|| malformed("leads out of the bundle"))?;
         let place = place.ok_or_else(|| malformed("is no regular file"))?;
+        // With two entries of one name, another program could unpack the one that was not verified.
         match self.places.insert(parts.join("/"), place) {
             None => Ok(()),
             Some(_) => Err(malformed("is in it twice")),

@@ -112,8 +112,8 @@ impl Trust {
         !self.keys.is_empty()
     }
 
-    /// Fails if an option is given that only concerns bundles and archives. The parser does not see to that:
-    /// it drops the need for `--keys` as soon as another option excludes `--keys`.
+    /// Fails if an option is given that only concerns bundles and archives. The parser does not
+    /// enforce that: it drops the need for `--keys` as soon as another option excludes `--keys`.
     pub(super) fn refuse_options(&self) -> Result<(), CliError> {
         let options = [
             ("`--quorum`", self.quorum.is_some()),

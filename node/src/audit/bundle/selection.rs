@@ -417,7 +417,7 @@ impl<'a> Selection<'a> {
                 && EventKind::RecordsPruned.may_be(json)
                 && let Some(pruning) = Pruning::read(json)
             {
-                // The search would lose its aim if this changed on the way.
+                // The first value is kept, because the search orders its tiles by it.
                 self.kept_for = self.kept_for.or(Some(at.since(pruning.requests_before)));
                 self.prunings.push((id, index, pruning));
             }

@@ -177,7 +177,7 @@ impl Report {
     pub(super) fn to_html(&self) -> Result<String, minijinja::Error> {
         let mut templates = Environment::new();
         templates.set_undefined_behavior(UndefinedBehavior::Strict);
-        // The name makes the library escape every value.
+        // The extension `.html` makes the library escape every value.
         templates.render_named_str("report.html", include_str!("report.html"), Serde(self))
     }
 }

@@ -89,6 +89,7 @@ pub(crate) fn write_revision(
         }
         files.push((path, text));
     }
+    // The region file is written last, so that it never names a file that is not there yet.
     files.push((config.to_owned(), &next.content.region));
     for (path, text) in &files {
         write(path, text).map_err(|error| CliError::unwritten(path, error))?;

@@ -85,6 +85,8 @@ impl Provider {
             }
             Err(error) => return Err(CliError::remote(&error)),
         };
+        // The metadata came from another address than the issuer, so it must name the token's
+        // issuer.
         if metadata.issuer != issuer && metadata.access_token_issuer.as_deref() != Some(issuer) {
             return Err(other_issuer(issuer, &metadata.issuer));
         }

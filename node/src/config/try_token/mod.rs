@@ -218,6 +218,8 @@ impl Try {
         let there = self.there.as_ref().map(|file| self.other_policy(file, rules)).transpose()?;
         let keys = self.jwks.as_ref().map(|path| read_jwks(path).map(Arc::new)).transpose()?;
         let seams = system_seams();
+        // A temporary key lets the command work without the key store, and keeps real pseudonyms
+        // out of its output.
         let throw_away = draw(seams.entropy.as_ref())?;
         let now = self.at.map_or_else(|| seams.clock.now(), UnixTime::from_seconds);
         let attempt = Attempt {

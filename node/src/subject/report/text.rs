@@ -77,7 +77,7 @@ fn place(report: &Report, region: &RegionId) -> String {
     }
 }
 
-/// Does the same for the destination of a transfer, which may be a server outside the federation.
+/// Formats the destination of a transfer like [`place`]. It may be a server outside the federation.
 fn destination_place(report: &Report, to: &str) -> String {
     RegionId::new(to).map_or_else(|_| to.to_owned(), |region| place(report, &region))
 }
@@ -236,7 +236,8 @@ fn periods(periods: Option<RecordPeriods>) -> Vec<String> {
     lines
 }
 
-/// The name of a hold is left out: it may be that of a case about another person.
+/// Describes the records that must be kept. The name of a hold is left out: it may be that of a
+/// case about another person.
 fn retained(records: &[SubjectRecord]) -> Option<String> {
     let held = records.iter().filter(|record| matches!(record.retained, Some(Retained::Hold(_))));
     let held = held.count();
@@ -294,7 +295,7 @@ fn stays(report: &Report, name: &RegionId, region: &RegionReport) -> Vec<String>
                 .to_owned(),
         );
     }
-    // Otherwise the records of the home region have told the crossings.
+    // For a visited region, the records of the home region already list the crossings.
     if region.reason != Reason::Visited {
         let arrivals = records.filter_map(|record| {
             let crossing = record.border.as_ref().filter(|crossing| crossing.to.is_none())?;
