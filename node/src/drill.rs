@@ -340,13 +340,7 @@ impl Start {
             return outcome::done(output, "begin_drill", None, done, &text);
         };
         let told = if is_text { output.text(|out| writeln!(out, "{text}")) } else { Ok(()) };
-        told.and_then(|()| probe.follow(node, output)).map_err(|error| {
-            if error.exit != Exit::Unread {
-                return error;
-            }
-            // A closed pipe must not look like a drill that has passed.
-            CliError::new(Exit::Degraded, "the probe ends, because its output is closed")
-        })
+        told.and_then(|()| probe.follow(node, output))
     }
 }
 

@@ -59,7 +59,7 @@ pub use token::{read_jwks, read_token};
     help_template = help::template(),
     after_help = "\
 Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 degraded, or
-`pending`: the request waits for other regions.
+`pending`: the request waits for other regions. 141 standard output was closed before the end.
 Results go to standard output, errors and the log to standard error. Secrets are read from files,
 never from arguments. The demo and the test issuer are in the program `exequatur-dev`.
 
@@ -139,8 +139,6 @@ enum Command {
 /// The kind of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Not an error: the reader closed standard output, as `head` does.
-    Unread = 0,
     /// Local error: arguments, files, keys or database.
     Local = 1,
     /// Remote error: an issuer or another region.
@@ -149,6 +147,10 @@ pub enum Exit {
     Refused = 3,
     /// Degraded, but working.
     Degraded = 4,
+    /// The reader closed standard output, as `head` does. The command ended there, perhaps before
+    /// its action or its verdict, so this is no success. A shell reports the same number for a
+    /// program that SIGPIPE has ended.
+    Unread = 141,
 }
 
 /// The error of a command, as text for its user, with the exit code.
@@ -269,7 +271,9 @@ fn explain(kind: ErrorKind) -> Option<CliError> {
 /// Writes the error of a command, and returns its exit code.
 pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> ExitCode {
     match result {
-        Ok(()) | Err(CliError { exit: Exit::Unread, .. }) => ExitCode::SUCCESS,
+        Ok(()) => ExitCode::SUCCESS,
+        // The reader has what it wanted, so a message would only disturb.
+        Err(CliError { exit: Exit::Unread, .. }) => ExitCode::from(Exit::Unread as u8),
         Err(error) => {
             let label = if error.is_pending { "pending" } else { "error" };
             // The message may quote a provider or another region.

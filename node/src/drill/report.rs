@@ -220,7 +220,7 @@ impl Report {
         signed.map_err(|error| {
             CliError::new(error.exit, format_args!("the report is not signed: {error}"))
         })?;
-        // This comes before an error of the output, because a closed pipe counts as a success.
+        // This comes before an error of the output, because the verdict matters more.
         if verdict != Verdict::Pass {
             let text =
                 format_args!("the drill has not passed: its verdict is `{}`", verdict.word());

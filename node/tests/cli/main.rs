@@ -123,3 +123,13 @@ fn run<A: AsRef<OsStr>>(
         err: String::from_utf8(output.stderr).unwrap(),
     }
 }
+
+#[test]
+fn a_closed_output_is_no_success_and_gets_no_message() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let ended = command.args(["config", "schema"]).stdout(writer).output().unwrap();
+    assert_eq!(ended.status.code(), Some(141), "{ended:?}");
+    assert!(ended.stderr.is_empty(), "{ended:?}");
+}
