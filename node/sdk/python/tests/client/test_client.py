@@ -4,8 +4,10 @@ import contextlib
 import copy
 import itertools
 import json
+import os
 import pathlib
 import tempfile
+import textwrap
 import traceback
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +19,7 @@ from joserfc import jwt
 from joserfc.jwk import ECKey, import_key
 
 from exequatur_sdk.client import Client, ExequaturError, Unavailable
+from exequatur_sdk.client.region import Key
 from tests.client.federation import Federation, global_token
 
 SDK = pathlib.Path(__file__).parents[3]
@@ -187,6 +190,19 @@ class Details(ClientTest):
 
     def verified(self, text, jwk):
         return jwt.decode(text, import_key(jwk), algorithms=["ES256"]).claims
+
+    def test_the_documented_key_signs_assertions_that_its_public_set_verifies(self):
+        section = (SDK.parent / "docs/clients.md").read_text().split("### Signed assertions\n")[1]
+        example = textwrap.dedent(section.split("```python\n")[1].split("```")[0])
+        self.addCleanup(os.umask, os.umask(0o022))
+        with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+            exec(example, {})
+            self.assertEqual(pathlib.Path("shop.jwk").stat().st_mode & 0o777, 0o600)
+            private = json.loads(pathlib.Path("shop.jwk").read_text())
+            [public] = json.loads(pathlib.Path("shop.jwks").read_text())["keys"]
+        self.assertNotIn("d", public)
+        self.assertEqual(public["kid"], private["kid"])
+        self.assertEqual(self.verified(Key(private).assertion("shop", "https://eu.id.example"), public)["sub"], "shop")
 
     def test_the_example_of_the_documentation_works(self):
         page = (SDK.parent / "docs/clients.md").read_text()
