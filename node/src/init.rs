@@ -37,7 +37,7 @@ use super::{
 #[command(after_help = "\
 Creates what is missing and keeps what exists, so you can run it again. `exequatur run` needs all
 of it. On a further machine of a region, use the region file and the key store of the first one, and
-set `listen.peer` on both: the machine then joins the others.
+set `listen.peer` on both. A node of the region must be running: the machine then joins the others.
 
 With --invite, the region joins the federation of another one. The command writes a region file if
 there is none, sends the request to join, and prints the fingerprint for `exequatur approve`.
