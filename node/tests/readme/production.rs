@@ -1,5 +1,5 @@
-//! The proxies of `node/docs/production.md`: nginx and HAProxy of the distribution, each with the
-//! configuration on the page, in front of real nodes. Also the first start under systemd.
+//! The distribution's nginx and HAProxy in front of real nodes, with the configurations of
+//! `node/docs/production.md` and `first-production-region.md`. Also the whole of the second page.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
@@ -70,13 +70,13 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
 mod long {
     use std::process::Command;
 
-    use crate::harness::{process::run_to_end, programs::exequatur_dev, repository::root};
+    use crate::harness::{process::run_to_end, repository::root};
 
-    /// Needs root, because systemd runs as the first process of a container.
+    /// Needs root, because systemd runs as the first process of each container.
     #[test]
-    fn the_first_start_on_postgresql_works_under_the_packaged_unit() {
-        let mut test = Command::new(root().join(".ci/first-start.sh"));
-        run_to_end(test.arg(env!("CARGO_BIN_EXE_exequatur")).arg(exequatur_dev()));
+    fn the_guide_leads_from_nothing_to_a_production_region() {
+        let mut test = Command::new(root().join(".ci/first-region.sh"));
+        run_to_end(test.arg(env!("CARGO_BIN_EXE_exequatur")));
     }
 }
 

@@ -65,7 +65,7 @@ fn each_claim_of_the_threat_model_names_a_test() {
 
 #[test]
 fn each_promise_for_production_names_a_test() {
-    let page = file("node/docs/production.md").text;
+    let page = file("node/docs/faults.md").text;
     for title in ["What a region survives", "What a federation survives"] {
         let section = page.split("\n## ").find(|text| text.starts_with(title));
         let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));

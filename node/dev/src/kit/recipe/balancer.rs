@@ -1,4 +1,4 @@
-//! "Behind HAProxy" of `node/docs/production.md`: the load balancer of a region's machines.
+//! The load balancer of a region's machines, from `node/docs/first-production-region.md`.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
@@ -32,11 +32,13 @@ pub fn balancer(
     let pair = directory.join("pair.pem");
     write_private(&pair, &[read("tls.pem")?, read("tls.key")?].concat())?;
     let own = [
+        // Only root can change to another user.
+        ("global\n    user haproxy\n", String::new()),
         ("bind :443", format!("bind {listen}")),
         ("/etc/haproxy/eu-central.pem", pair.display().to_string()),
-        ("/etc/haproxy/nodes-ca.pem", directory.join("ca.pem").display().to_string()),
+        ("/etc/haproxy/servers-ca.pem", directory.join("ca.pem").display().to_string()),
     ];
-    let text = replaced(block_in(&read_page("production.md")?, "haproxy")?, &own)?;
+    let text = replaced(block_in(&read_page("first-production-region.md")?, "haproxy")?, &own)?;
     let file = directory.join("haproxy.cfg");
     write_private(&file, &replaced(&text, machines)?)?;
     let mut command = Command::new("/usr/sbin/haproxy");

@@ -38,7 +38,7 @@ impl Machines {
     }
 
     /// Waits until each machine has issued a token.
-    #[expect(clippy::print_stderr, reason = "the times in `production.md` come from this line")]
+    #[expect(clippy::print_stderr, reason = "the times in `faults.md` come from this line")]
     pub(super) fn all_issue(&mut self, after: &str) {
         let since = Instant::now();
         for machine in self.world.lab.running() {

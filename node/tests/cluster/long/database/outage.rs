@@ -1,5 +1,5 @@
 //! Faults that keep machines from issuing, behind HAProxy with the configuration in
-//! `node/docs/production.md`, and with the probes in `node/packaging/helm`.
+//! `node/docs/faults.md`, and with the probes in `node/packaging/helm`.
 
 use std::{fs, net::SocketAddr};
 
