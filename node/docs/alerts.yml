@@ -191,7 +191,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot issue tokens: {{ $labels.condition }}"
-          runbook: operations.md#a-condition-is-not-met
+          runbook: operations.md#a-health-check-fails
 
       - alert: ExequaturDegraded
         expr: >-
@@ -204,7 +204,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a problem: {{ $labels.condition }}"
-          runbook: operations.md#a-condition-is-not-met
+          runbook: operations.md#a-health-check-fails
 
       # Every machine of the region reports the loss, until an operator acknowledges it.
       - alert: ExequaturAuditRecordsLost

@@ -474,7 +474,7 @@ paths:
       summary: Ask whether the node should get requests
       responses:
         "200":
-          description: All conditions are met, or no other node replaces this one
+          description: All health checks pass, or no other node replaces this one
           content: &readiness {application/json: {schema: {$ref: "#/components/schemas/Readiness"}}}
         "503": {description: It should get none, content: *readiness}
   /metrics:

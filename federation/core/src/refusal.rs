@@ -78,7 +78,7 @@ catalogue! {
         "The client assertion must have this region's issuer as its only audience.",
         "Set `aud` to the `issuer` of the metadata, as a single value (RFC 10070). In Quarkus, set `credentials.jwt.audience`. In Spring Security, call `setJwtClientAssertionCustomizer` of `NimbusJwtClientAuthenticationParametersConverter`. In Kafka, set `sasl.oauthbearer.assertion.claim.aud`. Or accept the token endpoint, which Spring and Quarkus send by default, with `assertion_audience = \"issuer-or-token-endpoint\"` in `auth` of the client. If a platform does not let its jobs choose `aud`, list its value in `client_assertion.audience` of the `[[upstream]]`.";
     CLIENT_ASSERTION_CLAIMS = "client_assertion_claims", 401 InvalidClient,
-        "The client's token does not meet the conditions on its claims.",
+        "The client's token does not meet the requirements on its claims.",
         "Compare the token's claims with `required_claims` of the client's `auth` and of its `[[upstream]]`.";
     CLIENT_ASSERTION_TIME = "client_assertion_time", 401 InvalidClient,
         "The client assertion is expired, not yet valid, or valid for too long.",
@@ -115,7 +115,7 @@ catalogue! {
         "Configure the provider to write `kid` into its tokens, and to publish each key under its own `kid`.";
     SUBJECT_TOKEN_KIND = "subject_token_kind", 400 InvalidRequest,
         "The subject token does not match `subject_token_type`.",
-        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `upstream.profile`. `exequatur config try TOKEN` names the condition that the token does not meet.";
+        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `upstream.profile`. `exequatur config try TOKEN` names the requirement that the token does not meet.";
     SUBJECT_TOKEN_TIMES_INVALID = "subject_token_times_invalid", 400 InvalidRequest,
         "The subject token has no `exp` or `iat`, or one of its times is invalid.",
         "Configure the provider to send `exp` and `iat` as numbers of seconds since 1970 (RFC 7519 section 2).";
@@ -195,8 +195,8 @@ catalogue! {
         "The token may be a person's or a service's. The region's `upstream.profile.service` and `upstream.profile.person` do not decide it.",
         "`exequatur config try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
     CLAIMS_NOT_ACCEPTED = "claims_not_accepted", 400 InvalidRequest,
-        "The token does not meet the conditions that this region sets for tokens of its provider.",
-        "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur config try TOKEN` names the condition.";
+        "The token does not meet the requirements that this region sets for tokens of its provider.",
+        "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur config try TOKEN` names the requirement.";
     TARGET_MISSING = "target_missing", 400 InvalidTarget,
         "The request names no target, and the region cannot infer one.",
         "Name one service by `resource` or `audience`, or ask for scopes that only one of the client's services has. For a border grant, name the other region's issuer by `audience`. For an identity assertion whose rule has several `resources`, also name one by `resource`.";
@@ -400,7 +400,7 @@ catalogue! {
         "Wait as `Retry-After` says; `exequatur keys doctor` shows the cause.";
     SIGNING_KEY_WAITS = "signing_key_waits", 503 TemporarilyUnavailable,
         "Other regions have not accepted this region's signing key yet, or the key was revoked.",
-        "Repeat the request after `Retry-After`. A region publishes a key before it signs with it. `/readyz` names the missing condition.";
+        "Repeat the request after `Retry-After`. A region publishes a key before it signs with it. `/readyz` names the health check that fails.";
     REGION_OUT_OF_SERVICE = "region_out_of_service", 503 TemporarilyUnavailable,
         "The federation has taken this region out of service.",
         "Ask a region that serves. Operators bring this one back with `exequatur region return`.";

@@ -87,7 +87,7 @@ pub(crate) fn for_time(fault: TimeFault, slack: Ttl, lifetime_max: Ttl) -> Refus
     RefusalCause::from(text).at(["/iat", "/nbf", "/exp"])
 }
 
-/// Returns the cause for a token that does not meet a condition of `required_claims`, if there is
+/// Returns the cause for a token that does not meet a requirement of `required_claims`, if there is
 /// one.
 pub(crate) fn for_required_claims(
     upstream: &Upstream,

@@ -35,9 +35,9 @@ pub use question::{PathQuestion, missing_header, read_swap};
 /// at the same time. A service may need the token for a while.
 const SPARE: Ttl = Ttl::from_seconds(30);
 
-/// The conditions in a gateway's configuration for the requests to a service.
+/// The requirements in a gateway's configuration for the requests to a service.
 #[derive(Clone, Debug)]
-pub struct GatewayConditions<'policy> {
+pub struct CheckedRequirements<'policy> {
     /// The issuer of this region.
     issuer: &'policy str,
     resource: &'policy Resource,
@@ -73,10 +73,10 @@ pub enum Denial {
     Misconfigured,
 }
 
-impl<'policy> GatewayConditions<'policy> {
-    /// Checks the conditions that a gateway has sent. `resource` is the identifier or the short
+impl<'policy> CheckedRequirements<'policy> {
+    /// Checks the requirements that a gateway has sent. `resource` is the identifier or the short
     /// name of a service. All `scopes` and `roles` are required. The subject is not known yet, so
-    /// the conditions can follow `other`, a version of the rules that applies to some subjects.
+    /// the requirements can follow `other`, a version of the rules that applies to some subjects.
     ///
     /// # Errors
     /// Returns [`refusal::GATEWAY_NOT_ALLOWED`] if the gateway may not verify tokens of the
@@ -118,12 +118,12 @@ impl<'policy> GatewayConditions<'policy> {
         self.scopes.join(" ")
     }
 
-    /// Checks a token against the conditions. `token` is the introspection result for the gateway.
+    /// Checks a token against the requirements. `token` is the introspection result for the gateway.
     /// Returns the replay entry of the request's proof, if there is one. The caller must ensure
     /// that the proof was not used before.
     ///
     /// # Errors
-    /// Returns the refusal of the first condition that the request does not meet.
+    /// Returns the refusal of the first requirement that the request does not meet.
     pub fn check(
         &self,
         token: &Introspection,

@@ -162,7 +162,7 @@ pub struct Workload {
     pub upstream: String,
     /// The accepted values of `sub`.
     pub subject: WorkloadSubject,
-    /// Conditions on other claims. A token must meet all of them, and those of the provider.
+    /// Requirements on other claims. A token must meet all of them, and those of the provider.
     pub required_claims: Vec<Marker>,
     /// The accepted `aud`.
     pub audience: AssertionAudience,
@@ -171,7 +171,7 @@ pub struct Workload {
 /// The values of `sub` that authenticate a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkloadSubject {
-    /// Every value. Conditions on other claims select the jobs.
+    /// Every value. Requirements on other claims select the jobs.
     Any,
     /// This value.
     Exact(String),
@@ -303,7 +303,7 @@ pub struct Rate {
 }
 
 impl Workload {
-    /// Returns whether a payload has an accepted `sub`, and meets the client's conditions.
+    /// Returns whether a payload has an accepted `sub`, and meets the client's requirements.
     #[must_use]
     pub fn accepts(&self, payload: &Map<String, Value>) -> bool {
         payload.get("sub").and_then(Value::as_str).is_some_and(|sub| self.subject.matches(sub))

@@ -44,7 +44,7 @@ pub struct Upstream {
     pub algorithms: Vec<VerifiableAlgorithm>,
     /// The locations of data in the provider's tokens.
     pub profile: Profile,
-    /// Conditions on the claims of the provider's tokens. A token must meet all of them.
+    /// Requirements on the claims of the provider's tokens. A token must meet all of them.
     pub required_claims: Vec<Marker>,
     /// What a token must say to authenticate a client.
     pub client_assertion: AssertionRules,
@@ -165,7 +165,7 @@ impl Upstream {
         proved.max_by_key(rank).map(String::as_str)
     }
 
-    /// Returns the first condition of `required_claims` that a payload does not meet.
+    /// Returns the first requirement of `required_claims` that a payload does not meet.
     #[must_use]
     pub fn first_unmet_claim(&self, payload: &Map<String, Value>) -> Option<&Marker> {
         self.required_claims.iter().find(|condition| !condition.holds(payload))
@@ -188,10 +188,10 @@ pub struct Profile {
     pub access_typ_absent: bool,
     /// The `typ` header values of an ID token. An ID token may always omit `typ`.
     pub id_typ: Vec<String>,
-    /// Conditions that distinguish an access token from an ID token. An access token meets all of
+    /// Requirements that distinguish an access token from an ID token. An access token meets all of
     /// them.
     pub access_markers: Vec<Marker>,
-    /// Conditions that distinguish an ID token from an access token. An ID token meets all of them.
+    /// Requirements that distinguish an ID token from an access token. An ID token meets all of them.
     pub id_markers: Vec<Marker>,
     /// The location of the audience in an access token. In an ID token it is always `/aud`.
     pub audience: Vec<Pointer>,
@@ -205,13 +205,13 @@ pub struct Profile {
     pub scope: Vec<Pointer>,
     /// The location of the authentication context class.
     pub acr: Vec<Pointer>,
-    /// Conditions that identify a token of a service. One of them is sufficient.
+    /// Requirements that identify a token of a service. One of them is sufficient.
     pub service: Vec<Marker>,
-    /// Conditions that show that the service is not the client after which it would be named.
+    /// Requirements that show that the service is not the client after which it would be named.
     pub other_service: Vec<Marker>,
-    /// Conditions that contradict those of `service`. A token that meets one of each is refused.
+    /// Requirements that contradict those of `service`. A token that meets one of each is refused.
     pub person: Vec<Marker>,
-    /// Conditions of which a token without a mark of a service must meet one to be a person's.
+    /// Requirements of which a token without a mark of a service must meet one to be a person's.
     pub person_proof: Vec<Marker>,
     /// The location of a claim that must equal the tenant.
     pub tenant: Option<Pointer>,
@@ -274,15 +274,15 @@ impl Profile {
     }
 }
 
-/// A condition on a payload. It distinguishes one kind of token from another, or accepted tokens from
-/// others.
+/// A requirement on a payload. It distinguishes one kind of token from another, or accepted tokens
+/// from others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Marker {
-    /// All of these conditions are met.
+    /// All of these requirements are met.
     All(Vec<Self>),
-    /// At least one of these conditions is met.
+    /// At least one of these requirements is met.
     Any(Vec<Self>),
-    /// This condition is not met.
+    /// This requirement is not met.
     Not(Box<Self>),
     /// The member exists.
     Present(Pointer),
@@ -309,7 +309,7 @@ pub enum Marker {
 }
 
 impl Marker {
-    /// Returns whether the payload meets the condition.
+    /// Returns whether the payload meets the requirement.
     #[must_use]
     pub fn holds(&self, payload: &Map<String, Value>) -> bool {
         let text = |p: &Pointer| p.select(payload).and_then(Value::as_str);
@@ -346,7 +346,7 @@ impl Marker {
         }
     }
 
-    /// Returns the member that the condition is about, or `None` for a combination of conditions.
+    /// Returns the member that the requirement is about, or `None` for a combination of requirements.
     #[must_use]
     pub const fn member(&self) -> Option<&Pointer> {
         match self {
@@ -365,7 +365,7 @@ impl Marker {
         }
     }
 
-    /// Returns whether no payload can meet both conditions, because they require different texts of
+    /// Returns whether no payload can meet both requirements, because they require different texts of
     /// the same member.
     pub(crate) fn excludes(&self, other: &Self) -> bool {
         let apart = |ours: &[String], theirs: &[String]| !ours.iter().any(|o| theirs.contains(o));
@@ -373,7 +373,7 @@ impl Marker {
         self.member() == other.member() && texts.is_some_and(|(ours, theirs)| apart(ours, theirs))
     }
 
-    /// Returns the accepted texts, if the condition lists them.
+    /// Returns the accepted texts, if the requirement lists them.
     pub(crate) fn texts(&self) -> Option<&[String]> {
         match self {
             Self::Equals(_, text) => Some(std::slice::from_ref(text)),

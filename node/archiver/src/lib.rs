@@ -31,7 +31,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_platform::{
-    clock::Clock, error_chain::with_causes, sync::lock, telemetry::health::Condition,
+    clock::Clock, error_chain::with_causes, sync::lock, telemetry::health::HealthCheck,
 };
 use exequatur_policy::config::{ArchiveTarget, AuditArchive, ProxySettings};
 use exequatur_providers::Egress;
@@ -173,9 +173,9 @@ pub struct TileReader<'a> {
 impl Archiver {
     /// Archives the logs as long as the node runs. An archive that fails or is overdue degrades the
     /// node, and keeps it in rotation. Never returns.
-    pub async fn run(self, condition: Condition) -> Infallible {
+    pub async fn run(self, health_check: HealthCheck) -> Infallible {
         let faults = std::sync::Mutex::new(BTreeMap::<String, String>::new());
-        condition.ready();
+        health_check.ready();
         let report = |name: &str, fault: Option<String>| {
             let mut faults = lock(&faults);
             if let Some(error) = fault {
@@ -191,8 +191,8 @@ impl Archiver {
                 tracing::info!(archive = name, "archives the audit log again");
             }
             match faults.values().cloned().reduce(|all, next| format!("{all}; {next}")) {
-                Some(reasons) => condition.degraded(reasons),
-                None => condition.ready(),
+                Some(reasons) => health_check.degraded(reasons),
+                None => health_check.ready(),
             }
         };
         let keep = async |archive: &AuditArchive, mut finished: Finished| loop {

@@ -12,7 +12,7 @@ use std::{
 
 use exequatur_archive::PROBE;
 use exequatur_core::time::UnixTime;
-use exequatur_platform::{error_chain::with_causes, sync::lock, telemetry::health::Condition};
+use exequatur_platform::{error_chain::with_causes, sync::lock, telemetry::health::HealthCheck};
 use exequatur_policy::{
     bucket_probe::{BucketProbe, LockMode, ObjectLock, Overwrite},
     config::{ArchiveTarget, AuditArchive, Bucket},
@@ -66,7 +66,7 @@ impl BucketProbes {
         lock(&self.0).get(&archive.name).filter(|tested| tested.settings == *settings).cloned()
     }
 
-    fn report(&self, archives: &[AuditArchive], condition: &Condition) {
+    fn report(&self, archives: &[AuditArchive], health_check: &HealthCheck) {
         let mut warnings = Vec::new();
         for archive in archives {
             let Some(Tested { settings, probe, .. }) = self.tested(archive) else { continue };
@@ -75,25 +75,25 @@ impl BucketProbes {
             }
         }
         if warnings.is_empty() {
-            condition.ready();
+            health_check.ready();
         } else {
-            condition.degraded(warnings.join("; "));
+            health_check.degraded(warnings.join("; "));
         }
     }
 }
 
 impl Archiver {
-    /// Tests the buckets as long as the node runs. A flaw degrades the condition, and stops no copy.
-    /// Never returns.
+    /// Tests the buckets as long as the node runs. A flaw degrades the health check, and stops no
+    /// copy. Never returns.
     pub async fn probe_buckets(
         self,
         probes: Arc<BucketProbes>,
-        condition: Condition,
+        health_check: HealthCheck,
     ) -> Infallible {
         let mut watches = Vec::new();
         for archive in &self.archives {
             if let Some(settings) = archive.to.bucket() {
-                watches.push(self.watch_bucket(archive, settings, &probes, &condition));
+                watches.push(self.watch_bucket(archive, settings, &probes, &health_check));
             }
         }
         let _: Vec<Infallible> = join_all(watches).await;
@@ -105,7 +105,7 @@ impl Archiver {
         archive: &AuditArchive,
         settings: &Bucket,
         probes: &BucketProbes,
-        condition: &Condition,
+        health_check: &HealthCheck,
     ) -> Infallible {
         let path = format!("{}/{PROBE}", self.region);
         let egress = Egress {
@@ -121,7 +121,7 @@ impl Archiver {
                 Turn { settings, egress, path: &path, now, monotonic: self.clock.monotonic() };
             let tested = turn.run(probes.tested(archive)).await;
             lock(&probes.0).insert(archive.name.clone(), tested);
-            probes.report(&self.archives, condition);
+            probes.report(&self.archives, health_check);
             tokio::time::sleep(Duration::from_secs(archive.every.seconds().into())).await;
         }
     }

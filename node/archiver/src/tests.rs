@@ -177,9 +177,13 @@ impl Archived {
     /// Returns the archiver of a node that has just started.
     fn archiver(&self, database: &Arc<dyn Store>) -> Archiver {
         let files = NoteFiles::open(self.directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
-        let condition = Health::new().condition("rows");
-        let store =
-            AuthenticatedStore::new(Arc::clone(database), RowKey::new(&[1; 32]), files, condition);
+        let health_check = Health::new().add_check("rows");
+        let store = AuthenticatedStore::new(
+            Arc::clone(database),
+            RowKey::new(&[1; 32]),
+            files,
+            health_check,
+        );
         let archive = AuditArchive {
             withheld: [].into(),
             name: "local".to_owned(),
@@ -652,7 +656,7 @@ mod long {
         archiver.archives[0].every = Ttl::from_seconds(1);
         archiver.keys = Box::new(|| Box::pin(std::future::pending::<Result<KeyList, String>>()));
         let health = Health::new();
-        let mut running = Box::pin(archiver.run(health.condition("archives")));
+        let mut running = Box::pin(archiver.run(health.add_check("archives")));
         let is_reported = || health.faults().iter().any(|fault| fault.reason.contains("not ended"));
         for _ in 0..1_000 {
             if is_reported() {

@@ -17,7 +17,7 @@ use exequatur_core::{
     region::RegionNumber,
 };
 use exequatur_ledger::{ClockHistory, CopyVersion, IssuanceBlock, KeyPurpose, Ledger, NoStandIn};
-use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::health::Condition};
+use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::health::HealthCheck};
 use exequatur_policy::{agreement::CopyLabel, drill::Interruption};
 use tokio::{sync::watch, time::sleep};
 
@@ -252,9 +252,9 @@ impl IssuanceGate {
     }
 
     /// Updates the health check in `/readyz` on every change.
-    pub async fn report(self, condition: Condition) {
+    pub async fn report(self, health_check: HealthCheck) {
         let Some(member @ Member { shared, region, clock, drills, policies, .. }) = &self.0 else {
-            return condition.ready();
+            return health_check.ready();
         };
         let mut applied = shared.applied();
         let mut drill = drills.changes();
@@ -270,21 +270,21 @@ impl IssuanceGate {
             has_started |= checked.is_ok();
             match checked {
                 Ok(()) => match self.check_extra_algorithms() {
-                    Ok(()) => condition.ready(),
-                    Err(error) => condition.degraded(error.to_string()),
+                    Ok(()) => health_check.ready(),
+                    Err(error) => health_check.degraded(error.to_string()),
                 },
                 // A region returns from a drill by itself, and `region return` would be refused.
                 Err(IssuanceBlock::OutOfService) if is_in_drill() => {
-                    condition.degraded(IssuanceBlock::Drill.to_string());
+                    health_check.degraded(IssuanceBlock::Drill.to_string());
                 }
                 // The region still introspects and revokes the tokens that it has issued, so it
                 // must receive requests.
                 Err(error @ (IssuanceBlock::OutOfService | IssuanceBlock::Drill)) => {
-                    condition.degraded(error.to_string());
+                    health_check.degraded(error.to_string());
                 }
-                Err(error) if has_started => condition.cannot_issue(error.to_string()),
+                Err(error) if has_started => health_check.cannot_issue(error.to_string()),
                 // A new node waits until the federation knows its keys.
-                Err(error) => condition.not_ready(error.to_string()),
+                Err(error) => health_check.not_ready(error.to_string()),
             }
             tokio::select! {
                 () = SharedLedger::follow(&mut applied) => {}

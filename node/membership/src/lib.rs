@@ -27,8 +27,8 @@ mod registry;
 mod secrets;
 
 pub use cluster::{
-    CONSENSUS_MAX, ClusterPart, FoundNode, HAND_OVER_MAX, NextEpoch, NodeCondition, PeerPort,
-    RecoverError, Survivor, ViewParts, check_peer_certificate, examine_node, follow_epoch,
+    CONSENSUS_MAX, ClusterPart, FoundNode, HAND_OVER_MAX, NextEpoch, PeerPort, RecoverError,
+    Startability, Survivor, ViewParts, check_peer_certificate, examine_node, follow_epoch,
     hand_over, retire_node, retired_directory,
 };
 pub use cluster_error::{ClusterError, ClusterFault};

@@ -68,7 +68,7 @@ pub fn loss_parts(
         federation: Box::new(NodeFederation { consensus, outbox }),
         clock: Arc::clone(&seams.clock),
         settings: Box::new(settings),
-        condition: health.condition("audit_loss"),
+        health_check: health.add_check("audit_loss"),
         recovered_at,
     }
 }

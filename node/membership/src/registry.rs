@@ -584,8 +584,8 @@ mod tests {
         let database = open(&location, &binding, OpenMode::Write).await.unwrap();
         let files = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
         let health = Health::new();
-        let condition = health.condition("rows");
-        let store = AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, condition);
+        let health_check = health.add_check("rows");
+        let store = AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, health_check);
         let [(before, old), (after, new), (_, foreign)] = [1, 2, 3].map(region_with_key);
         for (regions, row) in [(&before, &old), (&after, &new)] {
             IdentityHistory::default().keep(&store, regions).await;

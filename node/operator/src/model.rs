@@ -369,7 +369,7 @@ pub struct Probe {
     pub ready: bool,
     /// The reason why only a restart repairs the node, if there is one.
     pub restart_reason: Option<String>,
-    /// The conditions that are not met or are degraded.
+    /// The health checks that fail or are degraded.
     pub faults: Vec<Fault>,
 }
 
@@ -639,7 +639,7 @@ pub struct DrillOverview {
 pub struct NodeSummary {
     /// The revision that it has loaded.
     pub revision: Option<u64>,
-    /// The conditions that are not met, each with the time for which that has lasted, in seconds.
+    /// The health checks that fail, each with the time for which that has lasted, in seconds.
     pub failed: BTreeMap<String, u64>,
     /// The regions that it is a stand-in for, each with whether it could serve their users.
     pub stands_in_for: BTreeMap<String, bool>,
@@ -713,7 +713,7 @@ impl NodeSummary {
     /// Returns what the node can do for a failover.
     #[must_use]
     pub fn abilities(&self) -> Abilities {
-        // These conditions fail for the users of one provider, and the node stays in rotation.
+        // These health checks fail for the users of one provider, and the node stays in rotation.
         let is_partial = |name: &String| name == "issuer_keys" || name == "user_api";
         Abilities {
             follows: !self.is_disk_full && !self.failed.contains_key("consensus"),

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_platform::{
     clock::every,
     telemetry::{
-        health::Condition,
+        health::HealthCheck,
         metrics::{ViewMeters, ViewStateLabel},
     },
 };
@@ -27,7 +27,7 @@ pub struct ViewReport {
     /// True if the region's database is a server, and false if it is a file of this machine.
     pub has_database_server: bool,
     /// The health check in `/readyz`.
-    pub condition: Condition,
+    pub health_check: HealthCheck,
     /// The values in `/metrics`.
     pub meters: ViewMeters,
 }
@@ -53,23 +53,24 @@ impl ViewReport {
         self.meters.age_seconds.set(facts.age().unwrap_or(since_start).as_secs_f64());
         let (label, left) = match judge(&self.bounds, DataScope::Resident, &facts) {
             Freshness::Fresh => {
-                self.condition.ready();
+                self.health_check.ready();
                 (ViewStateLabel::Fresh, Duration::ZERO)
             }
             Freshness::Local { left, .. } => {
-                self.condition.degraded(local_text(left));
+                self.health_check.degraded(local_text(left));
                 (ViewStateLabel::Local, left)
             }
             Freshness::Stale => {
                 if self.age.is_withheld() {
-                    self.condition.cannot_introspect(
+                    self.health_check.cannot_introspect(
                         "the view of revocations waits for the health check `recovery`",
                     );
                 } else if facts.as_of == ViewCompleteness::Never {
                     // The start is not complete.
-                    self.condition.not_ready(stale_text(&facts, self.has_database_server));
+                    self.health_check.not_ready(stale_text(&facts, self.has_database_server));
                 } else {
-                    self.condition.cannot_introspect(stale_text(&facts, self.has_database_server));
+                    self.health_check
+                        .cannot_introspect(stale_text(&facts, self.has_database_server));
                 }
                 (ViewStateLabel::Stale, Duration::ZERO)
             }
@@ -151,7 +152,7 @@ mod tests {
                 on_stale: OnStale::Local { stale_ttl, local_max },
             },
             has_database_server: false,
-            condition: health.condition("revocation_view"),
+            health_check: health.add_check("revocation_view"),
             meters: metrics.view.clone(),
         };
         let shown = || {

@@ -11,7 +11,7 @@ use exequatur_platform::{
     clock::{Clock, every},
     entropy::Entropy,
     failpoint,
-    telemetry::health::Condition,
+    telemetry::health::HealthCheck,
 };
 use exequatur_store::{
     Lease, LeaseRequest, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery,
@@ -123,9 +123,9 @@ impl OutboxSender {
         Ok((outbox, opened))
     }
 
-    /// Sends the rows of the outbox, and reports in the health check `condition` how many are
+    /// Sends the rows of the outbox, and reports in the health check `health_check` how many are
     /// waiting. Records in `age` when the rows of other nodes were read. Never returns.
-    pub async fn run(mut self, condition: Condition, age: Arc<ViewAge>) {
+    pub async fn run(mut self, health_check: HealthCheck, age: Arc<ViewAge>) {
         let mut settle = every(SETTLE_EVERY);
         let mut look = every(if self.outbox.shared { LOOK_EVERY } else { LOOK_EVERY_ALONE });
         let mut again = every(AGAIN_EVERY);
@@ -141,7 +141,7 @@ impl OutboxSender {
                 _ = again.tick(), if self.mine.delay_reason().is_some() => self.mine.try_again(),
                 _ = look.tick() => {
                     self.poll(&age).await;
-                    self.report(&condition);
+                    self.report(&health_check);
                 }
             }
             // Only a node that has caught up can tell which rows of a restored database are outdated.
@@ -409,21 +409,21 @@ impl OutboxSender {
         }
     }
 
-    fn report(&self, condition: &Condition) {
+    fn report(&self, health_check: &HealthCheck) {
         let waiting = self.mine.len();
         self.pending.set(i64::try_from(waiting).unwrap_or(i64::MAX));
         let unrecorded = self.outbox.unrecorded();
         if unrecorded > 0 {
-            condition.degraded(format!(
+            health_check.degraded(format!(
                 "{unrecorded} audit records of revocations wait in memory, and {waiting} \
                  revocations are not in the ledger yet: repair the database before you stop this node"
             ));
         } else if waiting == 0 {
-            condition.ready();
+            health_check.ready();
         } else {
             let why = self.mine.delay_reason().map(|why| format!(": {why}")).unwrap_or_default();
             let wait = "revocations apply in this region and are not in the ledger yet";
-            condition.degraded(format!("{waiting} {wait}{why}"));
+            health_check.degraded(format!("{waiting} {wait}{why}"));
         }
     }
 }

@@ -11,7 +11,7 @@ use exequatur_cluster::consensus::control::{
 use exequatur_core::time::UnixTime;
 use exequatur_operator::{
     model::{Overview, Probe},
-    status::{Condition, Outlook, Verdict, text::warnings},
+    status::{Degradation, Outlook, Verdict, text::warnings},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::machine::MachineNames;
@@ -27,7 +27,7 @@ use super::{
 #[command(after_help = "\
 The node asks every other node, and the leader checks the voters. The command reads no file.
 
-Exit code 4 if a region in service or a machine is silent, if a node fails a condition, if there is no
+Exit code 4 if a region in service or a machine is silent, if a node fails a health check, if there is no
 leader, if the node's data is too old, if a voter is behind, drained or has a full disk, while the
 voters change, if the ledger keeps its quorum through fewer losses than it could at its size, or if a
 stand-in should serve and does not. A stand-in that is not ready causes code 4 only in its own region,
@@ -85,7 +85,7 @@ impl Status {
         if degraded.is_empty() {
             return Ok(());
         }
-        let reasons: Vec<&str> = degraded.iter().map(|condition| condition.as_str()).collect();
+        let reasons: Vec<&str> = degraded.iter().map(|degradation| degradation.as_str()).collect();
         let text = format_args!("the federation is degraded: {}", reasons.join("; "));
         Err(CliError::new(Exit::Degraded, text))
     }
@@ -108,7 +108,7 @@ impl Status {
 fn status_json(
     status: &ClusterStatus,
     overview: &Overview,
-    degraded: &[Condition],
+    degraded: &[Degradation],
     now: UnixTime,
 ) -> Value {
     let names = overview.names();

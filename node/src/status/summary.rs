@@ -24,7 +24,7 @@ use crate::{
     output::{count_with_noun, format_duration},
 };
 
-/// Describes the result of the node's test of a bucket. The condition `audit_buckets` has the
+/// Describes the result of the node's test of a bucket. The health check `audit_buckets` has the
 /// reasons.
 fn describe_archive(archive: &ArchiveOverview) -> String {
     let Some(probe) = &archive.probe else {
@@ -143,7 +143,7 @@ pub(super) fn write(
     )
 }
 
-/// Writes the conditions of a node that are not met or are degraded.
+/// Writes the health checks of a node that are not met or are degraded.
 pub(super) fn write_faults(out: &mut dyn Write, faults: &[Fault]) -> io::Result<()> {
     for Fault { name, is_met, reason, seconds } in faults {
         let word = if *is_met { "warn" } else { "FAIL" };

@@ -12,7 +12,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::model::Overview;
 use exequatur_operator::status::{
-    Condition, Outlook,
+    Degradation, Outlook,
     text::{format_seconds, printable, quorum, role, warnings},
 };
 use exequatur_policy::{freshness::minutes_left, machine::MachineNames};
@@ -109,7 +109,7 @@ pub(super) fn write_verdict(
     out: &mut dyn Write,
     status: &ClusterStatus,
     overview: &Overview,
-    degraded: &[Condition],
+    degraded: &[Degradation],
     now: UnixTime,
 ) -> io::Result<()> {
     let names = &overview.names();
@@ -127,8 +127,8 @@ pub(super) fn write_verdict(
     for (home, outlook) in Outlook::of_all(overview) {
         writeln!(out, "{}", outlook.describe(home, overview))?;
     }
-    for condition in degraded {
-        writeln!(out, "degraded: {}", condition.as_str())?;
+    for degradation in degraded {
+        writeln!(out, "degraded: {}", degradation.as_str())?;
     }
     // A recovery cannot be undone, and is wrong while most voters answer, or in a drill.
     if overview.lacks_voters(status) {

@@ -116,7 +116,7 @@ fn refusal_matches_the_node_and_adds_the_cause() {
             "typ",
             json!("ID"),
             "subject_token_kind",
-            "the payload must meet this condition: `/typ` is `Bearer`",
+            "the payload must meet this requirement: `/typ` is `Bearer`",
         ),
         (
             "aud",

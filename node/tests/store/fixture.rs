@@ -118,10 +118,10 @@ impl Opened {
         let plain = open(&database.location, &binding(log), OpenMode::Write).await.ok()?;
         let files = NoteFiles::open(directory, &Seams::system().blocking).unwrap();
         let health = Health::new();
-        let condition = health.condition("database_rows");
+        let health_check = health.add_check("database_rows");
         let key = RowKey::new(&[1; 32]);
         let authenticated =
-            Arc::new(AuthenticatedStore::new(Arc::clone(&plain), key, files, condition));
+            Arc::new(AuthenticatedStore::new(Arc::clone(&plain), key, files, health_check));
         let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(&authenticated);
         Some(Self { plain, authenticated, store, health })
     }

@@ -393,7 +393,7 @@ async fn begin(
             keep: PERSONAL,
             refreshing_clients: Vec::new(),
         }),
-        condition: Health::new().condition("audit_loss"),
+        health_check: Health::new().add_check("audit_loss"),
         recovered_at: None,
     };
     let is_new = log.head().size == 0;

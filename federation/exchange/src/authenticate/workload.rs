@@ -126,7 +126,7 @@ fn admit<'policy>(
         refusal::CLIENT_ASSERTION_CLAIMS.because(cause)
     })?;
     // The token is this client's, so the client may learn what else is wrong. Any customer of a
-    // platform can get a signed token, so the conditions above stay in the log.
+    // platform can get a signed token, so the requirements above stay in the log.
     let about = |refusal: Refusal| refusal.disclosed().with_party(client.id.as_str());
     if client_id.is_some_and(|id| id != client.id.as_str()) {
         return Err(about(authentication_failure("`client_id` names another client")));
@@ -148,7 +148,7 @@ fn admit<'policy>(
     Ok(AuthenticatedClient { client, replay: None, bound_to: None, instance: None })
 }
 
-/// Returns the condition that a platform's token does not meet, of the provider or of a client.
+/// Returns the requirement that a platform's token does not meet, of the provider or of a client.
 fn unmet_condition(
     policy: &RegionPolicy,
     upstream: &Upstream,
@@ -164,7 +164,7 @@ fn unmet_condition(
         })
     };
     let unmet = cause::for_required_claims(upstream, payload).or_else(of_client);
-    unmet.unwrap_or_else(|| "a condition in `required_claims` is not met".into())
+    unmet.unwrap_or_else(|| "a requirement in `required_claims` is not met".into())
 }
 
 /// Checks the audience and the age of a token.

@@ -1,6 +1,6 @@
 //! Checks whether this region is the home region of a token's subject. It reads only the claim that
 //! names the home region and the claims that distinguish services from people, and records nothing.
-//! Then it checks the conditions on other claims.
+//! Then it checks the requirements on other claims.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub(crate) fn is_token_of_service(
 }
 
 /// Refuses users of other regions, and names the issuer of their home region. Refuses tokens that do
-/// not meet the conditions of their provider.
+/// not meet the requirements of their provider.
 pub(super) fn at_home(
     policy: &RegionPolicy,
     upstream: &Upstream,

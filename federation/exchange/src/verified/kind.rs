@@ -1,4 +1,4 @@
-//! Checks that a token has the type that a request declares, by its `typ` and by the conditions of
+//! Checks that a token has the type that a request declares, by its `typ` and by the requirements of
 //! the provider's profile (RFC 8725 sections 3.11 and 3.12).
 
 use exequatur_core::{oauth::TokenType, refusal::RefusalCause};
@@ -20,8 +20,8 @@ pub(super) enum WrongKind<'policy> {
     /// The provider's introspection endpoint is for access tokens.
     #[error("the provider introspects access tokens only")]
     Introspected,
-    /// The payload does not meet this condition of the profile.
-    #[error("the payload must meet this condition: {0}")]
+    /// The payload does not meet this requirement of the profile.
+    #[error("the payload must meet this requirement: {0}")]
     Marker(&'policy Marker),
     /// The profile does not list the header's `typ`.
     #[error("the profile accepts {} as `typ` of the header", describe_types(.0))]

@@ -17,7 +17,7 @@ fn first_text(value: &Value) -> Option<&str> {
     value.as_str().or_else(|| value.as_array()?.first()?.as_str())
 }
 
-/// Returns the conditions on the owner of jobs, which some presets require.
+/// Returns the requirements on the owner of jobs, which some presets require.
 fn owner(claims: &Value) -> String {
     let names =
         ["repository_owner_id", "project_id", "organization_id", "terraform_organization_id"];

@@ -1,11 +1,11 @@
-//! Tests the conditions that gateways set for requests, and what a refusal means for a gateway.
+//! Tests the requirements that gateways set for requests, and what a refusal means for a gateway.
 
 use exequatur_core::{
     oauth::ErrorCode,
     refusal::{self, Hint, Refusal, RefusalId},
 };
 use exequatur_exchange::{
-    gateway::{Denial, GatewayConditions, Presentation, claims_regional_issuer, reusable_until},
+    gateway::{CheckedRequirements, Denial, Presentation, claims_regional_issuer, reusable_until},
     introspection::introspect,
     revocation::RevocationView,
     token::RegionalToken,
@@ -18,16 +18,16 @@ use super::{
     world::{BANK, ISSUER, NOW, ORDERS, US_ISSUER, World, ada, signed, signed_by, with},
 };
 
-/// Returns the conditions of a gateway that represents the orders service.
+/// Returns the requirements of a gateway that represents the orders service.
 fn conditions<'w>(
     world: &'w World,
     resource: &str,
     scopes: &[&str],
     roles: &[&str],
-) -> Result<GatewayConditions<'w>, Refusal> {
+) -> Result<CheckedRequirements<'w>, Refusal> {
     let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let gateway = world.client("orders-api");
-    GatewayConditions::new(&world.policy, &gateway, resource, owned(scopes), owned(roles))
+    CheckedRequirements::new(&world.policy, &gateway, resource, owned(scopes), owned(roles))
 }
 
 fn check(
@@ -89,7 +89,8 @@ fn a_token_of_another_region_does_not_pass() {
     let mut there = world.policy.clone();
     for (issuer, passes) in [(ISSUER, true), (US_ISSUER, false)] {
         there.issuer = issuer.to_owned();
-        let conditions = GatewayConditions::new(&there, &gateway, ORDERS, vec![], vec![]).unwrap();
+        let conditions =
+            CheckedRequirements::new(&there, &gateway, ORDERS, vec![], vec![]).unwrap();
         let found = conditions.check(&token, &Presentation::Bearer);
         assert_eq!(found.is_ok(), passes, "{issuer}: {found:?}");
     }

@@ -20,7 +20,7 @@ use crate::residency::LegalBasisCode;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ArchiveTable {
-    /// Name of the archive in logs and conditions.
+    /// Name of the archive in logs and health checks.
     #[schemars(transform = Mark::Id)]
     pub(super) name: Required<Name>,
     /// `file:/path/to/folder`, or `s3://bucket` with an optional prefix. Several regions may name the

@@ -14,7 +14,7 @@ use crate::{
     claims::Pointer,
     naming::meant,
     residency::{
-        ClaimAction, ClaimClass, ClaimRule, Coarsening, RuleCondition, Selector, Separator,
+        ClaimAction, ClaimClass, ClaimRule, Coarsening, RuleRequirement, Selector, Separator,
         ValueBounds, ValueKind, is_linking_claim, is_protocol_claim,
     },
 };
@@ -41,7 +41,7 @@ pub(super) struct ClaimTable {
     /// Name of the released claim. By default its original name.
     #[schemars(transform = Mark::Label)]
     pub(super) to: Key<String>,
-    /// Condition under which the rule applies.
+    /// Requirement under which the rule applies.
     pub(super) when: Key<WhenTable>,
     /// Whether a token is refused if the rule applies but releases nothing.
     #[schemars(extend("default" = false))]
@@ -103,7 +103,7 @@ pub(super) fn compile(
     let from = from(table, action.as_ref(), report);
     let selector = selector(table, report);
     let upstream = upstream(table, upstreams, report);
-    let when = table.when.get().and_then(condition);
+    let when = table.when.get().and_then(requirement);
     let bounds = ValueBounds {
         kind: table.r#type.cloned(),
         bytes_max: size(table.bytes_max.cloned()),
@@ -228,8 +228,8 @@ fn upstream(
     }
 }
 
-fn condition(table: &WhenTable) -> Option<RuleCondition> {
-    Some(RuleCondition { at: table.at.cloned()?, equals: table.equals.get()?.into() })
+fn requirement(table: &WhenTable) -> Option<RuleRequirement> {
+    Some(RuleRequirement { at: table.at.cloned()?, equals: table.equals.get()?.into() })
 }
 
 /// Returns the regional name of the claim: `to`, or else the claim's own name.

@@ -1460,7 +1460,7 @@ fn a_client_is_not_open_to_every_job() {
         (condition("at = \"/sub\", starts_with = \"repo:\""), "`upstream` needs `subject`"),
         (condition("at = \"/iss\", equals = \"https://ci.example\""), "`upstream` needs `subject`"),
         (condition("at = \"/protected\", equals = true"), "`upstream` needs `subject`"),
-        (condition("at = \"/branch\", equals = \"main\""), "no condition names an id"),
+        (condition("at = \"/branch\", equals = \"main\""), "no requirement names an id"),
     ] {
         let found = findings_about_jobs(own, &[&auth]);
         assert!(found.contains(finding), "{auth}: {found}");

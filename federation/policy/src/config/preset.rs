@@ -79,7 +79,7 @@ pub(super) struct Preset {
     pub(super) algorithms: Vec<VerifiableAlgorithm>,
     pub(super) profile: Profile,
     pub(super) lifetime_max: Ttl,
-    /// Conditions that apply unless the file has conditions on the same members.
+    /// Requirements that apply unless the file has requirements on the same members.
     pub(super) required_claims: Vec<Marker>,
     pub(super) scopes: ScopeRule,
     pub(super) remedies: Remedies,

@@ -23,9 +23,9 @@ pub(super) struct ProfileTable {
     pub(super) access_typ_absent: Key<bool>,
     /// `typ` headers of ID tokens; absent is always accepted.
     pub(super) id_typ: Key<List<String>>,
-    /// Conditions that identify an access token. All must hold.
+    /// Requirements that identify an access token. All must hold.
     pub(super) access_markers: Key<List<MarkerTable>>,
-    /// Conditions that identify an ID token. All must hold.
+    /// Requirements that identify an ID token. All must hold.
     pub(super) id_markers: Key<List<MarkerTable>>,
     /// Location of the audience in an access token.
     pub(super) audience: Key<List<Pointer>>,
@@ -39,9 +39,9 @@ pub(super) struct ProfileTable {
     pub(super) scope: Key<List<Pointer>>,
     /// Location of the authentication context class.
     pub(super) acr: Key<List<Pointer>>,
-    /// Conditions that identify a service's token. One is enough.
+    /// Requirements that identify a service's token. One is enough.
     pub(super) service: Key<List<MarkerTable>>,
-    /// Conditions that identify a person's token, such as `auth_time` or `sid`. One is enough, and
+    /// Requirements that identify a person's token, such as `auth_time` or `sid`. One is enough, and
     /// one is needed: a token that meets one of both `person` and `service`, or of neither, is refused.
     pub(super) person: Key<List<MarkerTable>>,
     /// The claim that must equal the tenant.
@@ -113,7 +113,7 @@ pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>
     }
 }
 
-/// Reads conditions on a payload.
+/// Reads requirements on a payload.
 pub(super) fn markers(key: &Key<List<MarkerTable>>, report: &mut Report<'_>) -> Vec<Marker> {
     key.items().iter().filter_map(|table| marker(table, report)).collect()
 }
@@ -125,7 +125,7 @@ fn marker(table: &At<MarkerTable>, report: &mut Report<'_>) -> Option<Marker> {
     let facts: [&KeyState; 6] = [is_present, equals, one_of, starts_with, ends_with, same_as];
     if present(&facts).len() != 1 {
         let hint = format!("write `at` and one of {}", names(&facts));
-        report.error(&table.location, "a marker needs exactly one condition", Some(hint));
+        report.error(&table.location, "a marker needs exactly one requirement", Some(hint));
         return None;
     }
     Some(if is_present.is_true() {

@@ -55,7 +55,7 @@ pub(super) fn assertion_rules(
     Some(AssertionRules { audience: table.audience.strings(), age_max: age_max.value })
 }
 
-/// Returns the conditions on the claims of an `[[upstream]]`: those of the file, and those of the
+/// Returns the requirements on the claims of an `[[upstream]]`: those of the file, and those of the
 /// preset, unless the file names the accepted values of their member.
 pub(super) fn required_claims(
     table: &At<UpstreamTable>,
@@ -67,7 +67,7 @@ pub(super) fn required_claims(
     if issuers.any(|issuer| Product::needs_owner(table.preset.cloned(), &issuer)) {
         check_owner(table, &conditions, &table.required_claims.location, report);
     }
-    // A condition that merely happens to allow what the preset excludes does not replace it.
+    // A requirement that merely happens to allow what the preset excludes does not replace it.
     let replaces = |own: &Marker, of_preset: &Marker| match (own, of_preset) {
         _ if own.member() != of_preset.member() => false,
         (Marker::StartsWith(_, start), Marker::StartsOtherwise(_, excluded)) => {
@@ -81,7 +81,7 @@ pub(super) fn required_claims(
     conditions
 }
 
-/// Requires a condition on the owner of the jobs. Without it, everyone who can run a job on the
+/// Demands a requirement on the owner of the jobs. Without it, everyone who can run a job on the
 /// platform gets an acceptable token, because a job chooses the audience of its token. Returns
 /// whether the platform is known to serve several owners.
 pub(super) fn check_owner(
@@ -207,7 +207,7 @@ fn subject_prefix(prefix: At<String>, report: &mut Report<'_>) -> Option<Workloa
     } else if !text.ends_with(SEPARATORS) {
         let hint = format!(
             "end it with the `:` or `/` that follows in `sub`. To accept a part of a name, write \
-             {:?}, and a condition with `starts_with` in `required_claims`",
+             {:?}, and a requirement with `starts_with` in `required_claims`",
             whole_parts(text)
         );
         (format!("`{text}` is also the start of `{text}-of-others`"), hint)
@@ -218,7 +218,7 @@ fn subject_prefix(prefix: At<String>, report: &mut Report<'_>) -> Option<Workloa
     None
 }
 
-/// Returns the claim of a condition that can select the jobs of one owner.
+/// Returns the claim of a requirement that can select the jobs of one owner.
 pub(super) fn identifying_claim(condition: &Marker) -> Option<&str> {
     let is_flag = |value: &String| value == "true" || value == "false";
     condition.texts().filter(|values| !values.iter().any(is_flag))?;

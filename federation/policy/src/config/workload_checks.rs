@@ -89,10 +89,10 @@ fn check_selection(
         claims.any(|at| ["id", "Id", "/sub", "/namespace"].iter().any(|end| at.ends_with(end)));
     if workload.subject == WorkloadSubject::Any && !is_shared && !names_id {
         let message = format!(
-            "no condition names an id, so jobs of other users of `{}` may meet them all",
+            "no requirement names an id, so jobs of other users of `{}` may meet them all",
             upstream.issuer
         );
-        let hint = "add a condition with `equals` on the id of the owner or the project";
+        let hint = "add a requirement with `equals` on the id of the owner or the project";
         report.warning(location, message, Some(hint.to_owned()));
     }
 }

@@ -9,7 +9,7 @@ use super::coarsen::coarsen_value;
 use crate::{
     claims::{ClaimsShapeError, GlobalClaims, Pointer, elements, to_text},
     residency::{
-        ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, RuleCondition, Selector,
+        ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, RuleRequirement, Selector,
         Separator, ValueBounds, ValueKind,
     },
 };
@@ -24,11 +24,11 @@ pub(super) struct ReleasedValue {
 /// One of several values that a rule reads, or the reason why it cannot be read.
 type Element<'v> = Result<Cow<'v, Value>, DropCause>;
 
-/// Checks the rule's condition. A value of another type neither meets it nor fails to meet it.
+/// Checks the rule's requirement. A value of another type neither meets it nor fails to meet it.
 pub(super) fn check_condition(rule: &ClaimRule, claims: &GlobalClaims) -> Result<(), DropCause> {
-    let Some(RuleCondition { at, equals }) = &rule.when else { return Ok(()) };
+    let Some(RuleRequirement { at, equals }) = &rule.when else { return Ok(()) };
     match read(at, claims)? {
-        // The provider holds the value elsewhere, so the condition may well be met.
+        // The provider holds the value elsewhere, so the requirement may well be met.
         None if at.is_distributed(claims.members()) => Err(DropCause::Unreadable),
         Some(found) if discriminant(found) != discriminant(equals) => Err(DropCause::WrongType),
         Some(found) if found == equals => Ok(()),
@@ -70,7 +70,7 @@ pub(super) fn apply(
             SelectedValues::Many(values) => transform_all(rule, values, input, &mut defect),
         },
     });
-    // A claim that could not be read must not be reported as absent, because conditions treat the
+    // A claim that could not be read must not be reported as absent, because requirements treat the
     // two differently.
     released.map(|value| ReleasedValue { value, defect }).map_err(|cause| defect.unwrap_or(cause))
 }

@@ -15,7 +15,7 @@ pub use names::{PRIVATE_PREFIX, is_linking_claim, is_protocol_claim};
 pub use project::{Explanation, Projection, ProjectionFault, ProjectionInput, explain, project};
 pub use purpose::{PURPOSE_TYPE, TransferPurpose, UnknownDetails, requested_purpose};
 pub use rule::{
-    ClaimAction, ClaimClass, ClaimRule, Coarsening, Join, RuleCondition, Selector, Separator,
+    ClaimAction, ClaimClass, ClaimRule, Coarsening, Join, RuleRequirement, Selector, Separator,
     ValueBounds, ValueKind,
 };
 pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::residency::{
-    ClaimClass, Coarsening, Join, RuleCondition, Selector, Separator, ValueBounds, ValueKind,
+    ClaimClass, Coarsening, Join, RuleRequirement, Selector, Separator, ValueBounds, ValueKind,
     is_linking_claim,
 };
 
@@ -186,7 +186,7 @@ fn first_source_with_a_value_wins() {
 fn unmet_condition_disables_even_a_required_rule() {
     let at = Pointer::new("/kind").unwrap();
     let conditional = ClaimRule {
-        when: Some(RuleCondition { at, equals: json!("staff") }),
+        when: Some(RuleRequirement { at, equals: json!("staff") }),
         required: true,
         ..rule("/badge", ClaimAction::Keep, "badge")
     };

@@ -23,8 +23,8 @@ pub struct ClaimRule {
     pub from: Vec<Pointer>,
     /// The class of the claim.
     pub class: ClaimClass,
-    /// The condition under which the rule applies.
-    pub when: Option<RuleCondition>,
+    /// The requirement under which the rule applies.
+    pub when: Option<RuleRequirement>,
     /// The way to select the values that the action transforms.
     pub selector: Selector,
     /// The limits for acceptable values.
@@ -55,9 +55,9 @@ pub enum ClaimClass {
     Technical,
 }
 
-/// A condition for a rule.
+/// A requirement for a rule.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RuleCondition {
+pub struct RuleRequirement {
     /// The location of the value.
     pub at: Pointer,
     /// The expected value: a text, a number or a flag.

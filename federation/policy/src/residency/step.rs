@@ -58,7 +58,7 @@ pub enum DropCause {
     Absent,
     #[error("the rule drops it")]
     ByRule,
-    #[error("the rule's condition is not met")]
+    #[error("the rule's requirement is not met")]
     ConditionUnmet,
     #[error("no rule names it")]
     NoRule,

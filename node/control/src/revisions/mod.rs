@@ -47,7 +47,7 @@ use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,
     sync::lock,
-    telemetry::health::{Condition, Health},
+    telemetry::health::{Health, HealthCheck},
 };
 use exequatur_policy::{
     agreement::CopyLabel,
@@ -165,7 +165,7 @@ pub struct Revisions {
     /// What the copy in the state directory has: the header of its revision, and `matched`.
     saved: Option<(Fingerprint, Option<Fingerprint>)>,
     watch: FileWatch,
-    condition: Condition,
+    health_check: HealthCheck,
     requests: Queue<Job>,
     /// True while the task serves a rollback, which gives way to no other.
     is_rolling_back: bool,
@@ -237,7 +237,7 @@ impl Revisions {
             matched,
             saved: None,
             watch: FileWatch::default(),
-            condition: health.condition("configuration"),
+            health_check: health.add_check("configuration"),
             requests: Queue::new(),
             is_rolling_back: false,
             asked: AskedChecks::default(),
@@ -672,7 +672,7 @@ impl Revisions {
         Ok(())
     }
 
-    /// Updates the condition and the overview.
+    /// Updates the health check and the overview.
     fn report(&self, unsaved: Option<String>) {
         let broken = self.state.files.clone().and_then(Result::err);
         let broken =
@@ -680,9 +680,9 @@ impl Revisions {
         let warnings: Vec<String> =
             [broken, self.watch.refusal(), unsaved].into_iter().flatten().collect();
         match &self.state.fault {
-            Some(fault) => self.condition.cannot_introspect(fault.clone()),
-            None if warnings.is_empty() => self.condition.ready(),
-            None => self.condition.degraded(warnings.join("; ")),
+            Some(fault) => self.health_check.cannot_introspect(fault.clone()),
+            None if warnings.is_empty() => self.health_check.ready(),
+            None => self.health_check.degraded(warnings.join("; ")),
         }
         let Some(loaded) = &self.loaded else { return };
         let all = std::iter::once((&self.machines.own, &self.state)).chain(self.machines.running());

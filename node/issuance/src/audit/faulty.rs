@@ -54,7 +54,7 @@ pub fn halting_parts() -> LossParts {
             keep: Ttl::from_seconds(3_600),
             refreshing_clients: Vec::new(),
         }),
-        condition: Health::new().condition("audit_loss"),
+        health_check: Health::new().add_check("audit_loss"),
         recovered_at: None,
     }
 }

@@ -25,7 +25,7 @@ use exequatur_platform::{
     error_chain::with_causes,
     failpoint,
     private_file::{self, PrivateFileError, Replacement},
-    telemetry::{health::Condition, metrics::CheckMeters},
+    telemetry::{health::HealthCheck, metrics::CheckMeters},
 };
 use exequatur_store::{
     Anchors, CheckpointKeys, DatabaseLogs, Head, LogId, LogReport, Note, RecordId, Step, Store,
@@ -80,7 +80,7 @@ pub struct RecheckParts {
     /// Reads and writes a file there.
     pub blocking: Arc<dyn BlockingExecutor>,
     /// Shows the findings.
-    pub condition: Condition,
+    pub health_check: HealthCheck,
     /// Shows the progress.
     pub meters: CheckMeters,
 }
@@ -125,7 +125,7 @@ impl Recheck {
     /// Creates the task. Its health check is met until a change is known.
     #[must_use]
     pub fn new(parts: RecheckParts) -> Self {
-        parts.condition.show(None);
+        parts.health_check.show(None);
         Self { parts, state: Mutex::default() }
     }
 
@@ -361,14 +361,14 @@ impl Recheck {
     }
 
     fn show(&self, state: &State) {
-        let RecheckParts { clock, condition, meters, .. } = &self.parts;
+        let RecheckParts { clock, health_check, meters, .. } = &self.parts;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let position = state.survey.as_ref().and_then(Survey::position);
         meters.age_seconds.set(number(clock.now().since(state.checked_since)));
         meters.records.set(number(state.records));
         meters.position.set(position.map_or(0, |position| number(position.seq)));
         meters.changed_logs.set(number(state.findings.len() as u64));
-        condition.show(state.findings.first_key_value().map(|(log, how)| {
+        health_check.show(state.findings.first_key_value().map(|(log, how)| {
             let more = match state.findings.len() - 1 {
                 0 => String::new(),
                 others => format!(" (and {others} more)"),
@@ -543,7 +543,7 @@ mod tests {
                 clock: Arc::new(SystemClock::start()),
                 directory: self.directory.path().to_owned(),
                 blocking: Arc::new(blocking::BlockingPool),
-                condition: health.condition("audit_check"),
+                health_check: health.add_check("audit_check"),
                 meters: Metrics::new().audit_check,
             });
             task.load().await.unwrap();

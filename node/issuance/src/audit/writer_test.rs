@@ -420,7 +420,7 @@ async fn only_a_loss_from_before_a_recovery_neither_halts_nor_cuts_off_clients()
                 keep: Ttl::from_seconds(3_600),
                 refreshing_clients: vec![7],
             }),
-            condition: Health::new().condition("audit_loss"),
+            health_check: Health::new().add_check("audit_loss"),
             recovered_at: Some(UnixTime::from_seconds(100)),
         };
         writer.begin(parts, Continuity::Whole, false).await.unwrap();

@@ -3,12 +3,12 @@
 //! state.
 
 mod anchor;
-mod condition;
 mod local_peer_state;
 mod next_epoch;
 mod peer_port;
 mod recover;
 mod start;
+mod startability;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use exequatur_cluster::consensus::{
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{
     clock::{every, within},
-    telemetry::{health::Condition, metrics::Metrics},
+    telemetry::{health::HealthCheck, metrics::Metrics},
 };
 use exequatur_revocation::{Divergence, Prober, ViewAge};
 use tokio::{
@@ -43,11 +43,11 @@ use crate::{
 
 pub(crate) use self::start::{credential_files_with, peer_directory};
 pub use self::{
-    condition::{FoundNode, NodeCondition, examine_node, retire_node, retired_directory},
     next_epoch::follow_epoch,
     peer_port::PeerPort,
     recover::{NextEpoch, RecoverError, Survivor},
     start::check_peer_certificate,
+    startability::{FoundNode, Startability, examine_node, retire_node, retired_directory},
 };
 
 /// The interval at which the state of Raft is checked.
@@ -266,7 +266,7 @@ impl ClusterPart {
     }
 
     /// Reports the state of Raft in `/readyz`. Never returns.
-    pub async fn report(consensus: Arc<Consensus>, condition: Condition) {
+    pub async fn report(consensus: Arc<Consensus>, health_check: HealthCheck) {
         let mut look = every(LOOK_INTERVAL);
         let mut draining = consensus.draining();
         let mut logged = None;
@@ -292,21 +292,21 @@ impl ClusterPart {
             if consensus.awaits_vote() {
                 let disk = consensus.disk_shortage();
                 let reasons = [Some(AWAITS_VOTE.to_owned()), disk, state].into_iter().flatten();
-                condition.not_ready(reasons.collect::<Vec<_>>().join("; "));
+                health_check.not_ready(reasons.collect::<Vec<_>>().join("; "));
                 continue;
             }
             if logged.replace(state.clone()).as_ref() != Some(&state) {
                 match &state {
-                    Some(state) => condition.degraded(state.clone()),
-                    None => condition.ready(),
+                    Some(state) => health_check.degraded(state.clone()),
+                    None => health_check.ready(),
                 }
             }
             // Their text changes often, so it is not logged each time.
             let problems = consensus.problems();
             let reasons: Vec<String> = state.into_iter().chain(problems).collect();
-            condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
+            health_check.show((!reasons.is_empty()).then(|| reasons.join("; ")));
         }
-        condition.not_ready("this node is drained: restart it to take part again");
+        health_check.not_ready("this node is drained: restart it to take part again");
         std::future::pending::<()>().await;
     }
 }

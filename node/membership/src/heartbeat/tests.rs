@@ -82,9 +82,13 @@ impl Region {
         let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&faulty);
         let directory = tempfile::tempdir().unwrap();
         let files = NoteFiles::open(directory.path(), &Seams::system().blocking).unwrap();
-        let condition = Health::new().condition("database_rows");
-        let store =
-            AuthenticatedStore::new(Arc::clone(&database), RowKey::new(&[1; 32]), files, condition);
+        let health_check = Health::new().add_check("database_rows");
+        let store = AuthenticatedStore::new(
+            Arc::clone(&database),
+            RowKey::new(&[1; 32]),
+            files,
+            health_check,
+        );
         store.authenticate_ends(true);
         let clock = Arc::new(HandClock::default());
         let logs = LedgerLogs {

@@ -1,6 +1,6 @@
 //! Judges and describes the state of a federation, for `exequatur status` and the status page.
 
-mod condition;
+mod degradation;
 mod drawing;
 mod next;
 mod outlook;
@@ -12,7 +12,7 @@ pub mod text;
 mod verdict;
 
 pub use self::{
-    condition::Condition,
+    degradation::Degradation,
     outlook::{Outlook, due_evacuation},
     page::Observation,
     step::{Action, NextStep, Place},

@@ -14,7 +14,7 @@ use exequatur_policy::{
 };
 
 use super::{
-    Action, Condition, NextStep, Outlook, Place,
+    Action, Degradation, NextStep, Outlook, Place,
     outlook::{automatic_evacuation_in, due_evacuation, heard_by},
 };
 use crate::model::{
@@ -31,7 +31,7 @@ const LED_VIEW_MS_MAX: u64 = 10_000;
 pub(super) fn next_step(
     status: &ClusterStatus,
     overview: &Overview,
-    degraded: &[Condition],
+    degraded: &[Degradation],
 ) -> Option<NextStep> {
     let advisor =
         Advisor { status, overview, own: status.node.to_string(), names: overview.names() };
@@ -584,23 +584,23 @@ fn start(region: &RegionOverview) -> NextStep {
     NextStep::new(Action::StartNodes, Place::Region { region: region.region.clone() })
 }
 
-/// Says what ends a condition for which no rule has a step.
-const fn until_over(condition: Condition) -> &'static str {
+/// Says what ends a degradation for which no rule has a step.
+const fn until_over(condition: Degradation) -> &'static str {
     match condition {
-        Condition::ReducedSurvival | Condition::VotersChange | Condition::VoterProblem => {
+        Degradation::ReducedSurvival | Degradation::VotersChange | Degradation::VoterProblem => {
             "when the leader has chosen voters that run"
         }
-        Condition::Stale | Condition::SilentRegion => {
+        Degradation::Stale | Degradation::SilentRegion => {
             "when this node has caught up: if that does not happen, compare the clocks of all machines"
         }
-        Condition::NoLeader | Condition::Unchecked | Condition::StaleView => {
+        Degradation::NoLeader | Degradation::Unchecked | Degradation::StaleView => {
             "when this node has heard from the leader"
         }
-        Condition::StandIn
-        | Condition::StandInFails
-        | Condition::RegionLost
-        | Condition::NodeFails
-        | Condition::MachineSilent => {
+        Degradation::StandIn
+        | Degradation::StandInFails
+        | Degradation::RegionLost
+        | Degradation::NodeFails
+        | Degradation::MachineSilent => {
             "in a few seconds, when all nodes have noticed the last change"
         }
     }

@@ -11,7 +11,7 @@ use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde_json::{Value, json};
 
 use super::{
-    Condition, Outlook, Verdict,
+    Degradation, Outlook, Verdict,
     drawing::Drawing,
     text::{
         describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
@@ -102,7 +102,7 @@ impl Observation {
     }
 
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
-    fn problems(&self, conditions: &[Condition], names: &MachineNames) -> Vec<String> {
+    fn problems(&self, conditions: &[Degradation], names: &MachineNames) -> Vec<String> {
         let Self { at, status, overview } = self;
         let with_tone =
             |tone| overview.regions.iter().filter(move |region| self.state(region).0 == tone);
@@ -138,7 +138,7 @@ impl Observation {
             .chain(regions)
             .chain(unserved.map(|(home, outlook)| outlook.describe(home, overview)))
             .chain(silent.map(|(node, _)| format!("{} does not answer", names.label(node))))
-            .chain(conditions.iter().map(|condition| condition.as_str().to_owned()))
+            .chain(conditions.iter().map(|degradation| degradation.as_str().to_owned()))
             .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
             .chain(warnings(overview, *at))

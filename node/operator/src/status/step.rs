@@ -35,7 +35,7 @@ pub enum Action {
     Wait,
     /// Start the nodes at the place that do not run, or repair their network.
     StartNodes,
-    /// Repair what the reason of this condition of `/readyz` names.
+    /// Repair what the reason of this health check of `/readyz` names.
     Repair { condition: String },
     /// `exequatur audit new-origin`
     NewAuditOrigin,
@@ -178,8 +178,10 @@ impl fmt::Display for NextStep {
                 Some(format!("{place}: start its node if it does not run"))
             }
             (Action::Repair { condition }, place) => Some(match place.phrase() {
-                Some(place) => format!("{place}: repair what the condition {condition} says there"),
-                None => format!("after you have repaired what the condition {condition} says"),
+                Some(place) => {
+                    format!("{place}: repair what the health check {condition} says there")
+                }
+                None => format!("after you have repaired what the health check {condition} says"),
             }),
             (_, place) => place.phrase(),
         };

@@ -16,8 +16,8 @@ use exequatur_policy::{
 };
 
 use super::{
-    Action, Condition, NextStep, Observation, Outlook, Place, Verdict,
-    condition::tests::{healthy_status, voter},
+    Action, Degradation, NextStep, Observation, Outlook, Place, Verdict,
+    degradation::tests::{healthy_status, voter},
     due_evacuation,
     text::{describe_region, warnings, write_open},
 };
@@ -257,10 +257,10 @@ const CASES: &[Case] = &[
         steps: &[
             (
                 "eu-1",
-                "status  (after you have repaired what the condition audit_log says, or, if the \
+                "status  (after you have repaired what the health check audit_log says, or, if the \
                  database is permanently lost: exequatur recover)",
             ),
-            ("eu-2", "status  (after you have repaired what the condition audit_log says, or"),
+            ("eu-2", "status  (after you have repaired what the health check audit_log says, or"),
             ("us-1", "status  (on eu-1 in eu)"),
         ],
     },
@@ -272,7 +272,7 @@ const CASES: &[Case] = &[
         },
         steps: &[(
             "eu-1",
-            "status  (after you have repaired what the condition key_store says, or, if the key \
+            "status  (after you have repaired what the health check key_store says, or, if the key \
              store is permanently lost: exequatur recover)",
         )],
     },
@@ -335,7 +335,7 @@ const CASES: &[Case] = &[
             scene.lose(LossCause::Silent);
             scene.summary("ap-1").hears.insert("eu".to_owned());
         },
-        steps: &[("us-1", "status  (after you have repaired what the condition regions says")],
+        steps: &[("us-1", "status  (after you have repaired what the health check regions says")],
     },
     Case {
         name: "the link to the leader has just broken",
@@ -396,7 +396,7 @@ const CASES: &[Case] = &[
         change: |scene| scene.copy(CopyState::Outdated),
         steps: &[
             ("us-1", "status  (in eu)"),
-            ("eu-2", "status  (in us: repair what the condition stand_ins says there)"),
+            ("eu-2", "status  (in us: repair what the health check stand_ins says there)"),
         ],
     },
     Case {
@@ -422,8 +422,8 @@ const CASES: &[Case] = &[
         name: "the stand-in lacks a provider's keys",
         change: |scene| scene.stand_in_has(&[StandInFault::SomeClientsFail]),
         steps: &[
-            ("eu-1", "status  (on us-1 in us: repair what the condition stand_ins says there)"),
-            ("us-1", "status  (after you have repaired what the condition stand_ins says)"),
+            ("eu-1", "status  (on us-1 in us: repair what the health check stand_ins says there)"),
+            ("us-1", "status  (after you have repaired what the health check stand_ins says)"),
         ],
     },
     Case {
@@ -762,13 +762,17 @@ fn a_stand_in_degrades_all_regions_only_if_it_should_serve() {
         let mut scene = Scene::seen_by(machine, |scene| scene.copy(CopyState::Outdated));
         assert_eq!(
             scene.verdict().degraded,
-            Vec::from_iter(is_stand_in.then_some(Condition::StandIn))
+            Vec::from_iter(is_stand_in.then_some(Degradation::StandIn))
         );
         scene.evacuate(Some("us"));
         for fault in [StandInFault::OutdatedCopy, StandInFault::NoCopy, StandInFault::OutOfService]
         {
             scene.stand_in_has(&[fault]);
-            assert_eq!(scene.verdict().degraded, [Condition::StandInFails], "{machine}: {fault:?}");
+            assert_eq!(
+                scene.verdict().degraded,
+                [Degradation::StandInFails],
+                "{machine}: {fault:?}"
+            );
         }
         scene.stand_in_has(&[]);
         assert_eq!(scene.verdict().degraded, []);

@@ -246,7 +246,7 @@ pub fn labels<'n>(nodes: impl IntoIterator<Item = &'n String>, names: &MachineNa
     labels.join(", ")
 }
 
-/// Describes a node that does not answer, fails a condition, or has an earlier revision.
+/// Describes a node that does not answer, fails a health check, or has an earlier revision.
 #[must_use]
 pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
     let Some(Some(summary)) = region.nodes.get(node) else {

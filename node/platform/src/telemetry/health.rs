@@ -1,6 +1,6 @@
-//! Readiness: named conditions, each with the reason why it is not met.
+//! Readiness: named health checks, each with the reason why it fails.
 //!
-//! A condition starts as not ready, so that a part that never reports keeps the node out of
+//! A health check starts as not ready, so that a part that never reports keeps the node out of
 //! rotation. A node that can still serve some requests stays in rotation unless other nodes replace
 //! it.
 
@@ -13,9 +13,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::telemetry::metrics::ConditionMeters;
+use crate::telemetry::metrics::HealthCheckMeters;
 
-/// The reason of a condition that has not been reported yet.
+/// The reason of a health check that has not been reported yet.
 const NOT_YET_REPORTED: &str = "has not reported yet";
 
 /// The requests that a node can serve. Each value includes those before it.
@@ -31,53 +31,53 @@ pub enum Capability {
     Tokens,
 }
 
-/// The conditions of a node.
+/// The health checks of a node.
 #[derive(Debug, Default)]
 pub struct Health {
     conditions: Arc<RwLock<States>>,
-    meters: ConditionMeters,
+    meters: HealthCheckMeters,
     /// True if the node should get requests although it cannot serve all of them.
     is_needed: AtomicBool,
     restart_reason: RwLock<Option<&'static str>>,
 }
 
-/// The handle that a part of the node uses to report its condition.
+/// The handle that a part of the node uses to report its health check.
 #[derive(Clone, Debug)]
-pub struct Condition {
+pub struct HealthCheck {
     name: &'static str,
     conditions: Arc<RwLock<States>>,
-    meters: ConditionMeters,
+    meters: HealthCheckMeters,
 }
 
 /// The response of `/readyz`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Readiness {
-    /// True if the node should get requests: all conditions are met, or no other node replaces it.
+    /// True if the node should get requests: all health checks pass, or no other node replaces it.
     pub ready: bool,
-    /// Every condition, ordered by name.
-    pub conditions: Vec<ConditionState>,
+    /// Every health check, ordered by name.
+    pub conditions: Vec<HealthCheckState>,
 }
 
-/// A condition in the response of `/readyz`.
+/// A health check in the response of `/readyz`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct ConditionState {
-    /// The condition's name.
+pub struct HealthCheckState {
+    /// The health check's name.
     pub name: &'static str,
-    /// True if the condition is met.
+    /// True if the health check passes.
     pub ready: bool,
-    /// The reason why the condition is not met or is degraded: text for operators, without personal
+    /// The reason why the health check fails or is degraded: text for operators, without personal
     /// data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Reason,
 }
 
-/// A condition that is not met, or is degraded.
+/// A health check that fails, or is degraded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HealthFault")]
 pub struct Fault {
-    /// The condition's name.
+    /// The health check's name.
     pub name: String,
-    /// True if the condition is met, and only degraded.
+    /// True if the health check passes, and only degraded.
     pub is_met: bool,
     /// The text for operators.
     pub reason: String,
@@ -85,13 +85,13 @@ pub struct Fault {
     pub seconds: u64,
 }
 
-/// The state of each condition, with the time at which it began.
+/// The state of each health check, with the time at which it began.
 type States = BTreeMap<&'static str, (State, Instant)>;
 
-/// The problem of a condition, or `None` if there is no problem.
+/// The problem of a health check, or `None` if there is no problem.
 type Reason = Option<Cow<'static, str>>;
 
-/// The state of a condition, with its problem.
+/// The state of a health check, with its problem.
 #[derive(Debug, PartialEq, Eq)]
 struct State {
     is_met: bool,
@@ -100,36 +100,37 @@ struct State {
 }
 
 impl Health {
-    /// Creates a registry without conditions.
+    /// Creates a registry without health checks.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Creates a registry that also shows its conditions as metrics.
+    /// Creates a registry that also shows its health checks as metrics.
     #[must_use]
-    pub fn metered(meters: ConditionMeters) -> Self {
+    pub fn metered(meters: HealthCheckMeters) -> Self {
         Self { meters, ..Self::default() }
     }
 
-    /// Adds a condition that is not ready at first. If the name already exists, its state is reset.
+    /// Adds a health check that is not ready at first. If the name already exists, its state is
+    /// reset.
     #[must_use]
-    pub fn condition(&self, name: &'static str) -> Condition {
+    pub fn add_check(&self, name: &'static str) -> HealthCheck {
         let conditions = Arc::clone(&self.conditions);
         let meters = self.meters.clone();
-        let condition = Condition { name, conditions, meters };
+        let condition = HealthCheck { name, conditions, meters };
         // A warning in the log at every start would be useless.
         condition.set(State::new(Capability::Nothing, Some(NOT_YET_REPORTED.into())));
         condition
     }
 
-    /// Adds or removes a condition that only some configurations have. It is met at first, so that a
-    /// running node stays in rotation. One that exists keeps its state.
+    /// Adds or removes a health check that only some configurations have. It passes at first, so
+    /// that a running node stays in rotation. One that exists keeps its state.
     #[must_use]
-    pub fn optional_condition(&self, name: &'static str, exists: bool) -> Option<Condition> {
+    pub fn optional_check(&self, name: &'static str, exists: bool) -> Option<HealthCheck> {
         let conditions = Arc::clone(&self.conditions);
         let meters = self.meters.clone();
-        let condition = Condition { name, conditions, meters };
+        let condition = HealthCheck { name, conditions, meters };
         let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
         if !exists {
             conditions.remove(name);
@@ -141,7 +142,7 @@ impl Health {
         exists.then_some(condition)
     }
 
-    /// Returns the conditions that are not met or are degraded, ordered by name.
+    /// Returns the health checks that fail or are degraded, ordered by name.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
@@ -156,7 +157,8 @@ impl Health {
         faults.collect()
     }
 
-    /// Returns the requests that all conditions allow. A node without conditions serves nothing.
+    /// Returns the requests that all health checks allow. A node without health checks serves
+    /// nothing.
     #[must_use]
     pub fn capability(&self) -> Capability {
         capability(&self.conditions.read().unwrap_or_else(PoisonError::into_inner))
@@ -186,7 +188,7 @@ impl Health {
         *self.restart_reason.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the current state of all conditions.
+    /// Returns the current state of all health checks.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
@@ -199,7 +201,7 @@ impl Health {
         };
         let conditions: Vec<_> = conditions
             .iter()
-            .map(|(name, (state, _))| ConditionState {
+            .map(|(name, (state, _))| HealthCheckState {
                 name,
                 ready: state.is_met,
                 reason: state.reason.clone(),
@@ -219,41 +221,41 @@ impl State {
     }
 }
 
-impl Condition {
-    /// Reports that the condition is met.
+impl HealthCheck {
+    /// Reports that the health check passes.
     pub fn ready(&self) {
         self.report(State::new(Capability::Tokens, None));
     }
 
-    /// Reports that the condition is met, but that an operator should look at `reason`.
+    /// Reports that the health check passes, but that an operator should look at `reason`.
     pub fn degraded(&self, reason: impl Into<Cow<'static, str>>) {
         self.report(State::new(Capability::Tokens, Some(reason.into())));
     }
 
-    /// Reports that the condition is not met, so that some users get no tokens. The node stays in
+    /// Reports that the health check fails, so that some users get no tokens. The node stays in
     /// rotation for the others.
     pub fn fails_for_some(&self, reason: impl Into<Cow<'static, str>>) {
         self.report(State { is_met: false, ..State::new(Capability::Tokens, Some(reason.into())) });
     }
 
-    /// Reports that the condition is not met, so that the node issues no tokens.
+    /// Reports that the health check fails, so that the node issues no tokens.
     pub fn cannot_issue(&self, reason: impl Into<Cow<'static, str>>) {
         self.report(State::new(Capability::Introspection, Some(reason.into())));
     }
 
-    /// Reports that the condition is not met, so that the node neither issues nor introspects tokens.
+    /// Reports that the health check fails, so that the node neither issues nor introspects tokens.
     pub fn cannot_introspect(&self, reason: impl Into<Cow<'static, str>>) {
         self.report(State::new(Capability::Documents, Some(reason.into())));
     }
 
-    /// Reports that the condition is not met, and that the node must get no requests, whatever other
+    /// Reports that the health check fails, and that the node must get no requests, whatever other
     /// nodes can do. This is for a node that starts or stops.
     pub fn not_ready(&self, reason: impl Into<Cow<'static, str>>) {
         self.report(State::new(Capability::Nothing, Some(reason.into())));
     }
 
-    /// Reports that the condition is met, with `reason` if an operator should look at it. Writes no
-    /// log line, for callers that log each problem by itself.
+    /// Reports that the health check passes, with `reason` if an operator should look at it. Writes
+    /// no log line, for callers that log each problem by itself.
     pub fn show(&self, reason: Option<String>) {
         self.set(State::new(Capability::Tokens, reason.map(Cow::from)));
     }
@@ -266,9 +268,11 @@ impl Condition {
         drop(conditions);
         let condition = self.name;
         match (&state.reason, state.is_met) {
-            (None, _) => tracing::info!(condition, "condition holds"),
-            (Some(reason), true) => tracing::warn!(condition, %reason, "condition holds, degraded"),
-            (Some(reason), false) => tracing::warn!(condition, %reason, "condition does not hold"),
+            (None, _) => tracing::info!(condition, "health check passes"),
+            (Some(reason), true) => {
+                tracing::warn!(condition, %reason, "health check passes with a warning")
+            }
+            (Some(reason), false) => tracing::warn!(condition, %reason, "health check fails"),
         }
         self.set(state);
     }
@@ -298,8 +302,8 @@ mod tests {
     #[test]
     fn unreported_condition_keeps_the_node_unready() {
         let health = Health::new();
-        let store = health.condition("store");
-        let _hsm = health.condition("hsm");
+        let store = health.add_check("store");
+        let _hsm = health.add_check("hsm");
         store.ready();
         let readiness = health.readiness();
         assert!(!readiness.ready);
@@ -312,10 +316,10 @@ mod tests {
     fn conditions_are_metrics() {
         let metrics = Metrics::new();
         let health = Health::metered(metrics.conditions.clone());
-        let store = health.condition("store");
-        type Report = fn(&Condition);
+        let store = health.add_check("store");
+        type Report = fn(&HealthCheck);
         let reports: [(Report, u8, u8); 4] = [
-            (Condition::ready, 1, 0),
+            (HealthCheck::ready, 1, 0),
             (|store| store.degraded("slow"), 1, 1),
             (|store| store.not_ready("disk full"), 0, 0),
             (|store| store.show(Some("slow".to_owned())), 1, 1),
@@ -333,8 +337,8 @@ mod tests {
     #[test]
     fn irreplaceable_node_stays_in_rotation_and_shows_its_fault() {
         let health = Health::new();
-        let store = health.condition("store");
-        let consensus = health.condition("consensus");
+        let store = health.add_check("store");
+        let consensus = health.add_check("consensus");
         consensus.ready();
         store.cannot_issue("disk full");
         assert!(!health.readiness().ready);
@@ -348,7 +352,7 @@ mod tests {
     #[test]
     fn a_condition_can_fail_and_come_back() {
         let health = Health::new();
-        let store = health.condition("store");
+        let store = health.add_check("store");
         store.ready();
         assert!(health.readiness().ready);
         store.not_ready("disk full");

@@ -70,7 +70,7 @@ mod tests {
     #[tokio::test]
     async fn readyz_names_what_is_missing_and_why() {
         let health = Arc::new(Health::new());
-        let store = health.condition("store");
+        let store = health.add_check("store");
         store.not_ready("disk full");
         let router = operations_router(Arc::clone(&health), Arc::new(Metrics::new()));
         let (status, body) = ask(router.clone(), "/readyz").await;

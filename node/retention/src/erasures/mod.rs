@@ -96,7 +96,7 @@ pub struct EraserParts {
     pub custodian: Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>,
     /// The federation.
     pub federation: Arc<dyn ErasureLedger>,
-    /// Gets the condition `erasures` while passes fail.
+    /// Gets the health check `erasures` while passes fail.
     pub health: Arc<Health>,
 }
 

@@ -101,13 +101,13 @@ impl Eraser {
     }
 
     fn report(&self, error: Option<&AdminError>) {
-        // Other conditions report a database that fails in a region without erasures.
+        // Other health checks report a database that fails in a region without erasures.
         let error = error.filter(|_| {
             self.parts.federation.ledger().last_erasure() > 0 || self.unsent().count > 0
         });
-        let condition = self.parts.health.optional_condition("erasures", error.is_some());
-        if let (Some(error), Some(condition)) = (error, condition) {
-            condition.degraded(format!("erasures are not carried out: {}", error.message));
+        let health_check = self.parts.health.optional_check("erasures", error.is_some());
+        if let (Some(error), Some(health_check)) = (error, health_check) {
+            health_check.degraded(format!("erasures are not carried out: {}", error.message));
         }
     }
 

@@ -7,7 +7,7 @@ use exequatur_control::Trial;
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_issuance::{issuance_gate::IssuanceGate, keyring::Signers};
 use exequatur_membership::{DocumentFollower, KnownDocument, LoadedConfig, OwnConfiguration};
-use exequatur_platform::telemetry::health::Condition;
+use exequatur_platform::telemetry::health::HealthCheck;
 use exequatur_policy::config::{NodeSettings, StatusLists};
 use exequatur_revocation::RegisteredClients;
 use tokio::{
@@ -117,7 +117,7 @@ impl ActiveRevision {
     }
 
     /// Builds the revision again after each change of the federation. Never returns.
-    pub(super) async fn follow(self: Arc<Self>, condition: Condition) -> Infallible {
+    pub(super) async fn follow(self: Arc<Self>, health_check: HealthCheck) -> Infallible {
         let mut documents = self.documents.known();
         let mut approvals = self.builder.approvals.subscribe();
         loop {
@@ -125,10 +125,10 @@ impl ActiveRevision {
             documents.mark_unchanged();
             approvals.mark_unchanged();
             if let Err(cause) = self.rebuild().await {
-                condition.degraded(format!("the node cannot follow a change of the federation document or of approvals: {cause}"));
+                health_check.degraded(format!("the node cannot follow a change of the federation document or of approvals: {cause}"));
                 sleep(BUILD_AGAIN).await;
             } else {
-                condition.ready();
+                health_check.ready();
                 // The senders live as long as `self`.
                 tokio::select! {
                     biased;

@@ -121,7 +121,7 @@ pub(super) fn connect(
             clock: Arc::clone(&state.clock),
             directory,
             blocking: Arc::clone(&serving.seams.blocking),
-            condition: health.condition("audit_check"),
+            health_check: health.add_check("audit_check"),
             meters: state.metrics.audit_check.clone(),
         })),
         revoker: Revoker {

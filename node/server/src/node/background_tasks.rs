@@ -13,7 +13,7 @@ use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_operator::Recorder;
 use exequatur_platform::{
     seams::Seams,
-    telemetry::health::{Condition, Health},
+    telemetry::health::{Health, HealthCheck},
 };
 use exequatur_policy::{config::AuditStream, machine::MachineName, trust::Upstream};
 use exequatur_revocation::ViewReport;
@@ -21,7 +21,7 @@ use exequatur_store::{Store, TrustedHeads};
 
 use super::{
     active::ActiveRevision,
-    maintenance::{Conditions, Maintenance, RevisionView},
+    maintenance::{HealthChecks, Maintenance, RevisionView},
     person_index::{index_own_log, measure_index, review_index},
     retention::apply_periods,
     tasks::Tasks,
@@ -59,7 +59,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
     let TaskParts { active, state, store, key_rotator, health, seams, .. } = serving;
     let configured = Arc::clone(&active.settings.configured.borrow());
     let mut parts = Tasks::default();
-    parts.spawn(follow_revisions(serving.clone(), health.condition("revocation_view")));
+    parts.spawn(follow_revisions(serving.clone(), health.add_check("revocation_view")));
     let maintenance = Maintenance {
         audit: state.audit.clone(),
         counted: Arc::clone(&state.counted),
@@ -67,7 +67,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
             let active = Arc::clone(active);
             move || RevisionView::from(&*active)
         }),
-        conditions: Conditions::register(health),
+        conditions: HealthChecks::register(health),
         revocations: Arc::clone(&state.revocations),
         indexes: Arc::clone(&state.indexes),
         metrics: Arc::clone(&state.metrics),
@@ -95,7 +95,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
 
 /// Runs the tasks of the revision in force, and replaces them with those of the next one. Returns
 /// if one of them ends.
-async fn follow_revisions(serving: TaskParts, view: Condition) {
+async fn follow_revisions(serving: TaskParts, view: HealthCheck) {
     let mut revisions = serving.active.settings.configured.subscribe();
     let mut streams: Vec<AuditStream> = Vec::new();
     let mut copiers = Tasks::default();
@@ -118,7 +118,7 @@ async fn follow_revisions(serving: TaskParts, view: Condition) {
     }
 }
 
-fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
+fn revision_tasks(serving: &TaskParts, view: &HealthCheck) -> Tasks {
     let TaskParts { active, state, store, health, .. } = serving;
     let facade = active.facade.load();
     let mut parts = Tasks::default();
@@ -137,7 +137,7 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
         parts.forever(Arc::clone(trial).run());
     }
     let has_logouts = facade.policy().upstreams.values().any(Upstream::reports_logouts);
-    state.logout_channels.show_in(health.optional_condition("logouts", has_logouts));
+    state.logout_channels.show_in(health.optional_check("logouts", has_logouts));
     if has_logouts {
         parts.forever(Arc::clone(&facade).check_logout_channels());
     }
@@ -145,24 +145,24 @@ fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
         age: Arc::clone(&state.view_age),
         bounds: facade.policy().freshness,
         has_database_server: store.is_shared(),
-        condition: view.clone(),
+        health_check: view.clone(),
         meters: state.metrics.view.clone(),
     };
     parts.spawn(view_report.run());
     let has_homes = !active.settings.configured.borrow().compiled.homes.is_empty();
-    if let Some(condition) = health.optional_condition("stand_ins", has_homes) {
-        parts.forever(facade.report_stand_ins(condition));
+    if let Some(health_check) = health.optional_check("stand_ins", has_homes) {
+        parts.forever(facade.report_stand_ins(health_check));
     }
     let archiver = serving.archiver();
     let has_buckets = archiver.archives.iter().any(|archive| archive.to.bucket().is_some());
-    if let Some(condition) = health.optional_condition("audit_buckets", has_buckets) {
+    if let Some(health_check) = health.optional_check("audit_buckets", has_buckets) {
         let probes = Arc::clone(&serving.bucket_probes);
-        parts.forever(serving.archiver().probe_buckets(probes, condition));
+        parts.forever(serving.archiver().probe_buckets(probes, health_check));
     }
-    if let Some(condition) =
-        health.optional_condition("audit_archives", !archiver.archives.is_empty())
+    if let Some(health_check) =
+        health.optional_check("audit_archives", !archiver.archives.is_empty())
     {
-        parts.forever(archiver.run(condition));
+        parts.forever(archiver.run(health_check));
     }
     parts
 }
@@ -175,7 +175,7 @@ fn copy_audit_log(
 ) -> Tasks {
     let TaskParts { state, store, health, seams, .. } = serving;
     let mut parts = Tasks::default();
-    let Some(condition) = health.optional_condition("audit_streams", !streams.is_empty()) else {
+    let Some(health_check) = health.optional_check("audit_streams", !streams.is_empty()) else {
         return parts;
     };
     let log = StreamParts {
@@ -191,6 +191,6 @@ fn copy_audit_log(
     for copier in copiers {
         parts.forever(copier.run());
     }
-    parts.forever(report.run(condition));
+    parts.forever(report.run(health_check));
     parts
 }

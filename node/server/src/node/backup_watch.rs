@@ -39,14 +39,14 @@ impl BackupWatch {
         last.as_ref().map(|last| BackupOverview { made_at: last.as_ref().map(|last| last.made_at) })
     }
 
-    /// Keeps the metrics and the condition up to date. Never returns.
+    /// Keeps the metrics and the health check up to date. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
         let TaskParts { active, store, .. } = &self.serving;
         let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
             let read = LastBackup::read(store.as_ref(), &active.builder.secrets);
-            // Other conditions report a database that fails. The last known backup ages meanwhile.
+            // Other health checks report a database that fails. The last known backup ages meanwhile.
             if let Ok(Ok(last)) = within(LOOK_INTERVAL, read).await {
                 *lock(&self.last) = Some(last);
             }
@@ -62,9 +62,9 @@ impl BackupWatch {
         let lacking = last.lacking_secrets.len();
         state.metrics.backup_age.set(now.since(last.made_at).try_into().unwrap_or(i64::MAX));
         state.metrics.backup_lacking_secrets.set(lacking.try_into().unwrap_or(i64::MAX));
-        match (health.optional_condition("backup", true), last.fault(now)) {
-            (Some(condition), Some(fault)) => condition.degraded(fault),
-            (Some(condition), None) => condition.ready(),
+        match (health.optional_check("backup", true), last.fault(now)) {
+            (Some(health_check), Some(fault)) => health_check.degraded(fault),
+            (Some(health_check), None) => health_check.ready(),
             (None, _) => {}
         }
     }

@@ -102,9 +102,9 @@ pub(super) async fn watch_checkpoints(serving: TaskParts, consensus: Arc<Consens
         meters.lacking_cosignatures.set(coverage.lacking().try_into().unwrap_or(i64::MAX));
         meters.wait_seconds.set(coverage.waited(now).as_secs().try_into().unwrap_or(i64::MAX));
         let fault = coverage.fault(now);
-        let condition = health.optional_condition(AUDIT_CHECKPOINTS, fault.is_some());
-        if let Some((condition, reason)) = condition.zip(fault) {
-            condition.degraded(reason);
+        let health_check = health.optional_check(AUDIT_CHECKPOINTS, fault.is_some());
+        if let Some((health_check, reason)) = health_check.zip(fault) {
+            health_check.degraded(reason);
         }
     }
 }

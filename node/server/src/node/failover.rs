@@ -45,7 +45,7 @@ pub(super) fn outage(audit: &AuditLog, health: &Health) -> Option<Outage> {
     if audit.fault().is_some_and(|fault| is_of_database(&fault)) {
         return Some(Outage::Database);
     }
-    // The condition of a node that starts is not met either, before its first report.
+    // The health check of a node that starts is not met either, before its first report.
     let has_started = health.capability() != Capability::Nothing;
     let fails = health.faults().iter().any(|fault| fault.name == KEY_STORE && !fault.is_met);
     (has_started && fails).then_some(Outage::KeyStore)
@@ -99,12 +99,12 @@ impl FailoverNode for ServingNode {
         if let Some(fault) = state.audit.fault() {
             return Some(fault.to_string());
         }
-        // The conditions cover the key store, a halt and the revision.
+        // The health checks cover the key store, a halt and the revision.
         if health.capability() != Capability::Tokens {
             let unmet = health.faults().into_iter().filter(|fault| !fault.is_met);
             return Some(unmet.map(|fault| fault.reason).collect::<Vec<_>>().join("; "));
         }
-        // The condition `issuance` of an evacuated region says only that, and hides a wrong clock.
+        // The health check `issuance` of an evacuated region says only that, and hides a wrong clock.
         let shared = self.consensus.shared();
         let region = self.consensus.own().region;
         if !shared.agrees_with_database() {

@@ -12,16 +12,16 @@ use exequatur_platform::{
     clock::every,
     error_chain::with_causes,
     sync::lock,
-    telemetry::health::Condition,
+    telemetry::health::HealthCheck,
 };
 use futures_util::FutureExt as _;
 use tokio::{sync::Notify, time::sleep};
 
 use crate::facade::ActiveFacade;
 
-/// The name of the condition.
+/// The name of the health check.
 pub(super) const KEY_STORE: &str = "key_store";
-/// The interval at which the condition is updated.
+/// The interval at which the health check is updated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which the attributes of the keys are read back while that check fails.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,13 +33,13 @@ pub(super) struct KeyStoreWatch {
     pub(super) secrets: Secrets,
     pub(super) facade: ActiveFacade,
     pub(super) blocking: Arc<dyn BlockingExecutor>,
-    pub(super) condition: Condition,
+    pub(super) health_check: HealthCheck,
     /// Signals that another node of the region relies on this node's health.
     pub(super) asked: Arc<Notify>,
 }
 
 impl KeyStoreWatch {
-    /// Keeps the condition up to date. Never returns.
+    /// Keeps the health check up to date. Never returns.
     pub(super) async fn run(self) -> Infallible {
         let key_fault = std::sync::Mutex::new(None::<String>);
         // The check runs concurrently, so that an unresponsive device does not delay the report.
@@ -94,19 +94,19 @@ impl KeyStoreWatch {
 
     fn report(&self, fault: Option<String>) {
         match (fault, self.keys.health().available) {
-            (Some(fault), _) => self.condition.cannot_issue(fault),
+            (Some(fault), _) => self.health_check.cannot_issue(fault),
             // The known keys still sign, so the node stays in rotation.
             (None, true) => {
                 let of_store = self.keys.remote().and_then(RemoteStore::warning);
                 let warnings: Vec<String> =
                     self.rotator.creation_fault().into_iter().chain(of_store).collect();
                 if warnings.is_empty() {
-                    self.condition.ready();
+                    self.health_check.ready();
                 } else {
-                    self.condition.degraded(warnings.join(". Also, "));
+                    self.health_check.degraded(warnings.join(". Also, "));
                 }
             }
-            (None, false) => self.condition.cannot_issue("the key store fails repeatedly"),
+            (None, false) => self.health_check.cannot_issue("the key store fails repeatedly"),
         }
     }
 

@@ -13,7 +13,7 @@ use exequatur_platform::{
     failpoint, memory,
     seams::Seams,
     telemetry::{
-        health::{Condition, Health},
+        health::{Health, HealthCheck},
         metrics::Metrics,
     },
 };
@@ -25,26 +25,26 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::{active::ActiveRevision, status_lists::draw_list};
 
-/// The interval at which conditions are checked.
+/// The interval at which health checks run.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which expired rows are deleted.
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which free memory is returned to the operating system.
 const GIVE_BACK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The conditions of `/readyz`.
-pub(super) struct Conditions {
-    audit: Condition,
-    issuers: Condition,
+/// The health checks of `/readyz`.
+pub(super) struct HealthChecks {
+    audit: HealthCheck,
+    issuers: HealthCheck,
     health: Arc<Health>,
 }
 
-impl Conditions {
+impl HealthChecks {
     pub(super) fn register(health: &Arc<Health>) -> Self {
         Self {
             health: Arc::clone(health),
-            audit: health.condition("audit_log"),
-            issuers: health.condition("issuer_keys"),
+            audit: health.add_check("audit_log"),
+            issuers: health.add_check("issuer_keys"),
         }
     }
 }
@@ -77,7 +77,7 @@ pub(super) struct Maintenance {
     pub(super) metrics: Arc<Metrics>,
     pub(super) store: Arc<dyn Store>,
     pub(super) seams: Seams,
-    pub(super) conditions: Conditions,
+    pub(super) conditions: HealthChecks,
     /// The node's own directory.
     pub(super) directory: PathBuf,
 }
@@ -162,27 +162,27 @@ impl Maintenance {
         }
         report_keys(&self.conditions.issuers, status);
         let introspects = !introspectors.is_empty();
-        if let Some(condition) =
-            &self.conditions.health.optional_condition("introspection", introspects)
+        if let Some(health_check) =
+            &self.conditions.health.optional_check("introspection", introspects)
         {
             let faults = introspectors.iter().filter_map(|introspector| introspector.fault());
-            report_providers(condition, &faults.collect::<Vec<_>>());
+            report_providers(health_check, &faults.collect::<Vec<_>>());
         }
     }
 
     fn report_user_apis(&self, apis: &[Arc<UserApiClient>]) {
-        let Some(condition) =
-            self.conditions.health.optional_condition("user_api", !apis.is_empty())
+        let Some(health_check) =
+            self.conditions.health.optional_check("user_api", !apis.is_empty())
         else {
             return;
         };
         let faults: Vec<String> = apis.iter().filter_map(|api| api.fault()).collect();
         if faults.is_empty() {
-            condition.ready();
+            health_check.ready();
         } else if apis.iter().any(|api| api.refuses_refreshes()) {
-            condition.fails_for_some(faults.join("; "));
+            health_check.fails_for_some(faults.join("; "));
         } else {
-            condition.degraded(faults.join("; "));
+            health_check.degraded(faults.join("; "));
         }
     }
 
@@ -236,25 +236,25 @@ fn logouts_used(ledger: &Ledger) -> f64 {
 
 /// Reports the faults of providers. A provider that is down affects only its own users. Other
 /// providers, introspection and revocation continue, so the node stays in rotation.
-fn report_providers(condition: &Condition, faults: &[String]) {
+fn report_providers(health_check: &HealthCheck, faults: &[String]) {
     if faults.is_empty() {
-        condition.ready();
+        health_check.ready();
     } else {
-        condition.degraded(faults.join("; "));
+        health_check.degraded(faults.join("; "));
     }
 }
 
 /// Reports the keys of providers. Without usable keys, every token of a provider is refused.
-fn report_keys(condition: &Condition, status: &[IssuerStatus]) {
+fn report_keys(health_check: &HealthCheck, status: &[IssuerStatus]) {
     let amiss = status.iter().filter(|issuer| issuer.last_error.is_some());
     let faults: Vec<String> = amiss.clone().map(ToString::to_string).collect();
     let pending = status.iter().find(|issuer| issuer.age_seconds.is_none());
     if amiss.clone().any(|issuer| !issuer.usable) {
-        condition.fails_for_some(faults.join("; "));
+        health_check.fails_for_some(faults.join("; "));
     } else if let (Some(issuer), true) = (pending, faults.is_empty()) {
-        condition.show(Some(issuer.to_string()));
+        health_check.show(Some(issuer.to_string()));
     } else {
-        report_providers(condition, &faults);
+        report_providers(health_check, &faults);
     }
 }
 

@@ -88,7 +88,7 @@ impl Member {
         stopped: &watch::Receiver<bool>,
     ) -> axum::Router {
         let TaskParts { active, state, store, key_rotator, health, drills, .. } = serving;
-        parts.spawn(ClusterPart::report(Arc::clone(consensus), health.condition("consensus")));
+        parts.spawn(ClusterPart::report(Arc::clone(consensus), health.add_check("consensus")));
         let required_proposals = RequiredProposals {
             consensus: Arc::clone(consensus),
             clock: Arc::clone(&state.clock),
@@ -98,13 +98,13 @@ impl Member {
             audit: state.audit.clone(),
         };
         parts.spawn(required_proposals.run());
-        parts.spawn(self.issuance_gate.report(health.condition("issuance")));
+        parts.spawn(self.issuance_gate.report(health.add_check("issuance")));
         parts.spawn(Arc::clone(&active.documents).run(Arc::clone(store)));
-        parts.forever(Arc::clone(active).follow(health.condition("federation_document")));
+        parts.forever(Arc::clone(active).follow(health.add_check("federation_document")));
         self.anchoring.run(parts);
         let age = Arc::clone(&state.view_age);
         parts.spawn(self.registry.watch(Arc::clone(store), Arc::clone(consensus), age));
-        parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
+        parts.spawn(self.sender.run(health.add_check("revocations"), Arc::clone(&state.view_age)));
         if state.view_age.is_withheld() {
             parts.forever(recovery::connect(serving, consensus).run());
         }
@@ -177,7 +177,7 @@ fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Conse
         secrets: active.builder.secrets.clone(),
         facade: active.facade.clone(),
         blocking: Arc::clone(&seams.blocking),
-        condition: health.condition(KEY_STORE),
+        health_check: health.add_check(KEY_STORE),
         asked: Arc::default(),
     };
     let exchange = HealthExchange {

@@ -73,8 +73,8 @@ pub async fn record_offline(
     let files = NoteFiles::open(&configured.node_directory(), &seams.blocking)?;
     let key = row_key(secrets)?;
     let database = open(&place, &binding, OpenMode::Write).await?;
-    let condition = Health::new().condition("database_rows");
-    let store = Arc::new(AuthenticatedStore::new(database, key, files, condition));
+    let health_check = Health::new().add_check("database_rows");
+    let store = Arc::new(AuthenticatedStore::new(database, key, files, health_check));
     let recorded = Box::pin(async {
         let entropy = Arc::clone(&seams.entropy);
         let (log, writer) =

@@ -33,7 +33,7 @@ use super::{
     summary::{Answer, LedgerDrills, MachineFigures, OwnDrill, RegionAnswers},
 };
 
-/// The interval at which the metrics and the condition of other regions are updated.
+/// The interval at which the metrics and the health check of other regions are updated.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// The time without an answer after which operators see a region as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -224,7 +224,7 @@ impl FederationWatch {
         self.loss(&self.consensus.ledger(), region).is_some()
     }
 
-    /// Keeps the metrics and the condition of silent regions up to date. Never returns.
+    /// Keeps the metrics and the health check of silent regions up to date. Never returns.
     pub(super) async fn run(self: Arc<Self>) -> Infallible {
         let mut due = every(REPORT_EVERY);
         let own = self.consensus.own().region;
@@ -245,9 +245,9 @@ impl FederationWatch {
                 state.metrics.regions.set_silence(&name, seconds.unwrap_or_default());
                 silent.extend(seconds.map(|_| format!("{name} is silent")));
             }
-            match health.optional_condition("regions", !others.is_empty()) {
-                Some(condition) if silent.is_empty() => condition.ready(),
-                Some(condition) => condition.degraded(silent.join("; ")),
+            match health.optional_check("regions", !others.is_empty()) {
+                Some(health_check) if silent.is_empty() => health_check.ready(),
+                Some(health_check) => health_check.degraded(silent.join("; ")),
                 None => {}
             }
         }

@@ -15,7 +15,7 @@ use super::{
     Host, Node, StartError, check_file_access, file_access::check_mounts, listen::WaitingListener,
 };
 
-/// The name of the condition that says what the start waits for.
+/// The name of the health check that says what the start waits for.
 pub(super) const START: &str = "start";
 /// The pause between two attempts.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node
     };
     let metrics = Arc::new(Metrics::new());
     let health = Arc::new(Health::metered(metrics.conditions.clone()));
-    let condition = health.condition(START);
+    let health_check = health.add_check(START);
     let began = Instant::now();
     let mut outcome = attempt().await;
     loop {
@@ -44,7 +44,7 @@ pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node
         }
         match outcome {
             Err(error) if error.is_transient() && began.elapsed() < PATIENCE => {
-                condition.not_ready(waits_for(&error));
+                health_check.not_ready(waits_for(&error));
             }
             ended => return ended,
         }
@@ -69,7 +69,7 @@ fn expect_known_slot(error: StartError) -> StartError {
     }
 }
 
-/// Returns the reason of the condition [`START`].
+/// Returns the reason of the health check [`START`].
 pub(super) fn waits_for(error: &(dyn std::error::Error + 'static)) -> String {
     format!("the node cannot start yet, and tries again: {}", with_causes(error))
 }

@@ -31,7 +31,7 @@ pub(super) fn connect(serving: &TaskParts, consensus: &Arc<Consensus>) -> Recove
         Arc::clone(store),
         state.audit.clone(),
         Arc::clone(&state.clock),
-        health.condition("recovery"),
+        health.add_check("recovery"),
     )
 }
 

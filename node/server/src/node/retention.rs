@@ -110,11 +110,11 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
         }
         ran_at = clock.monotonic();
         pause_max = if outcome.is_ok() { Duration::MAX } else { RETRY_MAX };
-        let condition = serving.health.optional_condition("audit_retention", outcome.is_err());
-        if let (Err(error), Some(condition)) = (outcome, condition) {
+        let health_check = serving.health.optional_check("audit_retention", outcome.is_err());
+        if let (Err(error), Some(health_check)) = (outcome, health_check) {
             let error = with_causes(&error);
             tracing::warn!(error, "cannot delete old audit data: the node tries again");
-            condition.degraded(format!("old audit data is not deleted: {error}"));
+            health_check.degraded(format!("old audit data is not deleted: {error}"));
         }
     }
 }

@@ -55,15 +55,15 @@ impl StartRecords {
                     error
                     @ (RecordError::Unavailable | RecordError::Overloaded | RecordError::Full),
                 ) => {
-                    if let Some(condition) = health.optional_condition(START, true) {
-                        condition.not_ready(waits_for(&NodeFault::StartRecord(error)));
+                    if let Some(health_check) = health.optional_check(START, true) {
+                        health_check.not_ready(waits_for(&NodeFault::StartRecord(error)));
                     }
                     return Ok(());
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        drop(health.optional_condition(START, false));
+        drop(health.optional_check(START, false));
         Ok(())
     }
 

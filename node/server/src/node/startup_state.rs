@@ -128,7 +128,7 @@ impl EarlyParts {
 }
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
-/// Also returns the conditions of the node, the first of which reports false rows.
+/// Also returns the health checks of the node, the first of which reports false rows.
 pub(super) async fn open_region<M: Machine>(
     settings: &RevisionSettings,
     cluster: &ClusterPart,
@@ -148,8 +148,8 @@ pub(super) async fn open_region<M: Machine>(
     let key = early.row_key.clone();
     let database = machine.open_database(&place, &binding).await?;
     let health = Health::metered(metrics.conditions.clone());
-    let condition = health.condition("database_rows");
-    let authenticated = Arc::new(AuthenticatedStore::new(database, key, file, condition));
+    let health_check = health.add_check("database_rows");
+    let authenticated = Arc::new(AuthenticatedStore::new(database, key, file, health_check));
     authenticated.begin_start();
     let checked = authenticated.check_log(binding.log).await;
     let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(&authenticated);

@@ -41,9 +41,9 @@ fn leave_note(lab: &Lab) {
         let secrets = StoredSecrets::read(&configured).await.unwrap().open(keys.as_ref()).unwrap();
         let rows = open(&database(lab.directory()), &binding, OpenMode::Write).await.unwrap();
         let files = NoteFiles::open(&lab.directory().join("cluster"), &seams.blocking).unwrap();
-        let condition = Health::new().condition("database_rows");
+        let health_check = Health::new().add_check("database_rows");
         let key = row_key(&secrets).unwrap();
-        let store = AuthenticatedStore::new(Arc::clone(&rows), key, files, condition);
+        let store = AuthenticatedStore::new(Arc::clone(&rows), key, files, health_check);
         leave_recovery_note(&store, &recovery).await.unwrap();
         rows.close().await;
     });

@@ -107,7 +107,7 @@ fn home_region(upstream: &Upstream) -> Value {
         && let Some(members) = rule.as_object_mut()
     {
         let any =
-            |marks: &[Marker]| json!({ "any": marks.iter().map(condition).collect::<Value>() });
+            |marks: &[Marker]| json!({ "any": marks.iter().map(requirement).collect::<Value>() });
         // A token with a mark of a person must not leave that person's home region.
         let all = [any(&upstream.profile.service), json!({ "not": any(&upstream.profile.person) })];
         let services = json!({ "fixed": region.as_str(), "when": { "all": all } });
@@ -117,11 +117,11 @@ fn home_region(upstream: &Upstream) -> Value {
 }
 
 /// Returns a marker in the form that client libraries evaluate.
-fn condition(marker: &Marker) -> Value {
+fn requirement(marker: &Marker) -> Value {
     match marker {
-        Marker::All(all) => json!({ "all": all.iter().map(condition).collect::<Vec<_>>() }),
-        Marker::Any(any) => json!({ "any": any.iter().map(condition).collect::<Vec<_>>() }),
-        Marker::Not(other) => json!({ "not": condition(other) }),
+        Marker::All(all) => json!({ "all": all.iter().map(requirement).collect::<Vec<_>>() }),
+        Marker::Any(any) => json!({ "any": any.iter().map(requirement).collect::<Vec<_>>() }),
+        Marker::Not(other) => json!({ "not": requirement(other) }),
         Marker::Present(at) => json!({ "at": at.as_str() }),
         Marker::Absent(at) => json!({ "not": { "at": at.as_str() } }),
         Marker::Equals(at, text) => json!({ "at": at.as_str(), "one_of": [text] }),

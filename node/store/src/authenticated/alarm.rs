@@ -1,8 +1,8 @@
-//! Reports forged rows in the log, in `/readyz`, and so in the metrics of conditions.
+//! Reports forged rows in the log, in `/readyz`, and so in the metrics of health checks.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use exequatur_platform::{sync::lock, telemetry::health::Condition};
+use exequatur_platform::{sync::lock, telemetry::health::HealthCheck};
 use tokio::time::Instant;
 
 /// The table of notes.
@@ -14,7 +14,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(20 * 60);
 
 /// The alarm.
 pub(super) struct Alarm {
-    condition: Condition,
+    health_check: HealthCheck,
     findings: Mutex<Findings>,
 }
 
@@ -31,9 +31,9 @@ struct Findings {
 }
 
 impl Alarm {
-    pub(super) fn new(condition: Condition) -> Self {
-        condition.show(None);
-        Self { condition, findings: Mutex::default() }
+    pub(super) fn new(health_check: HealthCheck) -> Self {
+        health_check.show(None);
+        Self { health_check, findings: Mutex::default() }
     }
 
     /// Reports a forged row of a table. Only the first one of an alarm is logged.
@@ -101,14 +101,14 @@ impl Alarm {
             REPORTED_FOR.as_secs() / 60
         );
         if findings.lacks_head {
-            self.condition.cannot_issue(format!(
+            self.health_check.cannot_issue(format!(
                 "{reason}. This node does not know which revision is in force: start another node of \
                  the region, or delete the row `head` of `region_note` and run `exequatur apply`"
             ));
         } else if tables.is_empty() {
-            self.condition.ready();
+            self.health_check.ready();
         } else {
-            self.condition.degraded(reason);
+            self.health_check.degraded(reason);
         }
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn the_alarm_ends_when_no_false_row_was_seen_for_a_while() {
         let health = Health::new();
-        let alarm = Alarm::new(health.condition("rows"));
+        let alarm = Alarm::new(health.add_check("rows"));
         let before = Instant::now();
         alarm.raise("outbox");
         alarm.expire(before + REPORTED_FOR - Duration::from_secs(1));

@@ -32,7 +32,7 @@ use std::{
 use exequatur_audit::Frontier;
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::FinalHead;
-use exequatur_platform::{sync::lock, telemetry::health::Condition};
+use exequatur_platform::{sync::lock, telemetry::health::HealthCheck};
 use futures_util::future::BoxFuture;
 
 use self::{alarm::Alarm, macs::RowMacs, notes::Timelines};
@@ -67,13 +67,13 @@ pub struct AuthenticatedStore {
 }
 
 impl AuthenticatedStore {
-    /// Wraps a database. `condition` names the tables that had forged rows in the last 20 minutes.
+    /// Wraps a database. `health_check` names the tables that had forged rows in the last 20 minutes.
     #[must_use]
     pub fn new(
         database: Arc<dyn Store>,
         key: RowKey,
         files: NoteFiles,
-        condition: Condition,
+        health_check: HealthCheck,
     ) -> Self {
         if let Some(key) = key.live_token_key() {
             database.set_live_token_key(key);
@@ -82,7 +82,7 @@ impl AuthenticatedStore {
         Self {
             database,
             macs: RowMacs(key),
-            alarm: Alarm::new(condition),
+            alarm: Alarm::new(health_check),
             known: Mutex::new(known.collect()),
             files,
             timelines: Mutex::default(),

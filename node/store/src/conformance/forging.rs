@@ -36,8 +36,8 @@ impl Node {
         let file = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
         let health = Health::new();
         let key = RowKey::new(&[1; 32]);
-        let condition = health.condition("rows");
-        let store = AuthenticatedStore::new(Arc::clone(database), key, file, condition);
+        let health_check = health.add_check("rows");
+        let store = AuthenticatedStore::new(Arc::clone(database), key, file, health_check);
         Self { store, health, directory }
     }
 

@@ -38,9 +38,10 @@ use crate::world::{
 
 /// The pause between two looks for alarms.
 const ALARMS_EVERY: Duration = Duration::from_secs(4);
-/// The time in which the condition `backup` must follow the database, which a node reads every 5 s.
+/// The time in which the health check `backup` must follow the database, which a node reads every 5
+/// s.
 const WARNED_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two looks at that condition.
+/// The pause between two looks at that health check.
 const WARNING_EVERY: Duration = Duration::from_secs(1);
 /// The length of a block. It outlasts every world.
 const BLOCKED_FOR: Ttl = Ttl::from_seconds(86_400);
@@ -276,8 +277,8 @@ impl Operators {
         }
     }
 
-    /// Checks the conditions of these machines, and what any node says of others. Returns a machine that
-    /// rightly reports lost audit records.
+    /// Checks the health checks of these machines, and what any node says of others. Returns a
+    /// machine that rightly reports lost audit records.
     async fn check_alarms(
         &self,
         losses: &Losses,
@@ -351,8 +352,9 @@ impl Operators {
         Ok(())
     }
 
-    /// Makes new shares after a recovery from a backup, as the condition `backup` advises. That is only a
-    /// warning, so `status` does not name it as its step. Returns what the region does wrong.
+    /// Makes new shares after a recovery from a backup, as the health check `backup` advises. That
+    /// is only a warning, so `status` does not name it as its step. Returns what the region does
+    /// wrong.
     async fn replace_shares(
         &self,
         losses: &Losses,

@@ -92,7 +92,7 @@ impl LastBackup {
             newest.map(|newest| secrets.compare(&newest.sealed).missing).unwrap_or_default();
         let mut lacking_secrets = [secret_names(secrets), later].concat();
         lacking_secrets.retain(|name| !note.secrets.contains(name));
-        // The condition `recovery` reports a note that cannot be read.
+        // The health check `recovery` reports a note that cannot be read.
         let recovered = find(RECOVERY_NOTE)
             .and_then(|row| serde_json::from_slice::<RecoveryNote>(&row.value).ok());
         let used = recovered.and_then(|recovered| recovered.recovery.backup);

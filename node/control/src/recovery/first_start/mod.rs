@@ -30,7 +30,7 @@ use exequatur_issuance::audit::{AuditFault, AuditItem, AuditLog, RecordError, Re
 use exequatur_ledger::{Bearer, Command, Leave, Ledger, Mode, Revoke, RevokeRegion, Target};
 use exequatur_platform::{
     clock::{Clock, every},
-    telemetry::health::Condition,
+    telemetry::health::HealthCheck,
 };
 use exequatur_store::{OutboxRow, Store, StoreError};
 use exequatur_verify::{jose::sha256, status_list::ListId};
@@ -70,7 +70,7 @@ pub struct RecoveryFinisher {
     store: Arc<dyn Store>,
     audit: AuditLog,
     clock: Arc<dyn Clock>,
-    condition: Condition,
+    health_check: HealthCheck,
     is_serving: bool,
     /// The note, once it is finished and so no longer changes.
     finished: Option<RecoveryNote>,
@@ -108,21 +108,22 @@ enum CutoffState {
 
 impl RecoveryFinisher {
     /// Creates the part of a node that [needs one](FoundRecovery::needs_finisher). `store` must be
-    /// authenticated. `condition` shows an unfinished recovery, and afterwards what remains for operators.
+    /// authenticated. `health_check` shows an unfinished recovery, and afterwards what remains for
+    /// operators.
     #[must_use]
     pub fn new(
         node: Arc<dyn RecoveryNode>,
         store: Arc<dyn Store>,
         audit: AuditLog,
         clock: Arc<dyn Clock>,
-        condition: Condition,
+        health_check: HealthCheck,
     ) -> Self {
         Self {
             node,
             store,
             audit,
             clock,
-            condition,
+            health_check,
             is_serving: false,
             finished: None,
             foreign_claim: None,
@@ -144,15 +145,15 @@ impl RecoveryFinisher {
     async fn poll(&mut self) -> bool {
         match self.advance().await {
             Ok(None) => {
-                self.condition.ready();
+                self.health_check.ready();
                 return true;
             }
-            Ok(Some(remaining)) => self.condition.degraded(remaining),
-            Err(delay) if self.is_serving => self.condition.degraded(format!(
+            Ok(Some(remaining)) => self.health_check.degraded(remaining),
+            Err(delay) if self.is_serving => self.health_check.degraded(format!(
                 "the region's recovery has not removed its lost nodes yet, and the node tries again: \
                  {delay}"
             )),
-            Err(delay) => self.condition.cannot_introspect(format!(
+            Err(delay) => self.health_check.cannot_introspect(format!(
                 "tokens are neither issued nor introspected until this node knows that the region's \
                  recovery is in force, and the node tries again: {delay}"
             )),

@@ -93,7 +93,7 @@ impl NewNode {
             self.region.store.for_node(LogId(self.id.bits())),
             self.region.audit.clone(),
             Seams::system().clock,
-            self.health.condition("recovery"),
+            self.health.add_check("recovery"),
         )
     }
 

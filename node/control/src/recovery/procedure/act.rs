@@ -311,9 +311,9 @@ impl Restoration<'_> {
         let former = self.journal.former_directory.clone().filter(|path| path.is_dir());
         let directory = former.unwrap_or_else(|| self.configured.node_directory());
         let copies = NoteFiles::open(&directory, &seams.blocking)?;
-        let condition = Health::new().condition("database_rows");
+        let health_check = Health::new().add_check("database_rows");
         let authenticated =
-            Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, condition));
+            Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, health_check));
         authenticated.begin_start();
         authenticated.notes().await?;
         let is_ledger_lost = self.plan.lost.contains(&LostPart::Ledger);

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_platform::{clock::Clock, sync::lock, telemetry::health::Condition};
+use exequatur_platform::{clock::Clock, sync::lock, telemetry::health::HealthCheck};
 use tokio::time::sleep;
 
 use super::{super::AuditLog, Fault, Progress, StreamParts};
@@ -46,13 +46,13 @@ impl StreamReport {
 
     /// Reports the delays as long as the node runs. A late stream degrades the node and keeps it in
     /// rotation. Never returns.
-    pub async fn run(mut self, condition: Condition) -> Infallible {
+    pub async fn run(mut self, health_check: HealthCheck) -> Infallible {
         loop {
             let late = self.poll();
             if late.is_empty() {
-                condition.ready();
+                health_check.ready();
             } else {
-                condition.degraded(late.join("; "));
+                health_check.degraded(late.join("; "));
             }
             sleep(LOOK_EVERY).await;
         }

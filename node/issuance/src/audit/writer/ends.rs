@@ -325,9 +325,9 @@ mod tests {
         fn store(&self) -> Arc<AuthenticatedStore> {
             let blocking: Arc<dyn BlockingExecutor> = Arc::new(AtOnce);
             let files = NoteFiles::open(self.directory.path(), &blocking).unwrap();
-            let condition = Health::new().condition("database_rows");
+            let health_check = Health::new().add_check("database_rows");
             let database = Arc::clone(&self.database);
-            Arc::new(AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, condition))
+            Arc::new(AuthenticatedStore::new(database, RowKey::new(&[1; 32]), files, health_check))
         }
 
         /// Starts a writer. Dropping it kills the node.

@@ -23,7 +23,7 @@ use exequatur_platform::{
     clock::Clock,
     entropy::{EntropyError, draw},
     failpoint,
-    telemetry::health::Condition,
+    telemetry::health::HealthCheck,
 };
 use exequatur_policy::config::OnLoss;
 use exequatur_store::{
@@ -70,7 +70,7 @@ pub struct LossParts {
     /// The settings of the revision in force.
     pub settings: Box<dyn Fn() -> LossSettings + Send + Sync>,
     /// Shows the region's recorded losses until an operator acknowledges them.
-    pub condition: Condition,
+    pub health_check: HealthCheck,
     /// The time of the region's last recovery, if that ends all earlier tokens.
     pub recovered_at: Option<UnixTime>,
 }
@@ -135,7 +135,7 @@ impl AuditWriter {
         continuity: Continuity,
         lacks_start: bool,
     ) -> Result<Continuity, AuditFault> {
-        self.loss_alarm = Some(LossAlarm::new(Arc::clone(&self.store), parts.condition.clone()));
+        self.loss_alarm = Some(LossAlarm::new(Arc::clone(&self.store), parts.health_check.clone()));
         self.report_losses().await;
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));

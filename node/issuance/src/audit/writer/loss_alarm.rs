@@ -11,7 +11,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
-use exequatur_platform::telemetry::health::Condition;
+use exequatur_platform::telemetry::health::HealthCheck;
 use exequatur_store::{LogId, Note, Store};
 use tokio::time::Instant;
 
@@ -65,14 +65,14 @@ pub fn logs_with_losses(notes: &[Note]) -> Vec<LogId> {
 /// Keeps the note, and shows it in a health check.
 pub(super) struct LossAlarm {
     store: Arc<dyn Store>,
-    condition: Condition,
+    health_check: HealthCheck,
     read_at: Option<Instant>,
 }
 
 impl LossAlarm {
-    pub(super) fn new(store: Arc<dyn Store>, condition: Condition) -> Self {
-        condition.show(None);
-        Self { store, condition, read_at: None }
+    pub(super) fn new(store: Arc<dyn Store>, health_check: HealthCheck) -> Self {
+        health_check.show(None);
+        Self { store, health_check, read_at: None }
     }
 
     /// Reads the note if that is due. If it cannot be read, the report stays as it is, and the next call
@@ -160,8 +160,8 @@ impl LossAlarm {
     fn show(&mut self, losses: &[RecordedLoss]) {
         self.read_at = Some(Instant::now());
         match reason(losses) {
-            Some(reason) => self.condition.degraded(reason),
-            None => self.condition.ready(),
+            Some(reason) => self.health_check.degraded(reason),
+            None => self.health_check.ready(),
         }
     }
 }
@@ -203,7 +203,7 @@ mod tests {
 
     fn machine(store: &FaultyStore) -> (LossAlarm, Health) {
         let health = Health::new();
-        (LossAlarm::new(store.for_node(LogId(9)), health.condition("audit_loss")), health)
+        (LossAlarm::new(store.for_node(LogId(9)), health.add_check("audit_loss")), health)
     }
 
     /// Returns what a machine reports that starts now.

@@ -7,10 +7,10 @@
 mod audit_check;
 mod audit_streams;
 mod checkpoints;
-mod conditions;
 mod connections;
 mod drills;
 mod failover;
+mod health_checks;
 mod regions;
 mod requests;
 mod spans;
@@ -31,11 +31,11 @@ pub use self::audit_check::CheckMeters;
 use self::audit_streams::StreamFamilies;
 pub use self::audit_streams::StreamMeters;
 pub use self::checkpoints::CheckpointMeters;
-pub use self::conditions::ConditionMeters;
 use self::connections::ConnectionFamilies;
 pub use self::connections::ConnectionMeters;
 pub use self::drills::DrillMeters;
 pub use self::failover::{FailoverMeters, GaugeSet};
+pub use self::health_checks::HealthCheckMeters;
 pub use self::regions::RegionMeters;
 pub use self::requests::{Endpoint, RequestMeters, Tally};
 pub use self::spans::SpanMeters;
@@ -58,8 +58,8 @@ pub struct Metrics {
     registry: Registry,
     /// The request metrics by endpoint.
     pub requests: RequestMeters,
-    /// The state of the conditions in `/readyz`.
-    pub conditions: ConditionMeters,
+    /// The state of the health checks in `/readyz`.
+    pub conditions: HealthCheckMeters,
     /// The revision in force, and the silence of other regions.
     pub regions: RegionMeters,
     /// Stand-ins, evacuations and borders.
@@ -170,7 +170,7 @@ impl Metrics {
         let r = &mut registry;
         Self {
             requests: RequestMeters::register(r),
-            conditions: ConditionMeters::register(r),
+            conditions: HealthCheckMeters::register(r),
             regions: RegionMeters::register(r),
             failover: FailoverMeters::register(r),
             checkpoints: CheckpointMeters::register(r),

@@ -16,7 +16,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        Denial, GatewayConditions, Presentation, check_unknown_token, claims_regional_issuer,
+        CheckedRequirements, Denial, Presentation, check_unknown_token, claims_regional_issuer,
         forwarded_url, missing_header, reusable_until,
     },
     introspection::Introspection,
@@ -88,7 +88,7 @@ pub(super) async fn answer(
     let is_form = !call.is_asked_by_url(parts);
     let GatewayRequirements { resource, scopes, roles, swap } =
         request::requirements(client, parts, form, is_form)?;
-    let conditions = GatewayConditions::new(call.policy(), client, &resource, scopes, roles)?;
+    let conditions = CheckedRequirements::new(call.policy(), client, &resource, scopes, roles)?;
     let sent = if is_form { in_form(parts, form)? } else { in_header(parts)? };
     // A swapped token is a bearer token, so a request that proves a key is never swapped.
     let judged = if swap && !sent.is_dpop {
@@ -155,7 +155,7 @@ fn judge(
 async fn exchange_if_global(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    conditions: &GatewayConditions<'_>,
+    conditions: &CheckedRequirements<'_>,
     sent: &SentToken<'_>,
 ) -> Result<TokenVerdict, RequestRefusal> {
     let key = conditions.cache_key(client, &decision_digest(call, sent.text));
@@ -220,7 +220,7 @@ fn cached_verdict(
 async fn exchange(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    conditions: &GatewayConditions<'_>,
+    conditions: &CheckedRequirements<'_>,
     key: [u8; 32],
     global_token: &str,
 ) -> Result<TokenVerdict, RequestRefusal> {
@@ -255,7 +255,7 @@ async fn exchange(
 /// Checks the gateway's requirements and, for a token that is bound to a key, the DPoP proof.
 fn check(
     call: &Call<'_>,
-    conditions: &GatewayConditions<'_>,
+    conditions: &CheckedRequirements<'_>,
     token: &Introspection,
     sent: &SentToken<'_>,
     headers: &HeaderMap,

@@ -13,7 +13,7 @@ use exequatur_exchange::{
     verified::{LogoutFault, Mismatch},
 };
 use exequatur_operator::model::{LogoutClientOverview, TransmitterOverview};
-use exequatur_platform::{sync::lock, telemetry::health::Condition};
+use exequatur_platform::{sync::lock, telemetry::health::HealthCheck};
 use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 
 /// The source of the health check `logouts`.
@@ -30,7 +30,7 @@ struct Faults {
     seen: BTreeMap<(String, String), Option<OpenFault>>,
     /// The warnings that followed from the contacts at the last check.
     warnings: Vec<String>,
-    condition: Option<Condition>,
+    health_check: Option<HealthCheck>,
 }
 
 /// The latest occurrence of a fault.
@@ -43,9 +43,9 @@ struct OpenFault {
 impl LogoutChannels {
     /// Shows the faults in a health check, if the revision has one. That check always passes,
     /// because the node itself works.
-    pub(crate) fn show_in(&self, condition: Option<Condition>) {
+    pub(crate) fn show_in(&self, health_check: Option<HealthCheck>) {
         let mut faults = lock(&self.faults);
-        faults.condition = condition;
+        faults.health_check = health_check;
         faults.show();
     }
 
@@ -184,13 +184,13 @@ impl Faults {
     }
 
     fn show(&self) {
-        let Some(condition) = &self.condition else { return };
+        let Some(health_check) = &self.health_check else { return };
         let open = self.seen.iter().filter_map(|((source, text), open)| {
             let values = open.as_ref()?.mismatch.as_ref().map(|values| format!(" ({values})"));
             Some(format!("{source} {text}{}", values.unwrap_or_default()))
         });
         let reasons: Vec<_> = open.chain(self.warnings.iter().cloned()).collect();
-        condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
+        health_check.show((!reasons.is_empty()).then(|| reasons.join("; ")));
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
         let one = upstream("https://a");
         let other = upstream("https://b");
         refused.add(&one, LogoutFault::Nonce, None);
-        refused.show_in(Some(health.condition("logouts")));
+        refused.show_in(Some(health.add_check("logouts")));
         let shown = || {
             let readiness = health.readiness();
             assert!(readiness.ready, "the node stays in rotation");

@@ -24,7 +24,7 @@ use exequatur_operator::model::{CopyOverview, CopyState};
 use exequatur_platform::{
     clock::every,
     sync::lock,
-    telemetry::{health::Condition, metrics::Endpoint},
+    telemetry::{health::HealthCheck, metrics::Endpoint},
 };
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
@@ -361,7 +361,7 @@ impl Facade {
                 vec![format!("this node issues no tokens (`exequatur help {}`)", refusal.as_str())]
             }
             (StandInFault::CannotIssue | StandInFault::OutOfService, None) => {
-                vec!["this node issues no tokens: another of its conditions is not met".to_owned()]
+                vec!["this node issues no tokens: another of its health checks fails".to_owned()]
             }
             _ => vec![fault.explain(home, "the stand-in")],
         };
@@ -407,7 +407,7 @@ impl Facade {
     }
 
     /// Reports in `/readyz` whether the region can stand in for the others. Never returns.
-    pub(crate) async fn report_stand_ins(self: Arc<Self>, condition: Condition) -> Infallible {
+    pub(crate) async fn report_stand_ins(self: Arc<Self>, health_check: HealthCheck) -> Infallible {
         let mut check = every(CHECK_INTERVAL);
         loop {
             check.tick().await;
@@ -418,9 +418,9 @@ impl Facade {
             });
             let reasons: Vec<String> = self.faults.iter().cloned().chain(reasons).collect();
             if reasons.is_empty() {
-                condition.ready();
+                health_check.ready();
             } else {
-                condition.degraded(reasons.join("; "));
+                health_check.degraded(reasons.join("; "));
             }
         }
     }

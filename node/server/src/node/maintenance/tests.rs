@@ -52,7 +52,7 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
         metrics: Arc::new(Metrics::new()),
         store,
         seams,
-        conditions: Conditions::register(&Arc::new(Health::new())),
+        conditions: HealthChecks::register(&Arc::new(Health::new())),
         directory: directory.path().to_owned(),
     };
     (maintenance, directory)
@@ -148,7 +148,7 @@ fn a_provider_without_keys_fails_its_condition_and_the_node_stays_in_rotation() 
             sets_refused,
             last_error,
         };
-        report_keys(&health.condition("issuer_keys"), std::slice::from_ref(&status));
+        report_keys(&health.add_check("issuer_keys"), std::slice::from_ref(&status));
         let readiness = health.readiness();
         let shown = &readiness.conditions[0];
         assert!(readiness.ready, "{status}");

@@ -75,9 +75,9 @@ impl Machine {
         let rows = database.writer(self.ledger.first_log()).await;
         let files = NoteFiles::open(self.directory.path(), &seams.blocking).unwrap();
         let health = Health::new();
-        let condition = health.condition("database_rows");
+        let health_check = health.add_check("database_rows");
         let authenticated =
-            Arc::new(AuthenticatedStore::new(rows, RowKey::new(&[1; 32]), files, condition));
+            Arc::new(AuthenticatedStore::new(rows, RowKey::new(&[1; 32]), files, health_check));
         let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(&authenticated);
         let opened = open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal_keys());
         let (log, writer) = opened.await.unwrap();
@@ -91,7 +91,7 @@ impl Machine {
                 keep: DAY,
                 refreshing_clients: Vec::new(),
             }),
-            condition: health.condition("audit_loss"),
+            health_check: health.add_check("audit_loss"),
             recovered_at: None,
         };
         let anchor = self.ledger.anchored().remove(&store.log());

@@ -73,7 +73,7 @@ fn the_others_evacuate_a_silent_region_and_it_returns_whatever_fails() {
     let url = database("silent_drill");
     let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| {
         with_failover(lab);
-        // Otherwise the first exchange degrades the condition `logouts`, which is an alert.
+        // Otherwise the first exchange degrades the health check `logouts`, which is an alert.
         for node in [HOME, STAND_IN] {
             lab.edit(node, |text| {
                 text.replace("logout_audience = [", "logout_audience = [\"gateway\", ")

@@ -19,7 +19,7 @@ use exequatur_ledger::{
     membership::{RegionInvite, Registration, fingerprint},
 };
 use exequatur_membership::{
-    Joining, LoadedConfig, MemberMachine, NodeCondition, examine_node, location, log_binding,
+    Joining, LoadedConfig, MemberMachine, Startability, examine_node, location, log_binding,
     with_own_identity,
 };
 use exequatur_policy::federation::FederationDocument;
@@ -258,13 +258,13 @@ impl<'a> Survey<'a> {
         let mut survey =
             Self { request, region, signer, ours, stored, nodes, announced: None, found };
         survey.find_federation(sealed.is_stored)?;
-        if matches!(node.condition, NodeCondition::Sound { .. }) && !is_locked {
+        if matches!(node.startability, Startability::Sound { .. }) && !is_locked {
             // This comes before other comparisons, because it finds a recovery that covers their results.
             survey.read_own_notes(machine)?;
             survey.compare_addresses();
         }
         survey.compare_with_backup(sealed.opened.as_ref());
-        if matches!(node.condition, NodeCondition::Sound { has_started: true, .. }) {
+        if matches!(node.startability, Startability::Sound { has_started: true, .. }) {
             survey.read_own_ledger(machine, &own)?;
         }
 
@@ -274,12 +274,12 @@ impl<'a> Survey<'a> {
                 || survey.found.facts.other_nodes.contains(id)
         });
         survey.found.facts.other_nodes.retain(|other| Some(*other) != node.id);
-        survey.found.facts.node = match node.condition {
+        survey.found.facts.node = match node.startability {
             _ if is_locked => NodeFact::Running,
-            NodeCondition::Running => NodeFact::Running,
-            NodeCondition::Missing => NodeFact::Missing,
-            NodeCondition::Refused => NodeFact::Refused,
-            NodeCondition::Sound { ledger, has_started, announced } => {
+            Startability::Running => NodeFact::Running,
+            Startability::Missing => NodeFact::Missing,
+            Startability::Refused => NodeFact::Refused,
+            Startability::Sound { ledger, has_started, announced } => {
                 survey.announced = announced;
                 // An operator who repeats the command does not mean the node that it has just made.
                 let is_given_up =

@@ -1,4 +1,4 @@
-//! Metrics of the conditions in `/readyz`.
+//! Metrics of the health checks in `/readyz`.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -7,41 +7,41 @@ use prometheus_client::registry::Registry;
 
 use super::add;
 
-/// The state of each condition.
+/// The state of each health check.
 #[derive(Clone, Debug, Default)]
-pub struct ConditionMeters {
-    ready: Family<ConditionLabels, Gauge>,
-    degraded: Family<ConditionLabels, Gauge>,
+pub struct HealthCheckMeters {
+    ready: Family<HealthCheckLabels, Gauge>,
+    degraded: Family<HealthCheckLabels, Gauge>,
 }
 
-impl ConditionMeters {
+impl HealthCheckMeters {
     pub(super) fn register(r: &mut Registry) -> Self {
         Self {
-            ready: add(r, "condition_ready", "1 if the condition of `/readyz` is met, else 0"),
+            ready: add(r, "condition_ready", "1 if the health check of `/readyz` passes, else 0"),
             degraded: add(
                 r,
                 "condition_degraded",
-                "1 if a condition is met with a problem, else 0",
+                "1 if a health check passes with a warning, else 0",
             ),
         }
     }
 
-    /// Removes the metrics of a condition.
+    /// Removes the metrics of a health check.
     pub fn remove(&self, condition: &'static str) {
-        let labels = ConditionLabels { condition };
+        let labels = HealthCheckLabels { condition };
         self.ready.remove(&labels);
         self.degraded.remove(&labels);
     }
 
-    /// Sets the state of a condition.
+    /// Sets the state of a health check.
     pub fn set(&self, condition: &'static str, ready: bool, degraded: bool) {
-        let labels = ConditionLabels { condition };
+        let labels = HealthCheckLabels { condition };
         self.ready.get_or_create(&labels).set(ready.into());
         self.degraded.get_or_create(&labels).set(degraded.into());
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ConditionLabels {
+struct HealthCheckLabels {
     condition: &'static str,
 }

@@ -1,4 +1,4 @@
-//! The degraded conditions of a federation, for which `exequatur status` exits with code 4.
+//! The degradations of a federation, for which `exequatur status` exits with code 4.
 
 use exequatur_cluster::consensus::control::{
     ClusterStatus, NodeState, Stage, ViewState, VoterCheck,
@@ -14,10 +14,10 @@ use crate::model::{Overview, RegionOverview};
 /// every 30 s, and clocks may differ by 60 s. The remaining 30 s are for elections.
 const BEHIND_SECONDS_MAX: u64 = 120;
 
-/// A degraded condition.
+/// A degradation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Condition {
+pub enum Degradation {
     /// The node knows no leader.
     NoLeader,
     /// The ledger keeps its quorum through fewer losses than it could at the federation's size.
@@ -41,14 +41,14 @@ pub enum Condition {
     StandInFails,
     /// A region in service does not answer this node.
     RegionLost,
-    /// A node of a region in service does not meet a condition of `/readyz`.
+    /// A node of a region in service fails a health check of `/readyz`.
     NodeFails,
     /// A machine of a region in service does not answer, and no other one has replaced it.
     MachineSilent,
 }
 
-impl Condition {
-    /// Returns every degraded condition.
+impl Degradation {
+    /// Returns every degradation.
     #[must_use]
     pub fn find_all(status: &ClusterStatus, overview: &Overview, now: UnixTime) -> Vec<Self> {
         let mut found = Self::find_in_ledger(status, now);
@@ -80,7 +80,7 @@ impl Condition {
         found.into_iter().flatten().collect()
     }
 
-    /// Returns the degraded conditions of stand-ins, for a node of the region `own`.
+    /// Returns the degradations of stand-ins, for a node of the region `own`.
     ///
     /// The exit code is the gate of a rolling update. So a stand-in that is merely not ready closes it
     /// only in its own region, and only for a fault that this region can repair. Two regions without a
@@ -105,7 +105,7 @@ impl Condition {
         found.into_iter().flatten()
     }
 
-    /// Returns the degraded conditions of the regions in service, and of the node that was asked.
+    /// Returns the degradations of the regions in service, and of the node that was asked.
     fn find_in_overview(overview: &Overview) -> impl Iterator<Item = Self> {
         let serving = || overview.regions.iter().filter(|region| region.serves);
         let heard = || {
@@ -130,7 +130,7 @@ impl Condition {
         found.into_iter().flatten()
     }
 
-    /// Describes the condition.
+    /// Describes the degradation.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -243,30 +243,36 @@ pub(super) mod tests {
         let of = |change: fn(&mut ClusterStatus), now| {
             let mut status = healthy_status();
             change(&mut status);
-            Condition::find_in_ledger(&status, UnixTime::from_seconds(now))
+            Degradation::find_in_ledger(&status, UnixTime::from_seconds(now))
         };
         assert_eq!(of(|_| {}, 1_120), []);
         assert_eq!(of(|_| {}, 0), [], "a clock that is slow here says nothing");
-        assert_eq!(of(|_| {}, 1_121), [Condition::Stale]);
-        assert_eq!(of(|s| s.leader = None, 1_000), [Condition::NoLeader]);
-        assert_eq!(of(|s| s.state = NodeState::Shutdown, 1_000), [Condition::NoLeader]);
+        assert_eq!(of(|_| {}, 1_121), [Degradation::Stale]);
+        assert_eq!(of(|s| s.leader = None, 1_000), [Degradation::NoLeader]);
+        assert_eq!(of(|s| s.state = NodeState::Shutdown, 1_000), [Degradation::NoLeader]);
         let reduced = of(|s| s.survives_any_region = false, 1_000);
-        assert_eq!(reduced, [Condition::ReducedSurvival]);
+        assert_eq!(reduced, [Degradation::ReducedSurvival]);
         let sick = |s: &mut ClusterStatus| s.nodes[2].problem = Some(String::new());
-        assert_eq!(of(sick, 1_000), [Condition::VoterProblem]);
-        assert_eq!(of(|s| s.voter_check = VoterCheck::NotDone, 1_000), [Condition::Unchecked]);
-        assert_eq!(of(|s| s.voter_check = VoterCheck::Changing, 1_000), [Condition::VotersChange]);
+        assert_eq!(of(sick, 1_000), [Degradation::VoterProblem]);
+        assert_eq!(of(|s| s.voter_check = VoterCheck::NotDone, 1_000), [Degradation::Unchecked]);
+        assert_eq!(
+            of(|s| s.voter_check = VoterCheck::Changing, 1_000),
+            [Degradation::VotersChange]
+        );
         for (state, expected) in [
             (ViewState::Fresh, &[][..]),
-            (ViewState::Local, &[Condition::StaleView]),
-            (ViewState::Stale, &[Condition::StaleView]),
+            (ViewState::Local, &[Degradation::StaleView]),
+            (ViewState::Stale, &[Degradation::StaleView]),
         ] {
             let view = ViewStatus { age_ms: Some(1), state, local_seconds_left: None };
             let status = ClusterStatus { view: Some(view), ..healthy_status() };
-            assert_eq!(Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000)), expected);
+            assert_eq!(
+                Degradation::find_in_ledger(&status, UnixTime::from_seconds(1_000)),
+                expected
+            );
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);
-        assert_eq!(all, [Condition::NoLeader, Condition::ReducedSurvival, Condition::Stale]);
+        assert_eq!(all, [Degradation::NoLeader, Degradation::ReducedSurvival, Degradation::Stale]);
     }
 
     #[test]
@@ -275,9 +281,9 @@ pub(super) mod tests {
             let absences = [("4".to_owned(), absence)].into();
             let region = RegionOverview { serves, absences, ..RegionOverview::default() };
             let overview = Overview { regions: vec![region], ..Overview::default() };
-            Condition::find_all(&healthy_status(), &overview, UnixTime::from_seconds(1_000))
+            Degradation::find_all(&healthy_status(), &overview, UnixTime::from_seconds(1_000))
         };
-        assert_eq!(of(true, Absence::Missing), [Condition::MachineSilent]);
+        assert_eq!(of(true, Absence::Missing), [Degradation::MachineSilent]);
         assert_eq!(of(true, Absence::Replaced), []);
         assert_eq!(of(false, Absence::Missing), [], "operators have dealt with the region");
     }
@@ -289,11 +295,11 @@ pub(super) mod tests {
             let nodes = vec![in_region("1", voter(1, None)), second];
             let mut status = ClusterStatus { regions: regions(2), nodes, ..healthy_status() };
             change(&mut status);
-            Condition::find_in_ledger(&status, UnixTime::from_seconds(1_121))
+            Degradation::find_in_ledger(&status, UnixTime::from_seconds(1_121))
         };
-        assert_eq!(of(|_| {}), [Condition::SilentRegion]);
-        assert_eq!(of(|s| s.regions[1].serves = false), [Condition::Stale]);
-        assert_eq!(of(|s| s.leader = None), [Condition::NoLeader, Condition::Stale]);
+        assert_eq!(of(|_| {}), [Degradation::SilentRegion]);
+        assert_eq!(of(|s| s.regions[1].serves = false), [Degradation::Stale]);
+        assert_eq!(of(|s| s.leader = None), [Degradation::NoLeader, Degradation::Stale]);
     }
 
     #[test]
@@ -312,8 +318,8 @@ pub(super) mod tests {
                 ..healthy_status()
             };
             assert_eq!(status.stage(), expected, "{:?}", status.nodes);
-            let degraded = Condition::find_in_ledger(&status, UnixTime::from_seconds(1_000));
-            assert_eq!(degraded.contains(&Condition::ReducedSurvival), expected.is_none());
+            let degraded = Degradation::find_in_ledger(&status, UnixTime::from_seconds(1_000));
+            assert_eq!(degraded.contains(&Degradation::ReducedSurvival), expected.is_none());
         };
         let one = NodeId::new(1).unwrap();
         stage(1, &[("a", true)], Some(Stage::OneMachine));

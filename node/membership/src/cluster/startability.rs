@@ -31,12 +31,12 @@ pub struct FoundNode {
     /// The ticket in its directory, if that can be read. It is not verified.
     pub ticket: Option<NodeTicket>,
     /// Whether it could start.
-    pub condition: NodeCondition,
+    pub startability: Startability,
 }
 
 /// Whether a node could start, as far as its directory and its anchors show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeCondition {
+pub enum Startability {
     /// The machine has neither a directory nor an anchor.
     Missing,
     /// Its files are incomplete, damaged, rolled back, or of another identity key.
@@ -83,23 +83,20 @@ pub fn examine_node(
     };
     let id = ticket.map(|ticket| ticket.description.node);
     let id = id.or_else(|| anchor.as_ref().map(|anchor| anchor.node));
-    let found = |condition| Ok(FoundNode { id, ticket, condition });
+    let found = |startability| Ok(FoundNode { id, ticket, startability });
     if !has_node && !has_anchor {
-        return found(NodeCondition::Missing);
+        return found(Startability::Missing);
     }
     let Some(anchor) = anchor.filter(|_| has_identity && ticket.is_some()) else {
-        return found(NodeCondition::Refused);
+        return found(Startability::Refused);
     };
     let pin = match directory.pin() {
         Ok(Some(pin)) => pin,
         Err(error) if !is_damage(&error) => return Err(error.into()),
-        Ok(None) | Err(_) => return found(NodeCondition::Refused),
+        Ok(None) | Err(_) => return found(Startability::Refused),
     };
-    let sound = |has_started, announced| NodeCondition::Sound {
-        ledger: pin.ledger,
-        has_started,
-        announced,
-    };
+    let sound =
+        |has_started, announced| Startability::Sound { ledger: pin.ledger, has_started, announced };
     match Survivor::open(machine, configured) {
         Ok(survivor) => {
             let row = survivor.ledger().config(membership.number);
@@ -111,7 +108,7 @@ pub fn examine_node(
             found(sound(false, None))
         }
         Err(RecoverError::Cluster(ClusterError::LogOpen(OpenLogError::InUse { .. }))) => {
-            found(NodeCondition::Running)
+            found(Startability::Running)
         }
         Err(
             RecoverError::Fault(RecoveryFault::NotBegun)
@@ -125,7 +122,7 @@ pub fn examine_node(
                     IdentityError::OtherMembership | IdentityError::OtherRegionKey { .. },
                 ),
             ),
-        ) => found(NodeCondition::Refused),
+        ) => found(Startability::Refused),
         Err(error) => Err(error),
     }
 }
