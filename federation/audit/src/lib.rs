@@ -41,7 +41,7 @@ pub use person::{
 };
 pub use record::{AuditRecord, AuthorizedToken, Border, Event};
 pub use retention::{
-    Hold, Holds, Pruning, RecordClass, RecordFacts, Retained, Retention, UserOrigin,
+    LegalHold, LegalHolds, Pruning, RecordClass, RecordFacts, Retained, Retention, UserOrigin,
 };
 pub use tile::{Entry, LogTile, TILE_HEIGHT, TILE_WIDTH, TileContent, read_bundle, write_bundle};
 pub use tree::{Frontier, FrontierError};

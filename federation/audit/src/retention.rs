@@ -1,6 +1,6 @@
 //! Decides when a record is deleted, and when its personal part is erased.
 //!
-//! A hold wins over every period, and the minimum period over a person's request.
+//! A legal hold wins over every period, and the minimum period over a person's request.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,8 +69,7 @@ impl UserOrigin {
 
 /// Records that are neither deleted nor erased, as for a lawsuit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "LegalHold")]
-pub struct Hold {
+pub struct LegalHold {
     /// The first second.
     pub from: UnixTime,
     /// The last second. Without it, future records are held too.
@@ -81,11 +80,11 @@ pub struct Hold {
 
 /// The holds of a region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holds {
+pub struct LegalHolds {
     /// A number that grows with each change, from 0.
     pub revision: u64,
     /// The holds.
-    pub by_name: BTreeMap<String, Hold>,
+    pub by_name: BTreeMap<String, LegalHold>,
 }
 
 /// The rules of a region at one moment.
@@ -106,14 +105,14 @@ pub struct Retention {
     /// The region to whose users the periods are limited. Without it, they apply to all records.
     pub only_of: Option<String>,
     /// The holds.
-    pub holds: Holds,
+    pub holds: LegalHolds,
 }
 
 /// The reason why a personal part is not erased on request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Retained {
-    /// A hold covers the record. Other regions do not learn its name.
+    /// A legal hold covers the record. Other regions do not learn its name.
     Hold(Option<String>),
     /// The minimum period lasts until this time.
     Minimum(UnixTime),
@@ -220,11 +219,11 @@ impl RecordFacts {
     }
 }
 
-impl Holds {
-    /// Returns the name of a hold that covers a record.
+impl LegalHolds {
+    /// Returns the name of a legal hold that covers a record.
     #[must_use]
     pub fn covering(&self, record: &RecordFacts) -> Option<&str> {
-        let covers = |Hold { from, to, client }: &Hold| {
+        let covers = |LegalHold { from, to, client }: &LegalHold| {
             record.at >= *from
                 && to.is_none_or(|to| record.at <= to)
                 && (client.is_none() || *client == record.client)
@@ -311,8 +310,8 @@ mod tests {
 
     fn rules() -> Retention {
         let [personal, requests, changes, minimum] = [100, 200, 500, 50].map(Ttl::from_seconds);
-        let hold = Hold { from: at(10), to: Some(at(20)), client: Some("held".to_owned()) };
-        let holds = Holds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
+        let hold = LegalHold { from: at(10), to: Some(at(20)), client: Some("held".to_owned()) };
+        let holds = LegalHolds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
         Retention {
             now: at(1_000),
             personal,

@@ -9,7 +9,7 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{CarriedKeys, Findings, KeyRow, Keys, Verifier};
-use exequatur_audit::{AuditRecord, Event, Holds, Pruning, Retention};
+use exequatur_audit::{AuditRecord, Event, LegalHolds, Pruning, Retention};
 use exequatur_core::{region::Jurisdiction, time::UnixTime};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{AuditLog, faulty::FaultyStore, open_log};
@@ -270,7 +270,7 @@ impl Archived {
             requests: period,
             changes: period,
             minimum: None,
-            holds: Holds::default(),
+            holds: LegalHolds::default(),
             ..Retention::default()
         };
         let rows = self.database.retention();

@@ -1,6 +1,6 @@
-//! Keeps the lock on the region's database while the node runs. See [`Hold`] for its purpose. Each
-//! confirmation also compares this machine's clock with that of the database server, which is the
-//! same for all machines of the region.
+//! Keeps the lock on the region's database while the node runs. See [`AdvisoryLock`] for its
+//! purpose. Each confirmation also compares this machine's clock with that of the database server,
+//! which is the same for all machines of the region.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_ledger::IssuanceBlock;
 use exequatur_platform::clock::Clock;
 use exequatur_revocation::ViewAge;
-use exequatur_store::{Hold, HoldError, Store};
+use exequatur_store::{AdvisoryLock, AdvisoryLockError, Store};
 
 /// The interval at which the lock is confirmed. A node that has lost it refuses requests after this
 /// time.
@@ -19,9 +19,9 @@ const CLOCK: &str = "clock of the database";
 /// Returns the age of the revocation view of a region on a single machine. The view is complete
 /// while the node holds the lock on the database, because then no other machine serves for the
 /// region.
-pub fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
+pub fn view_age(advisory_lock: Option<&AdvisoryLock>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
     let clock = Arc::clone(clock);
-    Arc::new(match hold {
+    Arc::new(match advisory_lock {
         Some(_) => ViewAge::for_database_holder(clock),
         None => ViewAge::alone(clock),
     })
@@ -29,39 +29,39 @@ pub fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
 
 /// Compares the clocks before the node serves its first request. [`keep`] handles errors.
 pub async fn compare_clocks(
-    hold: Option<&mut Hold>,
+    advisory_lock: Option<&mut AdvisoryLock>,
     store: &dyn Store,
     age: &ViewAge,
     consensus: &Consensus,
 ) {
-    if let Some(hold) = hold {
-        let _ = confirm(hold, store, age, consensus).await;
+    if let Some(advisory_lock) = advisory_lock {
+        let _ = confirm(advisory_lock, store, age, consensus).await;
     }
 }
 
 /// Confirms the lock periodically, and updates the age of the view. Returns when another node has
 /// taken the database. Never returns if there is no lock.
 pub async fn keep(
-    hold: Option<&mut Hold>,
+    advisory_lock: Option<&mut AdvisoryLock>,
     store: &dyn Store,
     age: &ViewAge,
     consensus: &Consensus,
-) -> HoldError {
-    let Some(hold) = hold else { return std::future::pending().await };
+) -> AdvisoryLockError {
+    let Some(advisory_lock) = advisory_lock else { return std::future::pending().await };
     let mut held = true;
     loop {
-        match confirm(hold, store, age, consensus).await {
+        match confirm(advisory_lock, store, age, consensus).await {
             Ok(()) => {
                 if !held {
                     tracing::info!("acquired the lock on the region's database again");
                 }
                 held = true;
             }
-            Err(taken @ HoldError::Taken { .. }) => {
+            Err(taken @ AdvisoryLockError::Taken { .. }) => {
                 age.lost();
                 return taken;
             }
-            Err(HoldError::Store(error)) => {
+            Err(AdvisoryLockError::Store(error)) => {
                 age.lost();
                 if held {
                     tracing::warn!(%error,
@@ -76,15 +76,15 @@ pub async fn keep(
 }
 
 async fn confirm(
-    hold: &mut Hold,
+    advisory_lock: &mut AdvisoryLock,
     store: &dyn Store,
     age: &ViewAge,
     consensus: &Consensus,
-) -> Result<(), HoldError> {
+) -> Result<(), AdvisoryLockError> {
     // The time is taken before the request, because the lock is only known to be held at some
     // moment after it.
     let asked = age.now();
-    let database = Box::pin(hold.confirm(store.log(), store.writer_epoch())).await?;
+    let database = Box::pin(advisory_lock.confirm(store.log(), store.writer_epoch())).await?;
     age.held(asked);
     let agrees = consensus.shared().compare_clock(asked, database, age.now());
     consensus.report(CLOCK, (!agrees).then(|| IssuanceBlock::DatabaseClock.to_string()));
@@ -92,8 +92,8 @@ async fn confirm(
 }
 
 /// Releases the lock, if there is one, so that the next node does not have to wait.
-pub async fn release(hold: Option<Hold>) {
-    if let Some(hold) = hold {
-        hold.release().await;
+pub async fn release(advisory_lock: Option<AdvisoryLock>) {
+    if let Some(advisory_lock) = advisory_lock {
+        advisory_lock.release().await;
     }
 }

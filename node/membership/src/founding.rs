@@ -30,8 +30,8 @@ use exequatur_platform::{
 };
 use exequatur_policy::{config::CompiledConfig, federation::FederationDocument};
 use exequatur_store::{
-    Binding, FoundingLock, Hold, Location, LogId, OpenError, RegionNodes, SharingMode, Store,
-    StoreError, StoredRegistration,
+    AdvisoryLock, Binding, FoundingLock, Location, LogId, OpenError, RegionNodes, SharingMode,
+    Store, StoreError, StoredRegistration,
 };
 
 use crate::{
@@ -538,9 +538,9 @@ fn epoch_after(latest: u32, least: u32) -> u32 {
 pub async fn take_database(
     machine: &impl MemberMachine,
     place: &Location,
-) -> Result<Option<Hold>, InitialiseError> {
+) -> Result<Option<AdvisoryLock>, InitialiseError> {
     loop {
-        match within(RELEASED_WITHIN, machine.hold_database(place, SharingMode::Alone)).await {
+        match within(RELEASED_WITHIN, machine.lock_database(place, SharingMode::Alone)).await {
             // The other node has just ended.
             Ok(Err(OpenError::Released { .. })) => {}
             Ok(taken) => return Ok(taken?),

@@ -16,7 +16,7 @@ use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_store::{
-    Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
+    AdvisoryLock, Binding, FoundingLock, Location, OpenError, RegionNodes, SharingMode, Store,
 };
 use tokio::runtime::Runtime;
 
@@ -102,11 +102,11 @@ pub trait MemberMachine: Send + Sync + 'static {
     /// # Errors
     /// The database does not exist or does not answer, or the node had to wait and must be
     /// restarted.
-    fn hold_database(
+    fn lock_database(
         &self,
         location: &Location,
         sharing: SharingMode,
-    ) -> impl Future<Output = Result<Option<Hold>, OpenError>>;
+    ) -> impl Future<Output = Result<Option<AdvisoryLock>, OpenError>>;
 
     /// Opens the region's database for writing by this node.
     fn open_database(

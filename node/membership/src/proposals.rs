@@ -149,10 +149,10 @@ impl RequiredProposals {
                 }),
                 now: self.clock.now(),
             };
-            let hold = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());
-            let hold = self.hold(hold, &mut confirmed_at).await;
+            let delay = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());
+            let delay = self.return_delay(delay, &mut confirmed_at).await;
             let mut due = ledger.due(&own);
-            due.extend(ledger.due_in_failover(region, hold, own.now));
+            due.extend(ledger.due_in_failover(region, delay, own.now));
             due.extend(self.announcement(&ledger, &mut renewed).await);
             let founded = ledger.id().is_some();
             let announces = due.iter().any(|command| matches!(command, Command::AnnounceConfig(_)));
@@ -183,10 +183,10 @@ impl RequiredProposals {
     /// Adds what the witness of a drill does not see: whether another node of the region still runs
     /// the drill, and whether this node could issue tokens. `confirmed_at` is the monotonic time at
     /// which the first was last true.
-    async fn hold(&self, hold: ReturnDelay, confirmed_at: &mut Duration) -> ReturnDelay {
+    async fn return_delay(&self, delay: ReturnDelay, confirmed_at: &mut Duration) -> ReturnDelay {
         let region = self.consensus.own().region;
         let question = StandInQuestion::default();
-        if hold != ReturnDelay::Elsewhere
+        if delay != ReturnDelay::Elsewhere
             || self.consensus.ask_region(region, question).await.is_ok()
         {
             *confirmed_at = self.clock.monotonic();
@@ -194,7 +194,7 @@ impl RequiredProposals {
         if !self.audit.authorizes() {
             return ReturnDelay::NoAuditLog;
         }
-        hold.after(self.clock.monotonic().saturating_sub(*confirmed_at))
+        delay.after(self.clock.monotonic().saturating_sub(*confirmed_at))
     }
 
     /// Returns the command that announces the feature levels and the build of this program, if the

@@ -1,6 +1,6 @@
 //! The holds of a region. They are one note in its database, which all nodes read.
 
-use exequatur_audit::{Hold, Holds};
+use exequatur_audit::{LegalHold, LegalHolds};
 use exequatur_operator::RecordedAction;
 use exequatur_store::{HOLDS_NOTE, Note, StoreError};
 use serde_json::json;
@@ -14,10 +14,10 @@ const NAME_BYTES_MAX: usize = 64;
 /// The maximum length of a client's id in characters.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// The reason why a hold was not added or ended.
+/// The reason why a legal hold was not added or ended.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum HoldError {
+pub enum LegalHoldError {
     #[error("the hold `{0}` exists: add one with another name, and then end this one")]
     Exists(String),
     #[error("the name of a hold has 1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`")]
@@ -37,14 +37,15 @@ impl Custodian {
     ///
     /// # Errors
     /// The database fails, or this release cannot read them.
-    pub async fn holds(&self) -> Result<Holds, RetentionError> {
+    pub async fn holds(&self) -> Result<LegalHolds, RetentionError> {
         let note = self.store.notes().await?.into_iter().find(|note| note.name == HOLDS_NOTE);
-        let Some(Note { revision, value, .. }) = note else { return Ok(Holds::default()) };
+        let Some(Note { revision, value, .. }) = note else { return Ok(LegalHolds::default()) };
         let unread = |_| StoreError::Damaged { what: "this release cannot read the note `holds`" };
-        Ok(Holds { revision, by_name: serde_json::from_slice(&value).map_err(unread)? })
+        Ok(LegalHolds { revision, by_name: serde_json::from_slice(&value).map_err(unread)? })
     }
 
-    /// Adds a hold, or ends it if `hold` is `None`. It is in force on all nodes when this returns.
+    /// Adds a legal hold, or ends it if `hold` is `None`. It is in force on all nodes when this
+    /// returns.
     ///
     /// # Errors
     /// The request is not valid, or cannot be saved.
@@ -52,7 +53,7 @@ impl Custodian {
         &self,
         _: &RecordedAction,
         name: &str,
-        hold: Option<Hold>,
+        hold: Option<LegalHold>,
     ) -> Result<(), RetentionError> {
         let mut holds = self.holds().await?;
         check(&holds, name, hold.as_ref())?;
@@ -67,22 +68,24 @@ impl Custodian {
     }
 }
 
-fn check(holds: &Holds, name: &str, hold: Option<&Hold>) -> Result<(), HoldError> {
+fn check(holds: &LegalHolds, name: &str, hold: Option<&LegalHold>) -> Result<(), LegalHoldError> {
     let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     if !is_name || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-        return Err(HoldError::Name);
+        return Err(LegalHoldError::Name);
     }
     let is_line = |text: &str| {
         !text.contains(char::is_control) && (1..=TEXT_CHARS_MAX).contains(&text.chars().count())
     };
     if !hold.and_then(|hold| hold.client.as_deref()).is_none_or(is_line) {
-        return Err(HoldError::Text);
+        return Err(LegalHoldError::Text);
     }
     match (hold, holds.by_name.contains_key(name)) {
-        (None, false) => Err(HoldError::Unknown(name.to_owned())),
-        (Some(_), true) => Err(HoldError::Exists(name.to_owned())),
-        (Some(hold), false) if hold.to.is_some_and(|to| to < hold.from) => Err(HoldError::Period),
-        (Some(_), false) if holds.by_name.len() >= HOLDS_MAX => Err(HoldError::TooMany),
+        (None, false) => Err(LegalHoldError::Unknown(name.to_owned())),
+        (Some(_), true) => Err(LegalHoldError::Exists(name.to_owned())),
+        (Some(hold), false) if hold.to.is_some_and(|to| to < hold.from) => {
+            Err(LegalHoldError::Period)
+        }
+        (Some(_), false) if holds.by_name.len() >= HOLDS_MAX => Err(LegalHoldError::TooMany),
         (Some(_), false) | (None, true) => Ok(()),
     }
 }

@@ -33,7 +33,7 @@ use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 pub use self::{
     caches::{ANNOUNCEMENT_INTERVAL, announced_erasure},
     erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders},
-    holds::HoldError,
+    holds::LegalHoldError,
     index::IndexPass,
     persons::PersonalReader,
     search::{Findings, FoundEntry, FoundRecord},
@@ -69,7 +69,7 @@ pub enum RetentionError {
     #[error("the clock of this node differs from those of other regions: see `exequatur status`")]
     Clock,
     #[error(transparent)]
-    Hold(#[from] HoldError),
+    Hold(#[from] LegalHoldError),
     #[error("log {0} does not match its tree: run `exequatur audit verify --log {0}`")]
     Mismatch(LogId),
     #[error("no final checkpoint covers the record of the deletion: see `exequatur status`")]
@@ -103,8 +103,8 @@ impl Custodian {
         Ok(erased)
     }
 
-    /// Returns a time before which `audit.keep` has erased every personal part, or `None` if a hold or a
-    /// wrong clock may have prevented that.
+    /// Returns a time before which `audit.keep` has erased every personal part, or `None` if a
+    /// legal hold or a wrong clock may have prevented that.
     ///
     /// # Errors
     /// The database fails.

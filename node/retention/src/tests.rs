@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    Action, AuthorizedToken, ErasureCounts, Guest, Hold, PersonName, PersonRole, PersonalActor,
-    PersonalData, Pruning, Retained, SubjectPage, SubjectQuery, SubjectRecord,
+    Action, AuthorizedToken, ErasureCounts, Guest, LegalHold, PersonName, PersonRole,
+    PersonalActor, PersonalData, Pruning, Retained, SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -242,8 +242,8 @@ fn token_of(n: u64, home: Option<RegionId>) -> AuditRecord {
         .with_personal(Some(personal))
 }
 
-fn hold(from: u64, to: u64, client: Option<&str>) -> Hold {
-    Hold { from: at(from), to: Some(at(to)), client: client.map(str::to_owned) }
+fn hold(from: u64, to: u64, client: Option<&str>) -> LegalHold {
+    LegalHold { from: at(from), to: Some(at(to)), client: client.map(str::to_owned) }
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use exequatur_audit::Hold;
+use exequatur_audit::LegalHold;
 use exequatur_core::time::Ttl;
 use exequatur_server::admin::holds::{AddHold, ListHolds, ReleaseHold};
 use exequatur_server::node::rfc3339;
@@ -24,9 +24,9 @@ Examples:
 pub(crate) enum HoldCommand {
     /// Hold the records of a period.
     Add(Add),
-    /// End a hold. What has become due meanwhile is deleted within an hour.
+    /// End a legal hold. What has become due meanwhile is deleted within an hour.
     End(Change),
-    /// List the holds.
+    /// List the legal holds.
     List(Connection),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Add {
 
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Name of the hold. The audit log keeps it for years, so it should name no person.
+    /// Name of the legal hold. The audit log keeps it for years, so it should name no person.
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
@@ -62,11 +62,14 @@ impl HoldCommand {
             Self::Add(Add { from, to, client, change }) => {
                 let period = period(Some(*from), *to)?;
                 let to = to.map(|_| period.end.minus(Ttl::from_seconds(1)));
-                change.send(Some(&Hold { from: period.start, to, client: client.clone() }), output)
+                change.send(
+                    Some(&LegalHold { from: period.start, to, client: client.clone() }),
+                    output,
+                )
             }
             Self::End(change) => change.send(None, output),
             Self::List(node) => {
-                let holds: BTreeMap<String, Hold> = node.send(&ListHolds {})?;
+                let holds: BTreeMap<String, LegalHold> = node.send(&ListHolds {})?;
                 output.result(&holds, |out| {
                     if holds.is_empty() {
                         writeln!(out, "no record is held")?;
@@ -81,7 +84,7 @@ impl HoldCommand {
 }
 
 impl Change {
-    fn send(&self, hold: Option<&Hold>, output: &mut Output<'_>) -> Result<(), CliError> {
+    fn send(&self, hold: Option<&LegalHold>, output: &mut Output<'_>) -> Result<(), CliError> {
         let name = self.name.clone();
         let reason = self.why.reason.clone();
         let shown = json!({ "name": name, "hold": hold, "reason": reason });
@@ -105,7 +108,7 @@ impl Change {
     }
 }
 
-fn describe(Hold { from, to, client }: &Hold) -> String {
+fn describe(LegalHold { from, to, client }: &LegalHold) -> String {
     let of = client.as_ref().map(|client| format!(" of `{client}`")).unwrap_or_default();
     let to = to.map_or_else(|| "on".to_owned(), |to| format!("to {}", rfc3339(to)));
     format!("the records{of} from {} {to}", rfc3339(*from))

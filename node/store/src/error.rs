@@ -79,7 +79,7 @@ pub enum StoreError {
 
 /// Reasons why a node does not hold the lock of its region's database.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HoldError {
+pub enum AdvisoryLockError {
     /// Another node has the lock. This node must stop, because it no longer receives all
     /// revocations.
     #[error(

@@ -62,7 +62,7 @@ pub use batch::{AdmittedBatch, admit, admit_again};
 pub use checkpoint_keys::{CheckpointKeys, Signatures};
 pub use deletions::DeletionCheck;
 pub use erasure_orders::{ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders};
-pub use error::{CopyError, HoldError, OpenError, StoreError};
+pub use error::{AdvisoryLockError, CopyError, OpenError, StoreError};
 pub use live::LiveTokenKey;
 pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
@@ -74,13 +74,13 @@ pub use notes::{
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
-    create, enter, hold, local_address, newest_secrets, open, registered, save_note,
+    create, enter, local_address, lock_database, newest_secrets, open, registered, save_note,
 };
 pub use outbox::{
     Lease, LeaseRequest, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery,
     OutboxRow, OutboxState, StoredRow,
 };
-pub use postgres::{FoundingLock, Hold, RegionNodes};
+pub use postgres::{AdvisoryLock, FoundingLock, RegionNodes};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
 pub use provable::{RecordedDeletions, provable_head, provable_heads};
 pub use read_ahead::ReadAhead;

@@ -19,8 +19,8 @@ use sqlx::{
 };
 
 use super::{
-    CopyError, FoundingLock, Hold, Note, OpenError, SealedSecrets, Store, error::OLDER_TABLES,
-    postgres, sqlite,
+    AdvisoryLock, CopyError, FoundingLock, Note, OpenError, SealedSecrets, Store,
+    error::OLDER_TABLES, postgres, sqlite,
 };
 
 /// The location of the region's database. `Debug` does not show the URL.
@@ -111,15 +111,15 @@ pub enum SharingMode {
 /// Returns [`OpenError::Released`] after waiting for another node, because data that the caller has
 /// read before may be out of date. Returns other errors if the database does not exist or does not
 /// respond.
-pub fn hold(
+pub fn lock_database(
     location: &Location,
     sharing: SharingMode,
-) -> BoxFuture<'_, Result<Option<Hold>, OpenError>> {
+) -> BoxFuture<'_, Result<Option<AdvisoryLock>, OpenError>> {
     Box::pin(async move {
         match location {
             Location::Sqlite { .. } => Ok(None),
             Location::Postgres { url, files } => {
-                postgres::hold(url, files, sharing).await.map(Some)
+                postgres::lock_database(url, files, sharing).await.map(Some)
             }
         }
     })

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Frontier, Holds, LeafError, LogTile, SealedRecord};
+use exequatur_audit::{Frontier, LeafError, LegalHolds, LogTile, SealedRecord};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use futures_util::future::{BoxFuture, TryFutureExt as _};
@@ -194,10 +194,10 @@ impl LogReader for DatabaseLogs<'_> {
 
 /// Reads the note of the legal holds. A process without the region's keys finds an HMAC after the
 /// JSON, which it cannot check. A note that cannot be read excuses no row.
-fn read_holds(note: &Note) -> Holds {
+fn read_holds(note: &Note) -> LegalHolds {
     let mut values = serde_json::Deserializer::from_slice(&note.value).into_iter();
     let by_name = values.next().and_then(Result::ok).unwrap_or_default();
-    Holds { revision: note.revision, by_name }
+    LegalHolds { revision: note.revision, by_name }
 }
 
 #[cfg(test)]

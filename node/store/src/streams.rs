@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Holds, LogTile};
+use exequatur_audit::{LegalHolds, LogTile};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
@@ -50,7 +50,7 @@ pub trait StreamStore: Send + Sync {
         &'a self,
         log: LogId,
         tiles: Range<u64>,
-        holds: &'a Holds,
+        holds: &'a LegalHolds,
     ) -> BoxFuture<'a, Result<LogSpan, StoreError>>;
 
     /// Returns every log of which a table has a row, by number.
@@ -86,7 +86,7 @@ impl<B: Backend> StreamStore for B {
         &'a self,
         log: LogId,
         tiles: Range<u64>,
-        holds: &'a Holds,
+        holds: &'a LegalHolds,
     ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
         Box::pin(read_span(self, log, tiles, holds))
     }

@@ -27,7 +27,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{KeyList, KeyRow};
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    AuditRecord, Continuity, Event, Frontier, Heartbeat, Holds, LogEnd, Pruning, RegionLog,
+    AuditRecord, Continuity, Event, Frontier, Heartbeat, LegalHolds, LogEnd, Pruning, RegionLog,
     Retention, Salts, SealedRecord, TILE_WIDTH, seal,
 };
 use exequatur_core::{
@@ -235,7 +235,7 @@ impl Fixture {
             requests: REQUESTS,
             changes: CHANGES,
             minimum: None,
-            holds: Holds { revision: 2, ..Holds::default() },
+            holds: LegalHolds { revision: 2, ..LegalHolds::default() },
             ..Retention::default()
         };
         for (log, index) in [(OWN, 0), (OWN, 1), (OLD, 0)] {

@@ -24,7 +24,7 @@ use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics
 use exequatur_providers::{DocumentFetcher, Egress, EgressError};
 use exequatur_server::node::Machine;
 use exequatur_store::{
-    Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
+    AdvisoryLock, Binding, FoundingLock, Location, OpenError, RegionNodes, SharingMode, Store,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::runtime::Runtime;
@@ -130,7 +130,11 @@ impl MemberMachine for SimulatedHost {
         Ok(self.region.database.create(binding.log))
     }
 
-    async fn hold_database(&self, _: &Location, _: SharingMode) -> Result<Option<Hold>, OpenError> {
+    async fn lock_database(
+        &self,
+        _: &Location,
+        _: SharingMode,
+    ) -> Result<Option<AdvisoryLock>, OpenError> {
         Ok(None)
     }
 

@@ -43,7 +43,7 @@ pub(super) struct AuthTable {
     /// The start of `sub`, for jobs whose `sub` contains a commit, a tag or a user. It must end with
     /// `:` or `/`, after the name of an owner, a project or a namespace.
     pub(super) subject_prefix: Key<String>,
-    /// Requirements on other claims of its tokens from `upstream`. All must hold, in addition to
+    /// Requirements on other claims of its tokens from `upstream`. All must be met, in addition to
     /// those of the `[[upstream]]`.
     pub(super) required_claims: Key<List<MarkerTable>>,
     /// Has no effect: every client may send its secret in the body (`client_secret_post`). Nodes of

@@ -23,9 +23,9 @@ pub(super) struct ProfileTable {
     pub(super) access_typ_absent: Key<bool>,
     /// `typ` headers of ID tokens; absent is always accepted.
     pub(super) id_typ: Key<List<String>>,
-    /// Requirements that identify an access token. All must hold.
+    /// Requirements that identify an access token. All must be met.
     pub(super) access_markers: Key<List<MarkerTable>>,
-    /// Requirements that identify an ID token. All must hold.
+    /// Requirements that identify an ID token. All must be met.
     pub(super) id_markers: Key<List<MarkerTable>>,
     /// Location of the audience in an access token.
     pub(super) audience: Key<List<Pointer>>,

@@ -40,7 +40,7 @@ pub(super) struct ResourceTable {
     pub(super) id: Required<String>,
     /// A short name for the request parameter `audience`.
     pub(super) audience: Key<String>,
-    /// What anyone who holds one of its tokens can read. "jwt": all claims. "wrapped": all claims
+    /// What anyone who has one of its tokens can read. "jwt": all claims. "wrapped": all claims
     /// except personal ones. "opaque": nothing. Introspection returns the rest, in this region
     /// only.
     #[schemars(extend("default" = "jwt"))]

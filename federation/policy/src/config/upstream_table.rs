@@ -50,7 +50,7 @@ pub(super) struct UpstreamTable {
     /// its scopes. A table: maps scopes of the token to scopes of this region. With a preset for
     /// workloads, whose tokens have no scopes, the default is "policy".
     pub(super) scopes: Key<Scopes>,
-    /// Requirements on the claims of its tokens. All must hold, otherwise the token is refused.
+    /// Requirements on the claims of its tokens. All must be met, otherwise the token is refused.
     /// Required for platforms that give tokens to everybody's jobs, to name the owner of the jobs.
     pub(super) required_claims: Key<List<MarkerTable>>,
     /// Audience and age of its tokens that authenticate clients (`auth.upstream`).

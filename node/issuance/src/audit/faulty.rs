@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use exequatur_audit::{Frontier, Holds, LogTile, Retention, TILE_WIDTH};
+use exequatur_audit::{Frontier, LegalHolds, LogTile, Retention, TILE_WIDTH};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
@@ -218,7 +218,7 @@ impl StreamStore for FaultyStore {
         &'a self,
         log: LogId,
         tiles: Range<u64>,
-        holds: &'a Holds,
+        holds: &'a LegalHolds,
     ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
         self.real.span(log, tiles, holds)
     }

@@ -55,7 +55,7 @@ pub(crate) enum Home {
 /// What a pass has left of one erasure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// True if a hold, the minimum period or unreadable data keeps the erasure open.
+    /// True if a legal hold, the minimum period or unreadable data keeps the erasure open.
     pub(crate) is_held_back: bool,
     /// The last end of a minimum period.
     minimum_until: Option<UnixTime>,
@@ -318,7 +318,7 @@ mod tests {
         }
     }
 
-    /// Returns a mark through 3, in which a hold keeps 2 open.
+    /// Returns a mark through 3, in which a legal hold keeps 2 open.
     fn mark() -> Mark {
         let mut mark = Mark::read(None, LEDGER);
         mark.through = 3;

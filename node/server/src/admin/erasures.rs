@@ -158,8 +158,8 @@ pub enum ErasureStage {
 pub enum RegionErasure {
     /// It has carried out the erasure, and holds nothing of it back.
     CarriedOut,
-    /// It has carried out the erasure as far as it may. A hold, `audit.minimum` or unreadable data keeps
-    /// this erasure open there, or both an earlier and a later one.
+    /// It has carried out the erasure as far as it may. A legal hold, `audit.minimum` or unreadable
+    /// data keeps this erasure open there, or both an earlier and a later one.
     CarriedOutAndSomeHeldBack,
     /// It has not confirmed the erasure.
     Waiting,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_audit::{Action, Hold};
+use exequatur_audit::{Action, LegalHold};
 use exequatur_operator::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
 };
@@ -25,7 +25,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
 pub struct ListHolds {}
 
 impl AdminRequest for ListHolds {
-    type Reply = BTreeMap<String, Hold>;
+    type Reply = BTreeMap<String, LegalHold>;
     const ROUTE: Route = Route::get("/v1/holds");
     const PERMISSION: Permission = Permission::View;
 }
@@ -33,18 +33,18 @@ impl AdminRequest for ListHolds {
 async fn list_holds(
     custodian: CustodianSource,
     _: Authorized<ListHolds>,
-) -> Result<BTreeMap<String, Hold>, AdminError> {
+) -> Result<BTreeMap<String, LegalHold>, AdminError> {
     Ok(custodian()?.holds().await.map_err(retention_error)?.by_name)
 }
 
-/// Adds a hold. It is in force on all machines of the region when the reply comes.
+/// Adds a legal hold. It is in force on all machines of the region when the reply comes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddHold {
-    /// The name of the hold. The audit log keeps it for years, so it should name no person.
+    /// The name of the legal hold. The audit log keeps it for years, so it should name no person.
     pub name: String,
     /// The records to hold.
-    pub hold: Hold,
+    pub hold: LegalHold,
     /// The reason, as one line of at most 200 characters. Only this region's audit log gets it.
     pub reason: Option<String>,
 }
@@ -68,10 +68,11 @@ impl RecordedRequest for AddHold {
     }
 }
 
-/// A hold that is in force.
+/// A legal hold that is in force.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AddedHold {
-    /// False if the hold names a client that the region does not have now, which may be a mistake.
+    /// False if the legal hold names a client that the region does not have now, which may be a
+    /// mistake.
     pub knows_client: bool,
 }
 
@@ -89,11 +90,12 @@ async fn add_hold(
     Ok(AddedHold { knows_client })
 }
 
-/// Ends a hold. Records that have become due meanwhile are deleted within an hour, so it needs `admin`.
+/// Ends a legal hold. Records that have become due meanwhile are deleted within an hour, so it
+/// needs `admin`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReleaseHold {
-    /// The name of the hold. The audit log keeps it for years, so it should name no person.
+    /// The name of the legal hold. The audit log keeps it for years, so it should name no person.
     pub name: String,
     /// The reason, as one line of at most 200 characters. Only this region's audit log gets it.
     pub reason: Option<String>,

@@ -34,8 +34,8 @@ use exequatur_platform::{
 };
 use exequatur_providers::{DocumentFetcher, Egress, EgressError, TrustRoots};
 use exequatur_store::{
-    Binding, FoundingLock, Hold, Location, LogId, OpenError, OpenMode, RegionNodes, SharingMode,
-    Store,
+    AdvisoryLock, Binding, FoundingLock, Location, LogId, OpenError, OpenMode, RegionNodes,
+    SharingMode, Store,
 };
 use tokio::{
     net::TcpListener,
@@ -179,12 +179,12 @@ impl MemberMachine for Host {
         }
     }
 
-    async fn hold_database(
+    async fn lock_database(
         &self,
         location: &Location,
         sharing: SharingMode,
-    ) -> Result<Option<Hold>, OpenError> {
-        exequatur_store::hold(location, sharing).await
+    ) -> Result<Option<AdvisoryLock>, OpenError> {
+        exequatur_store::lock_database(location, sharing).await
     }
 
     async fn open_database(

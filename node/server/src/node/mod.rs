@@ -59,7 +59,7 @@ use exequatur_membership::{
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{config::NodeSettings, freshness::ViewFacts, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
-use exequatur_store::{Hold, HoldError, SharingMode, StoreError};
+use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, StoreError};
 use exequatur_traces::{DatabaseSystem, Export, NodeFacts, Traces};
 use futures_util::{
     FutureExt as _,
@@ -101,7 +101,7 @@ pub struct Node<M: Machine = Host> {
     serving: TaskParts,
     endpoints: Routes,
     writer: AuditWriter,
-    hold: Option<Hold>,
+    advisory_lock: Option<AdvisoryLock>,
     listeners: listen::Listeners<M::Listener>,
     cluster: ClusterPart,
     member: Member,
@@ -124,7 +124,7 @@ pub enum NodeFault {
     Issued(#[source] StoreError),
     /// Another node has taken the region's database.
     #[error(transparent)]
-    Database(#[from] HoldError),
+    Database(#[from] AdvisoryLockError),
     /// The node can no longer take part in its federation.
     #[error(transparent)]
     Cluster(#[from] ClusterFault),
@@ -237,18 +237,24 @@ impl<M: Machine> Node<M> {
         let live = RevisionSettings::new(&prepared);
         let location = location(settings, directory);
         let sharing = sharing_mode(settings);
-        let hold = machine.hold_database(&location, sharing).await?;
+        let advisory_lock = machine.lock_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
         let view_age = match settings.listen.peer {
             Some(_) => Arc::new(ViewAge::for_member(Arc::clone(&seams.clock))),
-            None => database_lock::view_age(hold.as_ref(), &seams.clock),
+            None => database_lock::view_age(advisory_lock.as_ref(), &seams.clock),
         };
         let view =
             ViewParts { age: Arc::clone(&view_age), max_staleness: live.max_staleness.subscribe() };
-        let cluster =
-            ClusterPart::start(&configured, &keys, &machine, &metrics, hold.is_some(), view)
-                .await?;
+        let cluster = ClusterPart::start(
+            &configured,
+            &keys,
+            &machine,
+            &metrics,
+            advisory_lock.is_some(),
+            view,
+        )
+        .await?;
         let consensus = &cluster.consensus;
         let signers = early.signers(consensus, &seams);
         let opening = async {
@@ -306,7 +312,7 @@ impl<M: Machine> Node<M> {
             serving,
             endpoints,
             writer,
-            hold,
+            advisory_lock,
             listeners,
             cluster,
             member,
@@ -428,7 +434,7 @@ impl<M: Machine> Node<M> {
 
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
         let Self { serving, endpoints, writer, listeners, member, mut tasks, .. } = self;
-        let mut hold = self.hold;
+        let mut advisory_lock = self.advisory_lock;
         let mut cluster = self.cluster;
         let mut publisher = self.publisher;
         let TaskParts { active, state, key_rotator, drills, .. } = &serving;
@@ -458,7 +464,7 @@ impl<M: Machine> Node<M> {
         let operators_authorities = member.operators_authorities();
         let operations = member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
         let restart = cluster.restart.clone();
-        database_lock::compare_clocks(hold.as_mut(), store.as_ref(), age, &leaving).await;
+        database_lock::compare_clocks(advisory_lock.as_mut(), store.as_ref(), age, &leaving).await;
         let stop = async {
             tokio::select! {
                 () = stop => {}
@@ -500,7 +506,7 @@ impl<M: Machine> Node<M> {
             ended = writing.join_next() => Err(writer_fault(ended)),
             () = parts.any_ended() => Err(NodeFault::Ended { part: "maintenance" }),
             fault = cluster.failed() => Err(fault.into()),
-            taken = database_lock::keep(hold.as_mut(), store.as_ref(), age, &leaving) => {
+            taken = database_lock::keep(advisory_lock.as_mut(), store.as_ref(), age, &leaving) => {
                 Err(taken.into())
             }
             served = listening => served,
@@ -513,7 +519,7 @@ impl<M: Machine> Node<M> {
         // The writer ends only when every handle of the audit log is dropped.
         drop(serving);
         let ended = within(shutdown::RECORDS_MAX, writing.join_next()).await;
-        shutdown::close_database(store.as_ref(), hold).await;
+        shutdown::close_database(store.as_ref(), advisory_lock).await;
         let restart = *restart.borrow();
         outcome.and(match ended {
             Ok(Some(Ok(Ok(())))) if restart => Err(NodeFault::NextEpoch),

@@ -9,7 +9,7 @@ use exequatur_ledger::{Bearer, membership::NodeId};
 use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock, hand_over};
 use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
-use exequatur_store::{Hold, Store};
+use exequatur_store::{AdvisoryLock, Store};
 use tokio::time::sleep;
 
 use super::maintenance::flush_counts;
@@ -80,10 +80,10 @@ pub(super) async fn queue_last_records(state: &SharedState) {
 }
 
 /// Closes the database, and releases its lock, so that the next node does not have to wait.
-pub(super) async fn close_database(store: &dyn Store, hold: Option<Hold>) {
+pub(super) async fn close_database(store: &dyn Store, advisory_lock: Option<AdvisoryLock>) {
     let closing = async {
         store.close().await;
-        database_lock::release(hold).await;
+        database_lock::release(advisory_lock).await;
     };
     if within(DATABASE_MAX, closing).await.is_err() {
         tracing::warn!("the region's database did not close in time");

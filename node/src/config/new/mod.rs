@@ -86,7 +86,7 @@ pub(crate) struct New {
         conflicts_with_all = ["from", "token", "name", "jurisdiction", "ca_file", "jwks_uri", "jwks_file", "bearer_token_file"]
     )]
     invite: Option<PathBuf>,
-    /// File that holds an access token, an ID token or a job's token; `-` for standard input. The
+    /// File that contains an access token, an ID token or a job's token; `-` for standard input. The
     /// files then have its preset, issuer, audience and client.
     #[arg(long, value_name = "FILE")]
     token: Option<PathBuf>,

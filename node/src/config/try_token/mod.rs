@@ -65,7 +65,7 @@ Examples:
   exequatur config try token.txt --to us-east --there us-east/region.toml
   exequatur config try token.txt --client orders-gateway --via orders-api --resource billing")]
 pub(crate) struct Try {
-    /// File that holds the global token; `-` for standard input.
+    /// File that contains the global token; `-` for standard input.
     token: PathBuf,
     /// The client. The default is the only one that may exchange tokens.
     #[arg(long, value_name = "ID")]

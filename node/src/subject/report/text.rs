@@ -236,7 +236,7 @@ fn periods(periods: Option<RecordPeriods>) -> Vec<String> {
     lines
 }
 
-/// Describes the records that must be kept. The name of a hold is left out: it may be that of a
+/// Describes the records that must be kept. The name of a legal hold is left out: it may be that of a
 /// case about another person.
 fn retained(records: &[SubjectRecord]) -> Option<String> {
     let held = records.iter().filter(|record| matches!(record.retained, Some(Retained::Hold(_))));

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use exequatur_audit::{Holds, LogTile};
+use exequatur_audit::{LegalHolds, LogTile};
 use exequatur_core::time::UnixTime;
 use futures_util::future::BoxFuture;
 
@@ -32,7 +32,7 @@ impl StreamStore for AuthenticatedStore {
         &'a self,
         log: LogId,
         tiles: Range<u64>,
-        holds: &'a Holds,
+        holds: &'a LegalHolds,
     ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
         self.database.span(log, tiles, holds)
     }

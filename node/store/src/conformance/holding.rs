@@ -8,8 +8,8 @@ use sqlx::{Connection as _, PgConnection};
 
 use super::fixture::Fixture;
 use crate::{
-    Hold, HoldError, Location, OpenError, RegionNodes, SharingMode, Store, StoredRegistration,
-    enter, hold,
+    AdvisoryLock, AdvisoryLockError, Location, OpenError, RegionNodes, SharingMode, Store,
+    StoredRegistration, enter, lock_database,
 };
 
 const WAITING: &str = "SELECT pid::text FROM pg_stat_activity WHERE datname = current_database() \
@@ -26,16 +26,19 @@ async fn wait_for_row(fixture: &Fixture, query: &'static str) {
     }
 }
 
-async fn held(fixture: &Fixture, sharing: SharingMode) -> Hold {
-    hold(&fixture.location, sharing).await.unwrap().unwrap()
+async fn held(fixture: &Fixture, sharing: SharingMode) -> AdvisoryLock {
+    lock_database(&fixture.location, sharing).await.unwrap().unwrap()
 }
 
 /// Returns the result of the first confirmation for which the server responds: the node has the
 /// lock again, or it must stop.
-async fn learned(hold: &mut Hold, store: &Arc<dyn Store>) -> Result<UnixTime, HoldError> {
+async fn learned(
+    advisory_lock: &mut AdvisoryLock,
+    store: &Arc<dyn Store>,
+) -> Result<UnixTime, AdvisoryLockError> {
     loop {
-        match hold.confirm(store.log(), store.writer_epoch()).await {
-            Err(HoldError::Store(_)) => tokio::task::yield_now().await,
+        match advisory_lock.confirm(store.log(), store.writer_epoch()).await {
+            Err(AdvisoryLockError::Store(_)) => tokio::task::yield_now().await,
             learned => return learned,
         }
     }
@@ -44,7 +47,7 @@ async fn learned(hold: &mut Hold, store: &Arc<dyn Store>) -> Result<UnixTime, Ho
 #[tokio::test]
 async fn federated_nodes_share_a_database_and_standalone_node_waits() {
     let test = async |fixture: &Fixture| {
-        let none = hold(&fixture.location, SharingMode::Alone).await.err().unwrap();
+        let none = lock_database(&fixture.location, SharingMode::Alone).await.err().unwrap();
         assert!(matches!(none, OpenError::Missing { .. }), "{none:?}");
         fixture.create().await.unwrap();
         let first = held(fixture, SharingMode::Members).await;
@@ -54,7 +57,8 @@ async fn federated_nodes_share_a_database_and_standalone_node_waits() {
             first.release().await;
             second.release().await;
         };
-        let (waited, ()) = tokio::join!(hold(&fixture.location, SharingMode::Alone), ending);
+        let (waited, ()) =
+            tokio::join!(lock_database(&fixture.location, SharingMode::Alone), ending);
         let waited = waited.err().unwrap();
         assert!(matches!(waited, OpenError::Released { .. }), "{waited:?}");
         held(fixture, SharingMode::Alone).await.release().await;
@@ -66,18 +70,18 @@ async fn federated_nodes_share_a_database_and_standalone_node_waits() {
 async fn node_reacquires_a_free_lock_after_reconnecting() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
-        let mut hold = held(fixture, SharingMode::Alone).await;
+        let mut advisory_lock = held(fixture, SharingMode::Alone).await;
         let time = async || {
             let now = "SELECT extract(epoch FROM clock_timestamp())::bigint::text";
             fixture.texts(now).await[0].parse::<u64>().unwrap()
         };
         let before = time().await;
-        let reported = hold.confirm(store.log(), store.writer_epoch()).await.unwrap();
+        let reported = advisory_lock.confirm(store.log(), store.writer_epoch()).await.unwrap();
         assert!((before..=time().await).contains(&reported.seconds()), "{reported}");
         fixture.texts(CUT).await;
-        let lost = hold.confirm(store.log(), store.writer_epoch()).await;
-        assert!(matches!(lost, Err(HoldError::Store(_))), "{lost:?}");
-        learned(&mut hold, &store).await.unwrap();
+        let lost = advisory_lock.confirm(store.log(), store.writer_epoch()).await;
+        assert!(matches!(lost, Err(AdvisoryLockError::Store(_))), "{lost:?}");
+        learned(&mut advisory_lock, &store).await.unwrap();
 
         let Location::Postgres { url, .. } = &fixture.location else { panic!("not PostgreSQL") };
         let mut rival = PgConnection::connect(url).await.unwrap();
@@ -91,8 +95,8 @@ async fn node_reacquires_a_free_lock_after_reconnecting() {
         };
         let (taken, ()) = tokio::join!(taking.execute(&mut rival), cutting);
         taken.unwrap();
-        let ended = learned(&mut hold, &store).await.unwrap_err();
-        assert!(matches!(ended, HoldError::Taken { .. }), "{ended:?}");
+        let ended = learned(&mut advisory_lock, &store).await.unwrap_err();
+        assert!(matches!(ended, AdvisoryLockError::Taken { .. }), "{ended:?}");
     };
     Fixture::postgres().await.run(test).await;
 }
@@ -101,12 +105,12 @@ async fn node_reacquires_a_free_lock_after_reconnecting() {
 async fn a_node_learns_that_another_process_writes_its_log() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
-        let mut hold = held(fixture, SharingMode::Members).await;
-        learned(&mut hold, &store).await.unwrap();
+        let mut advisory_lock = held(fixture, SharingMode::Members).await;
+        learned(&mut advisory_lock, &store).await.unwrap();
         let later = fixture.open().await.unwrap();
-        let ended = learned(&mut hold, &store).await.unwrap_err();
-        assert!(matches!(ended, HoldError::Taken { .. }), "{ended:?}");
-        learned(&mut hold, &later).await.unwrap();
+        let ended = learned(&mut advisory_lock, &store).await.unwrap_err();
+        assert!(matches!(ended, AdvisoryLockError::Taken { .. }), "{ended:?}");
+        learned(&mut advisory_lock, &later).await.unwrap();
     };
     Fixture::postgres().await.run(test).await;
 }

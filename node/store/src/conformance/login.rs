@@ -17,8 +17,8 @@ use tokio::{
 
 use super::fixture::{Fixture, append, binding, item};
 use crate::{
-    AppendOutcome, HoldError, Location, LoginFiles, OpenError, OpenMode, SharingMode, Store,
-    StoreError, hold, open,
+    AdvisoryLockError, AppendOutcome, Location, LoginFiles, OpenError, OpenMode, SharingMode,
+    Store, StoreError, lock_database, open,
 };
 
 /// Ends all connections of the node.
@@ -188,16 +188,17 @@ async fn the_lock_is_taken_again_with_the_new_password() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
         let gate = Gate::start(fixture, "first").await;
-        let mut hold = hold(&gate.location, SharingMode::Alone).await.unwrap().unwrap();
+        let mut advisory_lock =
+            lock_database(&gate.location, SharingMode::Alone).await.unwrap().unwrap();
         gate.accept("second");
         gate.write("second");
         fixture.texts(CUT).await;
         loop {
-            match hold.confirm(store.log(), store.writer_epoch()).await {
+            match advisory_lock.confirm(store.log(), store.writer_epoch()).await {
                 Ok(_) if gate.presented() == "second" => break,
                 // The connection is not cut yet, or the server has not yet noticed that it is.
-                Ok(_) | Err(HoldError::Store(_)) => tokio::task::yield_now().await,
-                Err(error @ HoldError::Taken { .. }) => panic!("{error}"),
+                Ok(_) | Err(AdvisoryLockError::Store(_)) => tokio::task::yield_now().await,
+                Err(error @ AdvisoryLockError::Taken { .. }) => panic!("{error}"),
             }
         }
     };

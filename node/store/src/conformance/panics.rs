@@ -3,7 +3,7 @@
 use exequatur_platform::failpoints::{DATABASE_SESSION, DATABASE_STATEMENT, fail};
 
 use super::fixture::{Fixture, append, at, item};
-use crate::{AppendOutcome, HoldError, SharingMode, StoreError, hold};
+use crate::{AdvisoryLockError, AppendOutcome, SharingMode, StoreError, lock_database};
 
 /// Counts the sessions of the node.
 const SESSIONS: &str = "SELECT count(*)::text FROM pg_stat_activity \
@@ -33,12 +33,13 @@ async fn a_connection_is_closed_after_a_panic_and_the_lock_is_taken_again() {
         store.audit_tail().await.unwrap_err();
         until_no_session_is_left(fixture).await;
 
-        let mut hold = hold(&fixture.location, SharingMode::Alone).await.unwrap().unwrap();
+        let mut advisory_lock =
+            lock_database(&fixture.location, SharingMode::Alone).await.unwrap().unwrap();
         fail::cfg(DATABASE_SESSION, "1*panic").unwrap();
-        let lost = hold.confirm(store.log(), store.writer_epoch()).await;
-        assert_eq!(lost, Err(HoldError::Store(StoreError::unavailable("panic"))));
+        let lost = advisory_lock.confirm(store.log(), store.writer_epoch()).await;
+        assert_eq!(lost, Err(AdvisoryLockError::Store(StoreError::unavailable("panic"))));
         until_no_session_is_left(fixture).await;
-        hold.confirm(store.log(), store.writer_epoch()).await.unwrap();
+        advisory_lock.confirm(store.log(), store.writer_epoch()).await.unwrap();
     };
     Fixture::postgres().await.run(test).await;
 }

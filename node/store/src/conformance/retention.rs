@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-use exequatur_audit::{Frontier, Hold, Holds, Retention, Salts, SearchCursor, TileContent, seal};
+use exequatur_audit::{
+    Frontier, LegalHold, LegalHolds, Retention, Salts, SearchCursor, TileContent, seal,
+};
 use exequatur_core::time::Ttl;
 use exequatur_platform::failpoints::fail;
 use rangemap::RangeSet;
@@ -52,15 +54,22 @@ pub(super) async fn proven_tile(store: &dyn Store, seq: u64) -> ProvenTile {
     ProvenTile { first: RecordId { log, seq }, root }
 }
 
-pub(super) async fn hold(store: &dyn Store, revision: u64, seconds: Option<Range<u64>>) -> Holds {
+pub(super) async fn hold(
+    store: &dyn Store,
+    revision: u64,
+    seconds: Option<Range<u64>>,
+) -> LegalHolds {
     let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
     assert!(store.write_note(note).await.unwrap());
-    let hold = seconds.map(|range| Hold {
+    let hold = seconds.map(|range| LegalHold {
         from: at(range.start),
         to: Some(at(range.end - 1)),
         client: None,
     });
-    Holds { revision, by_name: hold.map(|hold| ("case".to_owned(), hold)).into_iter().collect() }
+    LegalHolds {
+        revision,
+        by_name: hold.map(|hold| ("case".to_owned(), hold)).into_iter().collect(),
+    }
 }
 
 /// Returns the numbers of a person's records, and what could not be read. `between` runs after each step.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_audit::{Frontier, Hold, Holds, LeafError, Retention, Salts, seal};
+use exequatur_audit::{Frontier, LeafError, LegalHold, LegalHolds, Retention, Salts, seal};
 use exequatur_ledger::FinalHead;
 use exequatur_verify::jose::base64url;
 
@@ -237,8 +237,8 @@ pub(super) async fn a_hold_excuses_only_its_own_records(fixture: &Fixture) {
     // An HMAC follows the JSON, as it does for a command that has no key.
     let value = b"{\"case\":{\"from\":1000,\"to\":1299,\"client\":null}}\xff\x01".to_vec();
     store.write_note(Note { name: HOLDS_NOTE.into(), revision: 1, value }).await.unwrap();
-    let hold = Hold { from: at(1_000), to: Some(at(1_299)), client: None };
-    let holds = Holds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
+    let hold = LegalHold { from: at(1_000), to: Some(at(1_299)), client: None };
+    let holds = LegalHolds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
     let rules = Retention { now: at(1_400), holds, ..Retention::default() };
     assert_eq!(store.retention().erase_expired(&rules).await, Ok(100));
     verify(&*store, None).await.unwrap();

@@ -8,7 +8,7 @@ use exequatur_core::region::RegionId;
 use futures_util::future::BoxFuture;
 
 use super::{
-    hold::{LOCK_CLASS as NODES, unlock},
+    advisory_lock::{LOCK_CLASS as NODES, unlock},
     open::to_open_error,
     route::Route,
     session::Session,

@@ -5,18 +5,18 @@
 //! are used again. Rows are bound as arrays, so that a batch of any size needs the same few
 //! statements.
 //!
-//! The way to a server, from the bottom: `login` has the URL and the credentials, `endpoint` connects
-//! to one address, `session` queries the server's role and timeline, `choice` selects among
-//! several, and `route` keeps all connections of the process on that one. `pool` and `hold` use
-//! them.
+//! The way to a server, from the bottom: `login` has the URL and the credentials, `endpoint`
+//! connects to one address, `session` queries the server's role and timeline, `choice` selects
+//! among several, and `route` keeps all connections of the process on that one. `pool` and
+//! `advisory_lock` use them.
 
+mod advisory_lock;
 mod append;
 mod choice;
 mod copy;
 mod endpoint;
 mod fault;
 mod founding_lock;
-mod hold;
 mod login;
 mod open;
 mod pool;
@@ -39,12 +39,12 @@ use super::{
 
 use pool::{Pool, PoolSession};
 
+pub use advisory_lock::AdvisoryLock;
+pub(super) use advisory_lock::lock_database;
 pub(super) use copy::copy;
 pub(super) use endpoint::local_address;
 pub(super) use founding_lock::enter;
 pub use founding_lock::{FoundingLock, RegionNodes};
-pub use hold::Hold;
-pub(super) use hold::hold;
 pub(super) use open::{add_secrets, create, newest_secrets, open, save_note};
 
 /// The classes of SQLSTATEs whose messages contain no data of a row: they describe the connection,

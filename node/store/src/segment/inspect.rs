@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{EventKind, Holds, RecordClass, RecordFacts, TILE_WIDTH};
+use exequatur_audit::{EventKind, LegalHolds, RecordClass, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::read_checkpoint;
 use sqlx::AssertSqlSafe;
@@ -62,7 +62,7 @@ pub(crate) async fn read_span(
     backend: &impl Backend,
     of: LogId,
     tiles: Range<u64>,
-    holds: &Holds,
+    holds: &LegalHolds,
 ) -> Result<LogSpan, StoreError> {
     let end = tiles.end.saturating_mul(TILE_WIDTH);
     // A writer of SQLite can switch the constraints off, and store negative numbers.
@@ -86,7 +86,7 @@ async fn decode_span(
     end: u64,
     heads: Vec<SpanHead>,
     mut rows: Vec<Columns>,
-    holds: &Holds,
+    holds: &LegalHolds,
 ) -> LogSpan {
     rows.sort_by_key(|(kind, first_seq, ..)| (*first_seq, *kind));
     let mut span = LogSpan { end, heads, ..LogSpan::default() };
@@ -157,7 +157,7 @@ fn read_head(of: LogId, size: i64, note: &[u8]) -> SpanHead {
     SpanHead { size: size.max(0).cast_unsigned(), head, note: note.to_owned() }
 }
 
-fn read_row(row: Columns, holds: &Holds) -> SpanRow {
+fn read_row(row: Columns, holds: &LegalHolds) -> SpanRow {
     let (
         kind,
         first_seq,
@@ -194,7 +194,7 @@ fn read_row(row: Columns, holds: &Holds) -> SpanRow {
 }
 
 impl Selectors {
-    fn find_wrong(&self, content: &RowContent, holds: &Holds) -> Option<Column> {
+    fn find_wrong(&self, content: &RowContent, holds: &LegalHolds) -> Option<Column> {
         let RowContent { records, hashes } = content;
         if records.iter().any(|record| own_time(record) != record.recorded_at) {
             return Some(Column::Times);
@@ -213,7 +213,7 @@ impl Selectors {
     }
 
     /// Returns the column that keeps a record beyond its period. A time that is too early hides nothing.
-    fn find_hiding(&self, record: &StoredRecord, holds: &Holds) -> Option<Column> {
+    fn find_hiding(&self, record: &StoredRecord, holds: &LegalHolds) -> Option<Column> {
         let at = column::from_time(record.recorded_at);
         let selects = |since: Nullable| since.is_some_and(|since| since <= at);
         let hides_part = record.sealed.personal.is_some() && !selects(self.personal_since);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{Frontier, Holds, LogTile, SealedRecord, TILE_WIDTH};
+use exequatur_audit::{Frontier, LegalHolds, LogTile, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
     FoundLog, LogId, LogSpan, SpanContent, SpanRow, StoreError, StreamPosition, StreamStore,
@@ -32,7 +32,7 @@ impl StreamStore for Connection {
         &'a self,
         log: LogId,
         tiles: Range<u64>,
-        _: &'a Holds,
+        _: &'a LegalHolds,
     ) -> BoxFuture<'a, Result<LogSpan, StoreError>> {
         self.transact(move |tables| {
             let mut span = LogSpan { end: tiles.end * TILE_WIDTH, ..LogSpan::default() };

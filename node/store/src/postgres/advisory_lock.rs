@@ -24,7 +24,8 @@ use super::{
     session::Session,
 };
 use crate::{
-    HoldError, LogId, LoginFiles, OpenError, OpenMode, SharingMode, StoreError, column::to_time,
+    AdvisoryLockError, LogId, LoginFiles, OpenError, OpenMode, SharingMode, StoreError,
+    column::to_time,
 };
 
 /// The first half of the lock's key: "exeq". The second half is the object id of the table
@@ -47,7 +48,7 @@ const KEEPALIVE: [(&str, &str); 4] = [
 ];
 
 /// The lock on a region's database, with the session that holds it.
-pub struct Hold {
+pub struct AdvisoryLock {
     route: Arc<Route>,
     location: String,
     sharing: SharingMode,
@@ -59,12 +60,12 @@ pub struct Hold {
     _watch: JoinSet<()>,
 }
 
-/// Implements [`store::hold`](crate::hold) for PostgreSQL.
-pub(crate) async fn hold(
+/// Implements [`store::lock_database`](crate::lock_database) for PostgreSQL.
+pub(crate) async fn lock_database(
     url: &str,
     files: &LoginFiles,
     sharing: SharingMode,
-) -> Result<Hold, OpenError> {
+) -> Result<AdvisoryLock, OpenError> {
     let route = Route::shared(url, files, OpenMode::Write).await?;
     let location = route.location();
     let mut session = route.open().await?;
@@ -83,7 +84,14 @@ pub(crate) async fn hold(
             None => return Err(OpenError::Missing { location }),
             Some(true) if tries == 0 => {
                 let session = Some(session);
-                return Ok(Hold { route, location, sharing, session, backend, _watch: watch });
+                return Ok(AdvisoryLock {
+                    route,
+                    location,
+                    sharing,
+                    session,
+                    backend,
+                    _watch: watch,
+                });
             }
             // A node that had to wait must start again: what it has read before may be out of date.
             Some(true) => {
@@ -103,7 +111,7 @@ pub(crate) async fn hold(
     }
 }
 
-impl Hold {
+impl AdvisoryLock {
     /// Confirms that the node has the lock and is still the writer of its log, and returns the
     /// server's time. After an error, the next call takes the lock again in a new session.
     ///
@@ -113,7 +121,7 @@ impl Hold {
         &mut self,
         log: LogId,
         writer_epoch: i64,
-    ) -> BoxFuture<'_, Result<UnixTime, HoldError>> {
+    ) -> BoxFuture<'_, Result<UnixTime, AdvisoryLockError>> {
         Box::pin(async move {
             let session = match &mut self.session {
                 Some(session) => session,
@@ -155,7 +163,7 @@ impl Hold {
         }
     }
 
-    async fn reacquire(&mut self) -> Result<Session, HoldError> {
+    async fn reacquire(&mut self) -> Result<Session, AdvisoryLockError> {
         let mut session = self.route.connect().await?;
         let generation = session.generation;
         let tried = self.route.ask(generation, async {
@@ -182,8 +190,8 @@ impl Hold {
         if by_another { Err(self.taken()) } else { Err(StoreError::unavailable("lock").into()) }
     }
 
-    fn taken(&self) -> HoldError {
-        HoldError::Taken { location: self.location.clone() }
+    fn taken(&self) -> AdvisoryLockError {
+        AdvisoryLockError::Taken { location: self.location.clone() }
     }
 }
 
