@@ -81,8 +81,8 @@ pub enum Kind {
     NodeTicket = 288,
     /// A [`crate::membership::Invite`].
     Invite = 289,
-    /// A [`crate::membership::Anchor`].
-    Anchor = 290,
+    /// A [`crate::membership::RollbackGuard`].
+    RollbackGuard = 290,
     /// A [`crate::membership::Hello`].
     Hello = 291,
     /// A [`crate::membership::HelloRefusal`].
@@ -131,7 +131,7 @@ fn kind_name(kind: u16) -> String {
         Some(Kind::Genesis) => "a genesis",
         Some(Kind::NodeTicket) => "a node ticket",
         Some(Kind::Invite) => "an invite",
-        Some(Kind::Anchor) => "an anchor",
+        Some(Kind::RollbackGuard) => "a rollback guard",
         Some(Kind::Ballot) => "a ballot",
         Some(Kind::RegionInvite) => "a region's invite",
         Some(Kind::RegionRequest) => "a region's request",
@@ -181,7 +181,7 @@ impl Kind {
         Self::SnapshotEnd,
         Self::NodeTicket,
         Self::Invite,
-        Self::Anchor,
+        Self::RollbackGuard,
         Self::Hello,
         Self::HelloRefusal,
         Self::Ballot,

@@ -248,7 +248,7 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         | Kind::SnapshotEnd
         | Kind::NodeTicket
         | Kind::Invite
-        | Kind::Anchor
+        | Kind::RollbackGuard
         | Kind::Hello
         | Kind::HelloRefusal
         | Kind::Ballot

@@ -203,7 +203,7 @@ fn run_trial(
     }
     let sealed = "a secret was sealed and opened";
     examination.check("trial secret", trial.secret(), |()| sealed.to_owned());
-    // Only a node of a federation has an anchor, which it also keeps in the slot.
+    // Only a node of a federation has a rollback guard, which it also keeps in the slot.
     if expected.iter().any(|(purpose, _)| *purpose == Purpose::Identity) {
         let stored = "a data object was stored and read";
         examination.check("trial record", trial.record(), |()| stored.to_owned());

@@ -18,8 +18,8 @@ use crate::identity::IdentityError;
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ClusterError {
-    #[error("cannot record the start of the node in an anchor, which every start requires")]
-    Anchor(#[source] io::Error),
+    #[error("cannot record the start of the node in a rollback guard, which every start requires")]
+    RollbackGuard(#[source] io::Error),
     #[error(transparent)]
     Credentials(#[from] CredentialError),
     #[error(

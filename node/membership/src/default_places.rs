@@ -2,7 +2,7 @@
 //!
 //! The default of a region file is its own directory, but the installed service cannot write to
 //! `/etc/exequatur`. Release 0.2.0 used that folder nevertheless. A node that has files there keeps the
-//! place: at another one it would have no ledger, or an anchor that reveals nothing.
+//! place: at another one it would have no ledger, or a rollback guard that reveals nothing.
 
 use std::{fs, io::ErrorKind, path::Path};
 
@@ -29,7 +29,7 @@ fn move_unused_defaults(cluster: &mut ClusterSettings, directory: &Path) {
         fs::symlink_metadata(directory.join(name))
             .is_err_and(|error| error.kind() == ErrorKind::NotFound)
     };
-    // Both move or neither does, so that an anchor still reveals a directory that was wiped.
+    // Both move or neither does, so that a rollback guard still reveals a directory that was wiped.
     if unplaced.iter().all(|name| is_absent(name.as_str())) {
         for name in unplaced {
             *name = format!("{STATE}/{name}");
@@ -50,7 +50,7 @@ mod tests {
         cluster_settings(&SourceFile { name: "region.toml".to_owned(), text }).unwrap()
     }
 
-    /// Returns the directory and the anchor, if these files are next to the region file.
+    /// Returns the directory and the rollback guard, if these files are next to the region file.
     fn places(mut cluster: ClusterSettings, existing: &[&str]) -> [String; 2] {
         let directory = tempfile::tempdir().unwrap();
         for name in existing {

@@ -1,4 +1,4 @@
-//! Loads the node's identity from the settings: its directory, its anchors, and the region's
+//! Loads the node's identity from the settings: its directory, its rollback guards, and the region's
 //! identity key.
 
 use std::{
@@ -8,9 +8,10 @@ use std::{
 };
 
 use exequatur_cluster::identity::{
-    AnchorChange, AnchorError, AnchorStore, Anchors, ClusterDirectory, Contents, DirectoryError,
-    DirectoryFacts, DirectoryState, FileAnchor, LedgerSignError, NodeIdentity, Pin, Rejoin,
-    SlotAnchor, StartRefusal, build, draw_node_id, federation_digest, make_ticket,
+    ClusterDirectory, Contents, DirectoryError, DirectoryFacts, DirectoryState, FileRollbackGuard,
+    LedgerSignError, NodeIdentity, Pin, Rejoin, RollbackGuardChange, RollbackGuardError,
+    RollbackGuardStore, RollbackGuards, SlotRollbackGuard, StartRefusal, build, draw_node_id,
+    federation_digest, make_ticket,
 };
 use exequatur_core::{
     fixed::Digest,
@@ -51,8 +52,8 @@ pub struct OpenIdentity {
     pub directory: ClusterDirectory,
     /// The node's key and ticket.
     pub node: NodeIdentity,
-    /// The anchors of the identity.
-    pub anchors: Anchors,
+    /// The rollback guards of the identity.
+    pub anchors: RollbackGuards,
     /// The region's identity key.
     pub region: Arc<dyn Signer>,
     /// The federation that the node has pinned.
@@ -75,7 +76,7 @@ pub struct InitialisedIdentity {
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum IdentityError {
     #[error(transparent)]
-    Anchor(#[from] AnchorError),
+    RollbackGuard(#[from] RollbackGuardError),
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     #[error(transparent)]
@@ -92,7 +93,7 @@ pub enum IdentityError {
     NoNumber(RegionId),
     #[error(transparent)]
     KeyStore(Box<RegionKeysError>),
-    #[error("the anchor {place} is missing: run `exequatur init`, which makes it")]
+    #[error("the rollback guard {place} is missing: run `exequatur init`, which makes it")]
     NoAnchor { place: String },
     #[error(
         "`{}` belongs to a previous node of this machine, and cannot be moved away: move it \
@@ -117,10 +118,10 @@ impl IdentityError {
     #[expect(clippy::wildcard_enum_match_arm, reason = "any other fault needs an operator")]
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Anchor(AnchorError::Slot { source, .. })
-            | Self::Refused(StartRefusal::Anchor(AnchorError::Slot { source, .. })) => {
-                source.is_transient()
-            }
+            Self::RollbackGuard(RollbackGuardError::Slot { source, .. })
+            | Self::Refused(StartRefusal::RollbackGuard(RollbackGuardError::Slot {
+                source, ..
+            })) => source.is_transient(),
             Self::KeyStore(error) => error.is_transient(),
             Self::Sign(error) => error.is_transient(),
             _ => false,
@@ -147,16 +148,17 @@ impl<'c> Membership<'c> {
         self.configured
     }
 
-    /// Returns whether the machine has the directory or the anchor of a node.
+    /// Returns whether the machine has the directory or the rollback guard of a node.
     pub(crate) fn has_files(&self) -> Result<bool, IdentityError> {
         let directory = self.directory();
-        let has_anchor = || Ok::<_, IdentityError>(self.file_anchor(&directory)?.read()?.is_some());
+        let has_anchor =
+            || Ok::<_, IdentityError>(self.file_rollback_guard(&directory)?.read()?.is_some());
         Ok(directory.contents()? == Contents::Node || has_anchor()?)
     }
 
     /// Returns whether the node has run.
     pub(crate) fn has_started(&self) -> Result<bool, IdentityError> {
-        let anchor = self.file_anchor(&self.directory())?.read()?;
+        let anchor = self.file_rollback_guard(&self.directory())?.read()?;
         Ok(anchor.is_some_and(|anchor| anchor.starts > 0))
     }
 
@@ -201,16 +203,19 @@ impl<'c> Membership<'c> {
         ClusterDirectory::new(resolve(&self.configured.directory, &self.cluster.directory))
     }
 
-    pub(crate) fn file_anchor(
+    pub(crate) fn file_rollback_guard(
         &self,
         directory: &ClusterDirectory,
-    ) -> Result<FileAnchor, AnchorError> {
-        FileAnchor::new(resolve(&self.configured.directory, &self.cluster.anchor), directory.path())
+    ) -> Result<FileRollbackGuard, RollbackGuardError> {
+        FileRollbackGuard::new(
+            resolve(&self.configured.directory, &self.cluster.anchor),
+            directory.path(),
+        )
     }
 
-    /// Moves the directory and the anchor of a node away if the region has another identity key
-    /// now, or joins another federation. A previous key was lost with the key store, so the region
-    /// can found its ledger again. Returns the new path of the directory.
+    /// Moves the directory and the rollback guard of a node away if the region has another identity
+    /// key now, or joins another federation. A previous key was lost with the key store, so the
+    /// region can found its ledger again. Returns the new path of the directory.
     pub(crate) fn set_aside(
         &self,
         keys: &dyn KeyStore,
@@ -237,19 +242,20 @@ impl<'c> Membership<'c> {
         aside(directory.path()).map(Some)
     }
 
-    /// Opens all anchors of the node.
-    fn anchors(
+    /// Opens all rollback guards of the node.
+    fn rollback_guards(
         &self,
         directory: &ClusterDirectory,
         node: &NodeIdentity,
         keys: &dyn KeyStore,
-    ) -> Result<Anchors, IdentityError> {
-        let mut stores: Vec<Box<dyn AnchorStore>> = vec![Box::new(self.file_anchor(directory)?)];
+    ) -> Result<RollbackGuards, IdentityError> {
+        let mut stores: Vec<Box<dyn RollbackGuardStore>> =
+            vec![Box::new(self.file_rollback_guard(directory)?)];
         if let Some(records) = keys.remote().and_then(RemoteStore::records) {
             let id = node.ticket.description.node;
-            stores.push(Box::new(SlotAnchor::new(records, id)));
+            stores.push(Box::new(SlotRollbackGuard::new(records, id)));
         }
-        let anchors = Anchors::new(stores);
+        let anchors = RollbackGuards::new(stores);
         Ok(match (directory.succeeds()?, directory.pin()?) {
             (Some(before), Some(pin)) => anchors.succeeding(before, pin.genesis),
             _ => anchors,
@@ -287,8 +293,8 @@ impl<'c> Membership<'c> {
     }
 }
 
-/// Creates the node if it does not exist: its directory with key and ticket, then its anchor. The
-/// region's identity key must be in the key store.
+/// Creates the node if it does not exist: its directory with key and ticket, then its rollback
+/// guard. The region's identity key must be in the key store.
 pub async fn initialise_identity(
     membership: &Membership<'_>,
     keys: &dyn KeyStore,
@@ -301,9 +307,9 @@ pub async fn initialise_identity(
         Contents::Missing | Contents::Empty => {
             refuse_wiped(membership, &directory)?;
             let key = directory.make_key()?;
-            // Check the anchor's path now that the directory exists, so that a symbolic link into
-            // the directory is detected before a node id is generated.
-            membership.file_anchor(&directory)?;
+            // Check the rollback guard's path now that the directory exists, so that a symbolic
+            // link into the directory is detected before a node id is generated.
+            membership.file_rollback_guard(&directory)?;
             let description = NodeDescription {
                 federation: federation_digest(&membership.federation().name),
                 region: membership.number,
@@ -320,19 +326,19 @@ pub async fn initialise_identity(
     if !membership.is_own(&node.ticket.description) {
         return Err(IdentityError::OtherMembership);
     }
-    let anchors = membership.anchors(&directory, &node, keys)?;
+    let anchors = membership.rollback_guards(&directory, &node, keys)?;
     let missing = anchors.missing()?;
     let pinned = directory.pin()?.is_some();
     if !missing.is_empty() {
-        // A node that has pinned a federation needs its anchor. Without a pinned federation, there
-        // is nothing that a rollback could undo.
+        // A node that has pinned a federation needs its rollback guard. Without a pinned
+        // federation, there is nothing that a rollback could undo.
         let id = node.ticket.description.node;
         if pinned {
             let place = missing.iter().map(|store| store.place()).collect::<Vec<_>>().join(", ");
             let rejoin = Rejoin::AnchorMissing { node: id };
             return Err(StartRefusal::Rejoin { place, rejoin }.into());
         }
-        anchors.remember(&new_facts(&node, None), AnchorChange::Promise)?;
+        anchors.remember(&new_facts(&node, None), RollbackGuardChange::Promise)?;
     }
     Ok(InitialisedIdentity { ticket: node.ticket, region, made })
 }
@@ -389,14 +395,15 @@ pub fn open_identity_with(
     let (region, _) = membership.region_key(keys)?;
     let directory = membership.directory();
     if directory.contents()? != Contents::Node {
-        // If an anchor remembers a node, its error is more useful than that of a missing directory.
+        // If a rollback guard remembers a node, its error is more useful than that of a missing
+        // directory.
         refuse_wiped(membership, &directory)?;
     }
     let node = directory.open()?;
     if !membership.is_own(&node.ticket.description) {
         return Err(IdentityError::OtherMembership);
     }
-    let anchors = membership.anchors(&directory, &node, keys)?;
+    let anchors = membership.rollback_guards(&directory, &node, keys)?;
     let pin = directory.pin()?;
     Ok(OpenIdentity { directory, node, anchors, region, pin })
 }
@@ -408,39 +415,42 @@ impl OpenIdentity {
         NodeDescription { levels: LEVELS, build: build(), ..self.node.ticket.description }
     }
 
-    /// Pins a federation that the caller has verified: in the directory first, then in the anchors.
+    /// Pins a federation that the caller has verified: in the directory first, then in the rollback
+    /// guards.
     ///
     /// # Errors
-    /// An anchor is missing or does not match the directory, or a file cannot be written.
+    /// A rollback guard is missing or does not match the directory, or a file cannot be written.
     pub fn pin_federation(
         &self,
         write: impl FnOnce(&ClusterDirectory) -> Result<Digest, DirectoryError>,
     ) -> Result<Digest, IdentityError> {
         if let Some(anchor) = self.anchors.missing()?.first() {
-            // The node belongs to no federation yet, so a missing anchor hides nothing.
+            // The node belongs to no federation yet, so a missing rollback guard hides nothing.
             return Err(IdentityError::NoAnchor { place: anchor.place() });
         }
         self.anchors.examine(&DirectoryState::Present(self.unstarted(None)))?;
         let digest = write(&self.directory)?;
         let pinned = self.directory.pin()?;
-        self.anchors.remember(&self.unstarted(pinned), AnchorChange::Promise)?;
+        self.anchors.remember(&self.unstarted(pinned), RollbackGuardChange::Promise)?;
         Ok(digest)
     }
 
-    /// Returns the facts about a directory in which the node has never started, for the anchor.
+    /// Returns the facts about a directory in which the node has never started, for the rollback
+    /// guard.
     #[must_use]
     pub fn unstarted(&self, pin: Option<Pin>) -> DirectoryFacts {
         new_facts(&self.node, pin)
     }
 }
 
-/// Refuses to create a node if the anchor still remembers another one.
+/// Refuses to create a node if the rollback guard still remembers another one.
 fn refuse_wiped(
     membership: &Membership<'_>,
     directory: &ClusterDirectory,
 ) -> Result<(), IdentityError> {
-    // A new node under a remembered anchor would hide that a voter has lost its log and its votes.
-    let anchor = membership.file_anchor(directory)?;
+    // A new node under a remembered rollback guard would hide that a voter has lost its log and its
+    // votes.
+    let anchor = membership.file_rollback_guard(directory)?;
     match anchor.read()? {
         None => Ok(()),
         Some(remembered) => {

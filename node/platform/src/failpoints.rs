@@ -124,7 +124,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("age-by-wall-clock", "the age of a view is measured by a clock that can be set"),
     ("agreed-ignored", "tokens are checked without the revocations in the ledger"),
     ("always-fresh", "no view is ever stale"),
-    ("anchor-not-lowered", "the anchor is not lowered when the log is truncated"),
+    ("anchor-not-lowered", "the rollback guard is not lowered when the log is truncated"),
     ("audit-not-restored", "a node continues at the end of the log that a promoted standby has"),
     ("audit-not-written", "requests continue without their audit record"),
     ("audit-written-twice", "each audit record is saved twice"),

@@ -1,5 +1,5 @@
 //! Tests of `init`: a region founds a federation that others join, and a node reports an error if its
-//! directory or anchor has changed.
+//! directory or rollback guard has changed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -88,11 +88,11 @@ fn init_names_its_keys_and_founds_the_ledger_of_a_single_region() {
 }
 
 #[test]
-fn a_wiped_directory_is_not_made_again_under_its_anchor() {
+fn a_wiped_directory_is_not_made_again_under_its_rollback_guard() {
     let federation = Federation::form(1);
     fs::remove_dir_all(federation.path(0, "cluster")).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
-    assert!(message.starts_with("error: wiped: the anchor belongs to node "), "{message}");
+    assert!(message.starts_with("error: wiped: the rollback guard belongs to node "), "{message}");
     assert!(message.contains("rejoin as a new node: run `exequatur recover`"), "{message}");
     assert!(!federation.path(0, "cluster").exists(), "nothing was made in its place");
     fs::remove_file(federation.path(0, "anchor/node")).unwrap();
@@ -101,12 +101,12 @@ fn a_wiped_directory_is_not_made_again_under_its_anchor() {
 }
 
 #[test]
-fn init_does_not_replace_a_missing_anchor() {
+fn init_does_not_replace_a_missing_rollback_guard() {
     let federation = Federation::form(1);
     let anchor = federation.path(0, "anchor/node");
     fs::remove_file(&anchor).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
-    assert!(message.starts_with("error: the anchor of node "), "{message}");
+    assert!(message.starts_with("error: the rollback guard of node "), "{message}");
     assert!(!anchor.exists());
 }
 

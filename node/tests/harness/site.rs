@@ -189,7 +189,7 @@ impl Site {
         require(kit::output(&mut shell)).into()
     }
 
-    /// Moves the node's directory and its anchor away, as if the machine were replaced.
+    /// Moves the node's directory and its rollback guard away, as if the machine were replaced.
     pub(crate) fn move_state_aside(&mut self) {
         for name in ["cluster", "anchor"] {
             let gone = self.path(&format!("{name}.gone"));

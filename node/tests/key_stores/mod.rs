@@ -1,12 +1,12 @@
-//! Every key store before one conformance suite; the HSM's own faults, and the anchor that it keeps,
-//! before SoftHSM.
+//! Every key store before one conformance suite; the HSM's own faults, and the rollback guard that
+//! it keeps, before SoftHSM.
 
-mod anchor;
 mod aws_kms;
 mod conformance;
 mod doctor;
 mod faults;
 mod pkcs11;
+mod rollback_guard;
 mod softhsm;
 mod software;
 

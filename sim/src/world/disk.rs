@@ -14,7 +14,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
     consensus::{
-        AnchorSink, DiskExecutor, FaultSignal, Job, LogBytes, LogDisk, LogParts, LogStore,
+        DiskExecutor, FaultSignal, Job, LogBytes, LogDisk, LogParts, LogStore, RollbackGuardSink,
         SnapshotBytes, SnapshotDisk, Space,
     },
     identity::DirectoryFacts,
@@ -41,13 +41,14 @@ pub(crate) enum OriginalImage {
     /// The machine has an old copy, from which no node may start.
     Newer(Image),
     /// The machine has a copy with a flipped bit. A node may start from it if the bit makes no
-    /// difference. `anchor` is the content of the anchor's file at the time of the image.
+    /// difference. `anchor` is the content of the rollback guard's file at the time of the image.
     Undamaged { image: Image, anchor: Option<Vec<u8>> },
 }
 
 impl OriginalImage {
-    /// Returns the image, unless it is too old for `anchor_now`. A start that still waits, for example for
-    /// its database, may have accepted the log with the flipped bit, and advanced the anchor already.
+    /// Returns the image, unless it is too old for `anchor_now`. A start that still waits, for
+    /// example for its database, may have accepted the log with the flipped bit, and advanced the
+    /// rollback guard already.
     pub(crate) fn into_image(self, anchor_now: Option<&[u8]>) -> Option<Image> {
         match self {
             Self::Newer(image) => Some(image),
@@ -57,9 +58,10 @@ impl OriginalImage {
 
     /// Returns whether a start that has failed with `error` has made this image too old to be put back.
     ///
-    /// That is so if the node has accepted the log with the flipped bit, and written to it: its anchor is
-    /// then ahead of the image. A start can also fail before it opens the log, for example because the HSM
-    /// does not sign. That says nothing about the bit, and without the image the disk would stay damaged.
+    /// That is so if the node has accepted the log with the flipped bit, and written to it: its
+    /// rollback guard is then ahead of the image. A start can also fail before it opens the log,
+    /// for example because the HSM does not sign. That says nothing about the bit, and without the
+    /// image the disk would stay damaged.
     pub(crate) fn is_outdated_by(&self, error: &str, has_log_changed: bool) -> bool {
         // The attempt to repair a log changes it too.
         let refusals = ["is damaged", "rolled back", "cannot be reached"];
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_undamaged_image_is_not_put_back_behind_its_anchor() {
+    fn an_undamaged_image_is_not_put_back_behind_its_rollback_guard() {
         let undamaged = || OriginalImage::Undamaged {
             image: Image { log: Vec::new(), snapshots: Vec::new() },
             anchor: Some(vec![2]),

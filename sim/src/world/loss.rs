@@ -18,9 +18,9 @@ pub(crate) enum Loss {
     LastCommits,
     /// The key store.
     KeyStore,
-    /// The disk of one of three machines. Its anchor is elsewhere, and stays.
+    /// The disk of one of three machines. Its rollback guard is elsewhere, and stays.
     OneDisk,
-    /// All machines, with their anchors.
+    /// All machines, with their rollback guards.
     AllDisks,
     /// All machines and the database.
     Region,

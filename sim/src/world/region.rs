@@ -60,7 +60,7 @@ pub(crate) struct Layout {
     pub(crate) fails_over: bool,
     /// `true` if operators change the regions, whose files then have further clients.
     pub(crate) has_operators: bool,
-    /// `true` if each key store is an HSM, which also has the anchors of its nodes.
+    /// `true` if each key store is an HSM, which also has the rollback guards of its nodes.
     pub(crate) hsms: bool,
     /// `true` if the nodes have been updated since they formed the federation.
     pub(crate) updated: bool,
@@ -85,7 +85,8 @@ pub(crate) struct Region {
     pub(crate) host: &'static str,
     pub(crate) number: RegionNumber,
     pub(crate) is_tiebreaker: bool,
-    /// Configuration, identity and anchor: small files that are synced whenever they are written.
+    /// Configuration, identity and rollback guard: small files that are synced whenever they are
+    /// written.
     pub(crate) directory: PathBuf,
     pub(crate) keys: Arc<Keys>,
     pub(crate) database: Arc<Database>,
@@ -162,8 +163,8 @@ impl Layout {
 }
 
 impl Region {
-    /// Returns the content of the anchor's file, or `None` if the machine has none.
-    pub(crate) fn anchor_bytes(&self) -> Option<Vec<u8>> {
+    /// Returns the content of the rollback guard's file, or `None` if the machine has none.
+    pub(crate) fn rollback_guard_bytes(&self) -> Option<Vec<u8>> {
         fs::read(self.directory.join("anchor/node")).ok()
     }
 

@@ -248,7 +248,7 @@ impl World {
         let whole = Image::from_disk(&region.disk)?;
         if let Some(flipped) = whole.clone().with_flipped_bit(&since, at) {
             flipped.restore_to(&region.disk)?;
-            let anchor = region.anchor_bytes();
+            let anchor = region.rollback_guard_bytes();
             *lock(&region.aside) = Some(OriginalImage::Undamaged { image: whole, anchor });
         }
         self.start(place);
@@ -258,7 +258,7 @@ impl World {
     fn put_disk_back(&mut self, place: usize) -> io::Result<()> {
         let Some(region) = self.regions.get(place).map(Arc::clone) else { return Ok(()) };
         let Some(original) = lock(&region.aside).take() else { return Ok(()) };
-        let Some(image) = original.into_image(region.anchor_bytes().as_deref()) else {
+        let Some(image) = original.into_image(region.rollback_guard_bytes().as_deref()) else {
             return Ok(());
         };
         self.crash(place);

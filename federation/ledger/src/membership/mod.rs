@@ -1,6 +1,6 @@
-//! Membership of the federation: node ids, tickets, invites, anchors, the handshake between nodes,
-//! the registrations of nodes, the documents by which a region joins, and the rules for sets of
-//! voters.
+//! Membership of the federation: node ids, tickets, invites, rollback guards, the handshake between
+//! nodes, the registrations of nodes, the documents by which a region joins, and the rules for sets
+//! of voters.
 
 mod epoch;
 mod hello;
@@ -33,5 +33,7 @@ pub use recovery::{
     YieldedError,
 };
 pub use registration::{Arrival, Home, Place, PlacementError, RegisteredNode, Registration};
-pub use ticket::{Anchor, Ballot, BallotContent, Invitation, Invite, NodeDescription, NodeTicket};
+pub use ticket::{
+    Ballot, BallotContent, Invitation, Invite, NodeDescription, NodeTicket, RollbackGuard,
+};
 pub use timing::RaftTiming;

@@ -1,4 +1,4 @@
-//! The signed documents of a node (ticket, invite and ballot) and its anchor.
+//! The signed documents of a node (ticket, invite and ballot) and its rollback guard.
 
 use exequatur_core::{
     fixed::{Digest, List},
@@ -109,8 +109,8 @@ replicable! {
 /// A node's record of its own progress, kept outside its data directory. It reveals that a data
 /// directory was wiped, restored from a backup or taken from another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Anchor {
-    /// The node that owns the anchor.
+pub struct RollbackGuard {
+    /// The node that owns the rollback guard.
     pub node: NodeId,
     /// The number of times that the node has started.
     pub starts: u64,
@@ -122,7 +122,7 @@ pub struct Anchor {
     pub flushed: Option<LogId>,
 }
 
-framed!(NodeTicket, Invite, Anchor, Ballot);
+framed!(NodeTicket, Invite, RollbackGuard, Ballot);
 
 impl NodeDescription {
     /// Returns the bytes that the region's identity key signs.

@@ -14,8 +14,8 @@ use exequatur_ledger::{
     Member, Membership, Mode, Objection, Outcome, Proposal, PublishKey, RaiseLevel, RegionEntry,
     RegionState, RetireKey, RevokeKey, RevokeRegion, SnapshotHead, Target, Tick, Vote, envelope,
     membership::{
-        Anchor, Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
-        Invitation, Invite, LevelRange, NodeDescription, NodeTicket,
+        Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
+        Invitation, Invite, LevelRange, NodeDescription, NodeTicket, RollbackGuard,
     },
 };
 use exequatur_verify::{jose::sha256, status_list::ListId};
@@ -178,7 +178,7 @@ fn documents() -> Vec<Document> {
     let entry: Reencoder = |bytes| Some(LogEntry::open(bytes).ok()?.seal());
     let log_entry = |index, payload| LogEntry { id: log_id(index), payload }.seal();
     let vote = Vote { term: 3, node: node(1, 0), committed: true };
-    let anchor = Anchor {
+    let anchor = RollbackGuard {
         node: node(1, 0),
         starts: 7,
         genesis: Some(FixedBytes([0x6e; 32])),
@@ -190,7 +190,7 @@ fn documents() -> Vec<Document> {
         document("envelope", envelope::seal(Kind::Vote, b"body"), reopened),
         document("ticket", ticket(1, 0).seal(), |b| Some(NodeTicket::open(b).ok()?.seal())),
         document("invite", invite().seal(), |b| Some(Invite::open(b).ok()?.seal())),
-        document("anchor", anchor.seal(), |b| Some(Anchor::open(b).ok()?.seal())),
+        document("anchor", anchor.seal(), |b| Some(RollbackGuard::open(b).ok()?.seal())),
         document("ballot", ballot().seal(), |b| Some(Ballot::open(b).ok()?.seal())),
         document("epoch-notice", epoch_notice().seal(), |b| {
             Some(EpochNotice::open(b).ok()?.seal())

@@ -64,7 +64,7 @@ pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Optio
     if let (Some(directory), Some(anchor)) = (&directory, &anchor)
         && lies_in(&anchor.value, &directory.value)
     {
-        let message = "the anchor is inside the cluster's directory, so both would be lost or \
+        let message = "the rollback guard is inside the cluster's directory, so both would be lost or \
                        restored together";
         let hint = "choose a file outside the directory, preferably on another disk".to_owned();
         report.error(&anchor.location, message, Some(hint));

@@ -19,8 +19,8 @@ pub enum StorageFault {
          `exequatur recover --new-node`"
     )]
     LogRead { cause: String },
-    #[error("an anchor cannot be written: {cause}; restart the node when this works again")]
-    Anchor { cause: String },
+    #[error("a rollback guard cannot be written: {cause}; restart the node when this works again")]
+    RollbackGuard { cause: String },
     #[error("a snapshot cannot be stored: {cause}; check the disk, then restart the node")]
     Snapshot { cause: String },
     #[error(

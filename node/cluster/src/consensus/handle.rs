@@ -398,19 +398,19 @@ impl Consensus {
         asked.map_err(|error| ControlError::Local(error.to_string()))
     }
 
-    /// Keeps the anchors up to date with the position of the log, and reports those that fall behind.
-    /// `lacks_vote` returns the anchor that lacks the last vote, and the reason. Never returns.
-    pub async fn keep_anchor(&self, lacks_vote: impl Fn() -> Option<String>) -> Infallible {
+    /// Keeps the rollback guards up to date with the position of the log, and reports those that
+    /// fall behind. `lacks_vote` returns the rollback guard that lacks the last vote, and the
+    /// reason. Never returns.
+    pub async fn keep_rollback_guard(&self, lacks_vote: impl Fn() -> Option<String>) -> Infallible {
         let updated = |updated: &io::Result<()>| {
             let problem = match updated {
-                Ok(()) => {
-                    lacks_vote().map(|cause| format!("an anchor lacks the last vote: {cause}"))
-                }
-                Err(error) => Some(format!("an anchor falls behind the Raft log: {error}")),
+                Ok(()) => lacks_vote()
+                    .map(|cause| format!("a rollback guard lacks the last vote: {cause}")),
+                Err(error) => Some(format!("a rollback guard falls behind the Raft log: {error}")),
             };
             self.report("anchor", problem);
         };
-        self.log.keep_anchor(updated).await
+        self.log.keep_rollback_guard(updated).await
     }
 
     /// Stops consensus and closes the log. Acknowledged entries are already durable.

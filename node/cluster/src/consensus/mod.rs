@@ -61,7 +61,7 @@ pub use federation_map::FederationMap;
 pub use gossip::Gossip;
 pub use handle::Consensus;
 pub use log_store::{
-    AnchorSink, DiskSpace, LogParts, LogReader, LogStore, OpenLogError, OpenedLog,
+    DiskSpace, LogParts, LogReader, LogStore, OpenLogError, OpenedLog, RollbackGuardSink,
 };
 pub use network::{Connection, ForwardError, Forwarder, Network};
 pub use proposer::{Answer, PROPOSALS_PER_CALL_MAX, ProposeError};

@@ -1,11 +1,10 @@
 //! The identity of this node: its directory with key and ticket, the pinned federation, and the
-//! anchor that detects a replaced or restored directory.
+//! rollback guard that detects a replaced or restored directory.
 //!
 //! This module does not depend on consensus. The log store reports the state of the directory
-//! ([`DirectoryFacts`]), and the start of a node compares it with the anchors before anything is
-//! served.
+//! ([`DirectoryFacts`]), and the start of a node compares it with the rollback guards before
+//! anything is served.
 
-mod anchor;
 mod directory;
 mod directory_error;
 mod epochs;
@@ -13,11 +12,9 @@ mod genesis;
 mod handover;
 mod node_key;
 mod rejoin;
+mod rollback_guard;
 mod ticket;
 
-pub use anchor::{
-    AnchorChange, AnchorError, AnchorStore, Anchors, FileAnchor, SlotAnchor, StartRefusal,
-};
 pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id};
 pub use directory_error::DirectoryError;
 pub use epochs::EpochDocument;
@@ -25,6 +22,10 @@ pub use genesis::{FoundingError, make_genesis, sign_command};
 pub use handover::{ReceiverKey, derive_key, seal_for};
 pub use node_key::NodeKey;
 pub use rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};
+pub use rollback_guard::{
+    FileRollbackGuard, RollbackGuardChange, RollbackGuardError, RollbackGuardStore, RollbackGuards,
+    SlotRollbackGuard, StartRefusal,
+};
 pub use ticket::{
     LedgerSignError, ReadError, build, federation_digest, make_invite, make_ticket, read_document,
     sign_for_ledger,

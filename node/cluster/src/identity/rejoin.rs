@@ -1,20 +1,20 @@
 //! Checks that a node's directory is the one that the node last used, by comparing its content with
-//! the anchor. The comparison does no I/O.
+//! the rollback guard. The comparison does no I/O.
 //!
 //! If a node's directory was wiped or restored from a backup, it lacks votes that the node has cast
 //! and entries that it has acknowledged. If the node continued with its id, the federation could
 //! lose committed entries. So the node must not start, and has to rejoin as a new node.
 //!
 //! **Order of writes.** At each start, for each vote, and for flushed entries, the directory is
-//! written first, and then the anchor. After a crash between the two writes, the anchor is behind
-//! by one start, or by a vote or entries, which is accepted. In the reverse order, the anchor could
-//! be ahead, and every such crash would look like a rollback. For the same reason, the anchor is
-//! lowered before the log is truncated.
+//! written first, and then the rollback guard. After a crash between the two writes, the rollback
+//! guard is behind by one start, or by a vote or entries, which is accepted. In the reverse order,
+//! the rollback guard could be ahead, and every such crash would look like a rollback. For the same
+//! reason, the rollback guard is lowered before the log is truncated.
 
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::{
     LogId, Vote,
-    membership::{Anchor, NodeId},
+    membership::{NodeId, RollbackGuard},
 };
 
 /// The facts that a directory records about its node.
@@ -51,55 +51,55 @@ pub enum Rejoin {
     #[error("the node does not exist yet: run `exequatur init`")]
     NeverMade,
     #[error(
-        "the anchor of node {node} is missing, so the node cannot detect whether its directory \
-         was restored from a backup. If the anchor was only moved, put it back; if it is lost, \
+        "the rollback guard of node {node} is missing, so the node cannot detect whether its directory \
+         was restored from a backup. If the rollback guard was only moved, put it back; if it is lost, \
          {WAY_OUT}"
     )]
     AnchorMissing { node: NodeId },
     #[error(
-        "wiped: the anchor belongs to node {node}, but the node's directory is missing. If it \
+        "wiped: the rollback guard belongs to node {node}, but the node's directory is missing. If it \
          was only moved, or its disk is not mounted, put it back; if it is lost, {WAY_OUT}"
     )]
     DirectoryMissing { node: NodeId },
     #[error(
-        "wiped: the anchor belongs to node {node}, but the node's directory is empty. If it was \
+        "wiped: the rollback guard belongs to node {node}, but the node's directory is empty. If it was \
          only moved, or its disk is not mounted, put it back; if it is lost, {WAY_OUT}"
     )]
     DirectoryEmpty { node: NodeId },
     #[error(
-        "the directory belongs to node {directory}, but the anchor to node {anchor}: restore the \
+        "the directory belongs to node {directory}, but the rollback guard to node {anchor}: restore the \
          one that was replaced, or {WAY_OUT}"
     )]
     Foreign { directory: NodeId, anchor: NodeId },
     #[error(
-        "rolled back: the directory has recorded {directory} starts, its anchor {anchor}: {WAY_OUT}"
+        "rolled back: the directory has recorded {directory} starts, its rollback guard {anchor}: {WAY_OUT}"
     )]
     StartsForgotten { directory: u64, anchor: u64 },
     #[error(
-        "rolled back: the directory has {} as its last vote, its anchor {}: {WAY_OUT}",
+        "rolled back: the directory has {} as its last vote, its rollback guard {}: {WAY_OUT}",
         vote(*directory),
         vote(Some(*anchor))
     )]
     VoteForgotten { directory: Option<Vote>, anchor: Vote },
     #[error(
-        "rolled back: the log ends with {}, but its anchor has recorded {} as durable: {WAY_OUT}",
+        "rolled back: the log ends with {}, but its rollback guard has recorded {} as durable: {WAY_OUT}",
         entry(*directory),
         entry(Some(*anchor))
     )]
     EntriesForgotten { directory: Option<LogId>, anchor: LogId },
-    /// The anchor is older than a single crash can explain.
+    /// The rollback guard is older than a single crash can explain.
     #[error(
-        "the anchor was restored from an older copy: it has recorded {anchor} starts, the \
+        "the rollback guard was restored from an older copy: it has recorded {anchor} starts, the \
          directory {directory}, and they may differ by one at most: {WAY_OUT}"
     )]
     AnchorBehind { directory: u64, anchor: u64 },
     #[error(
-        "rolled back: the anchor has pinned the genesis {anchor}, but the directory has none: \
+        "rolled back: the rollback guard has pinned the genesis {anchor}, but the directory has none: \
          {WAY_OUT}"
     )]
     GenesisForgotten { anchor: Digest },
     #[error(
-        "the directory has pinned the genesis {directory}, but its anchor {anchor}: restore the \
+        "the directory has pinned the genesis {directory}, but its rollback guard {anchor}: restore the \
          one that was replaced, or {WAY_OUT}"
     )]
     OtherGenesis { directory: Digest, anchor: Digest },
@@ -110,11 +110,11 @@ pub(super) const WAY_OUT: &str = "rejoin as a new node: run \
      `exequatur recover`. If the region has an authority of its own, also issue a \
      certificate for the new id";
 
-/// Compares a directory with an anchor.
+/// Compares a directory with a rollback guard.
 ///
 /// # Errors
 /// The node must not continue in this directory.
-pub fn examine(directory: &DirectoryState, anchor: Option<&Anchor>) -> Result<(), Rejoin> {
+pub fn examine(directory: &DirectoryState, anchor: Option<&RollbackGuard>) -> Result<(), Rejoin> {
     let (facts, anchor) = match (directory, anchor) {
         (DirectoryState::Missing | DirectoryState::Empty, None) => return Err(Rejoin::NeverMade),
         (DirectoryState::Missing, Some(anchor)) => {

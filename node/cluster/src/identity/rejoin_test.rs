@@ -1,5 +1,5 @@
-//! Tests which combinations of directory and anchor are accepted, and that every restored backup is
-//! rejected.
+//! Tests which combinations of directory and rollback guard are accepted, and that every restored
+//! backup is rejected.
 
 use exequatur_core::fixed::FixedBytes;
 use proptest::prelude::*;
@@ -28,12 +28,12 @@ fn facts() -> DirectoryFacts {
     }
 }
 
-fn anchor() -> Anchor {
+fn anchor() -> RollbackGuard {
     let DirectoryFacts { node, starts, genesis, vote, last } = facts();
-    Anchor { node, starts, genesis, vote, flushed: last }
+    RollbackGuard { node, starts, genesis, vote, flushed: last }
 }
 
-fn judged(change: impl FnOnce(&mut DirectoryFacts, &mut Anchor)) -> Result<(), Rejoin> {
+fn judged(change: impl FnOnce(&mut DirectoryFacts, &mut RollbackGuard)) -> Result<(), Rejoin> {
     let mut facts = facts();
     let mut anchor = anchor();
     change(&mut facts, &mut anchor);
@@ -46,7 +46,7 @@ fn unchanged_directory_is_accepted() {
 }
 
 #[test]
-fn an_anchor_that_a_crash_left_behind_is_accepted() {
+fn a_rollback_guard_that_a_crash_left_behind_is_accepted() {
     assert_eq!(judged(|directory, _| directory.starts = 6), Ok(()));
     assert_eq!(judged(|directory, _| directory.vote = Some(vote(4, 1, false))), Ok(()));
     assert_eq!(judged(|directory, _| directory.last = Some(entry(4, 101))), Ok(()));
@@ -78,7 +78,7 @@ fn each_missing_part_has_its_own_error() {
 }
 
 #[test]
-fn directory_older_than_its_anchor_is_refused() {
+fn directory_older_than_its_rollback_guard_is_refused() {
     let starts = judged(|directory, _| directory.starts = 4);
     assert_eq!(starts, Err(Rejoin::StartsForgotten { directory: 4, anchor: 5 }));
     let had = vote(3, 2, true);
@@ -97,7 +97,7 @@ fn directory_older_than_its_anchor_is_refused() {
 }
 
 #[test]
-fn a_foreign_directory_an_old_anchor_and_another_federation_are_refused() {
+fn a_foreign_directory_an_old_rollback_guard_and_another_federation_are_refused() {
     let foreign = judged(|directory, _| directory.node = node(8));
     assert_eq!(foreign, Err(Rejoin::Foreign { directory: node(8), anchor: node(7) }));
     let behind = judged(|directory, _| directory.starts = 7);
@@ -113,7 +113,7 @@ fn every_refusal_names_the_remedy() {
     let rolled_back = judged(|directory, _| directory.vote = None).unwrap_err().to_string();
     assert!(
         rolled_back.starts_with(
-            "rolled back: the directory has none as its last vote, its anchor term 3 for node \
+            "rolled back: the directory has none as its last vote, its rollback guard term 3 for node \
              0000000000000002: rejoin as a new node: "
         ),
         "{rolled_back}"
@@ -121,7 +121,7 @@ fn every_refusal_names_the_remedy() {
     assert!(rolled_back.contains("`exequatur recover`"), "{rolled_back}");
 }
 
-/// An action of a node, which writes first to the directory and then to the anchor.
+/// An action of a node, which writes first to the directory and then to the rollback guard.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Start,
@@ -152,9 +152,9 @@ fn take(step: Step, facts: &mut DirectoryFacts) {
     }
 }
 
-fn remembered(facts: &DirectoryFacts) -> Anchor {
+fn remembered(facts: &DirectoryFacts) -> RollbackGuard {
     let DirectoryFacts { node, starts, genesis, vote, last } = *facts;
-    Anchor { node, starts, genesis, vote, flushed: last }
+    RollbackGuard { node, starts, genesis, vote, flushed: last }
 }
 
 proptest! {
@@ -174,8 +174,8 @@ proptest! {
         }
     }
 
-    /// A restored directory is rejected if anything was written after the backup. A restored anchor
-    /// is rejected if the node has started at least twice since.
+    /// A restored directory is rejected if anything was written after the backup. A restored
+    /// rollback guard is rejected if the node has started at least twice since.
     #[test]
     fn restored_backup_is_always_detected(before in steps(), after in steps()) {
         let mut facts = DirectoryFacts {

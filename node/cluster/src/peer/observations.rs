@@ -1,6 +1,6 @@
 //! This node's observations of other nodes: their progress, lost data, failed calls, and notices of
 //! a later epoch. They are one of several safeguards. Only lost data is remembered across restarts;
-//! anchors protect the rest.
+//! rollback guards protect the rest.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

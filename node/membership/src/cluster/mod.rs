@@ -2,11 +2,11 @@
 //! shutdown. The admin API changes the federation, and the OAuth endpoints only read its
 //! state.
 
-mod anchor;
 mod local_peer_state;
 mod next_epoch;
 mod peer_port;
 mod recover;
+mod rollback_guard;
 mod start;
 mod startability;
 
@@ -28,9 +28,9 @@ use tokio::{
 };
 
 use self::{
-    anchor::AnchorCache,
     next_epoch::EpochWatch,
     peer_port::PortUsers,
+    rollback_guard::RollbackGuardCache,
     start::{ClusterComponents, assemble},
 };
 use crate::{
@@ -185,8 +185,8 @@ impl ClusterPart {
         };
         let mut tasks: Vec<(&'static str, Task)> = running.tasks;
         tasks.push(("the watch of the epoch", Box::pin(epochs.run())));
-        let anchoring = keep_anchor(Arc::clone(&consensus), anchors);
-        tasks.push(("the update of the anchors", Box::pin(anchoring)));
+        let anchoring = keep_rollback_guard(Arc::clone(&consensus), anchors);
+        tasks.push(("the update of the rollback guards", Box::pin(anchoring)));
         tasks.push(("the peer port", Box::pin(opener.serve(port, asked, users, stopped))));
         let parts = spawn_tasks(tasks, runtime.as_ref());
         let older = running.older;
@@ -339,10 +339,10 @@ fn spawn_tasks(
     parts
 }
 
-/// Keeps the anchors up to date with the position of the Raft log, and reports those that fall
-/// behind. Never returns.
-async fn keep_anchor(consensus: Arc<Consensus>, anchors: Arc<AnchorCache>) {
-    match consensus.keep_anchor(|| anchors.lagging_anchor()).await {}
+/// Keeps the rollback guards up to date with the position of the Raft log, and reports those that
+/// fall behind. Never returns.
+async fn keep_rollback_guard(consensus: Arc<Consensus>, anchors: Arc<RollbackGuardCache>) {
+    match consensus.keep_rollback_guard(|| anchors.lagging_rollback_guard()).await {}
 }
 
 impl Drop for ClusterPart {

@@ -36,9 +36,9 @@ use tokio::{
 };
 
 use super::{
-    anchor::AnchorCache,
     local_peer_state::LocalKey,
     recover::send_again,
+    rollback_guard::RollbackGuardCache,
     start::{credential_files, facts, log_parts, peer_directory},
 };
 use crate::{
@@ -227,7 +227,7 @@ pub async fn follow_epoch<M: MemberMachine>(
     let decided = directory.next_epoch()?;
     let Some(pin) = pin.filter(|_| given.is_some() || decided.is_some()) else { return Ok(()) };
     let unstarted = facts(&node, &pin, None);
-    let remembering = Arc::new(AnchorCache::new(anchors, unstarted));
+    let remembering = Arc::new(RollbackGuardCache::new(anchors, unstarted));
     let data = Arc::new(machine.disk(directory.path()));
     let fault = FaultSignal::default();
     // The log stays open, so that no other process changes it.

@@ -12,8 +12,8 @@ use std::{
 use exequatur_cluster::{
     consensus::{FaultSignal, LogStore, OpenLogError, OpenedLog, Snapshots},
     identity::{
-        AnchorChange, ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument,
-        FoundingError, LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
+        ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument, FoundingError,
+        LedgerSignError, NodeKey, RollbackGuardChange, make_ticket, sign_command, sign_for_ledger,
     },
     peer::{NodeEntry, limits::PeerLimits, transport::PeerConnector as _},
 };
@@ -32,7 +32,7 @@ use exequatur_verify::jose::sha256;
 use futures_util::future::join_all;
 
 use super::{
-    anchor::AnchorCache,
+    rollback_guard::RollbackGuardCache,
     start::{credential_files, facts, log_parts, open_state, peer_directory},
 };
 use crate::{
@@ -52,9 +52,9 @@ pub struct Survivor<'c, M> {
     description: NodeDescription,
     signer: Arc<dyn Signer>,
     key: NodeKey,
-    remembering: Arc<AnchorCache>,
+    remembering: Arc<RollbackGuardCache>,
     store: LogStore,
-    /// The facts about the directory that are compared with the anchor.
+    /// The facts about the directory that are compared with the rollback guard.
     facts: DirectoryFacts,
     /// The last entry and the voters at that entry.
     head: SnapshotHead,
@@ -104,7 +104,7 @@ impl From<CapacityError> for RecoverError {
 }
 
 impl<'c, M: MemberMachine> Survivor<'c, M> {
-    /// Opens the data of a stopped node. The directory must match its anchors.
+    /// Opens the data of a stopped node. The directory must match its rollback guards.
     ///
     /// # Errors
     /// The node is running, or its data is damaged or was rolled back.
@@ -120,7 +120,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
 
         let fault = FaultSignal::default();
         let data = Arc::new(machine.disk(directory.path()));
-        let remembering = Arc::new(AnchorCache::new(anchors, facts(&node, &pin, None)));
+        let remembering = Arc::new(RollbackGuardCache::new(anchors, facts(&node, &pin, None)));
         let opened = LogStore::open(log_parts(machine, &data, &remembering, &fault)?);
         if let Err(OpenLogError::Missing { .. }) = opened {
             return Err(RecoveryFault::NotBegun.into());
@@ -213,12 +213,13 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     /// The ballot cannot be created or written. In that case, the node has not yielded.
     pub fn yield_epoch(&self, yielding: BallotContent) -> Result<PathBuf, RecoverError> {
         if self.given.is_none() {
-            // This counts as a start, so that the anchor rejects a copy of the directory without
-            // the ballot.
+            // This counts as a start, so that the rollback guard rejects a copy of the directory
+            // without the ballot.
             let starts = self.store.begin_start().map_err(ClusterError::Log)?;
             let counted = DirectoryFacts { starts, ..self.facts };
-            let counting = self.remembering.change(AnchorChange::Promise, |facts| *facts = counted);
-            counting.map_err(ClusterError::Anchor)?;
+            let counting =
+                self.remembering.change(RollbackGuardChange::Promise, |facts| *facts = counted);
+            counting.map_err(ClusterError::RollbackGuard)?;
             let signature = self.key.sign(&yielding.signing_bytes()).ok_or(RecoverError::Ballot)?;
             self.directory.write_ballot(&Ballot { yielding, signature })?;
         }
@@ -226,7 +227,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     }
 
     /// Founds the next epoch in place of the old directory, which is kept next to the new one. The
-    /// node updates its anchors when it starts.
+    /// node updates its rollback guards when it starts.
     ///
     /// # Errors
     /// See [`RecoverError`]. Unless the message says otherwise, nothing has changed.

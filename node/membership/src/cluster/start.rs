@@ -9,7 +9,8 @@ use exequatur_cluster::{
         StateMachine, StateMachineParts, start,
     },
     identity::{
-        AnchorChange, Anchors, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket,
+        ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, RollbackGuardChange, RollbackGuards,
+        make_ticket,
     },
     peer::{
         CertificateSource, CredentialError, CredentialFiles, CredentialWatch, Dialer, Directory,
@@ -29,10 +30,10 @@ use exequatur_platform::{clock::Clock, net::certificate::PairFiles, telemetry::m
 use exequatur_policy::config::CompiledConfig;
 
 use super::{
-    anchor::AnchorCache,
     local_peer_state::{LocalKey, NodePeerState},
     next_epoch::EpochFollower,
     peer_port::{OpenPort, PortOpener},
+    rollback_guard::RollbackGuardCache,
 };
 use crate::{
     cluster_error::ClusterError,
@@ -51,7 +52,7 @@ pub(super) struct ClusterComponents<M: MemberMachine> {
     pub(super) port: Option<OpenPort<M>>,
     pub(super) fault: FaultSignal,
     pub(super) following: EpochFollower,
-    pub(super) anchors: Arc<AnchorCache>,
+    pub(super) anchors: Arc<RollbackGuardCache>,
     pub(super) registry: Arc<Registry>,
 }
 
@@ -172,26 +173,26 @@ struct Disk {
     snapshots: Snapshots,
     state: StateMachine,
     starts: u64,
-    anchors: Arc<AnchorCache>,
+    anchors: Arc<RollbackGuardCache>,
 }
 
-/// Opens the log, compares it with the anchors, counts the start, and loads the state.
+/// Opens the log, compares it with the rollback guards, counts the start, and loads the state.
 fn open_disk<M: MemberMachine>(
     machine: &M,
     node: &NodeIdentity,
     directory: &Path,
-    anchors: Anchors,
+    anchors: RollbackGuards,
     place: &Place,
     fault: &FaultSignal,
 ) -> Result<Disk, ClusterError> {
     let data = Arc::new(machine.disk(directory));
     let unstarted = facts(node, &place.pin, None);
-    let remembering = Arc::new(AnchorCache::new(anchors, unstarted));
+    let remembering = Arc::new(RollbackGuardCache::new(anchors, unstarted));
     let parts = log_parts(machine, &data, &remembering, fault)?;
     let opened = match LogStore::open(parts.clone()) {
         Err(OpenLogError::Missing { .. }) => {
-            // A log is created only once, for a node that has never started. The anchor shows if
-            // the node has started before.
+            // A log is created only once, for a node that has never started. The rollback guard
+            // shows if the node has started before.
             remembering.examine(&unstarted)?;
             LogStore::create(data.as_ref(), place.own.node)?;
             LogStore::open(parts)?
@@ -211,10 +212,10 @@ fn open_disk<M: MemberMachine>(
     remembering.examine(&present)?;
     store.pin_genesis(place.pin.genesis).map_err(ClusterError::Log)?;
     let starts = store.begin_start().map_err(ClusterError::Log)?;
-    // INVARIANT: write the directory first, then the anchor (see `identity::rejoin`).
+    // INVARIANT: write the directory first, then the rollback guard (see `identity::rejoin`).
     remembering
-        .change(AnchorChange::Promise, |facts| *facts = DirectoryFacts { starts, ..present })
-        .map_err(ClusterError::Anchor)?;
+        .change(RollbackGuardChange::Promise, |facts| *facts = DirectoryFacts { starts, ..present })
+        .map_err(ClusterError::RollbackGuard)?;
     let (snapshots, state) = open_state(machine, data, &store, place.pin.genesis, fault)?;
     Ok(Disk { store, snapshots, state, starts, anchors: remembering })
 }
@@ -223,14 +224,14 @@ fn open_disk<M: MemberMachine>(
 pub(super) fn log_parts<M: MemberMachine>(
     machine: &M,
     data: &Arc<M::Disk>,
-    remembering: &Arc<AnchorCache>,
+    remembering: &Arc<RollbackGuardCache>,
     fault: &FaultSignal,
 ) -> Result<LogParts, ClusterError> {
     Ok(LogParts {
         disk: Arc::<M::Disk>::clone(data),
         executor: machine.disk_worker("raft-log").map_err(ClusterError::Thread)?,
         reads: machine.disk_worker("raft-reads").map_err(ClusterError::Thread)?,
-        anchor: Arc::<AnchorCache>::clone(remembering),
+        anchor: Arc::<RollbackGuardCache>::clone(remembering),
         fault: fault.clone(),
     })
 }
@@ -311,7 +312,7 @@ impl Place {
     }
 }
 
-/// Returns the facts about the directory that are compared with the anchor.
+/// Returns the facts about the directory that are compared with the rollback guard.
 pub(super) fn facts(
     node: &NodeIdentity,
     pin: &Pin,

@@ -8,7 +8,9 @@ use std::{
 
 use exequatur_cluster::{
     consensus::{OpenLogError, RestoreError},
-    identity::{AnchorError, AnchorStore as _, Contents, DirectoryError, StartRefusal},
+    identity::{
+        Contents, DirectoryError, RollbackGuardError, RollbackGuardStore as _, StartRefusal,
+    },
 };
 use exequatur_ledger::{
     LedgerId, PolicyVersion, RecoveryFault,
@@ -26,7 +28,7 @@ use crate::{
 /// What a machine has of a node.
 #[derive(Clone, Debug)]
 pub struct FoundNode {
-    /// The id in its directory, or else in its anchor.
+    /// The id in its directory, or else in its rollback guard.
     pub id: Option<NodeId>,
     /// The ticket in its directory, if that can be read. It is not verified.
     pub ticket: Option<NodeTicket>,
@@ -34,10 +36,10 @@ pub struct FoundNode {
     pub startability: Startability,
 }
 
-/// Whether a node could start, as far as its directory and its anchors show.
+/// Whether a node could start, as far as its directory and its rollback guards show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Startability {
-    /// The machine has neither a directory nor an anchor.
+    /// The machine has neither a directory nor a rollback guard.
     Missing,
     /// Its files are incomplete, damaged, rolled back, or of another identity key.
     Refused,
@@ -74,13 +76,13 @@ pub fn examine_node(
         // replaced.
         Err(error) => return Err(error.into()),
     };
-    let (anchor, has_anchor) = match membership.file_anchor(&directory).and_then(|file| file.read())
-    {
-        Ok(None) => (None, false),
-        Ok(anchor) => (anchor, true),
-        Err(AnchorError::Damaged { .. }) => (None, true),
-        Err(error) => return Err(ClusterError::from(IdentityError::from(error)).into()),
-    };
+    let (anchor, has_anchor) =
+        match membership.file_rollback_guard(&directory).and_then(|file| file.read()) {
+            Ok(None) => (None, false),
+            Ok(anchor) => (anchor, true),
+            Err(RollbackGuardError::Damaged { .. }) => (None, true),
+            Err(error) => return Err(ClusterError::from(IdentityError::from(error)).into()),
+        };
     let id = ticket.map(|ticket| ticket.description.node);
     let id = id.or_else(|| anchor.as_ref().map(|anchor| anchor.node));
     let found = |startability| Ok(FoundNode { id, ticket, startability });
@@ -116,7 +118,8 @@ pub fn examine_node(
                 ClusterError::LogOpen(OpenLogError::Damaged { .. })
                 | ClusterError::Machine(RestoreError::NoSnapshot { .. })
                 | ClusterError::Refused(
-                    StartRefusal::Rejoin { .. } | StartRefusal::Anchor(AnchorError::Damaged { .. }),
+                    StartRefusal::Rejoin { .. }
+                    | StartRefusal::RollbackGuard(RollbackGuardError::Damaged { .. }),
                 )
                 | ClusterError::Identity(
                     IdentityError::OtherMembership | IdentityError::OtherRegionKey { .. },
@@ -142,8 +145,8 @@ pub fn retired_directory(configured: &LoadedConfig) -> PathBuf {
     free_name(&configured.node_directory())
 }
 
-/// Moves the node's anchor and directory to `NAME.before-N`, so that the machine can get a new node. Returns
-/// the new path of the directory, if there was one. The node must not run.
+/// Moves the node's rollback guard and directory to `NAME.before-N`, so that the machine can get a
+/// new node. Returns the new path of the directory, if there was one. The node must not run.
 ///
 /// # Errors
 /// One of them cannot be renamed. The call can be repeated.
@@ -156,7 +159,8 @@ pub fn retire_node(configured: &LoadedConfig) -> Result<Option<PathBuf>, Identit
             Err(source) => Err(IdentityError::NotMoved { path, source }),
         }
     };
-    // A directory without its anchor is refused, so the old node never starts after this step.
+    // A directory without its rollback guard is refused, so the old node never starts after this
+    // step.
     retire(resolve(&configured.directory, &configured.compiled.settings.cluster.anchor))?;
     retire(configured.node_directory())
 }

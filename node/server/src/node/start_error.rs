@@ -1,6 +1,6 @@
 //! The errors of a node's start.
 
-use exequatur_cluster::identity::{AnchorError, StartRefusal};
+use exequatur_cluster::identity::{RollbackGuardError, StartRefusal};
 use exequatur_issuance::{audit::AuditFault, key_plan::RegionKeysError};
 use exequatur_keystore::KeyStoreError;
 use exequatur_membership::{ClusterError, RegisterError, SecretsError};
@@ -89,8 +89,9 @@ impl StartError {
                 }
                 ClusterError::Identity(error) => error.is_transient(),
                 ClusterError::Outbox(error) => error.is_transient(),
-                ClusterError::Refused(StartRefusal::Anchor(AnchorError::Slot {
-                    source, ..
+                ClusterError::Refused(StartRefusal::RollbackGuard(RollbackGuardError::Slot {
+                    source,
+                    ..
                 })) => source.is_transient(),
                 _ => false,
             },

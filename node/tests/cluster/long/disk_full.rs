@@ -15,7 +15,7 @@ const SIZE: &str = "112m";
 /// The words with which a node names its disk.
 const FULL: &str = "cluster` is full";
 
-/// Returns a region of three machines, each with a small disk for its ledger and its anchor.
+/// Returns a region of three machines, each with a small disk for its ledger and its rollback guard.
 fn region(name: &str) -> World {
     let url = database(name);
     let mut world = World::single_region(&url);

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 
 use super::super::lab::{Lab, Plan, pause, site::copy_directory, status::Status, wait_until};
 
-/// The node writes the position of its log to the anchor once a second.
+/// The node writes the position of its log to the rollback guard once a second.
 const ANCHOR_INTERVAL: Duration = Duration::from_secs(1);
 /// What every refusal advises.
 const WAY_OUT: [&str; 2] = ["rejoin as a new node", "`exequatur recover`"];
@@ -75,7 +75,7 @@ fn restored_directory_is_refused_even_without_the_old_leader() {
     let newest_anchor = lab.sites[restored].path("anchor.newest");
     fs::rename(&anchor, &newest_anchor).unwrap();
 
-    // With its anchor: the node cannot know, but the leader has seen what it held.
+    // With its rollback guard: the node cannot know, but the leader has seen what it held.
     fs::remove_dir_all(&directory).unwrap();
     copy_directory(&backup, &directory);
     copy_directory(&old_anchor, &anchor);

@@ -1,7 +1,9 @@
-//! A power failure at any time leaves a disk from which the node can continue. If the anchor is
-//! ahead of the log, the node refuses to start until it joins as a new one.
+//! A power failure at any time leaves a disk from which the node can continue. If the rollback
+//! guard is ahead of the log, the node refuses to start until it joins as a new one.
 
-use exequatur_cluster::identity::{AnchorStore as _, DirectoryState, FileAnchor, examine};
+use exequatur_cluster::identity::{
+    DirectoryState, FileRollbackGuard, RollbackGuardStore as _, examine,
+};
 
 use super::{
     super::{disk::facts_without_power, region::Region},
@@ -11,7 +13,7 @@ use super::{
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C8",
     holds: "after a power failure at any time, a node can start from its disk",
-    source: "`federation/docs/ledger.md`, anchors",
+    source: "`federation/docs/ledger.md`, rollback guards",
 };
 
 pub(in super::super) fn check(region: &Region) -> Option<String> {
@@ -22,7 +24,7 @@ pub(in super::super) fn check(region: &Region) -> Option<String> {
 fn start(region: &Region) -> Result<(), String> {
     let facts = facts_without_power(&region.disk)?;
     let path = region.directory.join("anchor/node");
-    let anchor = FileAnchor::new(path, &region.directory.join("cluster"));
+    let anchor = FileRollbackGuard::new(path, &region.directory.join("cluster"));
     let anchor = anchor.and_then(|file| file.read()).map_err(|error| error.to_string())?;
     examine(&DirectoryState::Present(facts), anchor.as_ref()).map_err(|error| error.to_string())
 }

@@ -15,7 +15,7 @@ use std::{fmt, io, sync::Arc};
 use redb::{Builder, Database, DatabaseError, StorageBackend};
 
 #[cfg(test)]
-use super::log_store::AnchorSink;
+use super::log_store::RollbackGuardSink;
 
 pub use directory::{DataDirectory, FoundErasures};
 pub use exequatur_platform::blocking::Job;

@@ -10,12 +10,14 @@ use exequatur_ledger::{LogId, Vote};
 use rand::{Rng, RngExt as _};
 use redb::StorageBackend;
 
-use super::{AnchorSink, DiskExecutor, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk, Space};
+use super::{
+    DiskExecutor, Job, LogBytes, LogDisk, RollbackGuardSink, SnapshotBytes, SnapshotDisk, Space,
+};
 
 /// The number of bytes that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// The operations on the disk and the anchor, in order.
+/// The operations on the disk and the rollback guard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Write,
@@ -116,7 +118,7 @@ impl SimulatedDisk {
         self.1.notify_all();
     }
 
-    pub(crate) fn fail_anchor(&self) {
+    pub(crate) fn fail_rollback_guard(&self) {
         self.inner().anchor_fails = true;
     }
 
@@ -228,7 +230,7 @@ impl SnapshotDisk for SimulatedDisk {
     }
 }
 
-impl AnchorSink for SimulatedDisk {
+impl RollbackGuardSink for SimulatedDisk {
     fn vote(&self, vote: &Vote) -> io::Result<()> {
         let mut inner = self.inner();
         inner.events.push(Event::AnchorVote(*vote));

@@ -64,7 +64,7 @@ pub(super) fn state_after(
                 next.last = next.last.max(next.purged);
             }
             LogChange::Vote { vote, .. } => next.vote = Some(*vote),
-            LogChange::Commit { .. } | LogChange::Anchor { .. } => {}
+            LogChange::Commit { .. } | LogChange::RollbackGuard { .. } => {}
         }
     }
     // An entry that is not written yet must not be recorded as committed.
@@ -98,7 +98,9 @@ pub(super) fn commit(
                     entries.retain_in(from.., |_, _| false)?;
                 }
                 LogChange::Purge { upto } => entries.retain_in(..=upto.index, |_, _| false)?,
-                LogChange::Vote { .. } | LogChange::Commit { .. } | LogChange::Anchor { .. } => {}
+                LogChange::Vote { .. }
+                | LogChange::Commit { .. }
+                | LogChange::RollbackGuard { .. } => {}
             }
         }
         transaction.open_table(STATE)?.insert((), next.seal().as_slice())?;

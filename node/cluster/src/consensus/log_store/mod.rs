@@ -47,12 +47,12 @@ pub use space::DiskSpace;
 /// messages: one is written while the next one arrives.
 pub(crate) const QUEUE_BYTES_MAX: u32 = 8 * 1024 * 1024;
 
-/// The minimum time between two updates of the anchor with the durable position of the log. Each
-/// update costs a sync. A restored backup that is older than this is detected.
+/// The minimum time between two updates of the rollback guard with the durable position of the log.
+/// Each update costs a sync. A restored backup that is older than this is detected.
 const ANCHOR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stores the node's position outside of its directory.
-pub trait AnchorSink: Send + Sync + fmt::Debug {
+pub trait RollbackGuardSink: Send + Sync + fmt::Debug {
     /// Saves a vote that is durable in the log. Returns once it is saved.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ pub struct LogParts {
     /// Reads entries that are no longer in memory, so that neither consensus nor the writer waits.
     pub reads: Arc<dyn DiskExecutor>,
     /// Receives the durable position of the log.
-    pub anchor: Arc<dyn AnchorSink>,
+    pub anchor: Arc<dyn RollbackGuardSink>,
     /// Reports that the node must stop.
     pub fault: FaultSignal,
 }
@@ -161,25 +161,25 @@ impl LogStore {
         Ok(writer.state.starts)
     }
 
-    /// Updates the anchor with the durable position of the log.
+    /// Updates the rollback guard with the durable position of the log.
     ///
     /// # Errors
-    /// The anchor cannot be written, or the store has failed.
-    pub async fn anchor_flushed(&self) -> io::Result<()> {
+    /// The rollback guard cannot be written, or the store has failed.
+    pub async fn rollback_guard_flushed(&self) -> io::Result<()> {
         let (done, finished) = oneshot::channel();
-        self.shared.enqueue(LogChange::Anchor { done })?;
+        self.shared.enqueue(LogChange::RollbackGuard { done })?;
         finished.await.map_err(|_| gone())?
     }
 
-    /// Updates the anchor after new entries are durable, at most once a second, and
+    /// Updates the rollback guard after new entries are durable, at most once a second, and
     /// passes the result to `updated`. Never returns.
-    pub async fn keep_anchor(&self, updated: impl Fn(&io::Result<()>)) -> Infallible {
+    pub async fn keep_rollback_guard(&self, updated: impl Fn(&io::Result<()>)) -> Infallible {
         let mut durable = self.shared.durable.subscribe();
         loop {
             durable.mark_unchanged();
-            let anchored = self.anchor_flushed().await;
+            let anchored = self.rollback_guard_flushed().await;
             if let Err(error) = &anchored {
-                tracing::warn!(%error, "the anchor cannot be updated and falls behind the log");
+                tracing::warn!(%error, "the rollback guard cannot be updated and falls behind the log");
             }
             updated(&anchored);
             tokio::time::sleep(ANCHOR_INTERVAL).await;
@@ -190,8 +190,8 @@ impl LogStore {
         }
     }
 
-    /// Writes the waiting changes and the commit position, updates the anchor, and closes the file.
-    /// Every later call fails.
+    /// Writes the waiting changes and the commit position, updates the rollback guard, and closes
+    /// the file. Every later call fails.
     ///
     /// # Errors
     /// The disk fails.
@@ -199,7 +199,7 @@ impl LogStore {
         let (done, finished) = oneshot::channel();
         self.shared.enqueue(LogChange::Commit { done })?;
         finished.await.map_err(|_| gone())??;
-        self.anchor_flushed().await?;
+        self.rollback_guard_flushed().await?;
         let (done, closed) = oneshot::channel();
         let shared = Arc::clone(&self.shared);
         self.shared.parts.executor.run(Box::new(move || {

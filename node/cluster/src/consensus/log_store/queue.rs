@@ -50,7 +50,7 @@ pub(super) enum LogChange {
     Commit {
         done: oneshot::Sender<io::Result<()>>,
     },
-    Anchor {
+    RollbackGuard {
         done: oneshot::Sender<io::Result<()>>,
     },
 }
@@ -63,7 +63,7 @@ impl LogChange {
             | Self::Purge { .. }
             | Self::Vote { .. }
             | Self::Commit { .. }
-            | Self::Anchor { .. } => 0,
+            | Self::RollbackGuard { .. } => 0,
         }
     }
 
@@ -79,7 +79,7 @@ impl LogChange {
                 done.io_completed(result);
                 drop(room);
             }
-            Self::Vote { done, .. } | Self::Commit { done } | Self::Anchor { done } => {
+            Self::Vote { done, .. } | Self::Commit { done } | Self::RollbackGuard { done } => {
                 // The requester may have stopped waiting.
                 drop(done.send(result));
             }
@@ -201,7 +201,7 @@ impl Queue {
             LogChange::Purge { .. }
             | LogChange::Vote { .. }
             | LogChange::Commit { .. }
-            | LogChange::Anchor { .. } => None,
+            | LogChange::RollbackGuard { .. } => None,
         });
         let end = last.map_or(0, |index| index + 1);
         // A waiting append or truncation may replace entries that were just written, so those do

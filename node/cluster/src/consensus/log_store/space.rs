@@ -13,7 +13,7 @@ use crate::consensus::disk::LogDisk;
 
 const MIB: u64 = 1024 * 1024;
 /// The space that is reserved for writes in progress when the reserve is reached, for the growth of
-/// the next snapshot, and for the anchor.
+/// the next snapshot, and for the rollback guard.
 const RESERVE_BYTES: u64 = 64 * MIB;
 
 /// Checks if the log may grow.

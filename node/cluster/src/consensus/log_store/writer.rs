@@ -16,7 +16,7 @@ use crate::consensus::{convert::from_log_id, fault::StorageFault};
 #[derive(Debug)]
 pub(super) struct WriterState {
     pub(super) state: LogState,
-    /// The last position that was saved in the anchor, or `None` before the first one.
+    /// The last position that was saved in the rollback guard, or `None` before the first one.
     pub(super) anchored: Option<Option<LogId>>,
 }
 
@@ -67,15 +67,15 @@ impl LogStoreState {
             match written {
                 Ok(last) => {
                     self.queue().written(last.map(|id| id.index));
-                    // The task that updates the anchor waits for this signal, and would otherwise
-                    // wake itself.
-                    if !is_only_anchor(&changes) {
+                    // The task that updates the rollback guard waits for this signal, and would
+                    // otherwise wake itself.
+                    if !is_only_rollback_guard(&changes) {
                         self.durable.send_replace(last);
                     }
                     failpoint!("log-answer");
                     for change in changes {
-                        let asked = matches!(change, LogChange::Anchor { .. });
-                        change.complete(if asked { self.update_anchor() } else { Ok(()) });
+                        let asked = matches!(change, LogChange::RollbackGuard { .. });
+                        change.complete(if asked { self.update_rollback_guard() } else { Ok(()) });
                     }
                 }
                 Err(error) => {
@@ -89,12 +89,12 @@ impl LogStoreState {
         }
     }
 
-    /// Makes changes durable and updates the anchor after a vote. Returns the last entry.
+    /// Makes changes durable and updates the rollback guard after a vote. Returns the last entry.
     fn write(&self, changes: &[LogChange], committed: Option<LogId>) -> io::Result<Option<LogId>> {
         let mut writer = self.writer();
         let next = durable::state_after(&writer.state, changes, committed);
-        self.lower_anchor(&mut writer, changes)?;
-        if !is_only_anchor(changes)
+        self.lower_rollback_guard(&mut writer, changes)?;
+        if !is_only_rollback_guard(changes)
             && (next != writer.state || changes.iter().any(|change| change.bytes() > 0))
         {
             self.commit(changes, &next)?;
@@ -104,19 +104,19 @@ impl LogStoreState {
             }
         }
         let voted = changes.iter().any(|change| matches!(change, LogChange::Vote { .. }));
-        // INVARIANT: the log has the vote before the anchor, so that a crash in between does not
-        // look like a rollback.
+        // INVARIANT: the log has the vote before the rollback guard, so that a crash in between
+        // does not look like a rollback.
         if voted && let Some(vote) = &writer.state.vote {
             failpoint!("anchor-vote");
-            self.anchored(self.parts.anchor.vote(vote))?;
+            self.guard_written(self.parts.anchor.vote(vote))?;
             failpoint!("anchor-voted");
         }
         Ok(writer.state.last)
     }
 
-    /// Updates the anchor with the durable position of the log. A failure is not a fault: the
-    /// anchor only falls behind.
-    fn update_anchor(&self) -> io::Result<()> {
+    /// Updates the rollback guard with the durable position of the log. A failure is not a fault: the
+    /// rollback guard only falls behind.
+    fn update_rollback_guard(&self) -> io::Result<()> {
         let mut writer = self.writer();
         let last = writer.state.last;
         if writer.anchored != Some(last) {
@@ -127,16 +127,20 @@ impl LogStoreState {
         Ok(())
     }
 
-    /// Lowers the anchor before the log is truncated. INVARIANT: the anchor is never ahead of the
-    /// log.
-    fn lower_anchor(&self, writer: &mut WriterState, changes: &[LogChange]) -> io::Result<()> {
+    /// Lowers the rollback guard before the log is truncated. INVARIANT: the rollback guard is
+    /// never ahead of the log.
+    fn lower_rollback_guard(
+        &self,
+        writer: &mut WriterState,
+        changes: &[LogChange],
+    ) -> io::Result<()> {
         failpoint!("anchor-not-lowered", Ok(()));
         let Some(after) = changes.iter().filter_map(LogChange::cut).min() else { return Ok(()) };
         // Truncating after the end of the log has no effect.
         let after = after.min(writer.state.last);
-        // Before the first update of this start, the anchor may contain any entry of the log.
+        // Before the first update of this start, the rollback guard may contain any entry of the log.
         if writer.anchored.is_none_or(|anchored| anchored > after) {
-            self.anchored(self.parts.anchor.flushed(after))?;
+            self.guard_written(self.parts.anchor.flushed(after))?;
             writer.anchored = Some(after);
         }
         Ok(())
@@ -176,14 +180,14 @@ impl LogStoreState {
         })
     }
 
-    fn anchored(&self, result: io::Result<()>) -> io::Result<()> {
+    fn guard_written(&self, result: io::Result<()>) -> io::Result<()> {
         result.inspect_err(|error| {
-            self.parts.fault.raise(StorageFault::Anchor { cause: with_causes(error) });
+            self.parts.fault.raise(StorageFault::RollbackGuard { cause: with_causes(error) });
         })
     }
 }
 
 /// Returns true if the changes do not write to the log.
-fn is_only_anchor(changes: &[LogChange]) -> bool {
-    changes.iter().all(|change| matches!(change, LogChange::Anchor { .. }))
+fn is_only_rollback_guard(changes: &[LogChange]) -> bool {
+    changes.iter().all(|change| matches!(change, LogChange::RollbackGuard { .. }))
 }

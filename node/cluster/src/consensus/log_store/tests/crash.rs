@@ -26,7 +26,7 @@ enum Step {
     Purge { forward: u64 },
     Vote,
     Committed,
-    Anchor,
+    RollbackGuard,
     Write,
 }
 
@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (1_u64..10).prop_map(|forward| Step::Purge { forward }),
         1 => Just(Step::Vote),
         1 => Just(Step::Committed),
-        1 => Just(Step::Anchor),
+        1 => Just(Step::RollbackGuard),
         4 => Just(Step::Write),
     ]
 }
@@ -135,9 +135,10 @@ impl Run {
                 model.committed = model.last();
                 drop(self.store.save_committed(model.committed).await);
             }
-            Step::Anchor => {
+            Step::RollbackGuard => {
                 let store = self.store.clone();
-                let anchoring = TypeConfig::spawn(async move { store.anchor_flushed().await });
+                let anchoring =
+                    TypeConfig::spawn(async move { store.rollback_guard_flushed().await });
                 tokio::task::yield_now().await;
                 self.writer.run_all();
                 drop(anchoring.await);
@@ -190,12 +191,12 @@ async fn survive(rounds: Vec<(Vec<Step>, u32, u64)>) {
         let found = on_disk(&disk).await;
         let moment = history.iter().skip(answered - 1).rposition(|then| then.is_same_log(&found));
         assert!(moment.is_some(), "answered for {answered} of {history:#?}, but found {found:#?}");
-        check_anchor(&disk, &found);
+        check_rollback_guard(&disk, &found);
         model = Model { term: history.last().unwrap().term + 1, ..found };
     }
 }
 
-fn check_anchor(disk: &SimulatedDisk, found: &Model) {
+fn check_rollback_guard(disk: &SimulatedDisk, found: &Model) {
     let events = disk.take_events();
     let flushed = events
         .iter()

@@ -143,8 +143,8 @@ async fn a_flipped_bit_in_any_byte_of_a_closed_file_is_noticed_or_harmless() {
 }
 
 /// After a crash, the log cannot know whether its last transaction was acknowledged. Damage in that
-/// transaction looks like an interrupted write, so the log drops the whole transaction. The anchor
-/// reveals the loss, because it names a later entry than the log.
+/// transaction looks like an interrupted write, so the log drops the whole transaction. The
+/// rollback guard reveals the loss, because it names a later entry than the log.
 #[tokio::test]
 async fn bit_flip_in_unclosed_file_loses_last_transaction_at_most() {
     without_panic_messages();
@@ -168,7 +168,7 @@ async fn bit_flip_in_unclosed_file_loses_last_transaction_at_most() {
         let whole = read == three();
         if !whole {
             assert_eq!(read, three()[..2]);
-            assert_eq!(opened.facts.last.map(|id| id.index), Some(1), "the anchor has 2");
+            assert_eq!(opened.facts.last.map(|id| id.index), Some(1), "the rollback guard has 2");
             dropped += 1;
         }
         disk.lose_unsynced();

@@ -148,7 +148,7 @@ async fn one_append_costs_one_sync() {
 }
 
 #[tokio::test]
-async fn a_vote_is_durable_and_then_anchored_before_it_is_answered() {
+async fn a_vote_is_durable_and_then_guarded_before_it_is_answered() {
     let (disk, mut store) = fresh();
     store.save_vote(&vote(3)).await.unwrap();
     let events = disk.take_events();
@@ -161,14 +161,14 @@ async fn a_vote_is_durable_and_then_anchored_before_it_is_answered() {
 }
 
 #[tokio::test]
-async fn a_vote_that_cannot_be_anchored_is_not_given() {
+async fn a_vote_that_cannot_be_guarded_is_not_given() {
     let (disk, _) = fresh();
     let parts = parts(&disk);
     let fault = parts.fault.clone();
     let mut store = LogStore::open(parts).unwrap().store;
-    disk.fail_anchor();
+    disk.fail_rollback_guard();
     store.save_vote(&vote(3)).await.unwrap_err();
-    assert!(matches!(fault.current(), Some(StorageFault::Anchor { .. })));
+    assert!(matches!(fault.current(), Some(StorageFault::RollbackGuard { .. })));
     assert!(store.reader().read_vote().await.is_err(), "and the node stops");
 }
 
@@ -294,11 +294,11 @@ async fn append_waits_when_the_queue_is_full() {
 }
 
 #[tokio::test]
-async fn anchor_is_lowered_before_a_truncation() {
+async fn rollback_guard_is_lowered_before_a_truncation() {
     let (disk, mut store) = fresh();
     append(&store, vec![blank(1, 0), blank(1, 1), blank(1, 2)]).await.unwrap();
-    store.anchor_flushed().await.unwrap();
-    store.anchor_flushed().await.unwrap();
+    store.rollback_guard_flushed().await.unwrap();
+    store.rollback_guard_flushed().await.unwrap();
     let anchored = disk.take_events().into_iter().filter(|e| matches!(e, Event::AnchorFlushed(_)));
     assert_eq!(
         anchored.collect::<Vec<_>>(),
@@ -314,11 +314,11 @@ async fn anchor_is_lowered_before_a_truncation() {
 }
 
 #[tokio::test]
-async fn lagging_anchor_does_not_stop_the_log() {
+async fn lagging_rollback_guard_does_not_stop_the_log() {
     let (disk, store) = fresh();
     append(&store, vec![blank(1, 0)]).await.unwrap();
-    disk.fail_anchor();
-    store.anchor_flushed().await.unwrap_err();
+    disk.fail_rollback_guard();
+    store.rollback_guard_flushed().await.unwrap_err();
     append(&store, vec![blank(1, 1)]).await.unwrap();
 }
 
@@ -346,7 +346,7 @@ fn the_first_fault_is_the_one_that_is_reported() {
     let fault = FaultSignal::default();
     let first = StorageFault::LogWrite { cause: "first".to_owned() };
     fault.raise(first.clone());
-    fault.raise(StorageFault::Anchor { cause: "second".to_owned() });
+    fault.raise(StorageFault::RollbackGuard { cause: "second".to_owned() });
     assert_eq!(*fault.watch().borrow(), Some(first));
 }
 

@@ -1,10 +1,10 @@
-//! Stores a node's anchor: in a file outside of its directory and, with an HSM, also in a record in
-//! the slot.
+//! Stores a node's rollback guard: in a file outside of its directory and, with an HSM, also in a
+//! record in the slot.
 //!
-//! The file is updated whenever a value in the anchor changes. Writes wear out a slot's memory, so
-//! its record is written only at a start and for a vote. A start waits for the write. A vote does
-//! not, because an HSM may fail or hang while the federation elects a leader; the slot may then
-//! lack the last votes.
+//! The file is updated whenever a value in the rollback guard changes. Writes wear out a slot's
+//! memory, so its record is written only at a start and for a vote. A start waits for the write. A
+//! vote does not, because an HSM may fail or hang while the federation elects a leader; the slot
+//! may then lack the last votes.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -20,7 +20,7 @@ use exequatur_core::fixed::Digest;
 use exequatur_keystore::{KeyStoreError, Records};
 use exequatur_ledger::{
     EnvelopeError,
-    membership::{Anchor, NodeId},
+    membership::{NodeId, RollbackGuard},
 };
 use exequatur_platform::{
     error_chain::with_causes,
@@ -31,7 +31,7 @@ use exequatur_platform::{
 
 use super::rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};
 
-/// The maximum size of an anchor. Its values have a fixed size of about 150 bytes in total.
+/// The maximum size of a rollback guard. Its values have a fixed size of about 150 bytes in total.
 const ANCHOR_BYTES_MAX: usize = 512;
 const MODE_OWNER_ONLY: u32 = 0o700;
 /// The time limit for writing a vote to a slot before the next vote is written.
@@ -40,20 +40,20 @@ const VOTE_WRITE_MAX: Duration = Duration::from_secs(10);
 /// thread and a session.
 const VOTES_HUNG_MAX: usize = 4;
 
-/// A storage location of an anchor. Both methods may block.
-pub trait AnchorStore: Send + Sync {
-    /// Returns the stored anchor, or `None` if there is none.
+/// A storage location of a rollback guard. Both methods may block.
+pub trait RollbackGuardStore: Send + Sync {
+    /// Returns the stored rollback guard, or `None` if there is none.
     ///
     /// # Errors
-    /// The anchor cannot be read, or is invalid.
-    fn read(&self) -> Result<Option<Anchor>, AnchorError>;
+    /// The rollback guard cannot be read, or is invalid.
+    fn read(&self) -> Result<Option<RollbackGuard>, RollbackGuardError>;
 
-    /// Replaces the anchor durably. After a crash, the storage contains either the old or the new
-    /// anchor.
+    /// Replaces the rollback guard durably. After a crash, the storage contains either the old or
+    /// the new rollback guard.
     ///
     /// # Errors
-    /// The anchor cannot be written.
-    fn write(&self, anchor: &Anchor) -> Result<(), AnchorError>;
+    /// The rollback guard cannot be written.
+    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError>;
 
     /// Returns the location in words, for messages.
     fn place(&self) -> String;
@@ -62,61 +62,61 @@ pub trait AnchorStore: Send + Sync {
     fn wears_storage(&self) -> bool;
 }
 
-/// Errors of reading or writing an anchor.
+/// Errors of reading or writing a rollback guard.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum AnchorError {
-    #[error("{place} does not contain a valid anchor: {fault}")]
+pub enum RollbackGuardError {
+    #[error("{place} does not contain a valid rollback guard: {fault}")]
     Damaged { place: String, fault: EnvelopeError },
     #[error(transparent)]
     File(#[from] PrivateFileError),
     #[error(
-        "the anchor `{}` is in the cluster's directory, so both would be lost or restored \
+        "the rollback guard `{}` is in the cluster's directory, so both would be lost or restored \
          together: set `cluster.anchor` to a file elsewhere",
         path.display()
     )]
     Inside { path: PathBuf },
-    #[error("the directory of the anchor `{}` cannot be created", path.display())]
+    #[error("the directory of the rollback guard `{}` cannot be created", path.display())]
     Parent { path: PathBuf, source: io::Error },
-    #[error("the anchor in slot `{slot}`")]
+    #[error("the rollback guard in slot `{slot}`")]
     Slot { slot: String, source: KeyStoreError },
     /// The path is a symbolic link, which could lead into the directory or to another node's
-    /// anchor.
+    /// rollback guard.
     #[error(
-        "the anchor `{}` is a symbolic link: set `cluster.anchor` to the file itself",
+        "the rollback guard `{}` is a symbolic link: set `cluster.anchor` to the file itself",
         path.display()
     )]
     Symlink { path: PathBuf },
 }
 
-/// The anchor in a file.
+/// The rollback guard in a file.
 #[derive(Clone, Debug)]
-pub struct FileAnchor {
+pub struct FileRollbackGuard {
     path: PathBuf,
 }
 
-/// The anchor in the slot of an HSM.
+/// The rollback guard in the slot of an HSM.
 #[derive(Clone)]
-pub struct SlotAnchor {
+pub struct SlotRollbackGuard {
     records: Arc<dyn Records>,
     label: String,
 }
 
-/// All storage locations of this node's anchor.
-pub struct Anchors {
-    stores: Vec<Arc<dyn AnchorStore>>,
+/// All storage locations of this node's rollback guard.
+pub struct RollbackGuards {
+    stores: Vec<Arc<dyn RollbackGuardStore>>,
     /// For a directory that succeeds another one: the genesis that the previous directory had
     /// pinned, and the new genesis.
     policy_rollout: Option<(Digest, Digest)>,
     /// Sends votes to the thread that writes them to storage that wears out.
-    votes: OnceLock<mpsc::Sender<Anchor>>,
+    votes: OnceLock<mpsc::Sender<RollbackGuard>>,
     /// The reason why the last vote is missing in such storage.
     behind: Arc<Mutex<Option<String>>>,
 }
 
-/// The reason for a change of the anchor.
+/// The reason for a change of the rollback guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnchorChange {
+pub enum RollbackGuardChange {
     /// The node was started, or has pinned a federation.
     Promise,
     /// The node has voted. Storage that wears out is updated later, and may miss votes.
@@ -128,33 +128,33 @@ pub enum AnchorChange {
 /// The reason why a node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartRefusal {
-    /// An anchor cannot be read or written.
+    /// A rollback guard cannot be read or written.
     #[error(transparent)]
-    Anchor(#[from] AnchorError),
-    /// The directory does not match an anchor.
-    #[error("{rejoin}\n(anchor: {place})")]
+    RollbackGuard(#[from] RollbackGuardError),
+    /// The directory does not match a rollback guard.
+    #[error("{rejoin}\n(rollback guard: {place})")]
     Rejoin {
-        /// The location of the anchor.
+        /// The location of the rollback guard.
         place: String,
-        /// The mismatch between directory and anchor.
+        /// The mismatch between directory and rollback guard.
         rejoin: Rejoin,
     },
 }
 
-impl FileAnchor {
-    /// Creates a handle for the anchor at `path`, which must not be in `directory`, even through
-    /// symbolic links.
+impl FileRollbackGuard {
+    /// Creates a handle for the rollback guard at `path`, which must not be in `directory`, even
+    /// through symbolic links.
     ///
     /// # Errors
     /// The path is in the directory.
-    pub fn new(path: PathBuf, directory: &Path) -> Result<Self, AnchorError> {
+    pub fn new(path: PathBuf, directory: &Path) -> Result<Self, RollbackGuardError> {
         let parent = path.parent().unwrap_or(Path::new(""));
         // If a directory does not exist yet, no symbolic link can change its location, and the
         // check of the configuration has already compared the paths as text.
         if let (Ok(parent), Ok(directory)) = (real(parent), real(directory))
             && parent.starts_with(directory)
         {
-            return Err(AnchorError::Inside { path });
+            return Err(RollbackGuardError::Inside { path });
         }
         Ok(Self { path })
     }
@@ -173,21 +173,21 @@ fn real(path: &Path) -> io::Result<PathBuf> {
     fs::canonicalize(if path.as_os_str().is_empty() { Path::new(".") } else { path })
 }
 
-impl AnchorStore for FileAnchor {
-    fn read(&self) -> Result<Option<Anchor>, AnchorError> {
+impl RollbackGuardStore for FileRollbackGuard {
+    fn read(&self) -> Result<Option<RollbackGuard>, RollbackGuardError> {
         if fs::symlink_metadata(&self.path).is_ok_and(|found| found.is_symlink()) {
-            return Err(AnchorError::Symlink { path: self.path.clone() });
+            return Err(RollbackGuardError::Symlink { path: self.path.clone() });
         }
         match private_file::read(&self.path, 1, ANCHOR_BYTES_MAX) {
-            Ok(frame) => decode_anchor(&frame, self.place()).map(Some),
+            Ok(frame) => decode_rollback_guard(&frame, self.place()).map(Some),
             Err(PrivateFileError::Missing { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn write(&self, anchor: &Anchor) -> Result<(), AnchorError> {
+    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
         make_parent(&self.path)
-            .map_err(|source| AnchorError::Parent { path: self.path.clone(), source })?;
+            .map_err(|source| RollbackGuardError::Parent { path: self.path.clone(), source })?;
         // A node with a full disk must still be able to vote for another leader.
         Ok(Replacement::begin(&self.path)?.commit_with_spare(&anchor.seal())?)
     }
@@ -201,28 +201,28 @@ impl AnchorStore for FileAnchor {
     }
 }
 
-impl SlotAnchor {
-    /// Creates a handle for the anchor of `node` in an HSM slot.
+impl SlotRollbackGuard {
+    /// Creates a handle for the rollback guard of `node` in an HSM slot.
     #[must_use]
     pub fn new(records: Arc<dyn Records>, node: NodeId) -> Self {
         Self { records, label: format!("exequatur-anchor-{node}") }
     }
 
-    fn failed(&self, source: KeyStoreError) -> AnchorError {
-        AnchorError::Slot { slot: self.records.slot().to_owned(), source }
+    fn failed(&self, source: KeyStoreError) -> RollbackGuardError {
+        RollbackGuardError::Slot { slot: self.records.slot().to_owned(), source }
     }
 }
 
-impl AnchorStore for SlotAnchor {
-    fn read(&self) -> Result<Option<Anchor>, AnchorError> {
+impl RollbackGuardStore for SlotRollbackGuard {
+    fn read(&self) -> Result<Option<RollbackGuard>, RollbackGuardError> {
         let records = self.records.read(&self.label).map_err(|error| self.failed(error))?;
-        let anchors: Result<Vec<Anchor>, AnchorError> =
-            records.iter().map(|frame| decode_anchor(frame, self.place())).collect();
-        // After a crash during an update, the slot may contain the old and the new anchor.
+        let anchors: Result<Vec<RollbackGuard>, RollbackGuardError> =
+            records.iter().map(|frame| decode_rollback_guard(frame, self.place())).collect();
+        // After a crash during an update, the slot may contain the old and the new rollback guard.
         Ok(anchors?.into_iter().max_by_key(|a| (a.starts, a.vote, a.genesis, a.flushed)))
     }
 
-    fn write(&self, anchor: &Anchor) -> Result<(), AnchorError> {
+    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
         self.records.write(&self.label, &anchor.seal()).map_err(|error| self.failed(error))
     }
 
@@ -235,35 +235,35 @@ impl AnchorStore for SlotAnchor {
     }
 }
 
-impl std::fmt::Debug for Anchors {
+impl std::fmt::Debug for RollbackGuards {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.stores.iter().map(|store| store.place())).finish()
     }
 }
 
-impl Anchors {
-    /// Creates the set of a node's anchors.
+impl RollbackGuards {
+    /// Creates the set of a node's rollback guards.
     #[must_use]
-    pub fn new(stores: Vec<Box<dyn AnchorStore>>) -> Self {
+    pub fn new(stores: Vec<Box<dyn RollbackGuardStore>>) -> Self {
         let stores = stores.into_iter().map(Arc::from).collect();
         Self { stores, policy_rollout: None, votes: OnceLock::new(), behind: Arc::default() }
     }
 
-    /// For a directory that has pinned `after` and succeeds one that had pinned `before`. Anchors
-    /// that still contain `before` are treated as behind, as after a crash between two writes, and
-    /// not as belonging to another federation. Their votes and entries belong to an epoch in which
-    /// the node no longer takes part.
+    /// For a directory that has pinned `after` and succeeds one that had pinned `before`. Rollback
+    /// guards that still contain `before` are treated as behind, as after a crash between two
+    /// writes, and not as belonging to another federation. Their votes and entries belong to an
+    /// epoch in which the node no longer takes part.
     #[must_use]
     pub fn succeeding(mut self, before: Digest, after: Digest) -> Self {
         self.policy_rollout = Some((before, after));
         self
     }
 
-    /// Returns the storage locations that contain no anchor.
+    /// Returns the storage locations that contain no rollback guard.
     ///
     /// # Errors
     /// A storage location cannot be read.
-    pub fn missing(&self) -> Result<Vec<&dyn AnchorStore>, AnchorError> {
+    pub fn missing(&self) -> Result<Vec<&dyn RollbackGuardStore>, RollbackGuardError> {
         let mut missing = Vec::new();
         for store in &self.stores {
             if store.read()?.is_none() {
@@ -273,7 +273,7 @@ impl Anchors {
         Ok(missing)
     }
 
-    /// Compares the directory with all anchors.
+    /// Compares the directory with all rollback guards.
     ///
     /// # Errors
     /// The node must not start in this directory.
@@ -283,7 +283,8 @@ impl Anchors {
             if let (Some(anchor), Some((before, after))) = (&mut anchor, self.policy_rollout)
                 && anchor.genesis == Some(before)
             {
-                *anchor = Anchor { genesis: Some(after), vote: None, flushed: None, ..*anchor };
+                *anchor =
+                    RollbackGuard { genesis: Some(after), vote: None, flushed: None, ..*anchor };
             }
             examine(directory, anchor.as_ref())
                 .map_err(|rejoin| StartRefusal::Rejoin { place: store.place(), rejoin })?;
@@ -291,29 +292,31 @@ impl Anchors {
         Ok(())
     }
 
-    /// Saves the facts about the directory in the anchors, after the directory was written.
+    /// Saves the facts about the directory in the rollback guards, after the directory was written.
     ///
     /// # Errors
-    /// An anchor cannot be written. The node must stop, because the anchor could no longer reveal a
-    /// directory that was restored from a backup.
+    /// A rollback guard cannot be written. The node must stop, because the rollback guard could no
+    /// longer reveal a directory that was restored from a backup.
     pub fn remember(
         &self,
         facts: &DirectoryFacts,
-        change: AnchorChange,
-    ) -> Result<(), AnchorError> {
+        change: RollbackGuardChange,
+    ) -> Result<(), RollbackGuardError> {
         let DirectoryFacts { node, starts, genesis, vote, last } = *facts;
-        let anchor = Anchor { node, starts, genesis, vote, flushed: last };
+        let anchor = RollbackGuard { node, starts, genesis, vote, flushed: last };
         // Storage that wears out is not updated when entries are cut from the log, so its record
         // contains no entry. The number of starts reveals an older directory.
-        let without_entry = Anchor { flushed: None, ..anchor };
+        let without_entry = RollbackGuard { flushed: None, ..anchor };
         for store in &self.stores {
             match (store.wears_storage(), change) {
                 (false, _) => store.write(&anchor)?,
-                (true, AnchorChange::Promise) => store.write(&without_entry)?,
-                (true, AnchorChange::Vote | AnchorChange::Progress) => {}
+                (true, RollbackGuardChange::Promise) => store.write(&without_entry)?,
+                (true, RollbackGuardChange::Vote | RollbackGuardChange::Progress) => {}
             }
         }
-        if change == AnchorChange::Vote && self.stores.iter().any(|store| store.wears_storage()) {
+        if change == RollbackGuardChange::Vote
+            && self.stores.iter().any(|store| store.wears_storage())
+        {
             failpoint!("vote-needs-slot", {
                 let mut slots = self.stores.iter().filter(|store| store.wears_storage());
                 slots.try_for_each(|slot| slot.write(&without_entry))
@@ -323,12 +326,12 @@ impl Anchors {
         Ok(())
     }
 
-    /// Returns the anchor that lacks the last vote, and the reason.
-    pub fn lagging_anchor(&self) -> Option<String> {
+    /// Returns the rollback guard that lacks the last vote, and the reason.
+    pub fn lagging_rollback_guard(&self) -> Option<String> {
         lock(&self.behind).clone()
     }
 
-    fn write_beside(&self, vote: Anchor) {
+    fn write_beside(&self, vote: RollbackGuard) {
         let votes = self.votes.get_or_init(|| {
             let (sender, votes) = mpsc::channel();
             let stores: Vec<_> =
@@ -345,11 +348,11 @@ impl Anchors {
     }
 }
 
-/// Writes votes in order until the [`Anchors`] are dropped. If several votes wait, only the newest
-/// is written.
+/// Writes votes in order until the [`RollbackGuards`] are dropped. If several votes wait, only the
+/// newest is written.
 fn write_votes(
-    stores: &[Arc<dyn AnchorStore>],
-    votes: &mpsc::Receiver<Anchor>,
+    stores: &[Arc<dyn RollbackGuardStore>],
+    votes: &mpsc::Receiver<RollbackGuard>,
     behind: &Mutex<Option<String>>,
 ) {
     while let Ok(vote) = votes.recv() {
@@ -359,16 +362,16 @@ fn write_votes(
             if let Err(error) = write_in_time(store, vote) {
                 let place = store.place();
                 missing = Some(format!("{place}: {error}"));
-                tracing::warn!(place, error, "failed to write the last vote to an anchor");
+                tracing::warn!(place, error, "failed to write the last vote to a rollback guard");
             }
         }
         *lock(behind) = missing;
     }
 }
 
-fn write_in_time(store: &Arc<dyn AnchorStore>, vote: Anchor) -> Result<(), String> {
-    // The list of anchors and the writing thread have a reference each. All others belong to writes
-    // that hang.
+fn write_in_time(store: &Arc<dyn RollbackGuardStore>, vote: RollbackGuard) -> Result<(), String> {
+    // The list of rollback guards and the writing thread have a reference each. All others belong
+    // to writes that hang.
     if Arc::strong_count(store) >= 2 + VOTES_HUNG_MAX {
         return Err(format!("{VOTES_HUNG_MAX} earlier writes have not returned"));
     }
@@ -386,8 +389,8 @@ fn write_in_time(store: &Arc<dyn AnchorStore>, vote: Anchor) -> Result<(), Strin
     }
 }
 
-fn decode_anchor(frame: &[u8], place: String) -> Result<Anchor, AnchorError> {
-    Anchor::open(frame).map_err(|fault| AnchorError::Damaged { place, fault })
+fn decode_rollback_guard(frame: &[u8], place: String) -> Result<RollbackGuard, RollbackGuardError> {
+    RollbackGuard::open(frame).map_err(|fault| RollbackGuardError::Damaged { place, fault })
 }
 
 #[cfg(test)]
@@ -414,11 +417,12 @@ mod tests {
     }
 
     #[test]
-    fn anchor_of_the_previous_epoch_counts_as_behind() {
+    fn rollback_guard_of_the_previous_epoch_counts_as_behind() {
         let lab = tempfile::tempdir().unwrap();
-        let file = FileAnchor::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
-        let anchors = || Anchors::new(vec![Box::new(file.clone())]);
-        anchors().remember(&facts(3), AnchorChange::Promise).unwrap();
+        let file =
+            FileRollbackGuard::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
+        let anchors = || RollbackGuards::new(vec![Box::new(file.clone())]);
+        anchors().remember(&facts(3), RollbackGuardChange::Promise).unwrap();
         let [before, after, other] = [3, 4, 5].map(|byte| FixedBytes([byte; 32]));
         let next = DirectoryState::Present(DirectoryFacts { genesis: Some(after), ..facts(3) });
         assert!(anchors().examine(&next).is_err());
@@ -432,15 +436,15 @@ mod tests {
     }
 
     #[test]
-    fn an_anchor_file_is_private_and_read_back_as_it_was_written() {
+    fn a_rollback_guard_file_is_private_and_read_back_as_it_was_written() {
         let lab = tempfile::tempdir().unwrap();
         let path = lab.path().join("anchor/node");
-        let file = FileAnchor::new(path.clone(), &lab.path().join("cluster")).unwrap();
+        let file = FileRollbackGuard::new(path.clone(), &lab.path().join("cluster")).unwrap();
         assert_eq!(file.read().unwrap(), None);
-        let anchors = Anchors::new(vec![Box::new(file.clone())]);
+        let anchors = RollbackGuards::new(vec![Box::new(file.clone())]);
         assert_eq!(anchors.missing().unwrap().len(), 1);
         for starts in [1, 2] {
-            anchors.remember(&facts(starts), AnchorChange::Progress).unwrap();
+            anchors.remember(&facts(starts), RollbackGuardChange::Progress).unwrap();
             assert_eq!(file.read().unwrap().unwrap().starts, starts);
             anchors.examine(&DirectoryState::Present(facts(starts))).unwrap();
         }
@@ -453,18 +457,18 @@ mod tests {
         );
     }
 
-    /// An anchor in memory, in place of an HSM slot, which may fail.
+    /// A rollback guard in memory, in place of an HSM slot, which may fail.
     #[derive(Clone, Default)]
-    struct Slot(Arc<Mutex<Option<Anchor>>>, Arc<AtomicBool>);
+    struct Slot(Arc<Mutex<Option<RollbackGuard>>>, Arc<AtomicBool>);
 
-    impl AnchorStore for Slot {
-        fn read(&self) -> Result<Option<Anchor>, AnchorError> {
+    impl RollbackGuardStore for Slot {
+        fn read(&self) -> Result<Option<RollbackGuard>, RollbackGuardError> {
             Ok(*self.0.lock().unwrap())
         }
 
-        fn write(&self, anchor: &Anchor) -> Result<(), AnchorError> {
+        fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
             if self.1.load(Ordering::Relaxed) {
-                return Err(AnchorError::Symlink { path: PathBuf::from("slot") });
+                return Err(RollbackGuardError::Symlink { path: PathBuf::from("slot") });
             }
             *self.0.lock().unwrap() = Some(*anchor);
             Ok(())
@@ -480,63 +484,65 @@ mod tests {
     }
 
     #[test]
-    fn truncated_log_still_matches_the_slot_anchor() {
-        let anchors = Anchors::new(vec![Box::new(Slot::default())]);
-        anchors.remember(&facts(3), AnchorChange::Promise).unwrap();
+    fn truncated_log_still_matches_the_slot_rollback_guard() {
+        let anchors = RollbackGuards::new(vec![Box::new(Slot::default())]);
+        anchors.remember(&facts(3), RollbackGuardChange::Promise).unwrap();
         let cut = DirectoryFacts { last: None, ..facts(3) };
-        anchors.remember(&cut, AnchorChange::Progress).unwrap();
+        anchors.remember(&cut, RollbackGuardChange::Progress).unwrap();
         anchors.examine(&DirectoryState::Present(cut)).unwrap();
         assert!(anchors.examine(&DirectoryState::Present(facts(2))).is_err(), "an older directory");
     }
 
     #[test]
-    fn lagging_anchor_is_reported_until_written() {
+    fn lagging_rollback_guard_is_reported_until_written() {
         let slot = Slot::default();
-        let anchors = Anchors::new(vec![Box::new(slot.clone())]);
+        let anchors = RollbackGuards::new(vec![Box::new(slot.clone())]);
         for fails in [true, false] {
             slot.1.store(fails, Ordering::Relaxed);
-            anchors.remember(&facts(3), AnchorChange::Vote).unwrap();
+            anchors.remember(&facts(3), RollbackGuardChange::Vote).unwrap();
             let known = (0..3_000).any(|_| {
                 thread::park_timeout(Duration::from_millis(10));
-                anchors.lagging_anchor().is_some_and(|behind| behind.starts_with("a slot: "))
+                anchors
+                    .lagging_rollback_guard()
+                    .is_some_and(|behind| behind.starts_with("a slot: "))
                     == fails
             });
-            assert!(known, "{:?}", anchors.lagging_anchor());
+            assert!(known, "{:?}", anchors.lagging_rollback_guard());
         }
     }
 
     #[test]
-    fn every_flipped_bit_of_an_anchor_is_noticed() {
+    fn every_flipped_bit_of_a_rollback_guard_is_noticed() {
         let lab = tempfile::tempdir().unwrap();
         let path = lab.path().join("node");
-        let file = FileAnchor::new(path.clone(), &lab.path().join("cluster")).unwrap();
-        Anchors::new(vec![Box::new(file.clone())])
-            .remember(&facts(1), AnchorChange::Promise)
+        let file = FileRollbackGuard::new(path.clone(), &lab.path().join("cluster")).unwrap();
+        RollbackGuards::new(vec![Box::new(file.clone())])
+            .remember(&facts(1), RollbackGuardChange::Promise)
             .unwrap();
         let frame = fs::read(&path).unwrap();
         for index in 0..frame.len() {
             let mut flipped = frame.clone();
             flipped[index] ^= 1;
             fs::write(&path, &flipped).unwrap();
-            assert!(matches!(file.read(), Err(AnchorError::Damaged { .. })), "byte {index}");
+            assert!(matches!(file.read(), Err(RollbackGuardError::Damaged { .. })), "byte {index}");
             fs::write(&path, &frame[..index]).unwrap();
             assert!(file.read().is_err(), "{index} bytes");
         }
     }
 
     #[test]
-    fn an_anchor_inside_its_directory_or_behind_a_link_is_refused() {
+    fn a_rollback_guard_inside_its_directory_or_behind_a_link_is_refused() {
         let lab = tempfile::tempdir().unwrap();
         let directory = lab.path().join("cluster");
         fs::create_dir(&directory).unwrap();
         symlink(&directory, lab.path().join("elsewhere")).unwrap();
         for inside in [directory.join("node"), lab.path().join("elsewhere/node")] {
-            let refused = FileAnchor::new(inside, &directory);
-            assert!(matches!(refused, Err(AnchorError::Inside { .. })), "{refused:?}");
+            let refused = FileRollbackGuard::new(inside, &directory);
+            assert!(matches!(refused, Err(RollbackGuardError::Inside { .. })), "{refused:?}");
         }
         let link = lab.path().join("link");
         symlink(directory.join("node"), &link).unwrap();
-        let file = FileAnchor::new(link, &directory).unwrap();
-        assert!(matches!(file.read(), Err(AnchorError::Symlink { .. })));
+        let file = FileRollbackGuard::new(link, &directory).unwrap();
+        assert!(matches!(file.read(), Err(RollbackGuardError::Symlink { .. })));
     }
 }

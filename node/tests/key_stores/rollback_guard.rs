@@ -1,4 +1,4 @@
-//! The anchor in the slot of an HSM: it is there for the next process, and it is compared.
+//! The rollback guard in the slot of an HSM: it is there for the next process, and it is compared.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -6,8 +6,8 @@ use std::{
 };
 
 use exequatur_cluster::identity::{
-    AnchorChange, AnchorStore as _, Anchors, DirectoryFacts, DirectoryState, FileAnchor,
-    SlotAnchor, StartRefusal,
+    DirectoryFacts, DirectoryState, FileRollbackGuard, RollbackGuardChange,
+    RollbackGuardStore as _, RollbackGuards, SlotRollbackGuard, StartRefusal,
 };
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_keystore::{KeyStore as _, Purpose, RemoteStore as _};
@@ -33,13 +33,13 @@ fn facts(starts: u64, index: u64) -> DirectoryFacts {
     }
 }
 
-fn slot(lab: &Lab, bits: u64) -> SlotAnchor {
-    SlotAnchor::new(lab.open().records().unwrap(), NodeId::new(bits).unwrap())
+fn slot(lab: &Lab, bits: u64) -> SlotRollbackGuard {
+    SlotRollbackGuard::new(lab.open().records().unwrap(), NodeId::new(bits).unwrap())
 }
 
-fn anchors(lab: &Lab) -> Anchors {
-    let file = FileAnchor::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
-    Anchors::new(vec![Box::new(file), Box::new(slot(lab, 7))])
+fn anchors(lab: &Lab) -> RollbackGuards {
+    let file = FileRollbackGuard::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
+    RollbackGuards::new(vec![Box::new(file), Box::new(slot(lab, 7))])
 }
 
 softhsm_test!(
@@ -47,7 +47,7 @@ softhsm_test!(
     |lab| {
         assert_eq!(slot(lab, 7).read().unwrap(), None);
         for starts in 1..=5 {
-            anchors(lab).remember(&facts(starts, 9), AnchorChange::Promise).unwrap();
+            anchors(lab).remember(&facts(starts, 9), RollbackGuardChange::Promise).unwrap();
         }
         assert_eq!(lab.objects().len(), 1);
     },
@@ -61,15 +61,15 @@ softhsm_test!(
 
 softhsm_test!(slot_detects_a_disk_restored_with_its_anchor, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
+    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     let backup = std::fs::read(lab.path("anchor")).unwrap();
-    anchors.remember(&facts(2, 9), AnchorChange::Promise).unwrap();
+    anchors.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap();
     std::fs::write(lab.path("anchor"), backup).unwrap();
     let refused = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err();
     assert!(matches!(refused, StartRefusal::Rejoin { .. }), "{refused}");
     let error = refused.to_string();
     assert!(
-        error.contains("rolled back: the directory has recorded 1 starts, its anchor 2"),
+        error.contains("rolled back: the directory has recorded 1 starts, its rollback guard 2"),
         "{error}"
     );
     assert!(error.contains("`exequatur-anchor-0000000000000007` in slot `eu-central`"), "{error}");
@@ -77,10 +77,10 @@ softhsm_test!(slot_detects_a_disk_restored_with_its_anchor, |lab| {
 
 softhsm_test!(log_progress_is_not_written_to_the_slot, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
+    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     let before = lab.objects();
     for index in 10..20 {
-        anchors.remember(&facts(1, index), AnchorChange::Progress).unwrap();
+        anchors.remember(&facts(1, index), RollbackGuardChange::Progress).unwrap();
     }
     // Each write makes a new object, so the same one was written once.
     assert_eq!(lab.objects(), before);
@@ -90,14 +90,14 @@ softhsm_test!(log_progress_is_not_written_to_the_slot, |lab| {
 
 softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     let store = lab.try_open(lab.faulty()).unwrap();
-    let slot = || SlotAnchor::new(store.records().unwrap(), NodeId::new(7).unwrap());
-    let file = FileAnchor::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
-    let anchors = Anchors::new(vec![Box::new(file.clone()), Box::new(slot())]);
-    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
+    let slot = || SlotRollbackGuard::new(store.records().unwrap(), NodeId::new(7).unwrap());
+    let file = FileRollbackGuard::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
+    let anchors = RollbackGuards::new(vec![Box::new(file.clone()), Box::new(slot())]);
+    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     let cast = |term| {
         let vote = facts(1, 9).vote.map(|vote| Vote { term, ..vote });
         let voted = DirectoryFacts { vote, ..facts(1, 9) };
-        anchors.remember(&voted, AnchorChange::Vote).unwrap();
+        anchors.remember(&voted, RollbackGuardChange::Vote).unwrap();
         assert_eq!(file.read().unwrap().unwrap().vote, vote);
         voted
     };
@@ -105,7 +105,7 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     // Another thread writes the vote. The slot must not be read while it replaces the record, and
     // the process must not exit while it is in SoftHSM2.
     let until_behind = |is_behind: bool| {
-        while anchors.lagging_anchor().is_some() != is_behind {
+        while anchors.lagging_rollback_guard().is_some() != is_behind {
             thread::yield_now();
         }
     };
@@ -122,16 +122,16 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     examine(cast(4));
     assert_eq!(slot().read().unwrap().unwrap().vote, saved, "it is behind");
     lab.break_calls("C_CreateObject return=CKR_DEVICE_ERROR");
-    anchors.remember(&facts(2, 9), AnchorChange::Promise).unwrap_err();
+    anchors.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap_err();
     until_behind(true);
 });
 
 softhsm_test!(slot_without_the_anchor_is_refused, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
+    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     lab.delete_objects();
     let error = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err().to_string();
-    assert!(error.starts_with("the anchor of node 0000000000000007 is missing"), "{error}");
+    assert!(error.starts_with("the rollback guard of node 0000000000000007 is missing"), "{error}");
     assert!(error.contains("in slot `eu-central`"), "{error}");
     assert_eq!(anchors.missing().unwrap().len(), 1);
 });
@@ -149,8 +149,8 @@ softhsm_test!(an_anchor_is_written_while_others_look_for_keys_in_the_slot, |lab|
                 }
             });
         }
-        let kept =
-            (1..=300).try_for_each(|n| anchors.remember(&facts(n, 9), AnchorChange::Promise));
+        let kept = (1..=300)
+            .try_for_each(|n| anchors.remember(&facts(n, 9), RollbackGuardChange::Promise));
         written.store(true, Relaxed);
         kept.unwrap();
     });
