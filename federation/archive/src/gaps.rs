@@ -118,7 +118,8 @@ impl LogFindings {
         self.end_range();
         self.absent.clear();
         self.cutoffs.clear();
-        // A node deletes under any final head, also one that has too few cosignatures to count here.
+        // A node deletes under any final checkpoint, also one that has too few cosignatures to
+        // count here.
         let signed_size = self.unwitnessed_size.unwrap_or(self.size);
         self.named_until = None;
         let nothing = Deletions::default();

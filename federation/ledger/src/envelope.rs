@@ -71,8 +71,8 @@ pub enum Kind {
     Vote = 257,
     /// A [`super::LogState`].
     LogState = 258,
-    /// The head of a snapshot.
-    SnapshotHead = 272,
+    /// The consensus metadata of a snapshot.
+    SnapshotMetadata = 272,
     /// One table of a snapshot.
     SnapshotTable = 273,
     /// The end of a snapshot, with its digest.
@@ -176,7 +176,7 @@ impl Kind {
         Self::LogEntry,
         Self::Vote,
         Self::LogState,
-        Self::SnapshotHead,
+        Self::SnapshotMetadata,
         Self::SnapshotTable,
         Self::SnapshotEnd,
         Self::NodeTicket,
@@ -227,7 +227,7 @@ pub fn seal_into(out: &mut Vec<u8>, kind: Kind, body: &[u8]) {
     out.extend_from_slice(&checksum.to_be_bytes());
 }
 
-/// Returns the size of the frame that begins with these bytes, as its unverified head states it.
+/// Returns the size of the frame that begins with these bytes, as its unverified header states it.
 pub(crate) fn stated_size(bytes: &[u8]) -> Result<usize, EnvelopeError> {
     let [.., l0, l1, l2, l3] =
         *bytes.first_chunk::<HEAD_BYTES>().ok_or(EnvelopeError::Truncated)?;

@@ -16,7 +16,7 @@ use exequatur_verify::jose::sha256;
 use super::{
     Batch, KeyThumbprint, Kind, LedgerId, LogName, Objection, Outcome, PolicyVersion, Proposal,
     rules::{self, Admission, BatchTime, Verdict},
-    snapshot::{self, SnapshotError, SnapshotHead, SnapshotHeader},
+    snapshot::{self, SnapshotError, SnapshotHeader, SnapshotMetadata},
     state::{
         ConfigRow, KeyRow, KeyState, LogRow, MemberRow, Owner, RegionRow, SharedRevocations, State,
     },
@@ -123,7 +123,7 @@ impl Ledger {
 
     /// Returns a snapshot of the ledger in canonical form.
     #[must_use]
-    pub fn snapshot(&self, head: &SnapshotHead) -> Vec<u8> {
+    pub fn snapshot(&self, head: &SnapshotMetadata) -> Vec<u8> {
         let mut bytes = Vec::new();
         let Ok(()) = self.snapshot_in_parts(head, |part| {
             bytes.extend_from_slice(part);
@@ -138,7 +138,7 @@ impl Ledger {
     /// Returns the first error of `write`.
     pub fn snapshot_in_parts<E>(
         &self,
-        head: &SnapshotHead,
+        head: &SnapshotMetadata,
         write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let begin =
@@ -151,7 +151,10 @@ impl Ledger {
     /// # Errors
     /// Returns an error if the bytes are damaged or not in canonical form, or if they belong to
     /// another federation or a later release.
-    pub fn restore(bytes: &[u8], genesis: Digest) -> Result<(SnapshotHead, Self), SnapshotError> {
+    pub fn restore(
+        bytes: &[u8],
+        genesis: Digest,
+    ) -> Result<(SnapshotMetadata, Self), SnapshotError> {
         let read = |offset: u64, size: usize| {
             let rest = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..));
             rest.and_then(|rest| rest.get(..size)).map(<[u8]>::to_vec).ok_or(snapshot::TRUNCATED)
@@ -168,7 +171,7 @@ impl Ledger {
         length: u64,
         read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
         genesis: Digest,
-    ) -> Result<(SnapshotHead, Self), E> {
+    ) -> Result<(SnapshotMetadata, Self), E> {
         let (begin, state) = snapshot::open(length, read, genesis)?;
         Ok((begin.head, Self { genesis, digest: begin.digest, state }))
     }

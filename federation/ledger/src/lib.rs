@@ -90,12 +90,12 @@ pub use rules::{
     PURGE_MARGIN, REGIONS_GONE_MAX, REVOCATION_LIFETIME_MAX, RULES_PER_REGION_MAX,
     TOMBSTONES_PER_REGION_MAX, checkpoint_body, cosignature_message, logout_lifetime,
 };
-pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX, erasures_in_snapshot};
+pub use snapshot::{SnapshotError, SnapshotMetadata, TABLE_BYTES_MAX, erasures_in_snapshot};
 pub use state::{
-    ConfigRow, Cosigner, CutRow, EndedLogin, ErasureHead, FailoverRow, FederationRow, Head,
-    Indexes, KeyRow, KeyState, LedgerPosition, ListRow, LogRow, LogoutTable, Logouts, MarkedHead,
-    MemberRow, Owner, PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow,
-    RequestedChange, SHARDS, ShardedMap, SharedRevocations, Spread, StagedPolicy, Window,
-    Withdrawal, login_key,
+    AnchoredHead, ConfigRow, Cosigner, CutRow, EndedLogin, ErasureSummary, FailoverRow,
+    FederationRow, Indexes, KeyRow, KeyState, LedgerPosition, ListRow, LogRow, LogoutTable,
+    Logouts, MarkedHead, MemberRow, Owner, PendingAction, PendingRow, Quota, ROWS_PER_SHARD_MAX,
+    RegionRow, RequestedChange, SHARDS, ShardedMap, SharedRevocations, Spread, StagedPolicy,
+    Window, Withdrawal, login_key,
 };
 pub use usage::TableUsage;

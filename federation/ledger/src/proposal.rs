@@ -243,7 +243,7 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         Kind::LogEntry
         | Kind::Vote
         | Kind::LogState
-        | Kind::SnapshotHead
+        | Kind::SnapshotMetadata
         | Kind::SnapshotTable
         | Kind::SnapshotEnd
         | Kind::NodeTicket

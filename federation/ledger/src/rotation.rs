@@ -46,9 +46,9 @@ pub const DELEGATED_LIFETIME: Ttl = Ttl::from_seconds(24 * 3_600);
 /// hour at most.
 pub const DELEGATED_SIGNS: Ttl = Ttl::from_seconds(22 * 3_600);
 
-/// The shortest time for which a key signs heads of audit logs. The ledger keeps such a key for 400
-/// days after its end, so a shorter time would fill the table of keys. Little is lost: a head needs
-/// the cosignatures of other regions too, and a key that may be stolen is revoked.
+/// The shortest time for which a key signs tree heads of audit logs. The ledger keeps such a key
+/// for 400 days after its end, so a shorter time would fill the table of keys. Little is lost: a
+/// head needs the cosignatures of other regions too, and a key that may be stolen is revoked.
 pub const EVIDENCE_SIGNS_MIN: Ttl = Ttl::from_seconds(30 * 86_400);
 
 /// The maximum number of times that a key is replaced within `overlap`. Each replaced key stays in

@@ -168,7 +168,7 @@ fn a_key_is_destroyed_once_both_clocks_have_passed_its_end() {
     for state in [Some(KeyState::Retired(at(9_000))), None] {
         assert_eq!(over(state, 9_001, 9_001), [0], "{state:?}");
         assert_eq!(over(state, 4_000_000_000, 5_000), [0; 0], "{state:?}: its clock is ahead");
-        assert_eq!(over(state, 5_000, 4_000_000_000), [0; 0], "{state:?}: the common time is");
+        assert_eq!(over(state, 5_000, 4_000_000_000), [0; 0], "{state:?}: replicated time is");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A snapshot consists of frames of [`super::envelope`], in this order:
 //!
-//! - one [`Kind::SnapshotHead`] with the head, the pinned genesis digest and the running digest;
+//! - one [`Kind::SnapshotMetadata`] with the metadata, the pinned genesis digest and the running digest;
 //! - one [`Kind::SnapshotTable`] for each table, with its number in two bytes and its rows in the
 //!   order of their keys. Revocations have one table for each region that owns some, and erasures
 //!   have one for each page. A table that feature level 1 does not know is left out while it is empty;
@@ -22,7 +22,7 @@ use super::{
     EnvelopeError, Erasure, Kind, LogId, Membership,
     envelope::{self, BODY_BYTES_MAX},
     proposal::{read, write},
-    state::{ErasureHead, ErasurePage, Erasures, Owner, State},
+    state::{ErasurePage, ErasureSummary, Erasures, Owner, State},
 };
 use crate::membership::LEVELS;
 
@@ -40,7 +40,7 @@ pub(super) const TRUNCATED: SnapshotError = SnapshotError::Envelope(EnvelopeErro
 replicable! {
     /// The consensus metadata of a snapshot.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct SnapshotHead {
+    pub struct SnapshotMetadata {
         /// The last entry that the snapshot covers.
         pub last: Option<LogId>,
         /// The entry that set the membership.
@@ -88,7 +88,7 @@ enum Number {
     Revocations = 11,
     Epochs = 12,
     Failovers = 13,
-    ErasureHead = 14,
+    ErasureSummary = 14,
     Erasures = 15,
 }
 
@@ -96,7 +96,7 @@ enum Number {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SnapshotHeader {
     /// The consensus metadata.
-    pub head: SnapshotHead,
+    pub head: SnapshotMetadata,
     /// SHA-256 of the pinned genesis frame.
     pub genesis: Digest,
     /// The running digest.
@@ -114,7 +114,7 @@ pub(super) fn seal<E>(
         digest.update(&frame);
         write(&frame)
     };
-    put(envelope::seal_value(Kind::SnapshotHead, begin))?;
+    put(envelope::seal_value(Kind::SnapshotMetadata, begin))?;
     put(table(Number::Federation, &state.federation))?;
     put(table(Number::Regions, &state.regions))?;
     put(table(Number::Gone, &state.gone))?;
@@ -129,8 +129,8 @@ pub(super) fn seal<E>(
     if !state.failovers.is_empty() {
         put(table(Number::Failovers, &state.failovers))?;
     }
-    if state.erasures.head != ErasureHead::default() {
-        put(table(Number::ErasureHead, &state.erasures.head))?;
+    if state.erasures.head != ErasureSummary::default() {
+        put(table(Number::ErasureSummary, &state.erasures.head))?;
     }
     for page in state.erasures.pages() {
         put(table(Number::Erasures, page))?;
@@ -219,7 +219,7 @@ fn table<T: Serialize + Replicable>(number: Number, rows: &T) -> Vec<u8> {
 /// Reads the first frame of a snapshot of the ledger that `genesis` pins.
 fn read_header(frame: &[u8], genesis: Digest) -> Result<SnapshotHeader, SnapshotError> {
     let begin: SnapshotHeader =
-        only(envelope::open_only(frame, Kind::SnapshotHead, BODY_BYTES_MAX)?)?;
+        only(envelope::open_only(frame, Kind::SnapshotMetadata, BODY_BYTES_MAX)?)?;
     if begin.genesis != genesis {
         return Err(SnapshotError::Genesis { expected: genesis, got: begin.genesis });
     }
@@ -295,7 +295,7 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
     }
 
     fn erasures(&mut self) -> Result<Erasures, E> {
-        let head: ErasureHead = self.optional_table(Number::ErasureHead)?;
+        let head: ErasureSummary = self.optional_table(Number::ErasureSummary)?;
         let mut pages = Vec::new();
         loop {
             let page: ErasurePage = self.optional_table(Number::Erasures)?;

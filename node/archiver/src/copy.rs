@@ -90,7 +90,8 @@ impl LogCopy<'_> {
             progress.raise(self.log, from).await?;
         }
         if from > size {
-            // A failover may lose final heads. A log that has lost records too is no longer written.
+            // A failover may lose final checkpoints. A log that has lost records too is no longer
+            // written.
             let is_explained = from <= rows || self.log != self.store.log();
             let conflict = ArchiveError::Conflict(self.head_path(from));
             return if is_explained { Ok(true) } else { Err(conflict) };
@@ -240,7 +241,7 @@ impl LogCopy<'_> {
             archive = self.archive.name,
             log = self.path.log,
             records = size,
-            "continues after the newest head in the archive"
+            "continues after the newest tree head in the archive"
         );
         Ok((size, found))
     }

@@ -129,7 +129,7 @@ impl<'a> Prover<'a> {
     }
 
     /// Reads all logs of the region for the deletions that proven records name. A node deletes only after
-    /// a final head covers that record. What cannot be proven names nothing.
+    /// a final checkpoint covers that record. What cannot be proven names nothing.
     pub(crate) async fn deletions(&self) -> Result<Deletions, ArchiveError> {
         let logs = DatabaseLogs(self.store);
         let mut deletions = Deletions::default();

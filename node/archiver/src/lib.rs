@@ -108,7 +108,7 @@ enum ArchiveError {
     )]
     Conflict(String),
     #[error(
-        "`{0}` is no head of this log, or its tiles are not there: verify the archive, and name another \
+        "`{0}` is no tree head of this log, or its tiles are not there: verify the archive, and name another \
          place in `to`"
     )]
     Unknown(String),
@@ -118,8 +118,8 @@ enum ArchiveError {
     )]
     Missing(String),
     #[error(
-        "the archive has a later head than the database knows of, but lacks `{0}`, so the node does not \
-         continue after that head. Unless a lifecycle rule is deleting files just now, verify the archive, \
+        "the archive has a later tree head than the database knows of, but lacks `{0}`, so the node does not \
+         continue after that tree head. Unless a lifecycle rule is deleting files just now, verify the archive, \
          and name another place in `to`"
     )]
     Skipped(String),

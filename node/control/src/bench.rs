@@ -728,7 +728,7 @@ impl Installer for Node {
         }
     }
 
-    fn begin_head_read(&self) -> Box<dyn FnOnce() + Send> {
+    fn begin_pointer_read(&self) -> Box<dyn FnOnce() + Send> {
         Box::new(|| ())
     }
 

@@ -60,9 +60,9 @@ pub trait Installer: Send + Sync {
     /// Lets the node serve clients, or with `None`, refuse them because it lacks the revision in force.
     fn set_standing(&self, standing: Option<Standing>);
 
-    /// Notes that the head is about to be read. The returned function is called if that succeeds. After
-    /// a pause of its machine, the node serves no client until then.
-    fn begin_head_read(&self) -> Box<dyn FnOnce() + Send>;
+    /// Notes that the revision pointer is about to be read. The returned function is called if that
+    /// succeeds. After a pause of its machine, the node serves no client until then.
+    fn begin_pointer_read(&self) -> Box<dyn FnOnce() + Send>;
 
     /// Accepts connections from other nodes from now on, at `listen.peer` of a configuration.
     fn open_peer_port<'a>(
@@ -78,7 +78,7 @@ pub struct Standing {
     pub announcement: OwnConfiguration,
     /// The numbers of the clients whose tokens stay valid.
     pub clients: Arc<BTreeSet<u32>>,
-    /// A time before the head was read, or `None` if the database has not answered.
+    /// A time before the revision pointer was read, or `None` if the database has not answered.
     pub read_at: Option<Instant>,
 }
 

@@ -222,7 +222,7 @@ fn preferred_tried(examination: &mut Examination<'_>, trial: &Trial, algorithm: 
         Err(error) => examination.note(
             &name,
             format!(
-                "{error}; so the region signs heads of audit logs with ES256, and other programs \
+                "{error}; so the region signs tree heads of audit logs with ES256, and other programs \
                  cannot verify its cosignatures"
             ),
         ),

@@ -67,7 +67,8 @@ pub const LOG_QUEUE_IS_SHORT: &str = "log-queue-is-short";
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
 pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 
-/// When set to `return`, new keys for heads of audit logs are those of a key store without Ed25519.
+/// When set to `return`, new keys for tree heads of audit logs are those of a key store without
+/// Ed25519.
 pub const NO_ED25519: &str = "no-ed25519";
 
 /// When set to `return`, the program reports the version 0.0.1.

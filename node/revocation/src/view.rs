@@ -149,7 +149,7 @@ impl SharedView {
     }
 
     /// Returns the time before which expired rows may be deleted permanently, or `None` while
-    /// `clock` is not confirmed, because the common time may then be wrong.
+    /// `clock` is not confirmed, because replicated time may then be wrong.
     #[must_use]
     pub fn deletable_before(&self, clock: UnixTime) -> Option<UnixTime> {
         self.ledger.is_in_step(self.own, clock).then(|| self.past(clock))
@@ -160,7 +160,7 @@ impl SharedView {
     #[must_use]
     pub fn present(&self, age: Option<Duration>, clock: UnixTime) -> Present {
         let view = self.ledger.load();
-        // The common time of an only node is its own last report, which is old after a pause.
+        // The replicated time of an only node is its own last report, which is old after a pause.
         let age = age.filter(|_| view.ledger.members().nth(1).is_some());
         // Replicated time may stand still while a region is silent, and would end too few logins.
         Present::new(view.ledger.upper_time(), age, clock)

@@ -1,4 +1,5 @@
-//! `exequatur audit export checkpoint`: prints a final head of an audit log as a C2SP signed note.
+//! `exequatur audit export checkpoint`: prints a final checkpoint of an audit log as a C2SP signed
+//! note.
 
 use clap::Args;
 use exequatur_store::{LogId, Signatures};

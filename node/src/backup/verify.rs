@@ -8,7 +8,7 @@ use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::recovery::RecoveryError;
 use exequatur_membership::{LoadedConfig, StoredSecrets, location, log_binding, node_id};
 use exequatur_platform::error_chain::with_causes;
-use exequatur_policy::revision::Head;
+use exequatur_policy::revision::RevisionPointer;
 use exequatur_store::{HEAD_NOTE, OpenMode, open};
 use serde::Serialize;
 
@@ -149,7 +149,7 @@ async fn revision_in_force(
     let note = row_key(backup.secrets())?.open_note(&row);
     let note =
         note.ok_or_else(|| CliError::new(Exit::Local, "the note `head` is not authentic"))?;
-    Ok(Some(serde_json::from_slice::<Head>(&note.value)?.number))
+    Ok(Some(serde_json::from_slice::<RevisionPointer>(&note.value)?.number))
 }
 
 fn lacks(summary: &BackupSummary, comparison: &Comparison) -> Vec<String> {

@@ -163,7 +163,7 @@ pub(super) fn to_edge(row: (i64, i64, Vec<u8>, Vec<u8>)) -> StoredEdge {
     }
 }
 
-/// Converts (`size`, `anchored_at`, `note`) to a final head.
+/// Converts (`size`, `anchored_at`, `note`) to a final checkpoint.
 pub(super) fn to_final_head(row: (i64, i64, Vec<u8>)) -> Result<FinalHead, StoreError> {
     let (size, anchored_at, note) = row;
     Ok(FinalHead {

@@ -199,8 +199,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
         anchored: u64,
     ) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Saves a final head of this node's log until `expires_at`. If it was saved before, only its
-    /// note changes.
+    /// Saves a final checkpoint of this node's log until `expires_at`. If it was saved before, only
+    /// its note changes.
     fn keep_final_head(
         &self,
         head: FinalHead,
@@ -217,7 +217,7 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Returns the first saved final head of a log that covers a record, or the newest one if
+    /// Returns the first saved final checkpoint of a log that covers a record, or the newest one if
     /// `record` is `None`.
     fn final_head(
         &self,
@@ -309,8 +309,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     /// call, or 0.
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>>;
 
-    /// Deletes everything that expired before `now`, a few rows at a time. The newest final head of a
-    /// log stays.
+    /// Deletes everything that expired before `now`, a few rows at a time. The newest final
+    /// checkpoint of a log stays.
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>>;
 
     /// Reserves a random status list id permanently. Returns false if the id was already taken:
@@ -485,7 +485,7 @@ pub struct PurgeCounts {
     pub issued: u64,
     /// The number of separately stored token data.
     pub stored_tokens: u64,
-    /// The number of final heads of audit logs.
+    /// The number of final checkpoints of audit logs.
     pub final_heads: u64,
 }
 

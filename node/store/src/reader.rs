@@ -49,7 +49,7 @@ pub trait LogReader: Send + Sync {
         period: Range<UnixTime>,
     ) -> BoxFuture<'_, Result<Range<u64>, StoreError>>;
 
-    /// Returns a final head, as [`Store::final_head`] does.
+    /// Returns a final checkpoint, as [`Store::final_head`] does.
     fn final_head(
         &self,
         log: LogId,

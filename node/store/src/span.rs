@@ -18,11 +18,11 @@ pub struct LogSpan {
     /// The greatest number with which a row of the whole log begins, if it has a row. It is 0 if the log has
     /// only a malformed row in `audit_log`.
     pub last_row: Option<u64>,
-    /// The greatest size of a final head of the whole log, or 0.
+    /// The greatest size of a final checkpoint of the whole log, or 0.
     pub last_head: u64,
     /// The rows of both tables that begin within the tiles, by their first record.
     pub rows: Vec<SpanRow>,
-    /// The final heads that end within the tiles, by size. They were read before the rows.
+    /// The final checkpoints that end within the tiles, by size. They were read before the rows.
     pub heads: Vec<SpanHead>,
 }
 

@@ -167,7 +167,7 @@ struct SpanCheck<'a> {
     faults: Faults,
     matched: u64,
     anchors: &'a [Head],
-    /// The final heads that the tree has not reached.
+    /// The final checkpoints that the tree has not reached.
     final_heads: &'a [SpanHead],
 }
 
@@ -411,8 +411,8 @@ impl SpanCheck<'_> {
         self.compare_heads();
     }
 
-    /// Compares the tree with the heads of its size. A final head that it has jumped over is false too,
-    /// because a deletion keeps the leaves of a tile in which one ends.
+    /// Compares the tree with the heads of its size. A final checkpoint that it has jumped over is
+    /// false too, because a deletion keeps the leaves of a tile in which one ends.
     fn compare_heads(&mut self) {
         let size = self.tree.size();
         for anchor in self.anchors.iter().filter(|anchor| anchor.size == size) {

@@ -27,7 +27,7 @@ use tokio::{
 };
 
 pub(crate) use self::histogram::Histogram;
-use self::response::{Head, ResponseError};
+use self::response::{ResponseError, ResponseHeader};
 use crate::lab::network::Place;
 
 /// Maximum time to wait for a response, or for the end of a window.
@@ -37,7 +37,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SAMPLE_EVERY: usize = 16;
 /// Maximum number of bytes that are shown of an error response.
 const SHOWN_BYTES_MAX: usize = 400;
-/// Initial size of a connection's buffer. A response fits, with its head and body.
+/// Initial size of a connection's buffer. A response fits, with its header and body.
 const BUFFER_BYTES: usize = 4 * 1024;
 
 /// The parameters of the load.
@@ -268,7 +268,7 @@ impl Connection {
         self.body(head).await
     }
 
-    async fn body(&mut self, head: Head) -> Result<&[u8], LoadError> {
+    async fn body(&mut self, head: ResponseHeader) -> Result<&[u8], LoadError> {
         let whole = head.bytes + head.body_bytes;
         while self.buffer.len() < whole {
             if self.stream.read_buf(&mut self.buffer).await? == 0 {

@@ -2,16 +2,16 @@
 //! (RFC 9112 sections 4 and 6.3). The load generator must need less time than the server that it
 //! measures.
 
-/// Maximum length of a head, in bytes. The node's heads have about 300 bytes.
+/// Maximum length of a header, in bytes. The node's headers have about 300 bytes.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// Maximum length of a body, in bytes. A token has about 1,200 bytes.
 pub(crate) const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// The fields of a response head.
+/// The fields of a response header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct ResponseHeader {
     pub(crate) status: u16,
-    /// The length of the head, including its empty line.
+    /// The length of the header, including its empty line.
     pub(crate) bytes: usize,
     pub(crate) body_bytes: usize,
 }
@@ -27,8 +27,8 @@ pub(crate) enum ResponseError {
     TooLarge,
 }
 
-/// Reads the head at the beginning of `received`. Returns `None` if the head is incomplete.
-pub(crate) fn head(received: &[u8]) -> Result<Option<Head>, ResponseError> {
+/// Reads the header at the beginning of `received`. Returns `None` if the header is incomplete.
+pub(crate) fn head(received: &[u8]) -> Result<Option<ResponseHeader>, ResponseError> {
     let Some(end) = received.windows(4).position(|four| four == b"\r\n\r\n") else {
         return if received.len() > HEAD_BYTES_MAX {
             Err(ResponseError::TooLarge)
@@ -51,7 +51,7 @@ pub(crate) fn head(received: &[u8]) -> Result<Option<Head>, ResponseError> {
     if body_bytes > BODY_BYTES_MAX {
         return Err(ResponseError::TooLarge);
     }
-    Ok(Some(Head { status, bytes: end + 4, body_bytes }))
+    Ok(Some(ResponseHeader { status, bytes: end + 4, body_bytes }))
 }
 
 fn content_length(line: &[u8]) -> Option<&[u8]> {

@@ -57,7 +57,7 @@ pub(crate) struct Watch {
     disks: BTreeMap<(usize, u64), DiskChecks>,
     /// The end of the last time with a leader that was too long ago.
     leaderless_since: Option<Duration>,
-    /// The sizes of all audit logs that a final head must cover at the end.
+    /// The sizes of all audit logs that a final checkpoint must cover at the end.
     sizes: Option<Sizes>,
 }
 
@@ -161,7 +161,7 @@ impl Watch {
         }
     }
 
-    /// Notes the sizes of the audit logs. At the end, final heads must cover them.
+    /// Notes the sizes of the audit logs. At the end, final checkpoints must cover them.
     pub(crate) fn expect_final_heads(&mut self, nodes: &BTreeMap<usize, Arc<Consensus>>) {
         let status = nodes.values().next().map(|node| node.status());
         self.sizes = status.map(|status| final_heads::sizes(&status.audit_logs));

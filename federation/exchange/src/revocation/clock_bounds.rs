@@ -9,14 +9,14 @@ use exequatur_core::time::{Ttl, UnixTime};
 const MARGIN: Ttl = Ttl::from_seconds(600);
 
 /// Returns a time that has certainly passed: anything that expired before it may be deleted. Both
-/// this machine's `clock` and the regions' common time must have passed it, since the clock may be
-/// wrong and a leader may lie about the common time.
+/// this machine's `clock` and the regions' replicated time must have passed it, since the clock may
+/// be wrong and a leader may lie about replicated time.
 #[must_use]
 pub fn past(common: UnixTime, clock: UnixTime) -> UnixTime {
     common.min(clock).minus(MARGIN)
 }
 
-/// Maximum delay of the common time. An idle region reports its time every 10 s, and the report may
+/// Maximum delay of replicated time. An idle region reports its time every 10 s, and the report may
 /// be delayed.
 const LAG: Ttl = Ttl::from_seconds(60);
 
@@ -36,10 +36,10 @@ pub struct Present {
 impl Present {
     /// Returns the present by the regions' `common` time and the node's `clock`.
     ///
-    /// Without a connection to the other regions, the common time stands still. `age` is the age of
+    /// Without a connection to the other regions, replicated time stands still. `age` is the age of
     /// the view, or `None` if the node has had no connection since its start. A fresh view does not
     /// prove a fresh time: after an outage, the view is confirmed before any region has reported its
-    /// time again. So a clock that is ahead of the common time may well be right.
+    /// time again. So a clock that is ahead of replicated time may well be right.
     #[must_use]
     pub fn new(common: UnixTime, age: Option<Duration>, clock: UnixTime) -> Self {
         let Some(age) = age else { return clock.max(common).into() };
@@ -67,7 +67,7 @@ mod tests {
     fn fast_local_clock_expires_nothing_in_a_federation() {
         let at = UnixTime::from_seconds;
         assert_eq!(past(at(10_000), at(4_000_000_000)), at(9_400));
-        assert_eq!(past(at(0), at(10_000)), at(0), "no common time yet: nothing is past");
+        assert_eq!(past(at(0), at(10_000)), at(0), "no replicated time yet: nothing is past");
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub enum DeliveryOutcome {
 
 impl DeliveryOutcome {
     /// Converts an outcome of `apply`. `expired` is true if everything that the revocation covers
-    /// has expired by [`past`](super::past), because the common time alone may be wrong.
+    /// has expired by [`past`](super::past), because replicated time alone may be wrong.
     #[must_use]
     pub const fn from_outcome(outcome: Outcome, expired: bool) -> Self {
         match outcome {

@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 
 use super::{
     ReaderKey, SealError, SealKeys, TokenName, UnsealError, Versions,
-    block::{Head, nonce},
+    block::{BlockHeader, nonce},
 };
 
 /// The claim that carries the sealed digests of a token's actors.
@@ -58,7 +58,7 @@ fn seal(
     actors: &[ActorDigests],
 ) -> Result<Value, SealError> {
     let (version, key) = keys.newest();
-    let head = Head { reader: Some(reader), key: version }.to_bytes();
+    let head = BlockHeader { reader: Some(reader), key: version }.to_bytes();
     let mut body: Vec<u8> = actors.iter().flat_map(ActorDigests::to_bytes).collect();
     let key = actors_key(key, token).ok_or(SealError::Failed)?;
     key.seal_in_place_append_tag(nonce(), Aad::from(head), &mut body)
@@ -77,7 +77,7 @@ pub(super) fn open(
     for block in claim.as_array().ok_or(UnsealError::Malformed)? {
         let bytes = block.as_str().and_then(from_base64url).ok_or(UnsealError::Malformed)?;
         let (head_bytes, sealed) = bytes.split_first_chunk().ok_or(UnsealError::Malformed)?;
-        let head = Head::from_bytes(*head_bytes)?;
+        let head = BlockHeader::from_bytes(*head_bytes)?;
         if head.reader != Some(reader) {
             continue;
         }

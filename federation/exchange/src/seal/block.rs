@@ -48,7 +48,7 @@ pub struct TokenName<'a> {
 
 /// The plaintext header of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct BlockHeader {
     /// The reader; `None` for the number 0, which no region has.
     pub(super) reader: Option<RegionNumber>,
     /// The version of the reader's key.
@@ -91,7 +91,7 @@ impl ReaderKey {
     /// Returns `None` if the cryptographic library fails, which no external input can cause.
     pub(super) fn seal(
         &self,
-        head: Head,
+        head: BlockHeader,
         token: TokenName<'_>,
         trailer: &Trailer,
     ) -> Option<[u8; BLOCK_BYTES]> {
@@ -141,7 +141,7 @@ impl fmt::Debug for ReaderKey {
     }
 }
 
-impl Head {
+impl BlockHeader {
     pub(super) fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let [r0, r1] = self.reader.map_or(0, RegionNumber::number).to_be_bytes();
         let [k0, k1] = self.key.0.to_be_bytes();

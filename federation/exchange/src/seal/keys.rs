@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::{
     BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, SEALED_ACTORS_CLAIM, TokenName, UnsealError,
-    actors, block::Head,
+    actors, block::BlockHeader,
 };
 
 /// The claim that carries sealed trailers.
@@ -160,7 +160,7 @@ fn seal_trailer(
     trailer: &Trailer,
 ) -> Result<Value, SealError> {
     let (version, key) = keys.newest();
-    let head = Head { reader: Some(reader), key: version };
+    let head = BlockHeader { reader: Some(reader), key: version };
     let block = key.seal(head, token, trailer).ok_or(SealError::Failed)?;
     Ok(Value::String(base64url(&block)))
 }
@@ -180,9 +180,9 @@ fn open_trailer(
         let version = *bytes.first().ok_or(UnsealError::Malformed)?;
         // The version comes before the length, so that a block of a later release is reported as
         // such and not as malformed.
-        Head::check_version(version)?;
+        BlockHeader::check_version(version)?;
         let block = <[u8; BLOCK_BYTES]>::try_from(bytes).map_err(|_| UnsealError::Malformed)?;
-        let head = Head::from_block(&block)?;
+        let head = BlockHeader::from_block(&block)?;
         if head.reader == Some(reader) {
             let key = keys.and_then(|keys| keys.find(head.key));
             let key = key.ok_or(UnsealError::KeyUnknown { version: head.key })?;

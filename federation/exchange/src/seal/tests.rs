@@ -20,7 +20,7 @@ use exequatur_verify::{
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{block::Head, *};
+use super::{block::BlockHeader, *};
 
 const TOKEN: TokenName<'_> =
     TokenName { issuer: "https://eu-central.id.example", id: "AQIDBAUGBwgJCgsMDQ4PEA" };
@@ -98,8 +98,8 @@ fn block_bytes_match_the_released_format() {
     let key = ReaderKey::new(&[0x42; 32]);
     let full_block = hex(include_str!("../../../testdata/golden/trailer-1/block-full.hex"));
     let least_block = hex(include_str!("../../../testdata/golden/trailer-1/block-least.hex"));
-    let second = Head { reader: Some(region(7)), key: KeyVersion::new(2).unwrap() };
-    let first = Head { reader: None, key: KeyVersion::FIRST };
+    let second = BlockHeader { reader: Some(region(7)), key: KeyVersion::new(2).unwrap() };
+    let first = BlockHeader { reader: None, key: KeyVersion::FIRST };
     assert_eq!(key.seal(second, TOKEN, &full()), Some(full_block));
     assert_eq!(key.seal(first, TOKEN, &Trailer::default()), Some(least_block));
     assert!(key.open(TOKEN, &full_block) == Ok(full()));
@@ -156,7 +156,7 @@ fn block_with_a_wrong_key_version_is_refused() {
 fn an_unknown_version_of_a_key_has_its_own_error() {
     let key = ReaderKey::new(&[0x42; 32]);
     let version = KeyVersion::new(3).unwrap();
-    let head = Head { reader: Some(region(7)), key: version };
+    let head = BlockHeader { reader: Some(region(7)), key: version };
     let block = key.seal(head, TOKEN, &full()).unwrap();
     let refused = open(TOKEN, &json!([base64url(&block)]));
     assert!(refused == Err(UnsealError::KeyUnknown { version }));

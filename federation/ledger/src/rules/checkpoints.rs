@@ -21,7 +21,7 @@ use crate::{
     Objection, TreeHead,
     membership::ClusterId,
     note::origin,
-    state::{Cosigner, Head, LogRow, MarkedHead},
+    state::{AnchoredHead, Cosigner, LogRow, MarkedHead},
 };
 
 /// The maximum number of logs of a region: one for each node that ever kept a log, and one more for
@@ -78,7 +78,7 @@ pub(super) fn anchor(case: &Case<'_>, command: &AnchorCheckpoint) -> Judgement {
     }
     // Anchoring the same tree head again only marks it. The time of its first anchoring stays.
     let anchored_at = again.map_or(case.now, |row| row.anchor.anchored_at);
-    let anchor = Head { head, kid: command.kid, signature: command.signature, anchored_at };
+    let anchor = AnchoredHead { head, kid: command.kid, signature: command.signature, anchored_at };
     let marked = before.filter(|row| !row.is_mark_due(at)).map(|row| row.marked.clone());
     let marked = marked.unwrap_or(MarkedHead { anchor, at, cosigners: BTreeMap::new() });
     let settled = before.and_then(|row| row.settled);
@@ -106,7 +106,7 @@ pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
         }
         verify(case, key, cosignature)?;
         let Some(row) = case.state.logs.get(&name) else { continue };
-        let contradicts = |kept: &Head| kept.head.size == head.size && kept.head != head;
+        let contradicts = |kept: &AnchoredHead| kept.head.size == head.size && kept.head != head;
         if contradicts(&row.anchor) || contradicts(&row.marked.anchor) {
             return Err(Objection::Fork);
         }

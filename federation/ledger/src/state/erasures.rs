@@ -21,7 +21,7 @@ pub(crate) type ErasurePage = Table<u64, Arc<ErasureRow>>;
 replicable! {
     /// What the table has besides its rows.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct ErasureHead {
+    pub struct ErasureSummary {
         /// The number of the last row.
         pub last: u64,
         /// What each region has confirmed.
@@ -32,7 +32,7 @@ replicable! {
 /// The erasures of all regions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Erasures {
-    pub(crate) head: ErasureHead,
+    pub(crate) head: ErasureSummary,
     /// No page is empty, so that equal tables are equal values.
     pages: Table<u64, ErasurePage>,
     /// Follows from the pages, and is not in snapshots. A region without rows has no entry.
@@ -49,7 +49,7 @@ struct HomeIndex {
 
 impl Erasures {
     /// Returns the table that a snapshot has, or `None` if no ledger writes these pages.
-    pub(crate) fn from_pages(head: ErasureHead, pages: Vec<ErasurePage>) -> Option<Self> {
+    pub(crate) fn from_pages(head: ErasureSummary, pages: Vec<ErasurePage>) -> Option<Self> {
         let mut table = Self { head, ..Self::default() };
         for page in pages {
             let place = page.first_key_value()?.0 / PAGE_ROWS;
@@ -221,7 +221,7 @@ mod tests {
         let table = table_of(600);
         let pages: Vec<ErasurePage> = table.pages().cloned().collect();
         let read = |last, pages| {
-            Erasures::from_pages(ErasureHead { last, ..ErasureHead::default() }, pages)
+            Erasures::from_pages(ErasureSummary { last, ..ErasureSummary::default() }, pages)
         };
         assert_eq!(read(600, pages.clone()), Some(table));
         assert_eq!(read(599, pages.clone()), None);

@@ -21,13 +21,13 @@ use super::{KeyThumbprint, LogName};
 use crate::membership::{EpochNotice, NodeId};
 
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
-pub use erasures::ErasureHead;
+pub use erasures::ErasureSummary;
 pub(crate) use erasures::{ErasurePage, Erasures};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
-    ConfigRow, Cosigner, FailoverRow, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead,
-    MemberRow, PendingAction, PendingRow, Quota, RegionRow, RequestedChange, StagedPolicy, Window,
-    Withdrawal,
+    AnchoredHead, ConfigRow, Cosigner, FailoverRow, FederationRow, KeyRow, KeyState, LogRow,
+    MarkedHead, MemberRow, PendingAction, PendingRow, Quota, RegionRow, RequestedChange,
+    StagedPolicy, Window, Withdrawal,
 };
 pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, ShardedMap, Spread};
 

@@ -151,7 +151,7 @@ replicable! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct LogRow {
         /// The newest head.
-        pub anchor: Head,
+        pub anchor: AnchoredHead,
         /// The head that witnesses cosign.
         pub marked: MarkedHead,
         /// The newest head that enough witnesses cosigned.
@@ -162,7 +162,7 @@ replicable! {
 replicable! {
     /// An anchored head.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Head {
+    pub struct AnchoredHead {
         /// The size and root of the tree.
         pub head: TreeHead,
         /// The audit key of the log's region that signed it.
@@ -179,7 +179,7 @@ replicable! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct MarkedHead {
         /// The head.
-        pub anchor: Head,
+        pub anchor: AnchoredHead,
         /// The time at which the head was marked, by the clock of the log's region. Replicated time
         /// would let a leader that lies end the cosigning.
         pub at: UnixTime,

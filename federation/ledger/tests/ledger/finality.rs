@@ -10,7 +10,7 @@ use super::{
     world::{NOW, World, at, node, region},
 };
 
-/// The time in milliseconds in which every record must be covered by a final head.
+/// The time in milliseconds in which every record must be covered by a final checkpoint.
 const FINAL_WITHIN: u64 = 20_000;
 const DURATION: u64 = 60_000;
 /// The time between a proposal and its effect.
@@ -73,7 +73,7 @@ impl Model {
         }
     }
 
-    /// Returns the longest time between a record and the final head that covers it.
+    /// Returns the longest time between a record and the final checkpoint that covers it.
     fn longest_wait(mut self, seal_interval: u64) -> u64 {
         let mut covered = 0;
         let mut longest = 0;

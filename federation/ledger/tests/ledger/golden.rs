@@ -12,7 +12,8 @@ use exequatur_ledger::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, Batch, Command, ConfigScope,
     EntryPayload, IdentityKey, Join, KeyPurpose, Kind, Leave, Ledger, LedgerKey, LogEntry, LogId,
     Member, Membership, Mode, Objection, Outcome, Proposal, PublishKey, RaiseLevel, RegionEntry,
-    RegionState, RetireKey, RevokeKey, RevokeRegion, SnapshotHead, Target, Tick, Vote, envelope,
+    RegionState, RetireKey, RevokeKey, RevokeRegion, SnapshotMetadata, Target, Tick, Vote,
+    envelope,
     membership::{
         Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
         Invitation, Invite, LevelRange, NodeDescription, NodeTicket, RollbackGuard,
@@ -429,8 +430,8 @@ fn raised() -> Vec<Outcome> {
     ledger.apply(0, &batch(&[founding, raise, tick]))
 }
 
-fn head(last: u64) -> SnapshotHead {
-    SnapshotHead {
+fn head(last: u64) -> SnapshotMetadata {
+    SnapshotMetadata {
         last: Some(log_id(last)),
         membership_at: Some(log_id(0)),
         membership: membership(),
@@ -603,7 +604,7 @@ fn the_committed_log_replays_to_the_same_outcomes_digest_and_snapshot() {
     for cut in [4, entries.len() / 2, entries.len() - 1] {
         let mut first = Ledger::new(ledger.genesis());
         entries[..cut].iter().for_each(|entry| drop(apply(&mut first, entry)));
-        let middle = first.snapshot(&SnapshotHead::default());
+        let middle = first.snapshot(&SnapshotMetadata::default());
         let (_, mut rest) = Ledger::restore(&middle, ledger.genesis()).unwrap();
         entries[cut..].iter().for_each(|entry| drop(apply(&mut rest, entry)));
         assert_eq!(snapshot(&entries, &rest), bytes, "cut at {cut}");

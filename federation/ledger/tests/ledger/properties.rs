@@ -10,7 +10,7 @@ use exequatur_ledger::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, BlockId, Command, ConfigScope,
     Header, Join, KeyPurpose, KeyRow, Leave, Ledger, LedgerPosition, MemberRow, Mode, Objection,
     Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, RaiseLevel, RegionRow, RegionState,
-    RetireKey, Revoke, RevokeKey, RevokeRegion, SetRegionState, SnapshotHead, Target, Tick,
+    RetireKey, Revoke, RevokeKey, RevokeRegion, SetRegionState, SnapshotMetadata, Target, Tick,
     membership::{LevelRange, NodeDescription},
 };
 use exequatur_verify::status_list::ListId;
@@ -233,17 +233,17 @@ proptest! {
         let mut copies = Vec::new();
         for entry in entries_of(&proposals, &lengths) {
             let outcomes = straight.ledger.apply(straight.index, &batch(entry));
-            let bytes = restored.snapshot(&SnapshotHead::default());
+            let bytes = restored.snapshot(&SnapshotMetadata::default());
             copies.push((restored.clone(), bytes.clone()));
             (_, restored) = Ledger::restore(&bytes, restored.genesis()).unwrap();
             prop_assert_eq!(&outcomes, &restored.apply(straight.index, &batch(entry)));
             straight.index += 1;
         }
         prop_assert_eq!(straight.ledger.digest(), restored.digest());
-        let bytes = restored.snapshot(&SnapshotHead::default());
+        let bytes = restored.snapshot(&SnapshotMetadata::default());
         prop_assert_eq!(straight.snapshot(), bytes);
         for (copy, bytes) in copies {
-            prop_assert_eq!(copy.snapshot(&SnapshotHead::default()), bytes);
+            prop_assert_eq!(copy.snapshot(&SnapshotMetadata::default()), bytes);
         }
     }
 

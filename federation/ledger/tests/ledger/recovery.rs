@@ -6,7 +6,7 @@ use exequatur_core::fixed::List;
 use exequatur_ledger::{
     Command, Genesis, Header, Join, KeyPurpose, Ledger, LedgerId, LogId, Mode, Objection, Outcome,
     Proposal, RecoveryFault, RegionState, RevokeRegion, SetRegionState, SnapshotError,
-    SnapshotHead, StatusTarget, Target, Tick,
+    SnapshotMetadata, StatusTarget, Target, Tick,
     membership::{EpochNotice, EpochStart, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_verify::status_list::ListId;
@@ -117,7 +117,7 @@ fn proposals_of_the_old_epoch_are_refused() {
         next_epoch_proposal(1, 99, Command::PublishKey(publish("late", KeyPurpose::Audit)));
     assert_eq!(after.check(&stranger), Err(Objection::UnknownNode));
 
-    let head = SnapshotHead::default();
+    let head = SnapshotMetadata::default();
     let (_, read) = Ledger::restore(&after.snapshot(&head), after.genesis()).unwrap();
     assert_eq!(read, after);
     let foreign = Ledger::restore(&after.snapshot(&head), world.ledger.genesis());

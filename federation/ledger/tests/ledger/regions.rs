@@ -288,7 +288,7 @@ fn corrected_clock_is_trusted_again() {
     world.propose(1, Command::Tick(Tick {}));
     assert!(!world.ledger.is_in_step(region(1), at(now + 600)));
     assert!(world.ledger.is_in_step(region(1), at(now + 1)), "others have just told this time");
-    // Later, another region's clock is ahead. The two fast clocks affect neither the common time
+    // Later, another region's clock is ahead. The two fast clocks affect neither replicated time
     // nor a correct region.
     world.now = now + 1;
     world.propose(1, Command::Tick(Tick {}));

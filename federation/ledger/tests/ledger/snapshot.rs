@@ -3,7 +3,7 @@
 use exequatur_core::fixed::{Digest, FixedBytes, List};
 use exequatur_ledger::{
     Command, EnvelopeError, KeyPurpose, Kind, Ledger, LogId, Member, Membership, Mode,
-    SnapshotError, SnapshotHead, TABLE_BYTES_MAX, Target, envelope, membership::NodeId,
+    SnapshotError, SnapshotMetadata, TABLE_BYTES_MAX, Target, envelope, membership::NodeId,
 };
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
 pub(crate) fn tables(snapshot: &[u8], genesis: Digest) -> Vec<u8> {
     Ledger::restore(snapshot, genesis).unwrap();
     let (head, rest) = envelope::open(snapshot, TABLE_BYTES_MAX).unwrap();
-    assert_eq!(head.kind, Kind::SnapshotHead);
+    assert_eq!(head.kind, Kind::SnapshotMetadata);
     rest[..rest.len() - 32 - envelope::FRAME_BYTES].to_vec()
 }
 
@@ -64,12 +64,12 @@ fn busy() -> World {
     world
 }
 
-fn head() -> SnapshotHead {
+fn head() -> SnapshotMetadata {
     let log_id = |index| Some(LogId { term: 3, leader: node(1, 0), index });
     let member = |n| Member { region: region(n), key: FixedBytes([7; 32]) };
     let nodes: Vec<(NodeId, Member)> = (1..=3).map(|n| (node(n, 0), member(n))).collect();
     let voters = List::new(nodes.iter().map(|(node, _)| *node).collect()).unwrap();
-    SnapshotHead {
+    SnapshotMetadata {
         last: log_id(900),
         membership_at: log_id(7),
         membership: Membership {
@@ -139,7 +139,7 @@ fn clone_is_unaffected_by_later_entries() {
 #[test]
 fn an_empty_ledger_has_a_snapshot_too() {
     let empty = Ledger::new(FixedBytes([1; 32]));
-    let bytes = empty.snapshot(&SnapshotHead::default());
+    let bytes = empty.snapshot(&SnapshotMetadata::default());
     let (_, restored) = Ledger::restore(&bytes, FixedBytes([1; 32])).unwrap();
     assert_eq!(restored, empty);
 }

@@ -12,7 +12,7 @@ use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Batch, BatchBuilder, BlockId, Command, Genesis, Header,
     IdentityKey, KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey, LedgerPosition, Mode,
     Objection, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Revoke, Signature,
-    SnapshotHead, StatusTarget, Target, Tick,
+    SnapshotMetadata, StatusTarget, Target, Tick,
     membership::{Build, LevelRange, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_verify::jose::{PublicKey, from_base64url, sha256};
@@ -256,7 +256,7 @@ impl World {
     }
 
     pub(crate) fn snapshot(&self) -> Vec<u8> {
-        self.ledger.snapshot(&SnapshotHead::default())
+        self.ledger.snapshot(&SnapshotMetadata::default())
     }
 
     /// Publishes a key, acknowledges it for all nodes, and activates it.

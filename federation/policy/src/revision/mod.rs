@@ -1,8 +1,8 @@
 //! Revisions of a region's configuration, and the rules for putting one in force.
 //!
 //! A revision has [content](RevisionContent) and a [header](RevisionHeader), which the region's
-//! identity key signs. Each header names its content and its parent by digest. The [`Head`] names
-//! the revision in force, so its digest authenticates the whole history.
+//! identity key signs. Each header names its content and its parent by digest. The
+//! [`RevisionPointer`] names the revision in force, so its digest authenticates the whole history.
 
 mod authority;
 mod credentials;
@@ -68,7 +68,7 @@ pub struct RevisionHeader {
 
 /// What is in force in a region. All its machines share it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct RevisionPointer {
     /// The number of the revision in force.
     pub number: u64,
     /// The digest of its signed header.
@@ -109,7 +109,7 @@ impl RevisionHeader {
     }
 }
 
-impl Head {
+impl RevisionPointer {
     /// Returns the trial unless it was withdrawn.
     #[must_use]
     pub fn running_trial(&self) -> Option<&Trial> {

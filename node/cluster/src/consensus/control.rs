@@ -142,7 +142,7 @@ pub struct KeyStatus {
     pub state: KeyState,
     /// The time at which the key was published.
     pub published_at: UnixTime,
-    /// The key itself, if it signs heads of audit logs. Other keys are in the region's JWK set.
+    /// The key itself, if it signs tree heads of audit logs. Other keys are in the region's JWK set.
     #[serde(with = "identity_text")]
     #[schemars(schema_with = "identity_text::schema")]
     pub public_key: Option<IdentityKey>,

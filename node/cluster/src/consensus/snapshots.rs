@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Ledger, LogId, SnapshotError, SnapshotHead};
+use exequatur_ledger::{Ledger, LogId, SnapshotError, SnapshotMetadata};
 use exequatur_platform::{failpoint, sync::lock};
 use tokio::sync::{oneshot, watch};
 
@@ -34,7 +34,7 @@ const KEPT: usize = 2;
 #[derive(Debug)]
 pub(crate) struct VerifiedSnapshot {
     /// The position of the snapshot.
-    pub(crate) head: SnapshotHead,
+    pub(crate) head: SnapshotMetadata,
     /// The content of the snapshot.
     pub(crate) ledger: Ledger,
     /// The size of the snapshot in bytes.
@@ -99,7 +99,7 @@ struct SnapshotsState {
 /// A complete snapshot on the disk.
 #[derive(Clone, Debug)]
 struct StoredSnapshot {
-    head: SnapshotHead,
+    head: SnapshotMetadata,
     digest: Digest,
 }
 
@@ -176,7 +176,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// The disk is full or fails.
-    pub async fn save(&self, head: SnapshotHead, ledger: Ledger) -> io::Result<SnapshotFile> {
+    pub async fn save(&self, head: SnapshotMetadata, ledger: Ledger) -> io::Result<SnapshotFile> {
         let shared = Arc::clone(&self.shared);
         let digest = ledger.digest();
         let written = self.on_disk(move || shared.save(head, &ledger));
@@ -189,7 +189,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// The disk fails.
-    pub(crate) async fn newest(&self) -> io::Result<Option<(SnapshotHead, SnapshotFile)>> {
+    pub(crate) async fn newest(&self) -> io::Result<Option<(SnapshotMetadata, SnapshotFile)>> {
         let Some(StoredSnapshot { head, digest }) = lock(&self.shared.kept).last().cloned() else {
             return Ok(None);
         };
@@ -238,7 +238,7 @@ impl Snapshots {
     pub(crate) async fn accept(
         &self,
         name: Arc<str>,
-        read: impl FnOnce(&dyn SnapshotBytes) -> io::Result<(SnapshotHead, Ledger)> + Send + 'static,
+        read: impl FnOnce(&dyn SnapshotBytes) -> io::Result<(SnapshotMetadata, Ledger)> + Send + 'static,
     ) -> io::Result<SnapshotFile> {
         let shared = Arc::clone(&self.shared);
         let opened = self.on_disk(move || {
@@ -314,7 +314,7 @@ impl From<SnapshotError> for SnapshotRestoreError {
 pub(crate) fn restore(
     bytes: &dyn SnapshotBytes,
     genesis: Digest,
-) -> io::Result<(SnapshotHead, Ledger)> {
+) -> io::Result<(SnapshotMetadata, Ledger)> {
     let read = |offset: u64, size: usize| bytes.read(offset, size).map_err(SnapshotRestoreError);
     Ledger::restore_in_parts(bytes.length()?, read, genesis)
         .map_err(|SnapshotRestoreError(error)| error)
@@ -392,7 +392,7 @@ impl SnapshotsState {
     /// Writes a snapshot and stores it. Returns its size and its bytes.
     fn save(
         &self,
-        head: SnapshotHead,
+        head: SnapshotMetadata,
         ledger: &Ledger,
     ) -> io::Result<(u64, Arc<dyn SnapshotBytes>)> {
         failpoint!("snapshot-write");

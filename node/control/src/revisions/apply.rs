@@ -3,7 +3,7 @@
 //! 1. The request must permit all that the plan would do. Every running machine then builds the
 //!    candidate. One that cannot stops the change.
 //! 2. The header is signed and stored, and the audit log records every difference.
-//! 3. The head is replaced, unless another operator was faster. This one write is the change.
+//! 3. The revision pointer is replaced, unless another operator was faster. This one write is the change.
 //! 4. The machines load it, and the ledger learns its number. The stand-ins get their copy, and then the
 //!    minimum revision rises. All of this goes on without this node.
 
@@ -20,7 +20,9 @@ use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,
     region_policy::RegionPolicy,
-    revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables, describe_change},
+    revision::{
+        Fingerprint, RevisionHeader, RevisionPointer, Trial, changed_tables, describe_change,
+    },
     rollout::{BUCKETS, StopLimits},
 };
 use exequatur_store::StoreError;
@@ -29,7 +31,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Revisions,
     archive::encode,
-    bundle::head_note,
+    bundle::pointer_note,
     machines::MachineState,
     plan::{ComparedPlan, refused},
     queue::{gave_way, unless},
@@ -44,13 +46,14 @@ const MACHINES_MAX: Duration = Duration::from_secs(10);
 const LEDGER_MAX: Duration = Duration::from_secs(5);
 /// The interval at which the notes are read meanwhile.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of bits in the revision of the head's note that count the changes of a trial. The higher
-/// ones are the number of the revision, so a machine with an older one never writes its note back.
+/// The number of bits in the revision of the revision pointer's note that count the changes of a
+/// trial. The higher ones are the number of the revision, so a machine with an older one never
+/// writes its note back.
 pub(super) const TRIAL_BITS: u32 = 20;
 /// The maximum length of a reason in bytes.
 const REASON_BYTES_MAX: usize = 256;
 
-/// The refusal of a change whose plan is of an earlier head.
+/// The refusal of a change whose plan is of an earlier revision pointer.
 const OUTRUN: &str =
     "nothing was changed: another operator has just changed the configuration. Plan again";
 
@@ -238,7 +241,8 @@ impl Revisions {
             let revision = self.archive.keep_header(header).await?;
             // Another machine may be faster. Its revision then counts.
             Ok::<_, SealedError>(
-                self.replace_head(0, &Head { number: 1, revision, trial: None }).await?,
+                self.replace_pointer(0, &RevisionPointer { number: 1, revision, trial: None })
+                    .await?,
             )
         };
         made.await
@@ -246,10 +250,14 @@ impl Revisions {
             .map_err(|error| format!("cannot save the first revision: {}", with_causes(&error)))
     }
 
-    /// Replaces the head whose note has the revision `before`. Returns the revision of the new note, or
-    /// `None` if there is another head by now.
-    async fn replace_head(&self, before: u64, head: &Head) -> Result<Option<u64>, StoreError> {
-        let note = head_note(before, head);
+    /// Replaces the revision pointer whose note has the revision `before`. Returns the revision of
+    /// the new note, or `None` if there is another revision pointer by now.
+    async fn replace_pointer(
+        &self,
+        before: u64,
+        head: &RevisionPointer,
+    ) -> Result<Option<u64>, StoreError> {
+        let note = pointer_note(before, head);
         let revision = note.revision;
         let is_saved =
             with_deadline(MACHINES_MAX, self.parts.sealed.store.replace_note(note, before)).await?;
@@ -275,7 +283,8 @@ impl Revisions {
         check_reason(request.reason.as_deref())?;
         let checked =
             unless(self.overtaken(), Box::pin(self.compare(request.source.clone()))).await??;
-        // INVARIANT: this is the head of the plan. The checks follow later ones, and the commit fails then.
+        // INVARIANT: this is the revision pointer of the plan. The checks follow later ones, and
+        // the commit fails then.
         let (before, head) = self.head.clone().unzip();
         // The author's role is checked before the check below opens files and calls servers.
         self.check_author(action.operator(), &checked)?;
@@ -353,10 +362,10 @@ impl Revisions {
             (Some((share, limits)), Some(head)) => {
                 let trial = Some(Trial { candidate: digest, share, limits, withdrawn: None });
                 let target = format!("candidate {digest} for {}.{:02} %", share / 100, share % 100);
-                (Head { trial, ..head }, target)
+                (RevisionPointer { trial, ..head }, target)
             }
             _ => (
-                Head { number, revision: digest, trial: None },
+                RevisionPointer { number, revision: digest, trial: None },
                 format!("revision {number} {digest}"),
             ),
         };
@@ -422,13 +431,13 @@ impl Revisions {
         }
     }
 
-    /// Replaces the head for an operator. Returns the revision of its note.
+    /// Replaces the revision pointer for an operator. Returns the revision of its note.
     async fn commit(
         &self,
         action: &RecordedAction,
         target: String,
         before: u64,
-        head: &Head,
+        head: &RevisionPointer,
     ) -> Result<u64, AdminError> {
         // The records of the differences name a revision, but neither a share nor a withdrawal.
         if let Some(Trial { limits, withdrawn, .. }) = &head.trial {
@@ -443,7 +452,7 @@ impl Revisions {
         }
         action.set_target(target);
         failpoint!("apply-recorded");
-        let replaced = self.replace_head(before, head).await;
+        let replaced = self.replace_pointer(before, head).await;
         failpoint!("apply-committed");
         match replaced {
             Ok(Some(note)) => Ok(note),
@@ -459,8 +468,8 @@ impl Revisions {
         }
     }
 
-    /// Waits until the machines have loaded a head and the ledger knows of it. It does not wait again
-    /// for those that were `silent`.
+    /// Waits until the machines have loaded a revision pointer and the ledger knows of it. It does
+    /// not wait again for those that were `silent`.
     async fn confirm(&mut self, note: u64, silent: &[String]) -> ApplyOutcome {
         let has_loaded =
             |node: &String, machine: &MachineState| machine.head >= note || silent.contains(node);
@@ -492,11 +501,16 @@ impl Revisions {
         outcome
     }
 
-    /// Returns the head without its running trial, and the revision of the note that it replaces.
-    fn withdrawn_head(&self, why: String) -> Option<(u64, Head, Fingerprint)> {
+    /// Returns the revision pointer without its running trial, and the revision of the note that it
+    /// replaces.
+    fn withdrawn_pointer(&self, why: String) -> Option<(u64, RevisionPointer, Fingerprint)> {
         let (before, head) = self.head.as_ref()?;
         let trial = Trial { withdrawn: Some(why), ..head.running_trial()?.clone() };
-        Some((*before, Head { trial: Some(trial.clone()), ..head.clone() }, trial.candidate))
+        Some((
+            *before,
+            RevisionPointer { trial: Some(trial.clone()), ..head.clone() },
+            trial.candidate,
+        ))
     }
 
     /// Withdraws the candidate that is being tried. Returns `None` if there is none.
@@ -507,7 +521,7 @@ impl Revisions {
     ) -> Result<Option<ApplyOutcome>, AdminError> {
         check_reason(reason.as_deref())?;
         let why = reason.unwrap_or_else(|| format!("{} withdrew it", action.operator().name()));
-        let Some((before, head, candidate)) = self.withdrawn_head(why) else { return Ok(None) };
+        let Some((before, head, candidate)) = self.withdrawn_pointer(why) else { return Ok(None) };
         let note = self
             .commit(action, format!("withdrawal of candidate {candidate}"), before, &head)
             .await?;
@@ -525,9 +539,9 @@ impl Revisions {
             Some(_) => format!("{why}, on {}", self.label(&self.machines.own)),
             None => why,
         };
-        let Some((before, head, candidate)) = self.withdrawn_head(why.clone()) else { return };
+        let Some((before, head, candidate)) = self.withdrawn_pointer(why.clone()) else { return };
         // After a failure, the next round tries again.
-        if let Ok(Some(_)) = self.replace_head(before, &head).await {
+        if let Ok(Some(_)) = self.replace_pointer(before, &head).await {
             tracing::warn!(why, "withdrew the candidate");
             let _ = self.poll().await;
             if let Err(error) =

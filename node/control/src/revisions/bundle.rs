@@ -11,7 +11,7 @@ use exequatur_ledger::{IdentityKey, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
-    revision::{Fingerprint, Head, RevisionContent, RevisionHeader},
+    revision::{Fingerprint, RevisionContent, RevisionHeader, RevisionPointer},
     url::sanitise,
 };
 use exequatur_store::{HEAD_NOTE, Note};
@@ -100,21 +100,22 @@ pub(super) fn unavailable(error: impl std::error::Error + 'static) -> BundleErro
     BundleError::Unavailable(with_causes(&error))
 }
 
-/// Returns the head, with the revision of its note.
-async fn read_head(sealed: &SealedStore) -> Result<Option<(u64, Head)>, BundleError> {
+/// Returns the revision pointer, with the revision of its note.
+async fn read_pointer(sealed: &SealedStore) -> Result<Option<(u64, RevisionPointer)>, BundleError> {
     let notes = with_deadline(ANSWER_MAX, sealed.store.notes()).await.map_err(unavailable)?;
     let Some(note) = notes.iter().find(|note| note.name == HEAD_NOTE) else { return Ok(None) };
-    Ok(Some((note.revision, parse_head(note)?)))
+    Ok(Some((note.revision, parse_pointer(note)?)))
 }
 
-fn parse_head(note: &Note) -> Result<Head, BundleError> {
+fn parse_pointer(note: &Note) -> Result<RevisionPointer, BundleError> {
     serde_json::from_slice(&note.value).map_err(|error| {
         BundleError::Unavailable(format!("the note `head` is of another release: {error}"))
     })
 }
 
-/// Returns the note for a head that replaces the one whose note has the revision `before`.
-pub(super) fn head_note(before: u64, head: &Head) -> Note {
+/// Returns the note for a revision pointer that replaces the one whose note has the revision
+/// `before`.
+pub(super) fn pointer_note(before: u64, head: &RevisionPointer) -> Note {
     Note {
         name: HEAD_NOTE.to_vec(),
         revision: (before + 1).max(head.number << TRIAL_BITS),
@@ -174,18 +175,22 @@ impl RevisionBundle {
         sealed: &SealedStore,
         count: usize,
     ) -> Result<Option<(u64, Self)>, BundleError> {
-        let Some((_, head)) = read_head(sealed).await? else { return Ok(None) };
+        let Some((_, head)) = read_pointer(sealed).await? else { return Ok(None) };
         Ok(Some((head.number, Self::read_at(sealed, &head, count).await?)))
     }
 
     /// Reads the revision that the note `head` names. The caller has authenticated the note, so the store may
     /// be one that cannot write.
     pub(crate) async fn read_named(sealed: &SealedStore, note: &Note) -> Result<Self, BundleError> {
-        Self::read_at(sealed, &parse_head(note)?, usize::MAX).await
+        Self::read_at(sealed, &parse_pointer(note)?, usize::MAX).await
     }
 
-    async fn read_at(sealed: &SealedStore, head: &Head, count: usize) -> Result<Self, BundleError> {
-        let Head { number, revision, .. } = *head;
+    async fn read_at(
+        sealed: &SealedStore,
+        head: &RevisionPointer,
+        count: usize,
+    ) -> Result<Self, BundleError> {
+        let RevisionPointer { number, revision, .. } = *head;
         let chain = read_chain(sealed, Some(revision), count).await?;
         let digest = chain.first().ok_or(BundleError::Missing { number })?.1.content;
         let content = match read_content(sealed, digest).await {
@@ -312,7 +317,8 @@ impl CheckedRevision {
     }
 
     /// Puts the revision in force in a database that no node uses. The store is as for
-    /// [`RevisionBundle::read`]. This can be interrupted and repeated, because the head is written last.
+    /// [`RevisionBundle::read`]. This can be interrupted and repeated, because the revision pointer
+    /// is written last.
     ///
     /// A node accepts only headers of the present identity key. If that has not signed them, it signs all
     /// of them again. Only the links between them change, so the revision keeps its number and its digest
@@ -324,7 +330,7 @@ impl CheckedRevision {
     pub async fn install(&self, sealed: &SealedStore) -> Result<Installation, BundleError> {
         let identity = sealed.identity().ok_or_else(no_identity)?;
         let number = self.header.number;
-        let head = read_head(sealed).await?;
+        let head = read_pointer(sealed).await?;
         if let Some((_, head)) = head.as_ref().filter(|(_, head)| head.number >= number) {
             let found = read_chain(sealed, Some(head.revision), 1).await?.pop();
             let is_signed = found.as_ref().is_some_and(|(text, _)| is_signed_by(text, &identity));
@@ -348,7 +354,7 @@ impl CheckedRevision {
         sealed.write(&encode(&self.bundle.content).0).await.map_err(unavailable)?;
         let (revision, is_signed_again) = self.write_headers(sealed, &identity).await?;
         let before = head.map_or(0, |(note, _)| note);
-        let note = head_note(before, &Head { number, revision, trial: None });
+        let note = pointer_note(before, &RevisionPointer { number, revision, trial: None });
         let replaced = with_deadline(ANSWER_MAX, sealed.store.replace_note(note, before)).await;
         let installed = Installation::Installed { is_signed_again };
         replaced.map_err(unavailable)?.then_some(installed).ok_or(BundleError::Outrun)

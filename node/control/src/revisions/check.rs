@@ -1,7 +1,8 @@
 //! Checks that this machine can serve a content, for its own operators and for other machines.
 //!
-//! A check opens files and calls servers, which may take half a minute. So it borrows nothing from the
-//! task, which goes on following the head meanwhile, and drops the check when a rollback arrives.
+//! A check opens files and calls servers, which may take half a minute. So it borrows nothing from
+//! the task, which goes on following the revision pointer meanwhile, and drops the check when a
+//! rollback arrives.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
@@ -126,8 +127,8 @@ impl Revisions {
         }
     }
 
-    /// Checks a content whose check is recorded, and returns warnings. The head may be another one
-    /// afterwards.
+    /// Checks a content whose check is recorded, and returns warnings. The revision pointer may be
+    /// another one afterwards.
     pub(super) async fn check_here(
         &mut self,
         compared: &ComparedPlan,

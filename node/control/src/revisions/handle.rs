@@ -175,8 +175,8 @@ impl RevisionsHandle {
         }
     }
 
-    /// Lets the task do some work with a fresh head. Once the work has begun, the task completes it even
-    /// if the operator goes away.
+    /// Lets the task do some work with a fresh revision pointer. Once the work has begun, the task
+    /// completes it even if the operator goes away.
     async fn ask<T: Send + 'static>(
         &self,
         lane: Lane,

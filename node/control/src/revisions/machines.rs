@@ -41,7 +41,7 @@ pub(super) struct MachineState {
     pub(super) members: Option<BTreeSet<String>>,
     /// The time until which a drill is about to stop it. It cannot be asked meanwhile.
     pub(super) stopped_until: Option<UnixTime>,
-    /// The revision of the note of the head that it has loaded, or has failed to load.
+    /// The revision of the note of the revision pointer that it has loaded, or has failed to load.
     pub(super) head: u64,
     /// The reason why it does not serve the revision in force.
     pub(super) fault: Option<String>,

@@ -57,7 +57,8 @@ use exequatur_policy::{
     machine::{FigureGap, MachineName},
     operator::Roles,
     revision::{
-        Fingerprint, Head, MachineSettings, RevisionContent, RevisionHeader, secret_fingerprint,
+        Fingerprint, MachineSettings, RevisionContent, RevisionHeader, RevisionPointer,
+        secret_fingerprint,
     },
 };
 use exequatur_store::{HEAD_NOTE, StoreError};
@@ -145,8 +146,8 @@ pub struct Revisions {
     machines: Machines,
     /// What this machine tells the others.
     state: MachineState,
-    /// The head as last read, with the revision of its note.
-    head: Option<(u64, Head)>,
+    /// The revision pointer as last read, with the revision of its note.
+    head: Option<(u64, RevisionPointer)>,
     /// True if the ledger knows of a revision that the database lacks.
     is_behind_ledger: bool,
     loaded: Option<Loaded>,
@@ -183,10 +184,10 @@ struct Candidate {
     prepared: Arc<dyn Prepared>,
 }
 
-/// The head that the node has loaded.
+/// The revision pointer that the node has loaded.
 struct Loaded {
     note: u64,
-    head: Head,
+    head: RevisionPointer,
     header: RevisionHeader,
     clients: Arc<BTreeSet<u32>>,
     /// The header of the candidate that is or was tried.
@@ -307,7 +308,7 @@ impl Revisions {
         }
     }
 
-    /// Reads the head before an operator's request, which must not act on an old one.
+    /// Reads the revision pointer before an operator's request, which must not act on an old one.
     async fn refresh(&mut self) -> Result<(), AdminError> {
         self.poll().await.map_err(|error| {
             AdminError::local(format_args!(
@@ -325,7 +326,7 @@ impl Revisions {
         // INVARIANT: read the ledger before the database, which has each revision first.
         let announced = self.announced();
         let began = Instant::now();
-        let note_read = self.parts.installer.begin_head_read();
+        let note_read = self.parts.installer.begin_pointer_read();
         let mut read = self.read_notes().await;
         let mut fault = None;
         // If the ledger knows a revision, the region is not new but has lost its database. Its
@@ -335,7 +336,7 @@ impl Revisions {
             read = self.read_notes().await;
         }
         if fault.is_none() {
-            fault = self.follow_head(announced, read.as_ref().err()).await.err();
+            fault = self.follow_pointer(announced, read.as_ref().err()).await.err();
         } else {
             self.publish_roles(None);
         }
@@ -373,8 +374,9 @@ impl Revisions {
         Ok(())
     }
 
-    /// Loads the head if it is new. Returns the reason why the node does not have what is in force.
-    async fn follow_head(
+    /// Loads the revision pointer if it is new. Returns the reason why the node does not have what
+    /// is in force.
+    async fn follow_pointer(
         &mut self,
         announced: Option<PolicyVersion>,
         unread: Option<&StoreError>,
@@ -427,7 +429,7 @@ impl Revisions {
         Ok(())
     }
 
-    async fn load(&mut self, note: u64, head: Head) -> Result<(), String> {
+    async fn load(&mut self, note: u64, head: RevisionPointer) -> Result<(), String> {
         let text = |error: SealedError| with_causes(&error);
         let header = self.archive.header(head.revision).await.map_err(text)?;
         let revision = self.candidate(header.content).await?;
@@ -534,7 +536,7 @@ impl Revisions {
         self.parts.audit.record_only(&record).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Lets the node serve clients, or not. `read_at` is a time before the head was read.
+    /// Lets the node serve clients, or not. `read_at` is a time before the revision pointer was read.
     fn set_fault(&mut self, fault: Option<String>, read_at: Option<Instant>) {
         let compiled = &self.served.prepared.configured().compiled;
         // A revision can have two digests. All machines use the one that the ledger has.

@@ -3,7 +3,7 @@
 //! Each kind has a bounded queue of its own, and the most urgent kind goes first. Otherwise a
 //! viewer, or a pipeline that plans in a loop, could fill the queue and prevent a rollback. A
 //! rollback does not wait for the request in progress either: that request is cancelled, unless it
-//! has begun to replace the head.
+//! has begun to replace the revision pointer.
 
 use exequatur_operator::{AdminError, Cause};
 use futures_util::future::BoxFuture;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::AuditLog;
 
-/// The time for which every final head is kept. Afterwards, the first one of each hour remains.
+/// The time for which every final checkpoint is kept. Afterwards, the first one of each hour remains.
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);
 /// The time before another attempt while the database fails, or a head waits for cosignatures.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,9 +30,9 @@ const WAIT_FOR_ALL: Duration = Duration::from_secs(5);
 /// several marked heads, so that a witness that is slow or has just started can cosign any of them.
 const WAIT_FOR_QUORUM: Duration = Duration::from_secs(40);
 
-/// Saves the final heads of this node's audit log.
+/// Saves the final checkpoints of this node's audit log.
 pub struct HeadKeeper {
-    /// Raft, whose ledger contains the newest final head.
+    /// Raft, whose ledger contains the newest final checkpoint.
     pub consensus: Arc<Consensus>,
     /// The database.
     pub store: Arc<dyn Store>,
@@ -64,7 +64,7 @@ impl HeadKeeper {
                     if !logged {
                         tracing::warn!(
                             error = with_causes(&error),
-                            "cannot save a final head of the audit log: the node tries again"
+                            "cannot save a final checkpoint of the audit log: the node tries again"
                         );
                     }
                     logged = true;
@@ -219,7 +219,7 @@ struct SavedHead {
 }
 
 /// Returns the time until which a head is kept that was anchored at `at`. `before` is the time of the
-/// final head before it. The first head of an hour has no end.
+/// final checkpoint before it. The first head of an hour has no end.
 fn expires_at(before: Option<UnixTime>, at: UnixTime) -> UnixTime {
     let hour = |time: UnixTime| time.seconds() / 3_600;
     if before.is_some_and(|before| hour(before) == hour(at)) {

@@ -6,7 +6,7 @@
 //! seals the records, and [`Store`](exequatur_store::Store) saves them.
 //!
 //! In a federation, a [`Sealer`] anchors the log's heads in the ledger, a [`Witness`] cosigns the
-//! heads of other regions' logs, and a [`HeadKeeper`] saves final heads for auditors.
+//! heads of other regions' logs, and a [`HeadKeeper`] saves final checkpoints for auditors.
 //!
 //! The writer keeps its last batches, and saves them again if a failover of the database has lost
 //! them. What it cannot save again, it records as lost.

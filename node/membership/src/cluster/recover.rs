@@ -21,7 +21,7 @@ use exequatur_core::fixed::{CapacityError, Digest, FixedBytes, List};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
     Command, Header, IdentityKey, Ledger, LedgerId, LogId, LogState, Member, Membership as Voters,
-    RecoveryFault, SnapshotHead,
+    RecoveryFault, SnapshotMetadata,
     membership::{
         Ballot, BallotContent, EpochNotice, EpochStart, Mandate, NodeDescription, NodeId,
         RecoveryFacts, thumbprint,
@@ -57,7 +57,7 @@ pub struct Survivor<'c, M> {
     /// The facts about the directory that are compared with the rollback guard.
     facts: DirectoryFacts,
     /// The last entry and the voters at that entry.
-    head: SnapshotHead,
+    head: SnapshotMetadata,
     /// The ledger, including entries that were not committed yet.
     ledger: Ledger,
     id: LedgerId,
@@ -262,7 +262,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         // The new genesis gets the next index, so that each index belongs to one epoch.
         let last = Some(LogId { index: self.last.index.saturating_add(1), ..self.last });
         let key = thumbprint(&key).ok_or(ClusterError::NotPinned)?;
-        let head = SnapshotHead {
+        let head = SnapshotMetadata {
             last,
             membership_at: last,
             membership: Voters {

@@ -1,7 +1,7 @@
 //! Decides whether to keep a connection open, with one clock reading per request and one timer per
 //! connection.
 //!
-//! The HTTP library starts a timer for every request head, and detects neither idle HTTP/2
+//! The HTTP library starts a timer for every request header, and detects neither idle HTTP/2
 //! connections nor peers that stop reading. Here, the connection's task periodically computes when
 //! the peer becomes too slow, so that requests need no timer of their own.
 
@@ -30,11 +30,11 @@ pub(crate) struct Activity {
     in_flight: AtomicUsize,
     /// The end of the last request.
     idle_since: AtomicU64,
-    /// The time at which an incomplete request head started.
+    /// The time at which an incomplete request header started.
     head_since: AtomicU64,
     /// The time since which the peer has accepted no data.
     write_blocked_since: AtomicU64,
-    /// True if bytes between requests start a request head. In HTTP/2 they may be pings.
+    /// True if bytes between requests start a request header. In HTTP/2 they may be pings.
     bytes_are_heads: AtomicBool,
     /// For each long response, the time since which the peer has not read from it.
     streams: Mutex<Vec<Weak<AtomicU64>>>,
@@ -47,7 +47,7 @@ pub(crate) struct Activity {
 pub(crate) enum TimeoutKind {
     /// There was no request for a while. The connection can be closed gracefully.
     Idle,
-    /// A request head is incomplete, or the peer does not read a response.
+    /// A request header is incomplete, or the peer does not read a response.
     Slow,
 }
 
@@ -95,7 +95,7 @@ impl Activity {
         (self.in_flight.load(Ordering::Relaxed) == 0).then(|| self.started + since)
     }
 
-    /// Records that a request head is complete.
+    /// Records that a request header is complete.
     pub(crate) fn begin(self: &Arc<Self>, version: Version) -> InFlight {
         if version == Version::HTTP_2 {
             self.bytes_are_heads.store(false, Ordering::Relaxed);

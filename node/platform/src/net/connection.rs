@@ -209,7 +209,7 @@ where
     let mut is_ending = false;
     let mut farewell: Option<Instant> = None;
     loop {
-        // An incomplete head always expires a full `header_read` after it started, so checking at
+        // An incomplete header always expires a full `header_read` after it started, so checking at
         // this interval misses none.
         let look = Instant::now() + shared.limits.header_read;
         let wake = next_look(activity.deadline(&shared.limits), farewell, look);

@@ -1,5 +1,5 @@
-//! The tasks that anchor this node's audit log, save its final heads, and cosign the logs of other
-//! regions.
+//! The tasks that anchor this node's audit log, save its final checkpoints, and cosign the logs of
+//! other regions.
 
 use std::sync::Arc;
 

@@ -161,7 +161,7 @@ impl Installer for NodeInstaller {
         }
     }
 
-    fn begin_head_read(&self) -> Box<dyn FnOnce() + Send> {
+    fn begin_pointer_read(&self) -> Box<dyn FnOnce() + Send> {
         Box::new(self.state.view_age.begin_revision_read())
     }
 

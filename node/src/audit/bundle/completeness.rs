@@ -163,7 +163,7 @@ fn blame_cosignatures(obstacle: &Obstacle, region: &str, findings: &Findings) ->
     })?;
     let needed = if only.is_some() { "a record" } else { "a heartbeat" };
     Some(format!(
-        "the period needs {needed} from after its end, and the newest heads of log {} have too few \
+        "the period needs {needed} from after its end, and the newest tree heads of log {} have too few \
          cosignatures, so their records do not count. Verify again when the witnesses are back, or demand \
          fewer with `--quorum`.",
         held_back.path.log

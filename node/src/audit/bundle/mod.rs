@@ -318,7 +318,7 @@ impl Verdict {
             }
             if let Some(size) = log.unwitnessed_size {
                 lacking.push(format!(
-                    "{}: enough cosignatures for {}; the newer heads have fewer, so these were not verified",
+                    "{}: enough cosignatures for {}; the newer tree heads have fewer, so these were not verified",
                     log.path,
                     name_records(&(log.size..size))
                 ));

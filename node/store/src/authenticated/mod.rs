@@ -274,8 +274,8 @@ impl Store for AuthenticatedStore {
         self.alarm.raise(table);
     }
 
-    // The rest needs no HMAC. The ledger vouches for the audit log, registrations and final heads
-    // are signed, and the data of tokens is encrypted.
+    // The rest needs no HMAC. The ledger vouches for the audit log, registrations and final
+    // checkpoints are signed, and the data of tokens is encrypted.
 
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {
         self.database.audit_tail()

@@ -43,7 +43,7 @@ pub(super) struct Log {
     pub(super) end_mac: Option<RowMac>,
     pub(super) records: Vec<StoredRecord>,
     pub(super) edges: BTreeMap<u64, StoredEdge>,
-    /// The final heads by size, with the times until which they are kept.
+    /// The final checkpoints by size, with the times until which they are kept.
     pub(super) final_heads: BTreeMap<u64, (FinalHead, UnixTime)>,
     pub(super) predecessor: Option<LogId>,
     pub(super) mac: RowMac,

@@ -12,8 +12,8 @@ pub(crate) static IS: Invariant = Invariant {
     source: "`federation/docs/ledger.md`, checkpoints",
 };
 
-/// Time from the anchoring of a record until a final head must cover it. A head is marked every 10
-/// s, and the witnesses sign it within a few seconds.
+/// Time from the anchoring of a record until a final checkpoint must cover it. A head is marked
+/// every 10 s, and the witnesses sign it within a few seconds.
 pub(in super::super) const FINAL_WITHIN: Duration = Duration::from_secs(25);
 
 /// The anchored sizes of all audit logs, by region and number.
@@ -23,7 +23,7 @@ pub(in super::super) fn sizes(logs: &[AuditLogStatus]) -> Sizes {
     logs.iter().map(|log| ((log.region.clone(), log.log), log.anchored)).collect()
 }
 
-/// Compares the final heads with the sizes of the logs some time ago.
+/// Compares the final checkpoints with the sizes of the logs some time ago.
 pub(in super::super) fn check<'a>(
     logs: &'a [AuditLogStatus],
     before: &'a Sizes,

@@ -1,4 +1,4 @@
-//! A node deletes only what has ended by its own clock and by the common time, since either may be
+//! A node deletes only what has ended by its own clock and by replicated time, since either may be
 //! wrong.
 
 use super::Invariant;

@@ -145,7 +145,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use exequatur_ledger::{Ledger, SnapshotHead};
+    use exequatur_ledger::{Ledger, SnapshotMetadata};
     use futures_util::StreamExt as _;
     use http::StatusCode;
     use http_body::Frame;
@@ -164,7 +164,7 @@ mod tests {
     async fn snapshot() -> SnapshotFile {
         let disk = Arc::new(SimulatedDisk::default());
         let snapshots = Snapshots::new(disk, Arc::new(InlineExecutor), GENESIS);
-        snapshots.save(SnapshotHead::default(), Ledger::new(GENESIS)).await.unwrap()
+        snapshots.save(SnapshotMetadata::default(), Ledger::new(GENESIS)).await.unwrap()
     }
 
     /// Returns the responses of a receiver that reports these numbers of received bytes and then

@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Ledger, SnapshotHead};
+use exequatur_ledger::{Ledger, SnapshotMetadata};
 use exequatur_platform::sync::lock;
 use futures_util::{Stream, stream};
 use openraft::{
@@ -42,7 +42,7 @@ const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Reads a received snapshot, and checks that it is the offered one. Consensus would stop the node
 /// if it could not install the snapshot. Invalid bytes are [`io::ErrorKind::InvalidData`].
-pub type ReadSnapshot = dyn Fn(&dyn SnapshotBytes, &OfferedSnapshot) -> io::Result<(SnapshotHead, Ledger)>
+pub type ReadSnapshot = dyn Fn(&dyn SnapshotBytes, &OfferedSnapshot) -> io::Result<(SnapshotMetadata, Ledger)>
     + Send
     + Sync;
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use exequatur_ledger::{Ledger, SnapshotHead};
+use exequatur_ledger::{Ledger, SnapshotMetadata};
 use exequatur_platform::failpoint;
 use openraft::{alias::SnapshotOf, storage::RaftSnapshotBuilder};
 
@@ -18,7 +18,7 @@ use crate::consensus::{
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     ledger: Ledger,
-    head: SnapshotHead,
+    head: SnapshotMetadata,
     snapshots: Snapshots,
     demand: Demand,
     space: DiskSpace,

@@ -18,7 +18,7 @@ use std::{
 };
 
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Batch, Ledger, LogId, SnapshotHead, membership::LEVELS};
+use exequatur_ledger::{Batch, Ledger, LogId, SnapshotMetadata, membership::LEVELS};
 use exequatur_platform::failpoint;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
@@ -62,7 +62,7 @@ pub struct StateMachineParts {
 pub struct StateMachine {
     parts: StateMachineParts,
     ledger: Ledger,
-    head: SnapshotHead,
+    head: SnapshotMetadata,
     overlay: Overlay,
     demand: Demand,
     shared: SharedLedger,
@@ -146,14 +146,14 @@ impl StateMachine {
         Ok(Outcomes(outcomes))
     }
 
-    fn stored_membership(head: &SnapshotHead) -> io::Result<StoredMembershipOf<TypeConfig>> {
+    fn stored_membership(head: &SnapshotMetadata) -> io::Result<StoredMembershipOf<TypeConfig>> {
         let membership = to_membership(&head.membership)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let at = head.membership_at.as_ref().map(to_log_id);
         Ok(StoredMembershipOf::<TypeConfig>::new(at, membership))
     }
 
-    fn meta(head: &SnapshotHead) -> io::Result<SnapshotMetaOf<TypeConfig>> {
+    fn meta(head: &SnapshotMetadata) -> io::Result<SnapshotMetaOf<TypeConfig>> {
         Ok(SnapshotMetaOf::<TypeConfig> {
             last_log_id: head.last.as_ref().map(to_log_id),
             last_membership: Self::stored_membership(head)?,
@@ -257,6 +257,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Returns the number of entries up to a position.
-fn entries_covered(head: &SnapshotHead) -> u64 {
+fn entries_covered(head: &SnapshotMetadata) -> u64 {
     head.last.map_or(0, |id| id.index + 1)
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use exequatur_ledger::{Command, Ledger, LogId, Revoke, SnapshotHead};
+use exequatur_ledger::{Command, Ledger, LogId, Revoke, SnapshotMetadata};
 use exequatur_platform::failpoint;
 use openraft::alias::{EntryOf, EntryPayloadOf};
 
@@ -45,7 +45,7 @@ impl StateMachine {
         let purged = parts.log.purged();
         let valid = usable(found, purged, last)?;
         let VerifiedSnapshot { head, ledger, length } = valid.unwrap_or_else(|| VerifiedSnapshot {
-            head: SnapshotHead::default(),
+            head: SnapshotMetadata::default(),
             ledger: Ledger::new(parts.genesis),
             length: 0,
         });
@@ -68,7 +68,7 @@ impl StateMachine {
     ///
     /// # Errors
     /// An entry cannot be read or applied.
-    pub fn replay_whole_log(mut self) -> Result<(SnapshotHead, Ledger), RestoreError> {
+    pub fn replay_whole_log(mut self) -> Result<(SnapshotMetadata, Ledger), RestoreError> {
         let (_, last) = self.parts.log.ends();
         self.replay(last)?;
         Ok((self.head, self.ledger))

@@ -17,7 +17,7 @@ use exequatur_platform::entropy::Entropy;
 use exequatur_policy::{
     agreement::Agreements,
     federation::FederationDocument,
-    revision::{Fingerprint, Head, RevisionHeader},
+    revision::{Fingerprint, RevisionHeader, RevisionPointer},
 };
 use exequatur_store::{
     AGREEMENTS_NOTE, BACKUP_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note,
@@ -134,7 +134,7 @@ impl Draft {
             objects.keep_packages(&agreements).await?;
         }
         if let Some(head) = find(HEAD_NOTE)? {
-            let head: Head = parse(&head.value, "the note `head`")?;
+            let head: RevisionPointer = parse(&head.value, "the note `head`")?;
             let (revision, headers) = objects.keep_revision(&head).await?;
             contents.revision = Some(revision);
             contents.revisions_without_files = objects.keep_earlier(&headers).await?;
@@ -265,7 +265,7 @@ impl Objects<'_> {
     /// Returns the revision in force, and its headers, the newest first.
     async fn keep_revision(
         &mut self,
-        head: &Head,
+        head: &RevisionPointer,
     ) -> Result<(Revision, Vec<RevisionHeader>), BackupError> {
         let mut texts = Vec::new();
         let mut headers = Vec::new();

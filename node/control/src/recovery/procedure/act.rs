@@ -298,7 +298,7 @@ impl Restoration<'_> {
         }
         failpoint!("recover-restored");
 
-        // A forged head would make every read of the notes fail. Revision 0 deletes it.
+        // A forged revision pointer would make every read of the notes fail. Revision 0 deletes it.
         let key = row_key(self.secrets)?;
         let notes = store.notes().await?;
         let forged =

@@ -82,7 +82,7 @@ async fn is_replayed(store: &dyn Store, number: u8) -> bool {
 
 #[tokio::test]
 async fn deletion_waits_for_local_and_common_time() {
-    // Each case has the times of four regions, the resulting common time, and the node's clock.
+    // Each case has the times of four regions, the resulting replicated time, and the node's clock.
     let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
     let fast_clock = ([NOW; 4], NOW, YEAR_2100);
     for (times, common, wall) in [lying_leader, fast_clock] {
@@ -103,7 +103,7 @@ async fn deletion_waits_for_local_and_common_time() {
             () = Box::pin(maintenance.run()) => panic!("the periodic work has ended"),
             kept = old_item_deleted => kept,
         };
-        assert!(kept, "common time {common}, own clock {wall}");
+        assert!(kept, "replicated time {common}, own clock {wall}");
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::{
-    Batch, BatchBuilder, Command, DigestVerdict, Header, Ledger, Proposal, SnapshotHead,
+    Batch, BatchBuilder, Command, DigestVerdict, Header, Ledger, Proposal, SnapshotMetadata,
     StateDigest, Tick,
     membership::{CertifiedNode, NodeId},
 };
@@ -279,7 +279,7 @@ async fn start(node: TestNode, listener: TcpListener, proxy: Proxy, heartbeat_ms
             if bytes.starts_with(b"bad") || FixedBytes(sha256(&bytes)) != offered.digest {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            Ok((SnapshotHead::default(), Ledger::new(offered.digest)))
+            Ok((SnapshotMetadata::default(), Ledger::new(offered.digest)))
         }),
         older: older_sender,
     });

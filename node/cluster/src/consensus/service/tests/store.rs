@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use exequatur_core::fixed::FixedBytes;
-use exequatur_ledger::{Ledger, Outcome, SnapshotHead};
+use exequatur_ledger::{Ledger, Outcome, SnapshotMetadata};
 use exequatur_verify::jose::sha256;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
@@ -44,7 +44,7 @@ async fn snapshot_of(bytes: Bytes) -> SnapshotFile {
     let name = snapshots.name_incoming();
     snapshots.receive(Arc::clone(&name), 0, bytes).await.unwrap();
     snapshots
-        .accept(name, move |_| Ok((SnapshotHead::default(), Ledger::new(digest))))
+        .accept(name, move |_| Ok((SnapshotMetadata::default(), Ledger::new(digest))))
         .await
         .unwrap()
 }
