@@ -80,7 +80,11 @@ impl FailoverMeters {
 }
 
 impl<const N: usize> GaugeSet<N> {
-    fn register(r: &mut Registry, (name, help): (&str, &str), labels: [&'static str; N]) -> Self {
+    pub(super) fn register(
+        r: &mut Registry,
+        (name, help): (&str, &str),
+        labels: [&'static str; N],
+    ) -> Self {
         Self { labels, family: add(r, name, help), shown: Mutex::default() }
     }
 
