@@ -2,6 +2,8 @@
 
 use std::{error::Error, io, iter::successors};
 
+use rustls::CertificateError;
+
 /// Returns the error and its causes, outermost first. Unlike [`Error::source`], this includes the error
 /// that an [`io::Error`] wraps, so that callers can look for its type.
 pub fn causes<'e>(
@@ -17,6 +19,7 @@ pub fn causes<'e>(
 
 /// Returns the texts of the error and its causes, outermost first, without repetitions.
 pub fn with_causes(error: &(dyn Error + 'static)) -> String {
+    let refusal = causes(error).find_map(reword_refused_certificate);
     let mut texts = vec![error.to_string()];
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -25,5 +28,53 @@ pub fn with_causes(error: &(dyn Error + 'static)) -> String {
     }
     // An `io::Error` shows the text of the error that it wraps, and also returns it as its source.
     texts.dedup();
-    texts.join(": ")
+    let text = texts.join(": ");
+    match refusal {
+        Some((debug, readable)) => text.replace(&debug, &readable),
+        None => text,
+    }
+}
+
+/// Returns the text of rustls for a certificate that a verifier has refused with its own error, and a readable
+/// one. rustls prints that error with `Debug`, and does not return it as a source.
+fn reword_refused_certificate(error: &(dyn Error + 'static)) -> Option<(String, String)> {
+    let boxed = error.downcast_ref::<Box<rustls::Error>>().map(Box::as_ref);
+    let tls = error.downcast_ref::<rustls::Error>().or(boxed)?;
+    let rustls::Error::InvalidCertificate(CertificateError::Other(reason)) = tls else {
+        return None;
+    };
+    Some((tls.to_string(), format!("invalid peer certificate: {reason}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rustls::OtherError;
+
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    enum Failure {
+        #[error("it names another node")]
+        OtherNode,
+        #[error("cannot connect")]
+        Connect(#[source] io::Error),
+        #[error("cannot start")]
+        Start(#[source] Box<rustls::Error>),
+    }
+
+    #[test]
+    fn a_verifiers_own_error_is_printed_in_its_words() {
+        let reason = OtherError(Arc::new(Failure::OtherNode));
+        let tls = rustls::Error::InvalidCertificate(CertificateError::Other(reason));
+        assert_eq!(
+            with_causes(&Failure::Connect(io::Error::other(tls.clone()))),
+            "cannot connect: invalid peer certificate: it names another node"
+        );
+        assert_eq!(
+            with_causes(&Failure::Start(Box::new(tls))),
+            "cannot start: invalid peer certificate: it names another node"
+        );
+    }
 }

@@ -109,6 +109,8 @@ async fn server_must_be_the_dialled_node() {
     assert!(matches!(error, DialError::Connect(_)), "{error}");
     let text = whole_text(&error);
     assert!(text.contains(&World::uri(2, 2)) && text.contains(&World::uri(3, 3)), "{text}");
+    let shown = exequatur_platform::error_chain::with_causes(&error);
+    assert!(shown.contains("invalid peer certificate: the certificate is for `"), "{shown}");
 }
 
 #[tokio::test]
