@@ -10,7 +10,7 @@ use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, Keeping, Proposal},
     drill::Drill,
-    machine::{FigureGap, MachineName},
+    machine::{Absence, FigureGap, MachineName},
     revision::Fingerprint,
     stand_in::StandInFault,
 };
@@ -19,7 +19,7 @@ use super::{
     Action, Degradation, NextStep, Observation, Outlook, Place, Verdict,
     degradation::tests::{healthy_status, voter},
     due_evacuation,
-    text::{describe_region, warnings, write_open},
+    text::{describe_node, describe_region, warnings, write_open},
 };
 use crate::model::{
     BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview, NodeSummary,
@@ -728,6 +728,17 @@ fn no_step_is_advised_for_what_is_as_it_should_be() {
         scene.drill(Drill::LeaderLoss, false);
     });
     assert_eq!(stopped_by_drill.verdict(), healthy);
+}
+
+#[test]
+fn only_a_replaced_node_is_advised_to_be_removed() {
+    let mut scene = Scene::seen_by("eu-1", |scene| *scene.answer("eu-2") = None);
+    let old = id("eu-2");
+    assert_eq!(describe_node(&old, scene.region("eu")).unwrap(), "does not answer");
+    scene.region("eu").absences.insert(old.clone(), Absence::Replaced);
+    let text = describe_node(&old, scene.region("eu")).unwrap();
+    let command = format!("`exequatur node remove {old} --yes-permanently {old}` in eu");
+    assert!(text.ends_with(&command), "{text}");
 }
 
 #[test]

@@ -250,9 +250,14 @@ pub fn labels<'n>(nodes: impl IntoIterator<Item = &'n String>, names: &MachineNa
 #[must_use]
 pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
     let Some(Some(summary)) = region.nodes.get(node) else {
-        let replaced =
-            if region.is_replaced(node) { ", and another machine has joined since" } else { "" };
-        return Some(format!("does not answer{replaced}"));
+        if !region.is_replaced(node) {
+            return Some("does not answer".to_owned());
+        }
+        return Some(format!(
+            "does not answer, and another machine has joined since: if it will never return, run \
+             `exequatur node remove {node} --yes-permanently {node}` in {}",
+            region.region
+        ));
     };
     let failed = summary.failed.iter();
     let failed =
