@@ -387,14 +387,20 @@ impl Advisor<'_> {
             let note = unasked.map(|other| {
                 format!("or let {other} serve its users: exequatur region evacuate {name}{place}")
             });
-            // A region without nodes has just been admitted, and needs no recovery.
-            let recovery = (!home.nodes.is_empty()).then(|| {
+            if home.nodes.is_empty() {
+                // An admission of a new identity key and `node remove` both leave a region without nodes.
+                let other = note.map(|note| format!(", {note}")).unwrap_or_default();
+                return Some(start(home).noting(format!(
+                    "but only if it is new or recovered{other}. If its nodes were removed so that it \
+                     can leave: exequatur region remove {name}{place}"
+                )));
+            }
+            return Some(start(home).noting(note.unwrap_or_else(|| {
                 format!(
                     "or, if they are lost, run there: exequatur recover. If its key store is lost too, \
                      first: exequatur region invite {name}"
                 )
-            });
-            return Some(NextStep { note: note.or(recovery), ..start(home) });
+            })));
         };
         Some(if can_issue(home) {
             wait(format!("when {name} has returned from its drill"))

@@ -742,6 +742,20 @@ fn only_a_replaced_node_is_advised_to_be_removed() {
 }
 
 #[test]
+fn a_region_whose_nodes_are_removed_is_advised_to_leave() {
+    for stand_in in [None, Some("us")] {
+        let mut scene = Scene::seen_by("us-1", |_| {});
+        scene.evacuate(stand_in);
+        scene.region("eu").nodes.clear();
+        scene.status.nodes.retain(|node| node.region != "eu");
+        scene.status.leader = Some(scene.status.node);
+        let step = scene.verdict().next.unwrap().to_string();
+        assert!(step.contains("only if it is new or recovered"), "{step}");
+        assert!(step.contains("exequatur region remove eu"), "{step}");
+    }
+}
+
+#[test]
 fn an_apply_is_advised_only_after_all_figures_were_shown() {
     let step = |compared, gap| {
         let mut scene = Scene::seen_by("eu-1", |_| {});
