@@ -324,6 +324,9 @@ fn cutoff_state(cutoff: Cutoff, ledger: &Ledger, own: Bearer) -> CutoffState {
 
 /// Names the commands that remain for operators. The hint ends after a day, because a region may go on
 /// with fewer machines.
+///
+/// It leaves `region return` to `exequatur status`, which reads the ledger when it is asked. A health check
+/// is only polled, so it would still advise that command after it has succeeded.
 fn remaining_steps(
     recovery: &Recovery,
     ledger: &Ledger,
@@ -331,19 +334,9 @@ fn remaining_steps(
     now: UnixTime,
 ) -> Option<String> {
     let machines = ledger.members().filter(|(_, row)| row.region == own.region).count();
-    let mut steps = Vec::new();
-    if let Some(lost) = recovery.lost_machines.filter(|lost| machines < *lost) {
-        steps.push(format!(
-            "It has lost {lost} machines and has {machines} now: run `exequatur init` on each further \
-             one, and start its node."
-        ));
-    }
-    if !ledger.serves(own.region) {
-        steps.push(
-            "It is out of service: `exequatur region return` in another region brings it back."
-                .to_owned(),
-        );
-    }
-    (recovery.is_recent(now) && !steps.is_empty())
-        .then(|| format!("the region is recovered. {}", steps.join(" ")))
+    let lost = recovery.lost_machines.filter(|lost| machines < *lost && recovery.is_recent(now))?;
+    Some(format!(
+        "the region is recovered. It has lost {lost} machines and has {machines} now: run `exequatur \
+         init` on each further one, and start its node."
+    ))
 }

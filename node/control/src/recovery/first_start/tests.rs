@@ -181,14 +181,14 @@ async fn the_first_node_finishes_a_recovery_while_its_region_is_evacuated() {
     assert_eq!(ended.count(), 1);
     assert!(ledger.is_tombstone(node_id(home.number, 0)));
     let reason = node.reason();
-    assert!(reason.contains("exequatur init") && reason.contains("region return"), "{reason}");
+    assert!(reason.contains("exequatur init") && !reason.contains("region return"), "{reason}");
 
     // Neither a further machine nor a repeated command ends the tokens again.
     let first = cutoff(&home);
     assert!(note::leave(home.store.as_ref(), &recovery).await.unwrap().is_finished());
     let second = NewNode::joined(&home, 2).await;
-    second.start().poll().await;
-    assert!(second.serves() && !second.reason().contains("exequatur init"));
+    assert!(second.start().poll().await);
+    assert!(second.serves() && second.reason().is_empty(), "{}", second.reason());
     assert_eq!(cutoff(&home), first);
     assert_eq!(events(&home).await.len(), 2);
 }
