@@ -231,7 +231,9 @@ impl Approve {
             )
         } else {
             format!(
-                "nothing waits for an approval with `{region}`: `exequatur approve` lists what does"
+                "nothing waits for an approval with `{region}` at this node. A proposal that another \
+                 region has just made or approved may still be on its way: repeat the command in a \
+                 few seconds. `exequatur approve` lists what waits"
             )
         }
     }

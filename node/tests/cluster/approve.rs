@@ -61,7 +61,7 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     assert!(words.iter().all(|line| applied.contains(line.trim())), "{applied}\n{words:#?}");
     assert_eq!(world.ask_for_grant("ada").error_id(), "transfer_not_allowed");
     let nothing = lab.sites[THIRD].exequatur(&["approve", home, "--yes"]).refused(3);
-    assert!(nothing.contains("nothing waits"), "{nothing}");
+    assert!(nothing.contains("nothing waits") && nothing.contains("on its way"), "{nothing}");
 
     // The other region could make two proposals whose ids begin alike.
     assert!(lab.sites[OTHER].exequatur(&["approve"]).out.contains(&format!("proposal {first}:")));
