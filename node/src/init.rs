@@ -12,7 +12,7 @@ use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
     FoundingGuard, InitialiseError, InitialisedIdentity, Joining, LoadedConfig,
-    check_unused_ledger, has_database,
+    check_unused_ledger, has_database, node_id,
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
@@ -208,12 +208,15 @@ impl Init {
         let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
         let keys = runtime()?.block_on(initialise_key_store(configured, new_pairwise, seams))?;
         let ceremony = Ceremony::record(configured, &keys, &self.witnesses, seams)?;
+        let node = node_id(configured).map_err(|error| CliError::local(&error))?;
         output.result(&serde_json::json!({ "keys": keys, "ceremony": ceremony }), |out| {
             write_keys(&keys, out)?;
             ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
             if keys.is_empty() {
-                writeln!(out, "nothing was missing")
+                writeln!(out, "nothing was missing")?;
+                writeln!(out, "kept node {node}")
             } else {
+                writeln!(out, "kept node {node}")?;
                 if keys.iter().any(|key| key.starts_with(Purpose::AccessToken.as_str())) {
                     writeln!(
                         out,
@@ -249,6 +252,10 @@ impl InitOutput {
         // An invited region sends its request each time.
         if is_complete && self.request.is_none() {
             writeln!(out, "nothing was missing")?;
+        }
+        // A certificate for `cluster.tls` must name the id.
+        if !self.node.made {
+            writeln!(out, "kept node {}", self.node.id)?;
         }
         if let Some(request) = &self.request {
             request.write_text(&self.region, out)?;

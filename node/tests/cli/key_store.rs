@@ -17,7 +17,13 @@ fn init_creates_missing_parts_and_is_idempotent() {
         first.ends_with("made the database\nregion `eu-central` is ready for `exequatur run`\n")
     );
     let second = region.run(&["init"]).done();
-    assert_eq!(second, "nothing was missing\nregion `eu-central` is ready for `exequatur run`\n");
+    let node = first.lines().find_map(|line| line.strip_prefix("made node ")).unwrap();
+    assert_eq!(
+        second,
+        format!(
+            "nothing was missing\nkept node {node}\nregion `eu-central` is ready for `exequatur run`\n"
+        )
+    );
     let json = region.run(&["init", "--output", "json"]).json();
     assert_eq!((&json["region"], &json["database"]), (&"eu-central".into(), &false.into()));
 }
