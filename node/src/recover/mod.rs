@@ -7,6 +7,7 @@ mod storage;
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use clap::Args;
@@ -17,8 +18,9 @@ use exequatur_control::{
         RecoveryRequest, RevisionChoice, act, backup::Backup, decide, gather, reseal,
     },
 };
-use exequatur_membership::{LoadedConfig, Sources, location};
+use exequatur_membership::{LoadedConfig, Sources, check_peer_certificate, location};
 use exequatur_operator::model::Plan;
+use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     config::{FileContent, SourceFile},
     operator::UnnamedOperator,
@@ -268,17 +270,28 @@ impl Recover {
         let request = joining.map(|joining| Request::send(joining, &host, &runtime)).transpose();
         let request =
             request.inspect_err(|_| storage.ceremony.iter().for_each(Ceremony::mention))?;
+        let node = recovered.node.identity.ticket.description.node;
+        let mut next = recovered.next;
+        // A certificate in `cluster.tls` names the id of a node, and a new node has another one.
+        let check = check_peer_certificate(&findings.configured, node, Arc::clone(&seams.clock));
+        if let Err(error) = runtime.block_on(check) {
+            storage.remarks.push(format!("the node cannot start yet: {}", with_causes(&error)));
+            let step = format!(
+                "install a certificate for node {node} in `cluster.tls`, or remove that setting"
+            );
+            next.insert(0, step);
+        }
         shown.recovered = true;
         shown.done = Some(Done {
             written,
             keys: storage.keys,
             ceremony: storage.ceremony,
-            node: recovered.node.identity.ticket.description.node.to_string(),
+            node: node.to_string(),
             moved: recovered.retired,
             revision: recovered.revision,
             request,
             warnings: [storage.remarks, recovered.warnings].concat(),
-            next: recovered.next,
+            next,
         });
         output.result(&shown, |out| {
             shown.done.iter().try_for_each(|done| done.write_text(shown.region, out))

@@ -8,7 +8,7 @@ use std::{
 };
 
 use exequatur_platform::failpoints::RECOVERY_STEPS;
-use exequatur_testkit::wait::wait_until;
+use exequatur_testkit::{certificate::Authority, wait::wait_until};
 use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
 
@@ -122,6 +122,28 @@ fn recovered(answer: &Answer) -> Value {
 }
 
 const RECOVER: [&str; 4] = ["recover", "--yes", "--output", "json"];
+
+#[test]
+fn a_certificate_of_the_lost_node_is_named_before_the_start() {
+    let text = REGION
+        .replace("[region]\n", "[region]\nca = \"nodes-ca.pem\"\n")
+        .replace("[listen]\n", "[listen]\npeer = \"127.0.0.1:8445\"\n")
+        + "\n[cluster]\ntls = { certificate = \"peer.pem\", private_key = \"peer.key\" }\n";
+    let uri = |node: &str| format!("spiffe://test/region/eu-central/node/{node}");
+    let authority = Authority::new("nodes");
+    let [lost, next] = [(); 2].map(|()| {
+        let region = Region::with(&text);
+        region.file("nodes-ca.pem", &authority.pem);
+        authority.sign(&uri("0000000000000001")).write(&region.path(""), "peer");
+        region
+    });
+    lost.run(&["init"]).done();
+    let result = recovered(&Saved::new(&lost).run(&next, &RECOVER));
+    let node = result["node"].as_str().unwrap();
+    assert!(result["warnings"].to_string().contains(&uri(node)), "{result}");
+    let step = result["next"][0].as_str().unwrap();
+    assert!(step.contains(node) && step.contains("`cluster.tls`"), "{step}");
+}
 
 #[test]
 fn nothing_changes_before_the_answer() {
