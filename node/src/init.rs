@@ -14,7 +14,7 @@ use exequatur_membership::{
     FoundingGuard, InitialiseError, InitialisedIdentity, Joining, LoadedConfig,
     check_unused_ledger, has_database, node_id,
 };
-use exequatur_platform::seams::Seams;
+use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::config::KeyProvider;
 use exequatur_server::node::{
     CeremonyRecord, Host, NewPairwise, check_file_access, check_folders, initialise_key_store,
@@ -208,15 +208,19 @@ impl Init {
         let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
         let keys = runtime()?.block_on(initialise_key_store(configured, new_pairwise, seams))?;
         let ceremony = Ceremony::record(configured, &keys, &self.witnesses, seams)?;
-        let node = node_id(configured).map_err(|error| CliError::local(&error))?;
+        // The keys exist by now, so an id that cannot be read does not fail the command.
+        let kept = match node_id(configured) {
+            Ok(node) => format!("kept node {node}"),
+            Err(error) => format!("the node's id cannot be read: {}", with_causes(&error)),
+        };
         output.result(&serde_json::json!({ "keys": keys, "ceremony": ceremony }), |out| {
             write_keys(&keys, out)?;
             ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
             if keys.is_empty() {
                 writeln!(out, "nothing was missing")?;
-                writeln!(out, "kept node {node}")
+                writeln!(out, "{kept}")
             } else {
-                writeln!(out, "kept node {node}")?;
+                writeln!(out, "{kept}")?;
                 if keys.iter().any(|key| key.starts_with(Purpose::AccessToken.as_str())) {
                     writeln!(
                         out,
