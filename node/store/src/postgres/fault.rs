@@ -2,6 +2,8 @@
 
 use std::{fmt, io};
 
+use exequatur_platform::error_chain::with_causes;
+
 use super::{classify, login::Login, open::open_error};
 use crate::{
     OpenError, StoreError,
@@ -80,7 +82,7 @@ impl From<sqlx::Error> for Fault {
             Self::NotListening
         } else if source.kind() == InvalidData {
             // The certificate of the server was refused.
-            Self::Tls(source.to_string())
+            Self::Tls(with_causes(source))
         } else {
             Self::Unreachable(source.to_string())
         }
