@@ -5,7 +5,7 @@
 //! Both can only revoke more than was requested, never less:
 //!
 //! - Two logins whose truncated digests collide end together. In a table of three million, this
-//! concerns one login in six million, whose user logs in again.
+//!   concerns one login in six million, whose user logs in again.
 //! - Logins that end in the same second share the position of the last of these logouts that was
 //!   committed. At feature level 1, the same holds for four seconds, which all count as the last one.
 

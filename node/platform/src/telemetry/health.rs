@@ -270,7 +270,7 @@ impl HealthCheck {
         match (&state.reason, state.is_met) {
             (None, _) => tracing::info!(condition, "health check passes"),
             (Some(reason), true) => {
-                tracing::warn!(condition, %reason, "health check passes with a warning")
+                tracing::warn!(condition, %reason, "health check passes with a warning");
             }
             (Some(reason), false) => tracing::warn!(condition, %reason, "health check fails"),
         }
