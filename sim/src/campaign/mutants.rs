@@ -6,10 +6,7 @@ use exequatur_platform::failpoints::MUTANTS;
 use serde::Serialize;
 
 use super::{Changes, FailureReport, Output, Pace, Summary, attempt, side_by_side};
-use crate::{
-    lock, print_json,
-    world::{Kind, MUTANT_IS_ACTIVE},
-};
+use crate::{lock, print_json, world::Kind};
 
 /// Arguments of `mutants`.
 #[derive(Debug, clap::Args)]
@@ -35,7 +32,10 @@ pub(crate) struct Mutants {
 struct Report {
     planted: usize,
     caught: usize,
+    /// The mutants with which every world ran to its end, and kept all invariants.
     missed: Vec<&'static str>,
+    /// The mutants that no world detected, although some worlds ended without a result.
+    undecided: Vec<&'static str>,
     /// Median number of seeds of the detected mutants.
     median_seeds: Option<u64>,
     mutants: Vec<MutantResult>,
@@ -47,10 +47,63 @@ struct MutantResult {
     breaks: &'static str,
     /// The kind of the worlds.
     world: String,
+    #[serde(flatten)]
+    search: Search,
+}
+
+/// What the worlds of one mutant have shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+struct Search {
     /// Number of worlds until one detected the mutant, or `None`.
     seeds: Option<u64>,
     /// The invariant that was violated.
     noticed: String,
+    /// The seeds of the worlds that ended without a result: by an error, a panic or the timeout.
+    failed_seeds: Vec<u64>,
+}
+
+impl Search {
+    /// Runs the worlds from seed 1 to `worlds`, until one violates an invariant.
+    ///
+    /// A world without a result detects nothing. Its cause may be a slow machine or a fault of the
+    /// simulator, and neither says that the invariants would notice the mutant.
+    fn run(
+        worlds: u64,
+        mut run_world: impl FnMut(u64) -> Result<Summary, String>,
+    ) -> Result<Self, String> {
+        let mut search = Self::default();
+        for seed in 1..=worlds {
+            let summary = run_world(seed)?;
+            if let Some(violation) = summary.violations.first() {
+                return Ok(Self {
+                    seeds: Some(seed),
+                    noticed: violation.invariant.clone(),
+                    ..search
+                });
+            }
+            if !summary.failures.is_empty() {
+                search.failed_seeds.push(seed);
+            }
+        }
+        Ok(search)
+    }
+
+    fn is_missed(&self) -> bool {
+        self.seeds.is_none() && self.failed_seeds.is_empty()
+    }
+
+    fn is_undecided(&self) -> bool {
+        self.seeds.is_none() && !self.failed_seeds.is_empty()
+    }
+
+    /// Returns the number of worlds until the detection, or the word for a mutant without one.
+    fn text(&self) -> String {
+        match self.seeds {
+            Some(seeds) => seeds.to_string(),
+            None if self.is_missed() => "missed".to_owned(),
+            None => "undecided".to_owned(),
+        }
+    }
 }
 
 impl Mutants {
@@ -72,12 +125,9 @@ impl Mutants {
         let outcomes = Mutex::new(Vec::new());
         side_by_side(self.pace.jobs, &mutants, |(place, (name, breaks))| {
             let kind = kind_for(name);
-            let (seeds, noticed) = self.run_until_detected(name, kind)?;
-            eprintln!(
-                "{name:<24} {}",
-                seeds.map_or("missed".to_owned(), |n| format!("{n} worlds"))
-            );
-            let result = MutantResult { name, breaks, world: kind.name(), seeds, noticed };
+            let search = self.run_until_detected(name, kind)?;
+            eprintln!("{name:<24} {}", search.text());
+            let result = MutantResult { name, breaks, world: kind.name(), search };
             lock(&outcomes).push((*place, result));
             Ok(())
         })?;
@@ -89,31 +139,22 @@ impl Mutants {
         } else {
             report.print();
         }
-        if report.missed.is_empty() { Ok(()) } else { Err(format!("missed: {:?}", report.missed)) }
-    }
-
-    /// Returns the number of worlds until one detects the mutant, and what has detected it.
-    fn run_until_detected(&self, name: &str, kind: Kind) -> Result<(Option<u64>, String), String> {
-        let changes = Changes { mutant: Some(name.to_owned()), kind, ..Changes::default() };
-        for seed in 1..=self.worlds {
-            let summary = attempt(seed, &self.pace, &changes)?;
-            if let Some(noticed) = detection(&summary) {
-                return Ok((Some(seed), noticed.to_owned()));
-            }
-            if let Some(FailureReport { error, .. }) = summary.failures.first() {
-                eprintln!("warning: seed {seed} failed before `{name}` was active, with {error}");
-            }
+        if report.caught == report.planted {
+            return Ok(());
         }
-        Ok((None, String::new()))
+        Err(format!("missed: {:?}; undecided: {:?}", report.missed, report.undecided))
     }
-}
 
-/// Returns the invariant by which a world has detected its mutant. A failure counts too, because operators
-/// notice a node that panics, but only once the mutant is active: the federation is formed without it.
-fn detection(summary: &Summary) -> Option<&str> {
-    let is_active = |failure: &FailureReport| failure.error.contains(MUTANT_IS_ACTIVE);
-    let failed = summary.failures.iter().any(is_active).then_some("the world fails");
-    summary.violations.first().map(|found| found.invariant.as_str()).or(failed)
+    fn run_until_detected(&self, name: &str, kind: Kind) -> Result<Search, String> {
+        let changes = Changes { mutant: Some(name.to_owned()), kind, ..Changes::default() };
+        Search::run(self.worlds, |seed| {
+            let summary = attempt(seed, &self.pace, &changes)?;
+            for FailureReport { error, .. } in &summary.failures {
+                eprintln!("warning: seed {seed} with `{name}` has no result: {error}");
+            }
+            Ok(summary)
+        })
+    }
 }
 
 /// Returns the kind of worlds that can detect a mutant. Most mutants need only random faults.
@@ -151,15 +192,19 @@ fn kind_for(mutant: &str) -> Kind {
 
 impl Report {
     fn new(mutants: Vec<MutantResult>) -> Self {
-        let missed =
-            mutants.iter().filter(|result| result.seeds.is_none()).map(|result| result.name);
-        let missed: Vec<&str> = missed.collect();
-        let mut seeds: Vec<u64> = mutants.iter().filter_map(|result| result.seeds).collect();
+        let names = |is_listed: fn(&Search) -> bool| -> Vec<&'static str> {
+            let listed = mutants.iter().filter(|result| is_listed(&result.search));
+            listed.map(|result| result.name).collect()
+        };
+        let missed = names(Search::is_missed);
+        let undecided = names(Search::is_undecided);
+        let mut seeds: Vec<u64> = mutants.iter().filter_map(|result| result.search.seeds).collect();
         seeds.sort_unstable();
         Self {
             planted: mutants.len(),
             caught: seeds.len(),
             missed,
+            undecided,
             median_seeds: seeds.get(seeds.len() / 2).copied(),
             mutants,
         }
@@ -168,8 +213,9 @@ impl Report {
     /// Prints a Markdown table.
     fn print(&self) {
         println!("| mutant | what is wrong | kind | worlds | noticed by |\n|---|---|---|--:|---|");
-        for MutantResult { name, breaks, world, seeds, noticed } in &self.mutants {
-            let seeds = seeds.map_or("missed".to_owned(), |seeds| seeds.to_string());
+        for MutantResult { name, breaks, world, search } in &self.mutants {
+            let seeds = search.text();
+            let noticed = &search.noticed;
             println!("| `{name}` | {breaks} | `{world}` | {seeds} | {noticed} |");
         }
     }
@@ -177,7 +223,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::ViolationReport, *};
 
     #[test]
     fn special_world_kinds_name_existing_mutants() {
@@ -185,35 +231,59 @@ mod tests {
         assert_eq!(own.count(), 32);
     }
 
-    #[test]
-    fn a_failure_counts_only_once_the_mutant_is_active() {
-        let failed = |said: &str| Summary {
-            failures: vec![FailureReport { seed: 1, error: format!("exit status: 1:\n{said}") }],
-            ..Summary::default()
+    /// How a world ends.
+    #[derive(Clone, Copy)]
+    enum End {
+        Clean,
+        Timeout,
+        Panic,
+        Violation,
+    }
+
+    fn search(ends: &[End]) -> Search {
+        let world = |seed: u64| {
+            let failed = |error: &str| Summary {
+                failures: vec![FailureReport { seed, error: error.to_owned() }],
+                ..Summary::default()
+            };
+            let invariant = "I-R1".to_owned();
+            let violation = ViolationReport { seed, invariant, at: 0.0, seen: String::new() };
+            Ok(match ends[usize::try_from(seed).unwrap() - 1] {
+                End::Clean => Summary::default(),
+                End::Timeout => failed("exit status: 124:\nthe mutant is active"),
+                End::Panic => failed("exit status: 101:\nthe mutant is active\na node panicked"),
+                End::Violation => Summary { violations: vec![violation], ..Summary::default() },
+            })
         };
-        assert_eq!(detection(&Summary::default()), None);
-        assert_eq!(detection(&failed("the regions did not form")), None);
-        let later = failed(&format!("{MUTANT_IS_ACTIVE}\na node panicked"));
-        assert_eq!(detection(&later), Some("the world fails"));
+        Search::run(ends.len() as u64, world).unwrap()
     }
 
     #[test]
-    fn report_names_missed_mutants() {
-        let result = |name, seeds| MutantResult {
+    fn only_a_violated_invariant_detects_a_mutant() {
+        assert_eq!(search(&[End::Clean, End::Clean]).text(), "missed");
+        assert_eq!(search(&[End::Timeout, End::Clean]).text(), "undecided");
+        assert_eq!(search(&[End::Clean, End::Panic]).text(), "undecided");
+        let expected = Search { seeds: Some(2), noticed: "I-R1".to_owned(), failed_seeds: vec![1] };
+        assert_eq!(search(&[End::Timeout, End::Violation, End::Panic]), expected);
+    }
+
+    #[test]
+    fn report_names_missed_and_undecided_mutants() {
+        let result = |name, ends: &[End]| MutantResult {
             name,
             breaks: "",
             world: String::new(),
-            seeds,
-            noticed: String::new(),
+            search: search(ends),
         };
-        let outcomes = vec![
-            result("a", Some(3)),
-            result("b", None),
-            result("c", Some(1)),
-            result("d", Some(9)),
-        ];
-        let report = Report::new(outcomes);
-        assert_eq!((report.planted, report.caught, report.median_seeds), (4, 3, Some(3)));
+        let report = Report::new(vec![
+            result("a", &[End::Clean, End::Violation]),
+            result("b", &[End::Clean]),
+            result("c", &[End::Violation]),
+            result("d", &[End::Panic, End::Clean, End::Violation]),
+            result("e", &[End::Timeout]),
+        ]);
+        assert_eq!((report.planted, report.caught, report.median_seeds), (5, 3, Some(2)));
         assert_eq!(report.missed, ["b"]);
+        assert_eq!(report.undecided, ["e"]);
     }
 }

@@ -88,7 +88,6 @@ pub(crate) use self::{
     kind::Kind,
     scale::{Load, ScaleReport, measure},
     sites::SITES,
-    steps::MUTANT_IS_ACTIVE,
     trace::Violation,
 };
 

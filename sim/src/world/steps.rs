@@ -16,7 +16,7 @@ use super::{WorldError, lock, region::Region};
 
 /// The line on standard error from which on a world runs with its mutant. It is written at once, because a
 /// world that panics or hangs has no summary.
-pub(crate) const MUTANT_IS_ACTIVE: &str = "the mutant is active";
+const MUTANT_IS_ACTIVE: &str = "the mutant is active";
 
 /// The action at a point.
 const INSTEAD: &str = "return";
