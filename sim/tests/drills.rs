@@ -1,4 +1,5 @@
-//! Short drills on real processes. The tests check no durations: the reports contain them.
+//! Short drills on real processes. Each must pass with `--no-time-limits`, because no test asserts a
+//! duration.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,6 +8,7 @@
 )]
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{BufRead as _, BufReader},
     os::unix::{fs::MetadataExt as _, process::CommandExt as _},
@@ -16,6 +18,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
 use serde_json::Value;
+use tempfile::TempDir;
 
 fn drill(arguments: &[&str]) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
@@ -23,45 +26,88 @@ fn drill(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Runs a drill with clients in every region, and requires that its fault took effect and that all
-/// criteria in `hold` are met.
-fn require(name: &str, hold: &[&str]) {
-    let folder = tempfile::tempdir().unwrap();
-    let report = run(&[name, "--lasts", "12"], folder.path());
-    assert!(report["operations"].as_u64().unwrap() >= 1_000, "{report:#}");
-    require_met(&report, &[hold, &["acknowledged_revocations_lost", "stale_accepts"]].concat());
-    require_files(folder.path(), 3);
+/// The criteria that all drills with clients in every region have, apart from durations.
+const COMMON: [&str; 4] =
+    ["ledgers_agree", "acknowledged_revocations_lost", "stale_accepts", "waits_given_up"];
+/// The criteria of a region that issues no tokens for a while, apart from durations.
+const SILENCE: [&str; 2] = ["judged_and_revoked", "served_elsewhere"];
+/// The criteria that require 99.9 % of some requests to be served.
+const SHARES: [&str; 7] = [
+    "issuance",
+    "issuance_afterwards",
+    "issuance_elsewhere",
+    "issuance_without_it",
+    "judged_and_revoked",
+    "served_by_stand_in",
+    "served_elsewhere",
+];
+/// The number of runs in which a drill must reach its shares once.
+const ATTEMPTS: usize = 3;
+
+/// Requires that a drill with clients in every region passes. `own` names its criteria besides
+/// [`COMMON`] and the durations, so that none can vanish.
+fn require(name: &str, own: &[&str]) {
+    // With fewer than 20 s, the only survivor of `quorum-loss` would get fewer than 1,000 requests.
+    let lasts = if name == "quorum-loss" { "20" } else { "12" };
+    let (_, folder) = require_pass(&[name, "--lasts", lasts], &[own, &COMMON].concat());
+    require_page(folder.path(), 3);
 }
 
-/// Runs a drill that watches an API, and requires that it is valid, and meets all criteria that
-/// are no durations. `hold` names these, so that none can vanish. Returns the report.
-fn require_with_api(arguments: &[&str], hold: &[&str]) -> Value {
-    let folder = tempfile::tempdir().unwrap();
-    let report = run(arguments, folder.path());
-    assert_ne!(report["verdict"], "invalid", "{report:#}");
-    let criteria = report["criteria"].as_array().unwrap();
-    let names = criteria.iter().map(|criterion| criterion["name"].as_str().unwrap());
-    assert_eq!(names.filter(|name| !name.ends_with("_s")).collect::<Vec<_>>(), hold);
-    require_met(&report, hold);
-    require_files(folder.path(), 2);
-    report
+/// Requires that a drill passes, and has exactly these criteria besides its durations. Returns the
+/// report and its folder.
+///
+/// A pause of the machine lets requests miss their deadlines, which rightly fails a share. So a drill
+/// that has failed by shares alone is repeated. Any other failure ends the test at once.
+fn require_pass(arguments: &[&str], expected: &[&str]) -> (Value, TempDir) {
+    let mut failed = Vec::new();
+    for _ in 0..ATTEMPTS {
+        let folder = tempfile::tempdir().unwrap();
+        let (report, said) = run(arguments, folder.path());
+        if report["verdict"] == "pass" {
+            let tested = criteria(&report, |criterion| criterion["tested"] == true);
+            assert_eq!(tested, expected.iter().copied().collect::<BTreeSet<_>>(), "{report:#}");
+            return (report, folder);
+        }
+        let unmet = criteria(&report, |criterion| criterion["ok"] == false);
+        let lacks_only_shares = unmet.iter().all(|name| SHARES.contains(name));
+        assert!(report["verdict"] == "fail" && lacks_only_shares, "{said}\n{report:#}");
+        failed.push(report);
+    }
+    panic!("no run has passed: {:#}", Value::from(failed));
 }
 
-/// Runs a drill, requires that its faults took effect, and returns its report.
-fn run(arguments: &[&str], folder: &Path) -> Value {
+/// Returns the names of some criteria of a report.
+fn criteria(report: &Value, is_wanted: impl Fn(&Value) -> bool) -> BTreeSet<&str> {
+    let all = report["criteria"].as_array().unwrap().iter();
+    let wanted = all.filter(|criterion| is_wanted(criterion));
+    wanted.map(|criterion| criterion["name"].as_str().unwrap()).collect()
+}
+
+/// Runs a drill once, and requires that its files are complete. Returns its report and its progress.
+fn run(arguments: &[&str], folder: &Path) -> (Value, String) {
     let out = folder.display().to_string();
-    let (passed, said) = drill(&[arguments, &["--out", &out]].concat());
+    let (passed, said) = drill(&[arguments, &["--no-time-limits", "--out", &out]].concat());
     assert!(folder.join("report.json").exists(), "{said}");
     if !passed {
         show_evidence(&folder.join("evidence"));
     }
-    let report = fs::read(folder.join("report.json")).unwrap();
-    let report: Value = serde_json::from_slice(&report).unwrap();
+    let text = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
+    let report: Value = serde_json::from_str(&text("report.json")).unwrap();
     assert_eq!(passed, report["verdict"] == "pass", "{report:#}");
     let controls = report["controls"].as_array().unwrap();
     let hold = controls.iter().all(|control| control["ok"] == true);
     assert!(!controls.is_empty() && hold, "{said}\n{report:#}");
     require_form(&report);
+    assert!(text("report.md").contains("| Requirement |"), "{said}\n{report:#}");
+    assert!(text("report.md").contains("`--no-time-limits`"));
+    assert!(text("junit.xml").contains("<testsuite name="));
+    (report, said)
+}
+
+/// Requires that a drill that watches an API passes, as [`require_pass`] does. Returns the report.
+fn require_with_api(arguments: &[&str], expected: &[&str]) -> Value {
+    let (report, folder) = require_pass(arguments, expected);
+    require_page(folder.path(), 2);
     report
 }
 
@@ -74,20 +120,9 @@ fn show_evidence(folder: &Path) {
     }
 }
 
-fn require_met(report: &Value, names: &[&str]) {
-    let criteria = report["criteria"].as_array().unwrap();
-    for name in names {
-        let criterion = criteria.iter().find(|criterion| criterion["name"] == *name);
-        assert_eq!(criterion.unwrap()["ok"], true, "{name}: {report:#}");
-    }
-}
-
-/// Requires the other files of a report, and a page with this number of charts.
-fn require_files(folder: &Path, charts: u64) {
-    let text = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
-    assert!(text("report.md").contains("| Requirement |"));
-    assert!(text("junit.xml").contains("<testsuite name="));
-    let page = text("report.html");
+/// Requires that the page of a report has this number of charts, and that a browser draws them.
+fn require_page(folder: &Path, charts: u64) {
+    let page = fs::read_to_string(folder.join("report.html")).unwrap();
     assert!(page.contains("<svg") && !page.contains("src=") && !page.contains("href="), "{page}");
     let [light, dark] = ["1", "0"].map(|scheme| render_in_browser(folder, &page, scheme));
     assert_ne!(light["background"], dark["background"], "it follows the reader's colours");
@@ -189,6 +224,7 @@ fn impossible_drill_is_refused_with_a_reason() {
         (&["volcano"][..], "region-loss"),
         (&["region-loss", "--lasts", "1"], "10..=3600"),
         (&["region-loss", "--lasts", "20", "--full"], "cannot be used with"),
+        (&["region-loss", "--no-time-limits", "--full"], "cannot be used with"),
         (&["region-loss", "--out", "/proc/nowhere"], "`/proc/nowhere`: No such file"),
         (&["region-loss", "--runs", "0"], "1..=100"),
         (&["history", "/nowhere"], "No such file"),
@@ -196,6 +232,18 @@ fn impossible_drill_is_refused_with_a_reason() {
     ] {
         let (passed, said) = drill(arguments);
         assert!(!passed && said.contains(expected), "{arguments:?}: {said}");
+    }
+}
+
+/// A drill without a test would fail unnoticed.
+#[test]
+fn every_drill_has_a_test() {
+    let (_, said) = drill(&["volcano"]);
+    let (_, listed) = said.split_once("[possible values: ").unwrap();
+    let (listed, _) = listed.split_once(']').unwrap();
+    let (_, tests) = include_str!("drills.rs").split_once("\nmod long {").unwrap();
+    for name in listed.split(',').map(str::trim) {
+        assert!(tests.contains(&format!("\"{name}\"")), "no test runs `{name}`");
     }
 }
 
@@ -269,34 +317,111 @@ mod long {
 
     #[test]
     fn a_region_without_its_hsm_issues_nothing_and_makes_no_key() {
-        require("hsm-loss", &["no_key_was_made"]);
+        require("hsm-loss", &[&SILENCE[..], &["no_key_was_made"]].concat());
     }
 
     #[test]
     fn a_failover_of_the_database_loses_nothing_and_needs_no_operator() {
         let records = ["records_lost", "losses_recorded", "logs_not_verified"];
         let service = ["every_machine_issues", "operator_commands", "restarts"];
-        require("database-failover", &[records, service].concat());
+        require("database-failover", &[&records[..], &service, &["issuance_afterwards"]].concat());
     }
 
     #[test]
     fn lost_audit_records_halt_a_region_and_a_changed_one_is_named() {
-        require("audit-tamper", &["advice_ends_the_halt", "changed_record_named"]);
+        let own = ["advice_ends_the_halt", "changed_record_named"];
+        require("audit-tamper", &[own, SILENCE].concat());
     }
 
     #[test]
     fn other_regions_store_nothing_of_a_disconnected_regions_users() {
-        require("residency", &["regions_that_know_them"]);
+        require("residency", &["issuance_elsewhere", "turned_away", "regions_that_know_them"]);
     }
 
     #[test]
-    fn a_region_is_evacuated_and_comes_back() {
-        require("evacuation", &["needs_another_to_come_back"]);
+    fn evacuated_region_issues_nothing_until_two_regions_agree() {
+        let own = [
+            "one_other_region_cannot_evacuate",
+            "refusal_names_the_evacuation",
+            "evacuation_is_reported",
+            "issued_tokens_stay_active",
+            "needs_another_to_come_back",
+        ];
+        require("evacuation", &[&own[..], &SILENCE].concat());
     }
 
     #[test]
-    fn the_client_libraries_follow_a_lost_region_to_its_stand_in_and_back() {
-        require("failover", &["libraries_move_and_return"]);
+    fn one_command_fails_over_and_one_fails_back() {
+        let own = [
+            "libraries_move_and_return",
+            "served_by_stand_in",
+            "served_elsewhere",
+            "command_names_the_stand_in",
+            "stand_in_serves_only_meanwhile",
+        ];
+        require("failover", &own);
+    }
+
+    #[test]
+    fn a_stand_in_serves_the_clients_of_a_lost_region() {
+        let own = [
+            "served_by_stand_in",
+            "served_elsewhere",
+            "people_keep_their_names",
+            "needs_another_to_come_back",
+        ];
+        require("stand-in", &own);
+    }
+
+    #[test]
+    fn stolen_key_is_revoked_everywhere_under_load() {
+        let own = [
+            "refused_at_home_at_once",
+            "refused_everywhere",
+            "new_tokens_are_active",
+            "key_set_is_renewed",
+            "keys_are_known_abroad",
+            "reason_is_recorded",
+            "rotated_key_waits",
+            "a_key_always_takes_over",
+            "issuance",
+        ];
+        require("key-compromise", &own);
+    }
+
+    #[test]
+    fn rolling_restart_under_load_loses_nothing() {
+        require("rolling-upgrade", &["terms", "served_elsewhere"]);
+    }
+
+    #[test]
+    fn three_lost_leaders_lose_no_revocation() {
+        require("leader-loss", &[]);
+    }
+
+    #[test]
+    fn the_last_region_continues_with_its_revocations() {
+        require("quorum-loss", &[]);
+    }
+
+    #[test]
+    fn no_partition_lets_a_region_accept_a_revoked_token() {
+        require("network-split", &[]);
+    }
+
+    #[test]
+    fn a_node_refuses_an_old_copy_of_its_directory() {
+        require("backup-restore", &["old_directory_refused"]);
+    }
+
+    #[test]
+    fn regions_issue_without_the_provider_and_fetch_its_new_key() {
+        require("idp-outage", &["issuance_without_it"]);
+    }
+
+    #[test]
+    fn a_region_with_a_wrong_clock_stops_and_the_others_continue() {
+        require("clock", &["served_elsewhere"]);
     }
 
     #[test]

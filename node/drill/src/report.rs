@@ -34,7 +34,7 @@ pub struct Criterion {
     pub value: Option<f64>,
     /// False if the criterion does not hold.
     pub ok: bool,
-    /// False if nothing happened that it applies to.
+    /// False if nothing happened that it applies to, or if the drill was run without judging it.
     pub tested: bool,
     /// The condition for people.
     pub requirement: String,

@@ -5,6 +5,7 @@ mod api;
 mod clock;
 mod commands;
 mod database;
+mod keys;
 mod libraries;
 mod name;
 mod records;
@@ -14,6 +15,7 @@ mod stage;
 mod workload;
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     fs, io,
     path::PathBuf,
@@ -104,6 +106,10 @@ struct DrillOptions {
     /// Earlier build of `exequatur` that the nodes run before the upgrade in `rolling-upgrade`.
     #[arg(long, value_name = "PROGRAM")]
     from: Option<PathBuf>,
+    /// Measure durations, but judge only the other criteria. Use this for a build without
+    /// optimisation, or on a busy machine. The report says that durations were not tested.
+    #[arg(long, conflicts_with = "full")]
+    no_time_limits: bool,
 }
 
 /// A drill to run.
@@ -249,12 +255,13 @@ impl Plan<'_> {
             clients: clients.clone(),
             began,
             pace: self.how.pace(),
+            given_up: Cell::new(0),
             observed,
         };
         let (interrupted, failure) = tokio::select! {
             biased;
             _ = ctrl_c() => (true, Some(INTERRUPTED.to_owned())),
-            played = stage.play(self.name) => (false, played.err().map(|error| with_causes(&*error))),
+            played = Box::pin(stage.play(self.name)) => (false, played.err().map(|error| with_causes(&*error))),
             () = clients.clone().run() => (false, None),
             () = clients.show() => (false, None),
         };
@@ -293,6 +300,7 @@ impl Plan<'_> {
         interrupted: bool,
     ) -> Result<Verdict, DrillFailure> {
         let evidence = std::mem::take(&mut observed.evidence);
+        observed.has_no_time_limits = self.how.no_time_limits;
         let report = report(self.name, observed, seen, setting);
         // Print the report first, because writing the files may fail.
         print!("{}", report.markdown());

@@ -63,6 +63,9 @@ const LIMITS_OF_SERVICES: &str = "Three regions, PostgreSQL, HAProxy, the failov
 
 /// What the other drills with an API do not test.
 const NO_REVOCATIONS: &str = "No token is revoked, so no revocation could be lost.";
+/// What a drill with `--no-time-limits` does not test.
+const NO_TIME_LIMITS: &str =
+    "Durations were measured, but not compared with their limits, because of `--no-time-limits`.";
 
 /// A fault and its time, since the drill began.
 #[derive(Clone, Debug)]
@@ -88,6 +91,8 @@ pub(super) struct DrillObservations {
     pub(super) lost: Vec<Duration>,
     /// The reason why the drill ended early.
     pub(super) broken_off: Option<String>,
+    /// True if the verdict does not depend on the criteria that are durations.
+    pub(super) has_no_time_limits: bool,
     /// The files of the folder `evidence` beside the report, by name.
     pub(super) evidence: BTreeMap<String, String>,
 }
@@ -159,6 +164,16 @@ fn availability(
     all.filter_map(share).collect()
 }
 
+/// Marks a duration as not tested, and keeps its value. By the report's schema, the name of each
+/// duration ends with `_s`.
+fn without_time_limit(criterion: Criterion) -> Criterion {
+    if criterion.name.ends_with("_s") {
+        Criterion { ok: true, tested: false, ..criterion }
+    } else {
+        criterion
+    }
+}
+
 /// Makes the report of a drill.
 pub(super) fn report(
     name: Name,
@@ -196,13 +211,22 @@ pub(super) fn report(
         1 => LIMITS_OF_REGION,
         _ => LIMITS,
     };
+    let mut criteria = observed.criteria;
+    let mut not_tested = Vec::new();
+    if is_api && !is_recovery && !is_services {
+        not_tested.push(NO_REVOCATIONS.to_owned());
+    }
+    if observed.has_no_time_limits {
+        criteria = criteria.into_iter().map(without_time_limit).collect();
+        not_tested.push(NO_TIME_LIMITS.to_owned());
+    }
     Report {
         drill: name.text(),
         held_at: SystemClock::start().now(),
         hypothesis: name.hypothesis().to_owned(),
-        verdict: Verdict::from_criteria(&invalid_because, &observed.criteria),
+        verdict: Verdict::from_criteria(&invalid_because, &criteria),
         invalid_because,
-        criteria: observed.criteria,
+        criteria,
         controls: observed.controls,
         seconds: rounded(took.as_secs_f64()),
         seed: Some(seed),
@@ -217,10 +241,7 @@ pub(super) fn report(
         visible_ms: (!is_api).then(|| Percentiles::from_durations(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        not_tested: (is_api && !is_recovery && !is_services)
-            .then(|| NO_REVOCATIONS.to_owned())
-            .into_iter()
-            .collect(),
+        not_tested,
         limits: limits.to_owned(),
         live: None,
     }
@@ -256,5 +277,52 @@ pub(super) fn charts<'a>(report: &'a Report, seen: &'a ClientObservations) -> Ch
         faults: faults.collect(),
         visible: report.visible_ms.map(|_| seen.visible.as_slice()),
         timeline: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the report of a valid drill that was too slow.
+    fn slow_report(has_no_time_limits: bool, other: Criterion) -> Report {
+        let took = Duration::from_secs(9);
+        let slow = Criterion::at_most("failover_s", took, Duration::from_secs(5));
+        let observed = DrillObservations {
+            criteria: vec![slow, other],
+            has_no_time_limits,
+            ..DrillObservations::default()
+        };
+        let operation = Operation {
+            region: 0,
+            class: Class::Issue,
+            due: Duration::ZERO,
+            took: Duration::ZERO,
+            outcome: Outcome::Served,
+        };
+        let operations = vec![operation; OPERATIONS_MIN];
+        let seen = ClientObservations { operations, ..ClientObservations::default() };
+        let setting = Setting { regions: vec!["eu-central"], seed: 1, took };
+        report(Name::LeaderLoss, observed, &seen, setting)
+    }
+
+    #[test]
+    fn no_time_limits_excuses_only_durations_and_the_report_says_so() {
+        let met = || Criterion::holds("ledgers_agree", true);
+        let timed = slow_report(false, met());
+        assert_eq!(timed.verdict, Verdict::Fail);
+        assert!(timed.not_tested.is_empty());
+
+        let untimed = slow_report(true, met());
+        assert_eq!(untimed.verdict, Verdict::Pass);
+        assert_eq!(untimed.not_tested, [NO_TIME_LIMITS]);
+        assert!(untimed.markdown().contains("| `failover_s` | 9 (limit: 5) | not tested |"));
+
+        for unmet in [
+            Criterion::holds("ledgers_agree", false),
+            Criterion::at_least("served_elsewhere", 0.9, 0.999),
+        ] {
+            assert_eq!(slow_report(true, unmet).verdict, Verdict::Fail);
+        }
     }
 }

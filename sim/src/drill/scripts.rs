@@ -12,10 +12,13 @@ use tokio::{
 use super::{
     Name, Pace, clock,
     libraries::Libraries,
-    stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage},
-    workload::{Operation, STALE_AFTER},
+    stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage, eventually},
+    workload::Operation,
 };
-use crate::lab::{Lab, LabError, MAX_RTT_MS, STAND_IN, time_election};
+use crate::{
+    lab::{Lab, LabError, MAX_RTT_MS, STAND_IN, time_election},
+    load,
+};
 
 /// Duration of normal operation before a fault.
 pub(super) const CALM: Duration = Duration::from_secs(6);
@@ -33,6 +36,10 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(25);
 const MOVED_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum time until all regions know a new key of the global provider.
 const NEW_KEY_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum number of terms that begin while three nodes are replaced: two for each.
+const TERMS_MAX: u64 = 6;
+/// The exit code of a command whose request no second region has confirmed.
+const UNCONFIRMED: i32 = 4;
 
 /// Returns the maximum time from the loss of a leader until another leader commits: 8 heartbeats, 4
 /// round trips and a second.
@@ -195,34 +202,6 @@ impl Stage<'_> {
         Ok(())
     }
 
-    async fn key_compromise(&mut self) -> Result<(), LabError> {
-        // All regions may introspect the first region's tokens.
-        let region = 0;
-        let stolen = self.signing_key(region)?;
-        let token = self.clients.token_of(region).ok_or("nothing was issued")?;
-        self.begins(format!("the key of {} may have been stolen", self.name(region)));
-        let from = self.now();
-        // A key id may begin with a hyphen.
-        let revoke = ["keys", "revoke", "--", &stolen];
-        tokio::task::block_in_place(|| self.lab.node(region).run(&revoke))?;
-        let refused =
-            tokio::time::timeout(GIVEN_UP_AFTER, self.clients.until_refused(&token)).await;
-        self.ends();
-        let took = self.now() - from;
-        sleep(self.pace.loss(10, 60)).await;
-        let until = self.now();
-        let issued = self.served(from..until, |o| o.class == Class::Issue);
-        let next = self.signing_key(region)?;
-        self.observed.recovery.push(took);
-        self.observed.criteria.extend([
-            Criterion::at_most("refused_everywhere_s", took, STALE_AFTER),
-            Criterion::at_least("issuance", issued, SERVED_MIN),
-        ]);
-        let replaced = refused.is_ok() && next != stolen;
-        self.observed.controls.push(Control::new("another key signs", replaced));
-        Ok(())
-    }
-
     async fn idp_outage(&mut self) -> Result<(), LabError> {
         self.begins("the global provider is unavailable".to_owned());
         self.lab.parties.provider.stop();
@@ -247,27 +226,68 @@ impl Stage<'_> {
     }
 
     async fn evacuation(&mut self) -> Result<(), LabError> {
-        // Not the first region, because the other regions introspect its tokens.
-        let region = self.lab.len() - 1;
+        // This region has no stand-in, and no other region introspects its tokens.
+        let region = 1;
+        let other = 0;
         let name = self.name(region);
-        let set = |lab: &Lab, at, verb| {
-            let words = ["region", verb, name];
-            tokio::task::block_in_place(|| lab.node(at).run(&words))
-        };
+        let token = self.until_issued(region).await?;
+        let evacuate = ["region", "evacuate", name];
+        let is_pending = self.is_unconfirmed(other, &evacuate, "a second region must ask")?;
+        let issues = self.until_issued(region).await.is_ok();
+        self.require("one_other_region_cannot_evacuate", is_pending && issues);
+
         self.begins(format!("{name} is evacuated"));
-        set(self.lab, region, "evacuate")?;
+        let said = self.run(region, &evacuate)?;
         let from = self.now();
+        let is_refused = self.is_out_of_service(region).await;
+        self.require("refusal_names_the_evacuation", is_refused);
+        let is_reported = said == format!("{name} is evacuated, and no region stands in for it\n")
+            && self.is_evacuation_shown(region, other).await;
+        self.require("evacuation_is_reported", is_reported);
+        let is_active = self.first_answer(region, &token).await == Some(true);
+        self.require("issued_tokens_stay_active", is_active);
         sleep(self.pace.loss(15, 120)).await;
+
+        let bring_back = ["region", "return", name];
+        let stays_out = self.is_unconfirmed(region, &bring_back, "cannot return alone")?
+            && self.is_out_of_service(region).await;
         let until = self.now();
-        // An evacuated region cannot return alone: its command fails until another region agrees.
-        let alone = set(self.lab, region, "return");
-        set(self.lab, 0, "return")?;
+        self.run(other, &bring_back)?;
         let back = self.until_acknowledged(region).await;
         self.ends();
         self.judge_silence(region, from..until, back);
-        let needs_another = Criterion::holds("needs_another_to_come_back", alone.is_err());
-        self.observed.criteria.push(needs_another);
+        self.require("needs_another_to_come_back", stays_out);
         Ok(())
+    }
+
+    /// Runs a command, and returns whether it ends for lack of a second region, with this reason.
+    fn is_unconfirmed(&self, node: usize, words: &[&str], reason: &str) -> Result<bool, LabError> {
+        let output = tokio::task::block_in_place(|| self.lab.node(node).output(words))?;
+        Ok(output.code == Some(UNCONFIRMED) && output.err.contains(reason))
+    }
+
+    async fn is_out_of_service(&self, region: usize) -> bool {
+        self.clients.is_unavailable(region, false, "region_out_of_service").await
+    }
+
+    /// Waits until a region's `/readyz` and the status of another region show its evacuation. The node
+    /// must stay ready, because it still introspects and revokes.
+    async fn is_evacuation_shown(&self, region: usize, other: usize) -> bool {
+        let probe = load::request::get("localhost", "/readyz");
+        let line = format!("{} is out of service", self.name(region));
+        eventually(async || {
+            let ready = load::ask(&self.lab.operations(region), &probe).await;
+            let status = tokio::task::block_in_place(|| self.lab.node(other).output(&["status"]));
+            ready.is_ok_and(|body| String::from_utf8_lossy(&body).contains("out of service"))
+                && status.is_ok_and(|status| status.out.contains(&line))
+        })
+        .await
+    }
+
+    /// Waits until a region's stand-in refuses that region's users, because it is not asked to serve them.
+    async fn is_stand_in_idle(&self, region: usize) -> bool {
+        eventually(async || self.clients.is_unavailable(region, true, "stand_in_not_asked").await)
+            .await
     }
 
     /// Requires that `exequatur status` reports the stand-in as ready.
@@ -335,10 +355,8 @@ impl Stage<'_> {
         let (region, other) = STAND_IN;
         let name = self.name(region);
         let in_its_stead = self.name(other);
-        let run = |lab: &Lab, verb: &str| {
-            tokio::task::block_in_place(|| lab.node(other).run(&["region", verb, name]))
-        };
         self.check_stand_in()?;
+        let was_idle = self.is_stand_in_idle(region).await;
         let libraries = Libraries::start(self.lab).await?;
         self.begins(format!("{name} loses its power"));
         let lost = self.now();
@@ -349,7 +367,7 @@ impl Stage<'_> {
         self.begins(format!("{in_its_stead} stands in for {name}"));
         Libraries::log_in_again(self.lab)?;
         let commanded = Instant::now();
-        run(self.lab, "evacuate")?;
+        let said = self.run(other, &["region", "evacuate", name])?;
         self.clients.move_to_stand_in(region, true);
         let moved = async {
             self.until_acknowledged(region).await;
@@ -363,7 +381,8 @@ impl Stage<'_> {
         self.lab.ready(region).await?;
         Libraries::log_in_again(self.lab)?;
         let returns = self.now();
-        run(self.lab, "return")?;
+        // Any other region can end the evacuation, not only the stand-in.
+        self.run(0, &["region", "return", name])?;
         self.clients.move_to_stand_in(region, false);
         self.until_acknowledged(region).await;
         let back = self.now() - returns;
@@ -384,6 +403,10 @@ impl Stage<'_> {
             Criterion::at_most("served_again_s", back, CATCHES_UP),
         ]);
         self.observed.controls.push(is_gone);
+        let is_named = said.contains(&format!("{in_its_stead} stands in for it"));
+        self.require("command_names_the_stand_in", is_named);
+        let is_idle_again = self.is_stand_in_idle(region).await;
+        self.require("stand_in_serves_only_meanwhile", was_idle && is_idle_again);
         Ok(())
     }
 
@@ -425,7 +448,11 @@ impl Stage<'_> {
         let newest = find_program("exequatur")?;
         let mut took = Vec::new();
         let mut elsewhere = 1.0_f64;
-        for node in 0..self.lab.len() {
+        let leader = self.leader()?;
+        let first_term = self.ledger_status(leader)?.term;
+        // The leader is replaced last, so that the leadership moves at least then.
+        let followers = (0..self.lab.len()).filter(|node| *node != leader);
+        for node in followers.chain([leader]) {
             self.begins(format!("the node of {} is replaced", self.name(node)));
             let from = self.now();
             self.lab.stop(node).await?;
@@ -439,10 +466,12 @@ impl Stage<'_> {
             sleep(CALM).await;
             elsewhere = elsewhere.min(self.served(from..self.now(), |o| o.region != node));
         }
+        let terms = self.ledger_status(self.leader()?)?.term.saturating_sub(first_term);
         let longest = took.iter().max().copied().unwrap_or_default();
         self.observed.recovery = took;
         self.observed.criteria.extend([
             Criterion::at_most("replaced_s", longest, CATCHES_UP),
+            Criterion::number("terms", terms as f64, TERMS_MAX as f64, terms <= TERMS_MAX),
             Criterion::at_least("served_elsewhere", elsewhere, SERVED_MIN),
         ]);
         Ok(())

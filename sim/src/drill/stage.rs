@@ -1,6 +1,8 @@
 //! A running drill: injects faults and observes the regions.
 
 use std::{
+    cell::Cell,
+    collections::BTreeMap,
     io::{IsTerminal as _, stderr},
     ops::Range,
     sync::{Arc, Mutex},
@@ -8,7 +10,11 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion};
-use tokio::time::{Instant, sleep};
+use serde::Deserialize;
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep},
+};
 
 use super::{
     Pace,
@@ -29,13 +35,24 @@ pub(super) const SERVED_MIN: f64 = 0.999;
 const NOTICES_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const SERVED_AGAIN_WITHIN: Duration = Duration::from_secs(5);
 
-/// A key in the output of `exequatur keys list`.
-#[derive(serde::Deserialize)]
-struct Key {
-    region: String,
-    purpose: String,
-    kid: String,
-    state: String,
+/// The part of `exequatur status` that describes a node's ledger.
+#[derive(Deserialize)]
+pub(super) struct LedgerStatus {
+    pub(super) term: u64,
+    applied_index: Option<u64>,
+    state_digest: String,
+}
+
+/// Repeats a check until it holds. Returns false if [`GIVEN_UP_AFTER`] passes first.
+pub(super) async fn eventually(mut holds: impl AsyncFnMut() -> bool) -> bool {
+    let started = Instant::now();
+    while started.elapsed() < GIVEN_UP_AFTER {
+        if holds().await {
+            return true;
+        }
+        sleep(TRY_EVERY).await;
+    }
+    false
 }
 
 /// Returns the control sequence that clears the line of [`Clients::show`].
@@ -51,6 +68,8 @@ pub(super) struct Stage<'a> {
     pub(super) clients: Clients,
     pub(super) began: Instant,
     pub(super) pace: Pace,
+    /// The number of waits for a region's service that reached [`GIVEN_UP_AFTER`].
+    pub(super) given_up: Cell<u64>,
     pub(super) observed: DrillObservations,
 }
 
@@ -73,36 +92,69 @@ impl Stage<'_> {
 
     pub(super) fn leader_other_than(&self, deposed: Option<usize>) -> Result<usize, LabError> {
         // Clients continue while the nodes are queried.
-        tokio::task::block_in_place(|| self.lab.leader(deposed))
+        block_in_place(|| self.lab.leader(deposed))
     }
 
     pub(super) fn name(&self, region: usize) -> &'static str {
         self.lab.name(region)
     }
 
+    /// Runs a command on a node, and returns its standard output. Fails unless it exits with 0.
+    pub(super) fn run(&self, node: usize, words: &[&str]) -> Result<String, LabError> {
+        Ok(block_in_place(|| self.lab.node(node).run(words))?)
+    }
+
+    pub(super) fn ledger_status(&self, node: usize) -> Result<LedgerStatus, LabError> {
+        Ok(serde_json::from_value(block_in_place(|| self.lab.node(node).status())?)?)
+    }
+
+    /// Adds a criterion that holds or not.
+    pub(super) fn require(&mut self, name: &'static str, holds: bool) {
+        self.observed.criteria.push(Criterion::holds(name, holds));
+    }
+
     /// Repeats revocations in a region until one is acknowledged or the time limit is reached.
     /// Returns the duration.
     pub(super) async fn until_acknowledged(&self, region: usize) -> Duration {
         let started = Instant::now();
-        while started.elapsed() < GIVEN_UP_AFTER {
-            if self.clients.once(region, Class::Issue, Instant::now()).await
+        let is_served = eventually(async || {
+            self.clients.once(region, Class::Issue, Instant::now()).await
                 && self.clients.once(region, Class::Revoke, Instant::now()).await
-            {
-                break;
-            }
-            sleep(TRY_EVERY).await;
-        }
+        })
+        .await;
+        self.given_up.set(self.given_up.get() + u64::from(!is_served));
         started.elapsed()
     }
 
     /// Repeats introspection in a region until it answers or the time limit is reached.
     pub(super) async fn until_judged(&self, region: usize) {
+        let is_served =
+            eventually(async || self.clients.once(region, Class::Introspect, Instant::now()).await)
+                .await;
+        self.given_up.set(self.given_up.get() + u64::from(!is_served));
+    }
+
+    /// Repeats a request for a token until the region issues one. The clients do not get the token.
+    pub(super) async fn until_issued(&self, region: usize) -> Result<String, LabError> {
         let started = Instant::now();
-        while started.elapsed() < GIVEN_UP_AFTER
-            && !self.clients.once(region, Class::Introspect, Instant::now()).await
-        {
-            sleep(TRY_EVERY).await;
+        loop {
+            match self.clients.new_token(region).await {
+                Err(_) if started.elapsed() < GIVEN_UP_AFTER => sleep(TRY_EVERY).await,
+                result => return result,
+            }
         }
+    }
+
+    /// Returns whether a region calls a token active in its first answer with status 200, or `None` if
+    /// the time limit is reached without one.
+    pub(super) async fn first_answer(&self, region: usize, token: &str) -> Option<bool> {
+        let mut is_active = None;
+        eventually(async || {
+            is_active = self.clients.is_active(region, false, token).await;
+            is_active.is_some()
+        })
+        .await;
+        is_active
     }
 
     /// Checks that no revocation of a region's clients was acknowledged since it was disconnected.
@@ -133,20 +185,6 @@ impl Stage<'_> {
         };
         let answered = seen.operations.iter().filter(acknowledged).map(|o| o.due + o.took);
         answered.min().map(|at| at - since)
-    }
-
-    /// Returns the id of the key that signs a region's tokens.
-    pub(super) fn signing_key(&self, region: usize) -> Result<String, LabError> {
-        let list = ["keys", "list", "--output", "json"];
-        let said = tokio::task::block_in_place(|| self.lab.node(region).run(&list))?;
-        let keys: Vec<Key> = serde_json::from_str(&said)?;
-        let signs = |key: &Key| {
-            key.region == self.name(region)
-                && key.purpose == "access_token"
-                && key.state == "active"
-        };
-        let key = keys.into_iter().rfind(signs);
-        Ok(key.ok_or("no key signs tokens")?.kid)
     }
 
     /// Returns the share of served requests, of those of a kind that were due in a period.
@@ -197,7 +235,12 @@ impl Stage<'_> {
 
     /// Adds the criteria of every drill.
     pub(super) async fn judge(&mut self) {
+        // The check asks about each revocation in turn. Beside the load, that takes minutes on a busy
+        // machine.
+        self.clients.end_load();
         let lost = self.clients.lost().await;
+        let ledgers_agree = self.ledgers_agree().await;
+        self.require("ledgers_agree", ledgers_agree);
         let seen = self.clients.seen();
         let none = |name, count: u64| Criterion::number(name, count as f64, 0.0, count == 0);
         let revocations = lost.len() as u64;
@@ -206,5 +249,31 @@ impl Stage<'_> {
         self.observed.criteria.push(none("stale_accepts", seen.stale));
         let last = seen.last_accept;
         self.observed.criteria.push(Criterion::at_most("last_accept_s", last, STALE_AFTER));
+        // A region that never serves again must fail the drill also with `--no-time-limits`.
+        self.observed.criteria.push(none("waits_given_up", self.given_up.get()));
+    }
+
+    /// Returns whether every running node applies all entries that one of them had applied at the
+    /// start, and whether nodes that report the same index meanwhile have the same digest (I-C3).
+    async fn ledgers_agree(&self) -> bool {
+        let running = (0..self.lab.len()).filter(|node| self.lab.process(*node).is_ok());
+        let running: Vec<usize> = running.collect();
+        let mut digests = BTreeMap::new();
+        let mut goal = None;
+        let mut differ = false;
+        let have_caught_up = eventually(async || {
+            let mut indexes = Vec::new();
+            for node in &running {
+                let Ok(status) = self.ledger_status(*node) else { return false };
+                let LedgerStatus { applied_index, state_digest, .. } = status;
+                let first = digests.entry(applied_index).or_insert_with(|| state_digest.clone());
+                differ |= *first != state_digest;
+                indexes.push(applied_index);
+            }
+            let goal = *goal.get_or_insert_with(|| indexes.iter().copied().max().flatten());
+            indexes.iter().all(|index| *index >= goal)
+        })
+        .await;
+        have_caught_up && !differ
     }
 }

@@ -4,7 +4,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind, IsTerminal as _, stderr},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,7 +18,7 @@ use tokio::{task::JoinSet, time::Instant};
 
 use super::stage::cleared;
 use crate::{
-    lab::{Lab, STAND_IN, network::Place, provider::Provider},
+    lab::{Lab, LabError, STAND_IN, network::Place, provider::Provider},
     load::{
         self, LoadError,
         request::{SecretClient, Target, in_place_of},
@@ -105,6 +108,8 @@ struct Parts {
     seen: Mutex<ClientObservations>,
     /// Regions that are lost permanently. Clients send no more requests there.
     gone: Mutex<BTreeSet<usize>>,
+    /// True once the clients send no more requests of their own.
+    is_load_over: AtomicBool,
     /// The region whose clients use its stand-in.
     moved: Mutex<Option<usize>>,
     /// Live tokens, by region.
@@ -124,6 +129,7 @@ impl Clients {
             began,
             seen: Mutex::default(),
             gone: Mutex::default(),
+            is_load_over: AtomicBool::new(false),
             moved: Mutex::default(),
             tokens: Mutex::default(),
             watching: Mutex::default(),
@@ -137,6 +143,11 @@ impl Clients {
     /// Stops the clients of a region that is lost permanently.
     pub(super) fn stop_region(&self, region: usize) {
         lock(&self.0.gone).insert(region);
+    }
+
+    /// Stops the clients of all regions. Requests that are in progress still count.
+    pub(super) fn end_load(&self) {
+        self.0.is_load_over.store(true, Ordering::Relaxed);
     }
 
     /// Sends a region's clients to its stand-in, or back. They discard their tokens.
@@ -234,6 +245,9 @@ impl Clients {
             due += EVERY;
             tokio::time::sleep_until(due).await;
             while in_progress.try_join_next().is_some() {}
+            if self.0.is_load_over.load(Ordering::Relaxed) {
+                continue;
+            }
             for region in (0..self.0.places.len()).filter(|region| !self.is_gone(*region)) {
                 let clients = self.clone();
                 let class = match turn % 10 {
@@ -359,9 +373,37 @@ impl Clients {
         matches!(answer, Err(LoadError::Status { status: 400, body }) if body.contains("home_region_elsewhere"))
     }
 
-    /// Returns a live token of a region.
-    pub(super) fn token_of(&self, region: usize) -> Option<String> {
-        self.tokens().get(&region)?.first().cloned()
+    /// Asks a region, or its stand-in if `away` is set, for a token of a new user.
+    async fn exchange(&self, region: usize, away: bool) -> Result<Vec<u8>, LabError> {
+        let home = self.name(region).ok_or("there is no such region")?;
+        let host = self.host(region, away).ok_or("there is no such region")?;
+        let subject = self.0.provider.mint(home)?;
+        let target = Target { host, issuer: "", resource: RESOURCE };
+        Ok(self.send(region, away, self.0.client.exchange(&target, &subject)).await?)
+    }
+
+    /// Returns a new token of a region. The clients do not get it, so they never revoke it.
+    pub(super) async fn new_token(&self, region: usize) -> Result<String, LabError> {
+        let answer: Value = serde_json::from_slice(&self.exchange(region, false).await?)?;
+        let token = answer.get("access_token").and_then(Value::as_str);
+        Ok(token.ok_or("the answer has no `access_token`")?.to_owned())
+    }
+
+    /// Returns whether a region, or its stand-in if `away` is set, answers a request for a token with
+    /// 503 and this error id.
+    pub(super) async fn is_unavailable(&self, region: usize, away: bool, error_id: &str) -> bool {
+        self.exchange(region, away).await.is_err_and(|error| {
+            matches!(
+                error.downcast_ref::<LoadError>(),
+                Some(LoadError::Status { status: 503, body }) if body.contains(error_id)
+            )
+        })
+    }
+
+    /// Returns a public document of a region.
+    pub(super) async fn document(&self, region: usize, path: &str) -> Result<String, LabError> {
+        let host = self.host(region, false).ok_or("there is no such region")?;
+        Ok(String::from_utf8(self.send(region, false, load::request::get(host, path)).await?)?)
     }
 
     /// Waits until every region refuses a token of the first region.
@@ -374,7 +416,7 @@ impl Clients {
     }
 
     /// Returns whether a region reports a token as active, or `None` without an answer.
-    async fn is_active(&self, region: usize, away: bool, token: &str) -> Option<bool> {
+    pub(super) async fn is_active(&self, region: usize, away: bool, token: &str) -> Option<bool> {
         let request = self.0.client.introspect(self.host(region, away)?, token);
         let answer = self.send(region, away, request).await.ok()?;
         let answer: Value = serde_json::from_slice(&answer).ok()?;

@@ -310,6 +310,12 @@ impl Lab {
         Place { network: network.clone(), address: node.file.public }
     }
 
+    /// Returns the place at which probes reach a node.
+    pub(crate) fn operations(&self, node: usize) -> Place {
+        let Machine { node, network, .. } = &self.machines[node];
+        Place { network: network.clone(), address: node.file.operations }
+    }
+
     /// Returns a command that runs a program on a node's machine.
     pub(crate) fn command_on(&self, node: usize, program: &Path) -> Command {
         confined_command(&self.machines[node].network, None, program)
