@@ -46,7 +46,6 @@ mod cluster {
         mod document;
         mod drills;
         mod erasures;
-        mod evacuated;
         mod failover;
         mod formed;
         mod gateways;

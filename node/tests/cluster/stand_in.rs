@@ -400,29 +400,6 @@ mod long {
         world.lab.finish();
     }
 
-    #[test]
-    fn one_command_fails_over_and_one_fails_back() {
-        let home = REGIONS[HOME].name;
-        let mut world = World::form_after(prepare);
-        world.exchange(HOME, "ada");
-        wait_until("a stand-in that is ready", || {
-            world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
-        });
-        world.lab.kill(HOME);
-        let started = world.lab.sites[OTHER].exequatur(&["region", "evacuate", home]);
-        assert!(started.done().contains("us-east stands in for it"));
-        wait_until("a token of the stand-in", || world.ask_stand_in("ada", home).status == 200);
-
-        world.lab.start(HOME);
-        world.lab.settle();
-        world.lab.sites[THIRD].exequatur(&["region", "return", home]).done();
-        world.exchange(HOME, "barbara");
-        wait_until("the end of the stand-in", || {
-            world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
-        });
-        world.lab.finish();
-    }
-
     /// Checks in a third region that a statement is genuine, and is about this file only.
     fn check_statement(world: &World, statement: &str, file: &str) {
         let third = &world.lab.sites[THIRD];

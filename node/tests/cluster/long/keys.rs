@@ -1,10 +1,4 @@
-//! A key is stolen while a region serves: another takes over, nothing fails, and what the old one signed is
-//! dead in every region.
-
-use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
-    thread,
-};
+//! A key in memory signs in place of a slow key store. The drill `key-compromise` revokes a stolen key.
 
 use exequatur_platform::failpoints::DELEGATED_AT_ONCE;
 use exequatur_testkit::jwt::header_of;
@@ -29,62 +23,6 @@ fn listed(world: &World, node: usize) -> Vec<(String, String, String)> {
     let home = message.as_array().unwrap().iter().filter(|key| key["region"] == REGIONS[HOME].name);
     let text = |key: &Value, name: &str| key[name].as_str().unwrap().to_owned();
     home.map(|key| (text(key, "purpose"), text(key, "kid"), text(key, "state"))).collect()
-}
-
-#[test]
-fn stolen_key_is_revoked_everywhere_under_load() {
-    let world = World::form();
-    let stolen = world.exchange(HOME, "ada");
-    let kid_stolen = kid(&stolen.token);
-    let done = AtomicBool::new(false);
-    let exchanged = AtomicUsize::new(0);
-    thread::scope(|scope| {
-        let requests = scope.spawn(|| {
-            while !done.load(Ordering::Relaxed) {
-                let reply = world.try_exchange(HOME, "grace", 60);
-                assert_eq!(reply.status, 200, "{reply:?}");
-                exchanged.fetch_add(1, Ordering::Relaxed);
-            }
-        });
-        let revoke = ["keys", "revoke", "--reason", "a lost backup", "--", kid_stolen.as_str()];
-        world.lab.sites[HOME].exequatur(&revoke).done();
-        let so_far = exchanged.load(Ordering::Relaxed);
-        wait_until("requests after the end of the key", || {
-            exchanged.load(Ordering::Relaxed) > so_far + 10 || requests.is_finished()
-        });
-        done.store(true, Ordering::Relaxed);
-        requests.join().unwrap();
-    });
-    let recorded = world.lab.sites[HOME].exequatur(&["audit", "show", "--last", "9999"]).done();
-    assert!(recorded.contains("a lost backup"), "{recorded}");
-    assert!(!world.is_active(HOME, &stolen));
-    let next = world.exchange(HOME, "ada");
-    assert!(kid(&next.token) != kid_stolen && world.is_active(HOME, &next));
-    let set = world.get_public(HOME, "/jwks").unwrap().body;
-    assert!(set.contains(&kid(&next.token)) && !set.contains(&kid_stolen), "{set}");
-    wait_until("the end of the key abroad", || {
-        let keys = listed(&world, ABROAD);
-        let of = |kid: &str| keys.iter().find(|key| key.1 == kid).map(|key| key.2.clone());
-        let ended = of(&kid_stolen).as_deref() == Some("revoked");
-        ended && of(&kid(&next.token)).as_deref() == Some("active")
-    });
-
-    // A key that an operator replaces waits until every node can have it: nothing changes at once.
-    world.lab.sites[HOME].exequatur(&["keys", "rotate", "access_token"]).done();
-    let waits = |key: &&(String, String, String)| key.0 == "access_token" && key.2 == "published";
-    let [waiting, _] = [HOME, ABROAD].map(|node| {
-        wait_for("the next key in the ledger", || {
-            listed(&world, node).iter().find(waits).map(|key| key.1.clone())
-        })
-    });
-    assert_eq!(kid(&world.exchange(HOME, "ada").token), kid(&next.token));
-    // Both are ended, the waiting one first: there is always one that takes over.
-    for kid in [waiting, kid(&next.token)] {
-        world.lab.sites[HOME].exequatur(&["keys", "revoke", "--", &kid]).done();
-        assert_eq!(world.try_exchange(HOME, "grace", 60).status, 200, "after the end of {kid}");
-    }
-    assert!(!world.is_active(HOME, &next));
-    world.lab.finish();
 }
 
 #[test]
