@@ -20,8 +20,16 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
+/// Returns a command of the simulator. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+fn program() -> Command {
+    match std::env::var_os("EXEQUATUR_PROGRAMS") {
+        Some(directory) => Command::new(Path::new(&directory).join("exequatur-sim")),
+        None => Command::new(env!("CARGO_BIN_EXE_exequatur-sim")),
+    }
+}
+
 fn drill(arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
+    let mut command = program();
     let output = command.arg("drill").args(arguments).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
@@ -427,7 +435,7 @@ mod long {
     #[test]
     fn an_interrupted_drill_leaves_an_invalid_report_and_no_process() {
         let folder = tempfile::tempdir().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
+        let mut command = program();
         command.args(["drill", "residency", "--out"]).arg(folder.path());
         let mut drill = command.process_group(0).stderr(Stdio::piped()).spawn().unwrap();
         let process = Pid::from_child(&drill);

@@ -5,12 +5,23 @@
     reason = "a failed setup step should fail the test"
 )]
 
-use std::process::{Command, Output};
+use std::{
+    path::Path,
+    process::{Command, Output},
+};
 
 use serde_json::Value;
 
+/// Returns a command of the simulator. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+fn program() -> Command {
+    match std::env::var_os("EXEQUATUR_PROGRAMS") {
+        Some(directory) => Command::new(Path::new(&directory).join("exequatur-sim")),
+        None => Command::new(env!("CARGO_BIN_EXE_exequatur-sim")),
+    }
+}
+
 fn simulator(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_exequatur-sim")).args(arguments).output().unwrap()
+    program().args(arguments).output().unwrap()
 }
 
 /// Runs worlds of `seconds` each, and requires that they keep every invariant. `seeds` is a range or

@@ -14,6 +14,14 @@ use serde_json::Value;
 
 use super::process::require;
 
+/// Returns the program of nodes. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+fn program() -> PathBuf {
+    match std::env::var_os("EXEQUATUR_PROGRAMS") {
+        Some(directory) => Path::new(&directory).join("exequatur"),
+        None => env!("CARGO_BIN_EXE_exequatur").into(),
+    }
+}
+
 /// A node of the kit with its id. An error of the kit fails the test.
 pub(crate) struct Site {
     pub(crate) node: Node,
@@ -68,10 +76,7 @@ pub(crate) fn form(sites: &mut [Site]) {
 impl Site {
     /// Writes the region file of a node that runs the built program.
     pub(crate) fn new(directory: &Path, file: RegionFile) -> Self {
-        Self {
-            node: require(Node::new(directory, env!("CARGO_BIN_EXE_exequatur"), file)),
-            id: None,
-        }
+        Self { node: require(Node::new(directory, program(), file)), id: None }
     }
 
     pub(crate) const fn region(&self) -> Region {

@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# A setup script of nextest, which runs it only if long tests of worlds, drills or clusters are selected. It builds the
+# programs with optimisation, assertions and failpoints, and names their directory to these tests in EXEQUATUR_PROGRAMS.
+# All of these tests together save more time than the build costs. If the variable is set already, nothing is built.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+[[ -z ${EXEQUATUR_PROGRAMS:-} ]] || exit 0
+# In one command, so that `exequatur` gets the simulator's feature `failpoints`.
+cargo build --profile sim -p exequatur -p exequatur-sim
+echo "EXEQUATUR_PROGRAMS=$(realpath "${CARGO_TARGET_DIR:-target}/sim")" >> "$NEXTEST_ENV"
