@@ -55,9 +55,7 @@ const ATTEMPTS: usize = 3;
 /// Requires that a drill with clients in every region passes. `own` names its criteria besides
 /// [`COMMON`] and the durations, so that none can vanish.
 fn require(name: &str, own: &[&str]) {
-    // With fewer than 20 s, the only survivor of `quorum-loss` would get fewer than 1,000 requests.
-    let lasts = if name == "quorum-loss" { "20" } else { "12" };
-    let (_, folder) = require_pass(&[name, "--lasts", lasts], &[own, &COMMON].concat());
+    let (_, folder) = require_pass(&[name, "--lasts", "12"], &[own, &COMMON].concat());
     require_page(folder.path(), 3);
 }
 

@@ -30,6 +30,9 @@ pub(super) const CATCHES_UP: Duration = Duration::from_secs(30);
 const CLOCK_NOTICED_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum time from the decision to recover until the last region serves.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
+/// Minimum time for which the last region is alone. Its clients would otherwise send too few requests for
+/// a valid drill.
+const ALONE_MIN: Duration = Duration::from_secs(20);
 /// Time until the other regions confirm the loss of a region, with a margin for the last message.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(25);
 /// Maximum time from the operator's command until the stand-in serves clients that ask it.
@@ -126,7 +129,7 @@ impl Stage<'_> {
             self.clients.stop_region(region);
         }
         let from = self.now();
-        sleep(self.pace.loss(20, 120)).await;
+        sleep(self.pace.loss(20, 120).max(ALONE_MIN)).await;
         self.observed.controls.push(self.is_cut(survivor, from));
         let decided = self.now();
         self.lab.kill(survivor);
@@ -415,7 +418,6 @@ impl Stage<'_> {
         clock::install(self.lab, region).await?;
         self.until_acknowledged(region).await;
         sleep(CALM).await;
-        let issued = |o: &Operation| o.region == region && o.class == Class::Issue;
         let mut last = Duration::ZERO;
         let mut back = Duration::ZERO;
         let mut elsewhere = 1.0_f64;
@@ -428,6 +430,10 @@ impl Stage<'_> {
             clock::set(self.lab, region, "+0s")?;
             back = back.max(self.until_acknowledged(region).await);
             self.ends();
+            // A request that was due just before the clock was corrected may have been served after it.
+            let issued = |o: &Operation| {
+                o.region == region && o.class == Class::Issue && o.due + o.took < until
+            };
             last = last.max(self.last_served(from..until, issued));
             elsewhere = elsewhere.min(self.served(from..until, |o| o.region != region));
             let none = self.served(from + CLOCK_NOTICED_WITHIN..until, issued);

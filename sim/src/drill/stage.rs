@@ -215,11 +215,11 @@ impl Stage<'_> {
     pub(super) fn judge_silence(&mut self, region: usize, when: Range<Duration>, back: Duration) {
         let own = |o: &Operation| o.region == region;
         let issued = |o: &Operation| own(o) && o.class == Class::Issue;
-        let last = self.last_served(when.clone(), issued);
         let others = self.served(when.clone(), |o| own(o) && o.class != Class::Issue);
         let elsewhere = self.served(when.clone(), |o| !own(o));
         // A request that was due just before the end may have been served after it.
         let within = |o: &Operation| issued(o) && o.due + o.took < when.end;
+        let last = self.last_served(when.clone(), within);
         let none = self.served(when.start + NOTICES_WITHIN..when.end, within);
         self.observed.recovery.push(back);
         self.observed.criteria.extend([
