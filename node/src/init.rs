@@ -1,5 +1,7 @@
 //! `exequatur init`: creates the keys, secrets, database and node that `exequatur run` needs.
 
+mod first_node;
+
 use std::{
     fs::{File, TryLockError},
     io::{self, Write},
@@ -22,6 +24,7 @@ use exequatur_server::node::{
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
 
+use self::first_node::await_first_node;
 use super::{
     CliError, Exit, Files, Format, Output,
     config::{InvitedFile, check_authorities, check_written_from, open_invite},
@@ -38,6 +41,7 @@ use super::{
 Creates what is missing and keeps what exists, so you can run it again. `exequatur run` needs all
 of it. On a further machine of a region, use the region file and the key store of the first one, and
 set `listen.peer` on both. A node of the region must be running: the machine then joins the others.
+The command waits up to 20 s for a node that may be starting.
 
 With --invite, the region joins the federation of another one. The command writes a region file if
 there is none, sends the request to join, and prints the fingerprint for `exequatur approve`.
@@ -151,6 +155,8 @@ impl Init {
         if !others_lost && invite.is_none() {
             runtime.block_on(Box::pin(check_node_is_known(&configured)))?;
         }
+        let is_further_machine =
+            !others_lost && invite.is_none() && configured.compiled.settings.listen.peer.is_some();
         let mut beginning =
             runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
         if let Some(invite) = invite {
@@ -173,7 +179,17 @@ impl Init {
         // In a pod, this command runs between `recover` and `run`, and sends the request again.
         let recovered = recovered_revision(&configured);
         let described = recovered.as_ref().unwrap_or(&configured);
-        let made = runtime.block_on(beginning.initialise_node(described, &host, store.as_ref()));
+        let mut guard = Some(beginning);
+        let attempt = || -> Result<_, InitialiseError> {
+            // A failed attempt releases the guard, so that other machines can begin meanwhile.
+            let guard = match guard.take() {
+                Some(guard) => guard,
+                None => runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?,
+            };
+            runtime.block_on(guard.initialise_node(described, &host, store.as_ref()))
+        };
+        let pause = |time| runtime.block_on(async { tokio::time::sleep(time).await });
+        let made = await_first_node(is_further_machine, attempt, pause);
         let made = made.inspect_err(|_| mention())?;
         // Only a node with a log in the database can read that it is removed.
         runtime.block_on(Box::pin(check_node_is_known(&configured))).inspect_err(|_| mention())?;
