@@ -141,6 +141,9 @@ struct Done {
     #[serde(skip_serializing_if = "Option::is_none")]
     ceremony: Option<Ceremony>,
     node: String,
+    /// True if the node was created, and not kept.
+    #[serde(skip)]
+    is_new_node: bool,
     /// The new path of the former node's directory.
     moved: Option<PathBuf>,
     revision: Option<RecoveredRevision>,
@@ -287,6 +290,7 @@ impl Recover {
             keys: storage.keys,
             ceremony: storage.ceremony,
             node: node.to_string(),
+            is_new_node: recovered.node.identity.made,
             moved: recovered.retired,
             revision: recovered.revision,
             request,
@@ -421,6 +425,8 @@ impl Done {
         self.written.iter().try_for_each(|path| writeln!(out, "wrote `{path}`"))?;
         write_keys(&self.keys, out)?;
         self.ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
+        // These are the words of `init`, so that one script can certify the nodes of both commands.
+        writeln!(out, "{} node {}", if self.is_new_node { "made" } else { "kept" }, self.node)?;
         if let Some(before) = &self.moved {
             writeln!(out, "the directory of the former node is now `{}`", before.display())?;
         }
@@ -429,7 +435,7 @@ impl Done {
         }
         self.warnings.iter().try_for_each(|line| writeln!(out, "warning: {line}"))?;
         self.request.iter().try_for_each(|request| request.write_text(region, out))?;
-        writeln!(out, "{region} continues on this machine with node {}", self.node)?;
+        writeln!(out, "{region} continues on this machine")?;
         write_next("next", &self.next, out)
     }
 }

@@ -146,6 +146,14 @@ fn a_certificate_of_the_lost_node_is_named_before_the_start() {
 }
 
 #[test]
+fn the_new_node_is_named_in_the_words_of_init() {
+    let next = Region::with(REGION);
+    let said = Saved::new(&initialised(REGION)).run(&next, &["recover", "--yes"]).done();
+    let node = said.lines().find_map(|line| line.strip_prefix("made node ")).unwrap();
+    assert!(next.run(&["init"]).done().contains(&format!("kept node {node}\n")), "{said}");
+}
+
+#[test]
 fn nothing_changes_before_the_answer() {
     let saved = Saved::new(&initialised(REGION));
     let next = Region::new();
