@@ -15,6 +15,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_operator::{
     AdminError, RecordedAction,
     model::{LostRevisions, Plan, RevisionList, SecretUses, Source},
+    status::text::explain_missing_quorum,
 };
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
@@ -30,7 +31,6 @@ use exequatur_policy::{
         Credentials, Fingerprint, History, MachineSettings, RevisionContent, RevisionHeader,
         Succession, secret_fingerprint, without_queries,
     },
-    stand_in::StandInFault,
 };
 
 use super::{
@@ -255,8 +255,9 @@ impl Revisions {
         let now = self.parts.seams.clock.now();
         let expiring = policy.transfers.values().filter_map(|rule| rule.expiry_warning(now));
         let has_quorum = self.parts.ledger.has_quorum_without(policy.region_number);
+        let regions = self.parts.ledger.ledger().regions().filter(|(_, row)| row.serves()).count();
         let unready = policy.stand_ins.iter().filter(|_| !has_quorum).map(|stand_in| {
-            let why = StandInFault::NoQuorum.explain(policy.region.as_str(), stand_in.as_str());
+            let why = explain_missing_quorum(policy.region.as_str(), stand_in.as_str(), regions);
             format!("{stand_in} cannot take over if this region is lost, because {why}")
         });
         let ending =

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_policy::stand_in::{StandInFault, would_help};
 use serde::Serialize;
 
-use super::text::{format_duration, printable};
+use super::text::{explain_missing_quorum, format_duration, printable};
 use crate::model::{CopyOverview, CopyState, Overview, RegionOverview};
 
 /// Who serves the users of a region when the region itself does not. Regions are given by name.
@@ -141,6 +141,10 @@ pub(super) fn explain(
     stand_in: &str,
     overview: &Overview,
 ) -> String {
+    if fault == StandInFault::NoQuorum {
+        let regions = overview.regions.iter().filter(|region| region.serves).count();
+        return explain_missing_quorum(home, stand_in, regions);
+    }
     let text = fault.explain(home, stand_in);
     match overview.copy(stand_in, home, CopyState::Outdated) {
         Some(copy) if fault == StandInFault::OutdatedCopy => format!("{text}. It has {copy}"),

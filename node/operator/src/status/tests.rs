@@ -844,7 +844,12 @@ fn a_stand_in_for_some_users_is_preferred_only_to_one_for_none() {
 #[test]
 fn the_line_of_a_region_says_who_serves_its_users() {
     type Line = (fn(&mut Scene), &'static str);
-    let lines: [Line; 8] = [
+    let lines: [Line; 9] = [
+        (
+            |scene| scene.stand_in_has(&[StandInFault::NoQuorum]),
+            "if eu is lost: NONE of its users are served, because the ledger has no quorum without eu: a \
+             third region is admitted, and gets its vote once its node has joined",
+        ),
         (|_| {}, "if eu is lost: us serves its users after `exequatur region evacuate eu`"),
         (
             |scene| scene.automate(15),

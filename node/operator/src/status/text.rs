@@ -14,7 +14,7 @@ use exequatur_policy::{
     machine::MachineNames,
     provider_ids::migration_warning,
     residency::expiry_notice,
-    stand_in::would_help,
+    stand_in::{StandInFault, would_help},
 };
 use jiff::Timestamp;
 
@@ -23,6 +23,17 @@ use crate::model::{
     DrillOverview, ErasureOverview, OpenAgreement, OpenErasures, Overview, RegionOverview, Subject,
     TrialOverview, WaitingRequest,
 };
+
+/// Explains why a stand-in would have no quorum without its home region. `regions` is the number of
+/// regions in service. A third one brings the missing vote, so no tiebreaker is needed then.
+#[must_use]
+pub fn explain_missing_quorum(home: &str, stand_in: &str, regions: usize) -> String {
+    if regions < 3 {
+        return StandInFault::NoQuorum.explain(home, stand_in);
+    }
+    let reason = StandInFault::NoQuorum.reason(home, stand_in);
+    format!("{reason}: a third region is admitted, and gets its vote once its node has joined")
+}
 
 /// Describes whether a region serves, which of its nodes answer, and its stand-ins.
 #[must_use]
