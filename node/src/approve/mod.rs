@@ -295,8 +295,17 @@ impl Deciding<'_> {
                 writeln!(out, "approved by all active regions, and in force")?;
                 open.iter().try_for_each(|open| write_open(open, out))
             }
-            open => writeln!(out, "approved here")
-                .and_then(|()| open.iter().try_for_each(|agreement| write_open(agreement, out))),
+            open => {
+                writeln!(out, "approved here")?;
+                open.iter().try_for_each(|agreement| write_open(agreement, out))?;
+                if open.iter().any(|open| open.awaited == Some(Awaited::Approval)) {
+                    writeln!(
+                        out,
+                        "an approval that was just given may still be on its way, and need not be repeated"
+                    )?;
+                }
+                Ok(())
+            }
         })?;
         if open.iter().any(|open| is_on_its_way(open, has_terms)) {
             return Err(CliError::pending(

@@ -78,6 +78,9 @@ impl Tiebreaker {
             let printed = retry(&command, || {
                 let said = site.shell(&format!("EXEQUATUR_OPERATOR=test {command}"));
                 let is_done = said.code == Some(0) || said.out.contains("approved here");
+                if said.out.contains("approved here") && said.out.contains("` there") {
+                    assert!(said.out.contains("may still be on its way"), "{said:?}");
+                }
                 if is_done { Ok(said.out) } else { Err(said) }
             });
             if let Some((_, rest)) = printed.split_once(&format!("fingerprint of {NAME}: ")) {
