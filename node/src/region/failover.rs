@@ -1,15 +1,19 @@
 //! `exequatur region evacuate` and `return`: take a region out of service, and bring it back.
 
+use std::io::{self, IsTerminal as _};
+
 use clap::Args;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_operator::{Done, Receipt, model::CopyState};
-use exequatur_server::admin::failover::{
-    self, Evacuated, Evacuation, ReturnEffect, Returned, StandInChoice,
+use exequatur_server::admin::{
+    failover::{self, Evacuated, Evacuation, ReturnEffect, Returned, StandInChoice},
+    status::GetOverview,
 };
 
 use crate::{
     CliError, Exit, Output,
     connection::{Change, region},
+    operator::confirm,
     outcome,
 };
 
@@ -17,7 +21,8 @@ use crate::{
 #[command(after_help = "\
 An evacuated region issues no tokens (503 `region_out_of_service`), receives no border grants, and
 has no vote on changes to other regions. Its tokens stay valid until they expire: `exequatur revoke
-region` ends them. Its stand-in serves its users, and may revoke in its name.
+region` ends them. Its stand-in serves its users, and may revoke in its name. If the region has no
+stand-in, the command asks first, but only on a terminal and without --no-stand-in.
 
 In the region itself one command is enough, also while its database is down. Elsewhere a second
 region must agree. With a stand-in it agrees by itself, once it has found the region silent, or
@@ -52,6 +57,9 @@ pub(crate) struct Evacuate {
     /// since. This ends with its return, or with a current copy.
     #[arg(long, conflicts_with_all = ["stand_in", "no_stand_in"])]
     older_copy: bool,
+    /// Do not ask, even if the region has no stand-in.
+    #[arg(long)]
+    yes: bool,
     /// Wait this long for the second region: at most 1h.
     #[arg(long, value_name = "TIME", value_parser = Ttl::parse)]
     wait: Option<Ttl>,
@@ -84,6 +92,28 @@ pub(crate) struct Return {
 }
 
 impl Evacuate {
+    /// Asks before an evacuation leaves the region's users without tokens. Scripts get no question.
+    fn confirm_outage(&self) -> Result<(), CliError> {
+        if self.yes || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        // An evacuation is urgent, so it does not depend on an overview. It reports its own errors.
+        let Ok(overview) = self.change.connection().send(&GetOverview {}) else { return Ok(()) };
+        let home = &self.region;
+        let loses_tokens = overview.regions.iter().any(|row| {
+            row.region == home.as_str()
+                && row.serves
+                && !row.is_tiebreaker
+                && row.stand_ins.is_empty()
+        });
+        if loses_tokens {
+            confirm(&format!(
+                "{home} has no stand-in, so its users will get no tokens. Evacuate it?"
+            ))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let home = &self.region;
         let choice = match &self.stand_in {
@@ -91,6 +121,9 @@ impl Evacuate {
             None if self.no_stand_in => StandInChoice::None,
             None => StandInChoice::Preferred,
         };
+        if matches!(choice, StandInChoice::Preferred) {
+            self.confirm_outage()?;
+        }
         let (Evacuated { stand_in, unserved, abandoned, is_in_drill, repeated }, copy) =
             self.change.run(async |node, id| {
                 let region = home.clone();

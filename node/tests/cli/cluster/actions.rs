@@ -114,7 +114,7 @@ fn evacuation_succeeds_only_when_the_stand_in_serves() {
     let evacuate = |progress: Vec<RegionProgress>| {
         *service.cluster.progress.lock().unwrap() = progress.into();
         service.cluster.fail(ControlError::Pending);
-        service.region.run(&["region", "evacuate", "ap-south", "--stand-in", "us-east"])
+        service.region.run(&["region", "evacuate", "ap-south", "--stand-in", "us-east", "--yes"])
     };
     let waiting = || RegionProgress { is_waiting: true, ..in_service() };
     let evacuated = |unserved: Option<&str>| RegionProgress {
