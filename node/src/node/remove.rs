@@ -8,6 +8,7 @@ use crate::{
     CliError, Exit, Output,
     connection::Change,
     machine::{MachineArgument, SelectedMachine},
+    operator::warn,
     outcome,
 };
 
@@ -39,7 +40,7 @@ pub(crate) struct Remove {
     /// The same again, to confirm.
     #[arg(long, value_name = "NODE", value_parser = MachineArgument::parse)]
     yes_permanently: MachineArgument,
-    /// The region that gets all votes, if two regions remain.
+    /// The region that gets all votes, if two regions remain. No stand-in can then take over from it.
     #[arg(long, value_name = "REGION", value_parser = RegionId::new)]
     deciding: Option<RegionId>,
     #[command(flatten)]
@@ -63,6 +64,14 @@ impl Remove {
                  mean. To remove it all the same, run `exequatur node remove {node} --yes-permanently {node}`"
             );
             return Err(CliError::new(Exit::Refused, text));
+        }
+        // This comes first, because the first of the two requests ends with an error.
+        if let Some(region) = &self.deciding {
+            warn(&format!(
+                "once {region} has all votes, it has no failover: no stand-in can take over from it. To \
+                 keep its failover, add a tiebreaker, or let its stand-in decide (`exequatur region \
+                 move-votes` after the removal)"
+            ));
         }
         let done = self.change.send(&RemoveNode { node, deciding: self.deciding.clone() })?;
         let text = match &self.deciding {

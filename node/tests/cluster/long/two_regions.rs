@@ -333,7 +333,8 @@ fn operators_choose_which_of_the_last_two_regions_decides() {
         retry("a request that waits", || {
             let said = lab.sites[EU].exequatur(&first);
             assert_ne!(said.code, Some(0), "{said:?}");
-            if said.err.contains("an operator of another region") { Ok(()) } else { Err(said) }
+            let parts = ["an operator of another region", "it has no failover"];
+            if parts.iter().all(|part| said.err.contains(part)) { Ok(()) } else { Err(said) }
         });
     }
     remove_last_node(lab, &id);
