@@ -52,7 +52,7 @@ Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now, 4 the
 Examples:
   exequatur drill start region-loss --for 5m --dry-run
   exequatur drill start region-loss --for 5m --probe https://orders.example/ \\
-    --client probe --secret-file probe.secret
+    --client probe --secret-file probe.secret --out report
   exequatur drill start region-loss --for 5m --silent
   exequatur drill stop
   exequatur drill report")]

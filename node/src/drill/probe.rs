@@ -26,6 +26,7 @@ use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::report::{Report, ReportOutput, WrittenReport};
 use crate::{
     CliError, Exit, Format, Output, connection::Connection, fetcher::fetcher, run::runtime,
     token::read_token_text,
@@ -62,6 +63,9 @@ pub(super) struct ProbeArguments {
     /// PEM file of further certificate authorities, for the service and both regions.
     #[arg(long, value_name = "FILE", requires = "probe")]
     probe_ca_file: Option<PathBuf>,
+    /// Folder into which the command writes the report after the drill, as `drill report --out` does.
+    #[arg(long, value_name = "DIR", requires = "probe")]
+    out: Option<PathBuf>,
 }
 
 /// A client of the operator's service.
@@ -88,6 +92,18 @@ struct CallCounts {
     calls: u64,
     failed: u64,
     verdict: Option<String>,
+}
+
+/// The result of a drill with a probe.
+#[derive(Serialize)]
+struct ProbeOutput<'a> {
+    #[serde(flatten)]
+    counts: &'a CallCounts,
+    /// Why the drill has not passed, unless `report` says that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    faults: Option<&'a Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<&'a ReportOutput>,
 }
 
 impl ProbeArguments {
@@ -266,12 +282,43 @@ impl Probe<'_> {
             last = Some(call);
             runtime.block_on(async { sleep(CALL_EVERY.saturating_sub(started.elapsed())).await });
         }
-        let CallCounts { calls, failed, verdict } = &counts;
-        output.result(&counts, |out| {
-            writeln!(out, "the drill is over, and {failed} of {calls} calls failed: `exequatur drill report` writes its report")
+        self.conclude(&counts, node, output)
+    }
+
+    /// Shows the result of the drill, and writes its report if `--out` asks for that.
+    fn conclude(
+        &self,
+        counts: &CallCounts,
+        node: &Connection,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let CallCounts { calls, failed, verdict } = counts;
+        let has_passed = verdict.as_deref() == Some(Verdict::Pass.word());
+        let command = Report::at(node, self.arguments.out.clone());
+        let written = self.arguments.out.is_some().then(|| command.write());
+        let report = written.as_ref().and_then(|written| written.as_ref().ok());
+        // If the figures cannot be read, the error below refers to `drill report`, which says why.
+        let faults = if written.is_none() && !has_passed { command.faults().ok() } else { None };
+        let shown = ProbeOutput {
+            counts,
+            faults: faults.as_ref(),
+            report: report.map(|report| &report.summary),
+        };
+        output.result(&shown, |out| {
+            writeln!(out, "the drill is over, and {failed} of {calls} calls failed")?;
+            faults.iter().flatten().try_for_each(|fault| writeln!(out, "not met     {fault}"))?;
+            match report {
+                Some(report) => report.write_text(out),
+                None => writeln!(out, "`exequatur drill report` writes its report"),
+            }
         })?;
+        let written = written.transpose().map_err(|error| {
+            CliError::new(error.exit, format_args!("the report is not written: {error}"))
+        })?;
+        written.map(WrittenReport::check).transpose()?;
         let text = match verdict {
-            Some(verdict) if verdict == Verdict::Pass.word() => return Ok(()),
+            _ if has_passed => return Ok(()),
+            Some(verdict) if faults.is_some() => format!("the verdict is `{verdict}`"),
             Some(verdict) => {
                 format!("the verdict is `{verdict}`: `exequatur drill report` says why")
             }

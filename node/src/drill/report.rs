@@ -70,7 +70,7 @@ pub(crate) struct Report {
 }
 
 #[derive(Serialize)]
-struct ReportOutput {
+pub(super) struct ReportOutput {
     drill: String,
     began_at: String,
     verdict: Verdict,
@@ -173,9 +173,68 @@ impl Record {
     }
 }
 
+/// A report in its folder.
+pub(super) struct WrittenReport {
+    pub(super) summary: ReportOutput,
+    /// The region that has signed it, if the federation has another one.
+    signed: Result<Option<RegionId>, CliError>,
+}
+
+impl WrittenReport {
+    pub(super) fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        self.summary.write(out)?;
+        if matches!(self.signed, Ok(None)) {
+            writeln!(out, "it is not signed, because the federation has no other region")?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the signature is missing, or the drill has not passed.
+    pub(super) fn check(self) -> Result<(), CliError> {
+        self.signed.map_err(|error| {
+            CliError::new(error.exit, format_args!("the report is not signed: {error}"))
+        })?;
+        let verdict = self.summary.verdict;
+        if verdict != Verdict::Pass {
+            let text =
+                format_args!("the drill has not passed: its verdict is `{}`", verdict.word());
+            return Err(CliError::new(Exit::Degraded, text));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the reasons for an invalid result, and the criteria that do not hold.
+fn list_faults(figures: &Figures, federation: &str) -> Vec<String> {
+    let report = figures.report(federation, None);
+    let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
+    let failed =
+        failed.map(|criterion| format!("{} Found: {}", criterion.requirement, criterion.finding));
+    report.invalid_because.iter().cloned().chain(failed).collect()
+}
+
 impl Report {
+    /// Returns the command with no option but `--out`.
+    pub(super) fn at(connection: &Connection, out: Option<PathBuf>) -> Self {
+        Self { out, clients: Vec::new(), signed_by: None, connection: connection.clone() }
+    }
+
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let change = Change::at(&self.connection);
+        let written = self.write()?;
+        let shown = output.result(&written.summary, |out| written.write_text(out));
+        // This comes before an error of the output, because the verdict matters more.
+        written.check()?;
+        shown
+    }
+
+    /// Returns why the last drill has not passed, and writes no report.
+    pub(super) fn faults(&self) -> Result<Vec<String>, CliError> {
+        let (figures, federation) = self.gather()?;
+        Ok(list_faults(&figures, &federation))
+    }
+
+    /// Returns the figures of the last drill, and the name of the federation.
+    fn gather(&self) -> Result<(Figures, String), CliError> {
         let now = system_seams().clock.now();
         let (region, federation) = self.names()?;
         if self.signed_by.as_ref().is_some_and(|signer| signer.as_str() == region) {
@@ -186,9 +245,16 @@ impl Report {
         let command = self.find_command(&mut search)?;
         let commanded_at = command.as_ref().map(|command| command.at);
         let found = search.finish(command, now);
-        RegionDrills::ask(change.connection())?.check_report(found.as_ref().ok(), commanded_at)?;
+        RegionDrills::ask(&self.connection)?.check_report(found.as_ref().ok(), commanded_at)?;
         let mut figures = Figures { region, ..found? };
         figures.add(&self.observations()?);
+        Ok((figures, federation))
+    }
+
+    /// Writes the report of the last drill, and has it signed.
+    pub(super) fn write(&self) -> Result<WrittenReport, CliError> {
+        let change = Change::at(&self.connection);
+        let (figures, federation) = self.gather()?;
         let began_at = rfc3339(figures.began_at);
         let usual =
             || Path::new("drills").join(format!("{}-{}", began_at.replace(':', ""), figures.drill));
@@ -201,32 +267,13 @@ impl Report {
         if signed_by.is_none() {
             report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;
         }
-        let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
-        let failed = failed
-            .map(|criterion| format!("{} Found: {}", criterion.requirement, criterion.finding));
-        let faults = report.invalid_because.iter().cloned().chain(failed).collect();
+        let faults = list_faults(&figures, &federation);
         let drill = report.drill;
         let verdict = report.verdict;
         let not_tested = report.not_tested;
-        let written =
+        let summary =
             ReportOutput { drill, began_at, verdict, faults, not_tested, folder, signed_by };
-        let shown = output.result(&written, |out| {
-            written.write(out)?;
-            if matches!(signed, Ok(None)) {
-                writeln!(out, "it is not signed, because the federation has no other region")?;
-            }
-            Ok(())
-        });
-        signed.map_err(|error| {
-            CliError::new(error.exit, format_args!("the report is not signed: {error}"))
-        })?;
-        // This comes before an error of the output, because the verdict matters more.
-        if verdict != Verdict::Pass {
-            let text =
-                format_args!("the drill has not passed: its verdict is `{}`", verdict.word());
-            return Err(CliError::new(Exit::Degraded, text));
-        }
-        shown
+        Ok(WrittenReport { summary, signed })
     }
 
     /// Searches the node's log backwards, until the command that began the last drill. Only the node

@@ -453,11 +453,13 @@ mod long {
 
         let log = scene.place.path().join("probe.log");
         let lines = fs::File::options().create(true).append(true).open(&log).unwrap();
-        let mut probe = Process::spawn(scene.command("responder", &start).stdout(lines), &log);
+        let reporting = format!("{start} --out probed");
+        let mut probe = Process::spawn(scene.command("responder", &reporting).stdout(lines), &log);
         probe.wait_for_line("the service accepts a token of us-east");
         scene.require_refusal("auditor", "drill stop", "responder");
         scene.run("responder", "drill stop").done();
         assert!(probe.ended().success(), "{}", probe.log());
+        assert!(scene.path("probed/report.jwt").exists(), "{}", probe.log());
 
         let report = "drill report --out report";
         scene.require_refusal("viewer", report, "responder");

@@ -81,6 +81,10 @@ impl Scene {
         let report = signed_report(site);
         assert!(stopped.code == Some(0) || report["verdict"] == "aborted", "{stopped:?}");
         assert_eq!(code, Some(if report["verdict"] == "pass" { 0 } else { 4 }), "{}", probe.log());
+        if report["verdict"] == "fail" {
+            let said = probe.log();
+            assert!(said.contains("not met ") || said.contains("\"faults\":[\""), "{said}");
+        }
         report
     }
 
