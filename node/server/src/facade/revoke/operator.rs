@@ -112,6 +112,11 @@ pub(crate) enum RevokeError {
          without --home"
     )]
     HomeInService(String),
+    #[error(
+        "nothing was done, because this node has not received the ledger yet: repeat the command when \
+         `exequatur status` shows that it has caught up, or ask another node of the region"
+    )]
+    NoLedger,
     #[error("the ledger rejected the command: {0}")]
     Refused(Objection),
     #[error("nothing was done, because the audit log cannot record the action: {0}")]
@@ -131,6 +136,14 @@ pub(crate) enum RevokeError {
     Control(#[from] ControlError),
 }
 
+impl RevokeError {
+    /// Converts an objection of this node's copy of the ledger. A revocation is no genesis, so it meets
+    /// that objection only in a copy that is still empty.
+    fn from_local_check(objection: Objection) -> Self {
+        if objection == Objection::Genesis { Self::NoLedger } else { Self::Refused(objection) }
+    }
+}
+
 impl From<RevokeError> for AdminError {
     fn from(error: RevokeError) -> Self {
         let cause = match error {
@@ -138,7 +151,9 @@ impl From<RevokeError> for AdminError {
             RevokeError::NoStandIn | RevokeError::NotBlocked | RevokeError::Order(_) => {
                 Cause::NotRevocable
             }
-            RevokeError::Refused(_) | RevokeError::HomeInService(_) => Cause::Refused,
+            RevokeError::Refused(_) | RevokeError::HomeInService(_) | RevokeError::NoLedger => {
+                Cause::Refused
+            }
             RevokeError::StaleView => Cause::NoQuorum,
             RevokeError::Record(_) | RevokeError::Unsaved | RevokeError::Json(_) => {
                 Cause::AuditUnavailable
@@ -234,7 +249,7 @@ impl Facade {
             if objection == Objection::NotAuthorised && facade.is_for_home_in_service() {
                 RevokeError::HomeInService(facade.policy.region.to_string())
             } else {
-                RevokeError::Refused(objection)
+                RevokeError::from_local_check(objection)
             }
         })?;
         let event = Event::OperatorRevoked {
@@ -378,5 +393,18 @@ const fn mode(measure: RevocationMode) -> &'static str {
         RevocationMode::Cutoff => "cutoff",
         RevocationMode::Block(_) => "block",
         RevocationMode::Lift => "lift",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_copy_of_the_ledger_is_not_called_another_ledger() {
+        let said = RevokeError::from_local_check(Objection::Genesis).to_string();
+        assert!(said.contains("has not received the ledger yet"), "{said}");
+        let other = RevokeError::from_local_check(Objection::Expired);
+        assert!(matches!(other, RevokeError::Refused(Objection::Expired)));
     }
 }
