@@ -83,7 +83,7 @@ struct OpenChannel {
 /// The reasons why a call has no result.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
-    #[error("no answer within {0:?}")]
+    #[error("no answer within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The other node cannot be reached, or refuses the call.
     #[error("{}: {}{}", .0.code(), .0.message(), causes(.0))]
@@ -235,4 +235,15 @@ fn channel<C: PeerConnector>(
         .keep_alive_timeout(limits.ping_timeout)
         .keep_alive_while_idle(true)
         .connect_with_connector_lazy(connector)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_limit_is_shown_in_whole_milliseconds() {
+        let error = CallError::TimedOut(Duration::from_nanos(351_562_500));
+        assert_eq!(error.to_string(), "no answer within 351 ms");
+    }
 }
