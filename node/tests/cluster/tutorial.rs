@@ -1,8 +1,8 @@
 //! Follows `node/docs/tutorial.md` as a reader does, and counts what the reader has to do.
 //!
-//! A `shell-session` block has commands and parts of their output. A `diff` block edits a file, and any
-//! other block with a file's name in its first line is saved. Only the loopback address differs from the
-//! page, so that its ports are free.
+//! A `shell-session` block has commands, each after the prompt of its terminal, and parts of their
+//! output. A `diff` block edits a file, and any other block with a file's name in its first line is
+//! saved. Only the loopback address differs from the page, so that its ports are free.
 
 use std::{
     collections::BTreeMap,
@@ -41,6 +41,8 @@ pub(super) const CREDENTIALS: (&str, &str) =
 const PROVIDER: u16 = 8400;
 pub(super) const HOME: u16 = 8410;
 pub(super) const STAND_IN: u16 = 8420;
+/// The names in the page's prompts.
+const TERMINALS: [&str; 3] = ["eu", "us", "ap"];
 
 /// What a reader does from one running region on.
 #[derive(Debug, Default, Serialize)]
@@ -49,6 +51,7 @@ pub(super) struct Effort {
     commands: usize,
     /// The further runs of these, because a node was not ready at once.
     repeated_commands: usize,
+    /// The files that a region reads from another region's directory, and that a real one must copy.
     copied_files: usize,
     restarts: usize,
     /// The lines with `+`.
@@ -63,8 +66,8 @@ pub(super) struct Tutorial {
     /// The commands in the background, by the directory in which they were started. They end before
     /// their files go.
     pub(super) jobs: BTreeMap<PathBuf, Process>,
-    /// The keys of `jobs` in the order of their start, by which a shell numbers them.
-    started: Vec<PathBuf>,
+    /// The keys of each terminal's `jobs` in the order of their start, by which a shell numbers them.
+    started: BTreeMap<String, Vec<PathBuf>>,
     pub(super) effort: Effort,
     pub(super) host: Ipv4Addr,
     page: String,
@@ -130,7 +133,7 @@ impl Tutorial {
         let page = root().join("node/docs/tutorial.md");
         let mut tutorial = Self {
             jobs: BTreeMap::new(),
-            started: Vec::new(),
+            started: BTreeMap::new(),
             effort: Effort::default(),
             host,
             page: fs::read_to_string(page).unwrap().replace("127.0.0.1", &host.to_string()),
@@ -173,10 +176,12 @@ impl Tutorial {
             let file = lines[0].strip_prefix("# ").map(|name| self.path(name));
             match language {
                 "shell-session" => {
-                    let session = format!("\n{}", lines.join("\n")).replace("\\\n", "");
-                    for part in session.split("\n$ ").skip(1) {
-                        let lines: Vec<&str> = part.lines().collect();
-                        self.enter(lines[0], &lines[1..]);
+                    let session = lines.join("\n").replace("\\\n", "");
+                    let lines: Vec<&str> = session.lines().collect();
+                    for part in lines.chunk_by(|_, next| !next.contains("$ ")) {
+                        let (terminal, line) = part[0].split_once("$ ").unwrap();
+                        assert!(TERMINALS.contains(&terminal), "unknown prompt: {}", part[0]);
+                        self.enter(terminal, line, &part[1..]);
                     }
                 }
                 "diff" => self.effort.edited_lines += edit(&file.unwrap(), &lines[1..]),
@@ -185,11 +190,11 @@ impl Tutorial {
         }
     }
 
-    /// Returns a shell with the directory and the variables that the last command has left.
-    fn shell(&self, line: &str) -> Command {
+    /// Returns a shell with the directory and the variables that the terminal's last command has left.
+    fn shell(&self, terminal: &str, line: &str) -> Command {
         let programs = [Path::new(env!("CARGO_BIN_EXE_exequatur")), &exequatur_dev()]
             .map(|program| program.parent().unwrap().display().to_string());
-        let file = self.path("shell");
+        let file = self.path(&format!("{terminal}.shell"));
         let mut shell = Command::new("bash");
         let state = fs::read_to_string(&file).unwrap_or_default();
         let keep = format!("{{ export -p; echo \"cd $PWD\"; }} > {}", file.display());
@@ -200,8 +205,8 @@ impl Tutorial {
         shell
     }
 
-    pub(super) fn run(&self, line: &str) -> Output {
-        require(output(&mut self.shell(line)))
+    fn run(&self, terminal: &str, line: &str) -> Output {
+        require(output(&mut self.shell(terminal, line)))
     }
 
     /// Replaces what the reader copies from earlier output, and the answer to a question.
@@ -219,21 +224,21 @@ impl Tutorial {
             + if asks { " --yes" } else { "" }
     }
 
-    fn enter(&mut self, line: &str, shown: &[&str]) {
+    fn enter(&mut self, terminal: &str, line: &str, shown: &[&str]) {
         let is_counted = line.starts_with("exequatur ");
         let line = self.complete(line);
         self.effort.commands += usize::from(is_counted);
-        self.effort.copied_files += usize::from(line.starts_with("cp "));
+        self.effort.copied_files += usize::from(line.contains("--invite ../"));
         if let Some(number) = line.strip_prefix("kill -KILL %") {
-            let directory = &self.started[number.parse::<usize>().unwrap() - 1];
+            let directory = &self.started[terminal][number.parse::<usize>().unwrap() - 1];
             drop(self.jobs.remove(directory).unwrap());
             return;
         }
         if let Some(line) = line.strip_suffix(" &") {
-            let directory = PathBuf::from(self.run("pwd").out.trim());
-            self.started.push(directory.clone());
+            let directory = PathBuf::from(self.run(terminal, "pwd").out.trim());
+            self.started.entry(terminal.to_owned()).or_default().push(directory.clone());
             let job = Process::start(
-                &mut self.shell(&format!("exec {line}")),
+                &mut self.shell(terminal, &format!("exec {line}")),
                 &directory.join("node.log"),
             );
             self.effort.restarts += usize::from(self.jobs.insert(directory, job).is_some());
@@ -245,7 +250,7 @@ impl Tutorial {
             .any(|command| line.starts_with(command));
         let mut runs = 0;
         let printed = retry(&line, || {
-            let Output { code, out, err } = self.run(&line);
+            let Output { code, out, err } = self.run(terminal, &line);
             let printed = out + &err;
             let missing =
                 shown.iter().find(|expected| !printed.lines().any(|line| matches(expected, line)));
