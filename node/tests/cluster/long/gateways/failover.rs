@@ -1,7 +1,16 @@
 //! "Follow a region to its stand-in": the service stays available behind each gateway, and a drill
 //! finds out whether it does.
 
-use std::fs;
+use std::{
+    fs,
+    io::{self, BufRead as _, BufReader, Write as _},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
+};
 
 use exequatur_testkit::pages::Pages;
 use serde_json::Value;
@@ -129,6 +138,51 @@ fn holds(report: &Value, name: &str) -> bool {
 #[test]
 fn gateways_follow_a_lost_region_and_return() {
     require_failover_of(&["nginx", "haproxy"]);
+}
+
+/// Acts as a stand-in that does not serve, and as a load balancer whose connection to a node dies after
+/// one question: HAProxy then closes the client's connection without an answer.
+fn answer_one_question(mut stream: &TcpStream, closed: &AtomicUsize) -> io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    let mut has_answered = false;
+    loop {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            if reader.read_line(&mut head)? == 0 {
+                return Ok(());
+            }
+        }
+        if head.contains("/in-service") {
+            stream.write_all(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n")?;
+        } else if has_answered {
+            closed.fetch_add(1, Ordering::SeqCst);
+            return Ok(());
+        } else {
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?;
+            has_answered = true;
+        }
+    }
+}
+
+#[test]
+fn nginx_asks_again_if_a_kept_connection_closes_without_an_answer() {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = listener.local_addr().unwrap();
+    let closed = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&closed);
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let counter = Arc::clone(&counter);
+            thread::spawn(move || answer_one_question(&stream, &counter));
+        }
+    });
+    let service = start_service();
+    let recipe = Recipe::without_tls([address; 2], (CLIENT, SECRET), &service);
+    let gateway = Gateway::start("nginx", recipe);
+
+    assert_eq!(gateway.ask("token").status, 200);
+    assert_eq!(gateway.ask("token").status, 200);
+    assert_eq!(closed.load(Ordering::SeqCst), 1);
 }
 
 /// What `make interop` runs.
