@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, RwLock},
 };
 
-use exequatur_ledger::{LogState, membership::NodeId};
+use exequatur_ledger::{EnvelopeError, LogState, membership::NodeId};
 use exequatur_platform::failpoint;
 use redb::{Builder, Database, DatabaseError};
 use tokio::sync::{Semaphore, watch};
@@ -54,6 +54,12 @@ pub enum OpenLogError {
          `exequatur recover`"
     )]
     Damaged { place: String, cause: String },
+    #[error(
+        "entry {index} of the log in `{place}` is intact, but this release cannot read it ({cause}): \
+         install the release that last ran on this machine, because an earlier one cannot start once \
+         the feature level has risen"
+    )]
+    LaterRelease { place: String, index: u64, cause: EnvelopeError },
     #[error("the log in `{place}` cannot be reached")]
     Disk { place: String, source: io::Error },
 }
@@ -102,7 +108,8 @@ impl LogStore {
     /// Opens the log of this node and verifies all of it.
     ///
     /// # Errors
-    /// The log does not exist, another process uses it, it is damaged, or the disk fails.
+    /// The log does not exist, another process uses it, it is damaged, a later release has written
+    /// it, or the disk fails.
     pub fn open(parts: LogParts) -> Result<OpenedLog, OpenLogError> {
         failpoint!("log-open");
         let place = parts.disk.place();
@@ -127,6 +134,9 @@ impl LogStore {
                 OpenFailure::InUse => OpenLogError::InUse { place: place.clone() },
                 OpenFailure::Disk(source) => OpenLogError::Disk { place: place.clone(), source },
                 OpenFailure::Damaged(cause) => damaged(cause),
+                OpenFailure::LaterRelease { index, cause } => {
+                    OpenLogError::LaterRelease { place: place.clone(), index, cause }
+                }
             })?;
         let shared = LogStoreState {
             database: RwLock::new(Some(database)),
@@ -152,10 +162,18 @@ enum OpenFailure {
     InUse,
     Disk(io::Error),
     Damaged(String),
+    LaterRelease { index: u64, cause: EnvelopeError },
 }
 
 impl From<ReadError> for OpenFailure {
     fn from(error: ReadError) -> Self {
+        // These two errors come only after the checksum has matched, so the entry is as a program
+        // wrote it. The advice for a damaged log would make the operator discard a sound node.
+        if let ReadError::Entry { index, cause } = error
+            && matches!(cause, EnvelopeError::Body | EnvelopeError::Kind { .. })
+        {
+            return Self::LaterRelease { index, cause };
+        }
         Self::Damaged(error.to_string())
     }
 }

@@ -5,13 +5,16 @@ use std::panic;
 
 use exequatur_ledger::{
     LogEntry, LogState,
-    envelope::{self, BODY_BYTES_MAX},
+    envelope::{self, BODY_BYTES_MAX, Kind},
 };
 use openraft::{RaftLogReader as _, alias::EntryOf, storage::RaftLogStorage as _};
+use redb::{Builder, TableDefinition};
 
 use super::fixture::{append, blank, fresh, log_id, parts, reopen, revoke, vote};
 use crate::consensus::{
-    LogStore, OpenLogError, TypeConfig, convert::from_entry, disk::simulated::SimulatedDisk,
+    LogStore, OpenLogError, TypeConfig,
+    convert::from_entry,
+    disk::{LogDisk as _, simulated::SimulatedDisk},
 };
 
 fn three() -> Vec<EntryOf<TypeConfig>> {
@@ -185,4 +188,23 @@ async fn damaged_log_error_names_the_remedy() {
     disk.set_log_bytes(bytes);
     let message = reopen(&disk).unwrap_err().to_string();
     assert!(message.contains("`exequatur recover`"), "{message}");
+}
+
+#[tokio::test]
+async fn an_entry_of_a_later_release_is_not_called_damaged() {
+    let unknown = envelope::seal(Kind::LogEntry, b"a body in a later format");
+    let mut flipped = unknown.clone();
+    *flipped.last_mut().unwrap() ^= 1;
+    for (frame, is_intact) in [(unknown, true), (flipped, false)] {
+        let (disk, _) = small_log().await;
+        let database = disk.open_log().unwrap().database(&Builder::new()).unwrap();
+        let transaction = database.begin_write().unwrap();
+        let entries = TableDefinition::<u64, &[u8]>::new("entries");
+        transaction.open_table(entries).unwrap().insert(2, frame.as_slice()).unwrap();
+        transaction.commit().unwrap();
+        database.close().unwrap();
+        let message = reopen(&disk).unwrap_err().to_string();
+        assert_eq!(message.contains("install the release"), is_intact, "{message}");
+        assert_eq!(message.contains("`exequatur recover`"), !is_intact, "{message}");
+    }
 }
