@@ -73,6 +73,7 @@ mod cluster {
         mod stale;
         mod subjects;
         mod two_regions;
+        mod update_from_previous_release;
         mod updates;
     }
 }

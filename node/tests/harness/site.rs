@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::process::require;
 
 /// Returns the program of nodes. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
-fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     match std::env::var_os("EXEQUATUR_PROGRAMS") {
         Some(directory) => Path::new(&directory).join("exequatur"),
         None => env!("CARGO_BIN_EXE_exequatur").into(),

@@ -5,7 +5,9 @@ use exequatur_dev::kit::Region;
 use exequatur_testkit::wait::retry;
 
 use super::{Lab, files::REGIONS, site::CommandOutput, wait_for, wait_until};
-use crate::harness::proxy::page;
+
+/// The page with the steps of an update.
+pub(crate) const UPDATE_PAGE: &str = include_str!("../../../docs/update.md");
 
 impl Lab {
     /// Adds a machine with the files and keys of the first one, and runs `init` there.
@@ -40,10 +42,9 @@ impl Lab {
         self.edit(machine, |text| text.replace("127.0.0.1:0", &operations));
     }
 
-    /// Runs the gate of "Machine by machine" in `production.md` once.
+    /// Runs the gate of `update.md` once.
     pub(crate) fn gate(&self, machine: usize) -> CommandOutput {
-        let page = page();
-        let line = page.lines().find_map(|line| line.strip_prefix("until sudo ")).unwrap();
+        let line = UPDATE_PAGE.lines().find_map(|line| line.strip_prefix("until sudo ")).unwrap();
         let gate = format!("sudo {}", line.split_once("; do ").unwrap().0);
         self.sites[machine].shell(&gate.replace("sudo -u exequatur ", ""))
     }

@@ -38,6 +38,7 @@ use status::Status;
 use crate::harness::process::{Process, require};
 
 pub(crate) use crate::harness::{files, site};
+pub(crate) use machines::UPDATE_PAGE;
 pub(crate) use node::Program;
 
 /// The regions of the plainest federation. Each has one node.
@@ -56,6 +57,8 @@ pub(crate) struct Plan {
     pub(crate) hsm: bool,
     /// A node whose directory is a small file system of its own, and its size.
     pub(crate) small_disk: Option<(usize, &'static str)>,
+    /// `region.max_rtt_ms`, in place of the kit's value, with which elections are quick.
+    pub(crate) max_rtt_ms: Option<u32>,
 }
 
 impl Plan {
@@ -66,6 +69,7 @@ impl Plan {
         tls: false,
         hsm: false,
         small_disk: None,
+        max_rtt_ms: None,
     };
     pub(crate) const PREVIOUS: Self = Self { program: Program::Previous, ..Self::PRODUCT };
     pub(crate) const TLS: Self = Self { tls: true, ..Self::PRODUCT };
@@ -145,7 +149,7 @@ impl Lab {
 
     /// Restarts a node with this program. Its commands use that program too.
     pub(crate) fn update(&mut self, node: usize) {
-        self.restart_with(node, env!("CARGO_BIN_EXE_exequatur").into());
+        self.restart_with(node, site::program());
     }
 
     /// Restarts a node with the program of the previous release.
@@ -224,6 +228,7 @@ impl Lab {
             network.map_or_else(|| files::loopback_host(number), |network| network.host(number));
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
+        file.max_rtt_ms = self.plan.max_rtt_ms.unwrap_or(file.max_rtt_ms);
         if self.plan.tls {
             file.tls = true;
             file.issuer = format!("https://{}", file.public);

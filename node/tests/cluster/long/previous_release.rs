@@ -1,6 +1,6 @@
 //! This program runs beside that of the previous release, which has founded the federation: on one
 //! database, and in another region. Until the feature level is raised, each must read all that the
-//! other writes.
+//! other writes. `update_from_previous_release` has the update itself, and the way back.
 
 use std::fs;
 
@@ -76,14 +76,8 @@ impl World {
     }
 }
 
-fn status(lab: &Lab, node: usize) -> Value {
-    wait_for("a status", || {
-        serde_json::from_str(&lab.sites[node].exequatur(&["status", "--output", "json"]).out).ok()
-    })
-}
-
 /// Checks that a node has found nothing that it cannot read, and that its program verifies the logs.
-fn assert_reads_everything(lab: &Lab, node: usize) {
+pub(super) fn assert_reads_everything(lab: &Lab, node: usize) {
     let site = &lab.sites[node];
     for words in
         [&["audit", "verify", "--anchored"][..], &["audit", "show"], &["config", "history"]]
@@ -140,12 +134,6 @@ fn assert_issues_and_copies(world: &World, node: usize, verifier: usize) {
             found["log"] == log && proven["start"] == 0 && proven["end"].as_u64() > Some(last)
         });
         if said.code == Some(0) && has_record { Ok(()) } else { Err(said) }
-    });
-}
-
-fn raise_level(lab: &Lab, node: usize) {
-    wait_until("feature level 2", || {
-        lab.sites[node].exequatur(&["node", "raise-level", "2"]).code == Some(0)
     });
 }
 
@@ -210,34 +198,6 @@ fn machines_of_both_releases_share_a_database() {
         assert_issues_and_copies(&world, machine, NEW);
         assert_reads_everything(&world.lab, machine);
     }
-
-    // Until the level is raised, a machine can go back.
-    let of_new = world.exchange(NEW, "grace");
-    world.lab.downgrade(NEW);
-    assert!(world.is_active(NEW, &of_new));
-    login = world.next_refresh_token(NEW, &login);
-    assert_reads_everything(&world.lab, NEW);
-
-    (0..3).for_each(|machine| world.lab.update(machine));
-    wait_until("the advice to raise the level", || {
-        world.lab.sites[OLD].exequatur(&["status"]).out.contains("`exequatur node raise-level 2`")
-    });
-    raise_level(&world.lab, OLD);
-    wait_until("the level on every machine", || {
-        (0..3).all(|m| status(&world.lab, m)["level"] == 2)
-    });
-    world.next_refresh_token(2, &login);
-    let at_level_2 = world.exchange(2, "grace");
-    world.block(OLD, "grace");
-    for token in [&of_new, &at_level_2] {
-        world.wait_until_ended(NEW, token);
-    }
-    (0..3).for_each(|machine| assert_issues_and_copies(&world, machine, NEW));
-    assert_reads_everything(&world.lab, NEW);
-    world.lab.stop(2);
-    world.lab.sites[2].node.program = Lab::previous_program();
-    let refusal = world.lab.start_expecting_failure(2);
-    assert!(refusal.contains("feature level 2"), "{refusal}");
 }
 
 /// Lets a person cross from the first region to the second, of which one has the previous release.
@@ -312,12 +272,6 @@ fn assert_border_works(updated: usize) {
     let invite = ["region", "invite", "third", "--jurisdiction", "CH", "--tiebreaker"];
     let said = world.lab.sites[updated].exequatur(&invite).refused(3);
     assert!(said.contains("`exequatur node raise-level 2`"), "{said}");
-
-    world.lab.update(1 - updated);
-    raise_level(&world.lab, HOME);
-    world.cross("joan");
-    world.wait_until_refused(HOME, "grace");
-    world.lab.finish();
 }
 
 #[test]

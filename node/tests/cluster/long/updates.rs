@@ -1,5 +1,5 @@
 //! The machines of a region are updated one after the other behind HAProxy, with the configuration
-//! and the commands in `node/docs/production.md`.
+//! in `node/docs/production.md` and the gate in `node/docs/update.md`.
 
 use std::{
     iter::repeat_n,
@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::super::{
     lab::{
-        Lab,
+        Lab, UPDATE_PAGE,
         http::{exchange_of, wall_seconds},
         pause, wait_until,
     },
@@ -28,7 +28,7 @@ use super::super::{
 use crate::harness::{
     postgres::database,
     process::Process,
-    proxy::{certify, haproxy, page, replaced, request},
+    proxy::{certify, haproxy, replaced, request},
     site::Site,
 };
 
@@ -94,8 +94,7 @@ pub(super) fn configure(lab: &Lab, machine: usize, certificates: &Path) {
 
 /// Runs the command on the page that waits until a machine is updated.
 fn wait_until_updated(site: &Site) {
-    let page = page();
-    let command = page.lines().find(|line| line.starts_with("until sudo ")).unwrap();
+    let command = UPDATE_PAGE.lines().find(|line| line.starts_with("until sudo ")).unwrap();
     let program = env!("CARGO_BIN_EXE_exequatur").to_owned();
     let command = replaced(command, &[("sudo -u exequatur exequatur", program)]);
     let mut shell = Command::new("sh");
