@@ -8,7 +8,7 @@ use super::Invariant;
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-A4",
-    holds: "without faults, most witnesses cosign a head over each audit record within 25 s",
+    holds: "without faults, most witnesses cosign a tree head over each audit record within 25 s",
     source: "`federation/docs/ledger.md`, checkpoints",
 };
 
