@@ -180,13 +180,15 @@ impl Init {
         let recovered = recovered_revision(&configured);
         let described = recovered.as_ref().unwrap_or(&configured);
         let mut guard = Some(beginning);
-        let attempt = || -> Result<_, InitialiseError> {
+        let attempt = || -> Result<_, Box<InitialiseError>> {
             // A failed attempt releases the guard, so that other machines can begin meanwhile.
             let guard = match guard.take() {
                 Some(guard) => guard,
-                None => runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?,
+                None => runtime
+                    .block_on(FoundingGuard::new(&configured, &host, others_lost))
+                    .map_err(InitialiseError::from)?,
             };
-            runtime.block_on(guard.initialise_node(described, &host, store.as_ref()))
+            Ok(runtime.block_on(guard.initialise_node(described, &host, store.as_ref()))?)
         };
         let pause = |time| runtime.block_on(async { tokio::time::sleep(time).await });
         let made = await_first_node(is_further_machine, attempt, pause);

@@ -48,7 +48,7 @@ impl Delay {
 /// true if this machine has `listen.peer`, and is to join the others and not to replace them.
 pub(super) fn await_first_node<T>(
     is_further_machine: bool,
-    mut attempt: impl FnMut() -> Result<T, InitialiseError>,
+    mut attempt: impl FnMut() -> Result<T, Box<InitialiseError>>,
     mut pause: impl FnMut(Duration),
 ) -> Result<T, CliError> {
     let seconds = PAUSE.saturating_mul(PAUSES_MAX).as_secs();
@@ -56,7 +56,7 @@ pub(super) fn await_first_node<T>(
     loop {
         let error = match attempt() {
             Ok(made) => return Ok(made),
-            Err(error) => error,
+            Err(error) => *error,
         };
         let delay = Delay::from_refusal(&error).filter(|_| is_further_machine);
         let Some(Delay { finding, advice }) = delay else {
@@ -97,7 +97,8 @@ mod tests {
         times: usize,
     ) -> (u32, Option<String>) {
         let mut refusals = std::iter::repeat_n(refusal.clone(), times);
-        let attempt = || refusals.next().map_or(Ok(()), |next| Err(InitialiseError::Place(next)));
+        let attempt =
+            || refusals.next().map_or(Ok(()), |next| Err(InitialiseError::Place(next).into()));
         let mut pauses = 0;
         let result = await_first_node(is_further_machine, attempt, |_| pauses += 1);
         (pauses, result.err().map(|error| error.to_string()))

@@ -21,7 +21,8 @@ fuzz_target!(|input: &[u8]| {
     let files: BTreeMap<String, Vec<u8>> = parts.as_chunks().0.iter().map(file).collect();
     let earlier = files.get("earlier").map(|note| String::from_utf8_lossy(note).into_owned());
     // Without keys, changed checkpoints reach the readers of tiles.
-    let keys = serde_json::from_slice::<KeyList>(rest).ok().and_then(|list| Keys::new(list.keys).ok());
+    let keys =
+        serde_json::from_slice::<KeyList>(rest).ok().and_then(|list| Keys::new(list.keys).ok());
     let verifier = Verifier { keys: keys.as_ref(), quorum: None, earlier: earlier.as_slice() };
     // A period without a length reaches the rule too.
     let period = claimed_period(&files).ok().and_then(|claimed| claimed.period);
