@@ -62,8 +62,9 @@ pub struct Trailer {
     pub actors: Vec<ActorDigests>,
 }
 
-/// What a revocation can match of a party that acts for the subject of a token. The digests are those
-/// of the subject's home region for the reader, and as pseudonymous as the subject's.
+/// The digests by which a revocation matches an actor: a party that acts for the subject of a
+/// token. The subject's home region makes them for the reader, and they are as pseudonymous as the
+/// subject's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ActorDigests {
     /// The digest of the person or service.
@@ -160,8 +161,8 @@ impl SessionDigest {
 pub struct LoginTime {
     /// `auth_time` of the global token, or else its `iat`, in seconds since 1970.
     pub seconds: u32,
-    /// False if the global token names a session, but not the time of the login. It may be a renewed
-    /// one, so it ends with that session whenever it was issued.
+    /// False if the global token names a session, but not the time of the login. The token may have
+    /// been renewed since the login, so a logout of that session ends it whenever it was issued.
     pub dates_session: bool,
 }
 
@@ -283,15 +284,15 @@ impl Trailer {
     }
 }
 
-/// Returns the number by which a database finds the tokens that were derived from the token with
-/// this status list index. List ids are random, so two tokens practically never share a number.
+/// Returns the search key under which a database stores the tokens that were derived from the token
+/// with this status list index. List ids are random, so two tokens practically never share a key.
 #[must_use]
 pub fn reference_key(status: StatusReference) -> u64 {
     status.list.bits().wrapping_add(status.index.into())
 }
 
-/// Returns the numbers by which a database finds a token when its person, its session or a token
-/// from which it was derived is revoked.
+/// Returns the search keys of a token, by which a database finds it when its subject, its session
+/// or one of its ancestors is revoked.
 #[must_use]
 pub fn search_keys(trailer: &Trailer) -> BTreeSet<u64> {
     let subject = trailer.subject.map(|digest| login_key(&digest.fixed()));

@@ -5,8 +5,8 @@ use exequatur_core::region::RegionNumber;
 
 use super::{Feature, Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, rules, state::Owner};
 
-/// The share of a table, in percent, from which on operators are warned. Tables in parts refuse the
-/// first rows somewhat before they are full.
+/// The usage of a table, in percent, at which operators are warned. A sharded table refuses rows as
+/// soon as one shard is full, which is somewhat before the whole table is.
 const PERCENT_WARNED: u64 = 70;
 
 /// The remedy for tables of revocations.
@@ -48,7 +48,7 @@ impl TableUsage {
         }
     }
 
-    /// Returns whether an operator should know of it.
+    /// Returns whether the usage has reached the threshold for a warning.
     #[must_use]
     pub const fn is_high(&self) -> bool {
         self.percent() >= PERCENT_WARNED
