@@ -1,4 +1,4 @@
-//! Gives a database what a backup has and the database lacks.
+//! Restores the rows of a backup that a database lacks.
 //!
 //! Every step compares first, and none replaces something newer. So the database may be empty, older or newer
 //! than the backup, and a repetition finishes what was interrupted. Objects come before the notes that name
@@ -17,7 +17,7 @@ use exequatur_store::{
 
 use super::{Backup, BackupError, contents::Revocation, draft::read_outbox};
 
-/// What a restoration has changed.
+/// The changes that restoring a backup has made to the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
     /// The names of the notes that were missing, older or not authentic. The keys of audit logs are
@@ -62,6 +62,8 @@ impl Backup {
         let stored = store.notes().await?;
         let mut restored = Vec::new();
         for saved in &self.contents.notes {
+            // The key history is merged and never replaced, because each side may have keys that
+            // the other lacks, and archives need all of them.
             if saved.name.as_bytes() == EVIDENCE_KEYS_NOTE {
                 let history: KeyHistory = serde_json::from_slice(&saved.value.0)
                     .map_err(|_| BackupError::OtherRelease("its history of keys"))?;
@@ -69,6 +71,8 @@ impl Backup {
                 continue;
             }
             let row = stored.iter().find(|row| row.name == saved.name.as_bytes());
+            // A row with a wrong HMAC counts as absent, so that a forged high revision cannot keep
+            // the backup's note out.
             let present = row.and_then(|row| rows.open_note(row));
             let Some(note) = merged(saved.to_note(), present) else { continue };
             let before = row.map_or(0, |row| row.revision);
@@ -148,7 +152,8 @@ impl Backup {
     }
 }
 
-/// Returns the note that replaces the authentic one of the database, or `None` if that one stays.
+/// Returns the note to write, given the backup's note and the database's authentic note. Returns
+/// `None` if the database's note stays.
 fn merged(saved: Note, present: Option<Note>) -> Option<Note> {
     let Some(mut present) = present else { return Some(saved) };
     if saved.name != REVOKED_KEYS_NOTE {

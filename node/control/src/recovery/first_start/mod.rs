@@ -47,10 +47,11 @@ use crate::LedgerReader;
 
 /// The interval at which a node tries the next step.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// The time after which a node takes over the claim of another one. It is longer than a proposal lasts.
+/// The time after which a node takes over another node's claim on the note. It is longer than the
+/// time limit of a proposal.
 const CLAIM_MAX: Duration = Duration::from_secs(30);
 
-/// What the end of a recovery needs of a node.
+/// The operations of a running node that finishing a recovery needs.
 pub trait RecoveryNode: LedgerReader {
     /// Proposes a command, and waits until this node has applied it.
     fn decide(&self, command: Command) -> BoxFuture<'_, Result<(), ControlError>>;
@@ -64,7 +65,7 @@ pub trait RecoveryNode: LedgerReader {
     fn begin_serving(&self) -> bool;
 }
 
-/// A node's part in the end of a recovery.
+/// The task that finishes a recovery on one node.
 pub struct RecoveryFinisher {
     node: Arc<dyn RecoveryNode>,
     store: Arc<dyn Store>,
@@ -107,9 +108,9 @@ enum CutoffState {
 }
 
 impl RecoveryFinisher {
-    /// Creates the part of a node that [needs one](FoundRecovery::needs_finisher). `store` must be
-    /// authenticated. `health_check` shows an unfinished recovery, and afterwards what remains for
-    /// operators.
+    /// Creates the task for a node that [needs one](FoundRecovery::needs_finisher). `store` must be
+    /// authenticated. `health_check` reports an unfinished recovery, and afterwards the steps that
+    /// remain for operators.
     #[must_use]
     pub fn new(
         node: Arc<dyn RecoveryNode>,
@@ -197,7 +198,8 @@ impl RecoveryFinisher {
         if self.is_serving { Ok(()) } else { Err(Delay::Behind) }
     }
 
-    /// Succeeds once the recovery is recorded, and this node's ledger has the end of the tokens.
+    /// Succeeds once the recovery is in the audit log, and this node's ledger has the cut-off that
+    /// ends the earlier tokens, if the recovery needs one.
     async fn put_in_force(&mut self, note: &mut RecoveryNote) -> Result<(), Delay> {
         let own = self.node.own();
         let ledger = self.node.ledger();
@@ -209,6 +211,8 @@ impl RecoveryFinisher {
             Stage::Claimed(node) if node == own.node || self.is_abandoned(note.revision) => {}
             Stage::Claimed(_) => return Err(Delay::Claimed),
             Stage::InForce(cutoff) | Stage::Finished(cutoff) => {
+                // Once all tokens from before the recovery have expired, a lost cut-off does no
+                // harm, and repeating it would only end later tokens.
                 let cutoff = cutoff.filter(|_| note.recovery.is_recent(self.clock.now()));
                 match cutoff.map(|cutoff| cutoff_state(cutoff, &ledger, own)) {
                     None | Some(CutoffState::Applied) => return Ok(()),
@@ -220,6 +224,8 @@ impl RecoveryFinisher {
         if note.stage != Stage::Claimed(own.node) {
             self.save(note, Stage::Claimed(own.node)).await?;
         }
+        // The record comes before the cut-offs, so that no token ends without a record of the
+        // reason.
         let acting = Event::OperatorActing {
             operator: note.recovery.operator.clone(),
             action: Action::Recover,
@@ -235,6 +241,7 @@ impl RecoveryFinisher {
     /// Returns whether another node's claim has lasted too long. The clocks of two machines may differ, so
     /// each one measures that itself.
     fn is_abandoned(&mut self, revision: u64) -> bool {
+        // A new revision is a new claim, which gets the full time again.
         let known = self.foreign_claim.filter(|(known, _)| *known == revision);
         let since = known.map_or_else(Instant::now, |(_, since)| since);
         self.foreign_claim = Some((revision, since));
@@ -267,6 +274,7 @@ impl RecoveryFinisher {
         let own = self.node.own();
         for &node in &recovery.lost_nodes {
             let region = self.node.ledger().member(node).map(|row| row.region);
+            // A node that has left has no row and is skipped, so the step can be repeated.
             if region == Some(own.region) && node != own.node {
                 self.node.decide(Command::Leave(Leave { node })).await?;
             }
@@ -274,7 +282,8 @@ impl RecoveryFinisher {
         Ok(())
     }
 
-    /// The node must have caught up with the ledger.
+    /// Returns the outbox rows for the blocks that only the ledger has. The node must have caught
+    /// up with the ledger.
     async fn lacking_blocks(&self, recovery: &Recovery) -> Result<Vec<OutboxRow>, Delay> {
         if !recovery.lost.contains(&LostPart::Database) {
             return Ok(Vec::new());
@@ -287,8 +296,8 @@ impl RecoveryFinisher {
         if note.advance(self.store.as_ref(), stage).await? { Ok(()) } else { Err(Delay::Claimed) }
     }
 
-    /// Saves a record together with a single-use value, so that neither a crash nor a second machine
-    /// repeats it.
+    /// Saves an audit record in one transaction with a replay entry, so that neither a crash nor a
+    /// second machine repeats the record.
     async fn record_once(
         &self,
         recovery: &Recovery,

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 /// The number of revisions that a note may have for each second until the next recovery.
 const REVISIONS_PER_SECOND: u64 = 1_000;
-/// The length up to which the record of a recovery has the changes of its revision. No node serves before
-/// that record is saved, so it must not be too large.
+/// The maximum number of characters of a revision's changes in the audit record of a recovery. No
+/// node serves before that record is saved, so it must not be too large.
 const CHANGES_CHARS_MAX: usize = 2_000;
 
 /// A recovery that an operator has confirmed.
@@ -106,7 +106,7 @@ pub enum RevisionOrigin {
     Files,
 }
 
-/// A recovery, and how far the nodes are with it.
+/// A recovery, and the stage that the nodes have reached in finishing it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryNote {
     /// The recovery.
@@ -221,7 +221,8 @@ impl Recovery {
         format!("lost: {}", list(parts.map(str::to_owned)))
     }
 
-    /// Returns everything else, as the reason of the first audit record.
+    /// Describes the backup, the revision, the lost nodes and the effect on tokens, as the reason
+    /// of the first audit record.
     pub(super) fn describe_details(&self) -> String {
         let backup = self.backup.as_ref().map_or_else(
             || "no backup".to_owned(),
@@ -279,7 +280,7 @@ impl RecoveryNote {
         self.recovery.ends_tokens && (is_open || is_undone)
     }
 
-    /// Returns whether no node has begun with it.
+    /// Returns whether no node has claimed the note yet.
     pub(crate) const fn is_untouched(&self) -> bool {
         matches!(self.stage, Stage::Left)
     }

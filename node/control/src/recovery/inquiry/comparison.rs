@@ -1,5 +1,5 @@
-//! Compares the reports of several regions. Each is the word of one region, and nothing in it is signed by the
-//! others.
+//! Compares the reports of several regions. Each report is the claim of one region, and no other
+//! region has signed any part of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use exequatur_ledger::membership::NodeId;
 
 use super::{NodeFault, RegionAnswer};
 
-/// Takes out of the answers what another region contradicts. `asked` are the nodes that the machine has
-/// known of the other regions.
+/// Removes from the answers the claims that another region contradicts. `asked` are the nodes of
+/// other regions that this machine knew before the inquiry.
 pub(crate) fn compare_reports(
     answers: &mut BTreeMap<RegionId, RegionAnswer>,
     asked: impl IntoIterator<Item = NodeId>,

@@ -92,13 +92,14 @@ pub async fn ask_regions(
     inquirer.ask_all(&directory, &|node| machine.connect_for_inquiry(&directory, node)).await
 }
 
-/// Returns whether its region's identity key in a document has signed a registration.
+/// Returns whether a registration is signed by the identity key that `document` has for its region.
 fn is_genuine(document: &FederationDocument, known: &Registration) -> bool {
     let identity = document.region(known.node.region()).and_then(|(_, region)| region.identity);
     identity.is_some_and(|identity| known.verify(&identity))
 }
 
-/// Makes the reason that another region has given safe for a terminal. Unlike a name, it must stay whole.
+/// Makes another region's reason safe for a terminal. It works word by word, because `sanitise`
+/// would truncate a whole sentence.
 fn printable(reason: &str) -> String {
     const WORDS_MAX: usize = 64;
     reason.split(' ').take(WORDS_MAX).map(sanitise).collect::<Vec<_>>().join(" ")
@@ -191,6 +192,8 @@ impl Inquirer<'_> {
             invite: self.invite.map(InviteProof::from),
         };
         if let Some(identity) = self.identity {
+            // The signature covers the receiving node and the TLS channel binding, so the receiver
+            // cannot replay the inquiry to another node.
             let message = Inquiry::signing_bytes(self.region, certified.node, channel);
             let signed = sign_for_ledger(identity, &message).await;
             inquiry.signature =
@@ -219,10 +222,14 @@ impl Inquirer<'_> {
             }
         };
         report.document.check().map_err(|error| invalid(&error.to_string()))?;
+        // TLS has proved which node answers. A report in the name of another node would escape that
+        // proof.
         if report.node != node || report.document.name != self.document.name {
             return Err(invalid("it is that of another node, or of another federation"));
         }
         let RegionReport { document, nodes, .. } = &mut report;
+        // A recovery saves these registrations in the database. This region's nodes are left out,
+        // because the recovery decides which of them remain.
         nodes.retain(|known| known.node.region() != self.region && is_genuine(document, known));
         Ok(report)
     }

@@ -25,8 +25,8 @@ pub(crate) enum InquiryAnswer {
     Unavailable(String),
 }
 
-/// What one node knows of the federation, and of the region that asks. It is the word of that node's region
-/// alone.
+/// One node's view of the federation, and of the region that asks. Only that node's region vouches
+/// for it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RegionReport {
     /// The node that reports.

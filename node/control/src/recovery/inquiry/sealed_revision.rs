@@ -31,7 +31,7 @@ const PLAIN_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// the ciphertext say more about the text.
 const COMPRESSED_FROM: usize = 64 * 1024;
 
-/// A revision with its newest headers, which only the secrets of its region open.
+/// An encrypted revision with its newest headers. Only the secrets of its region decrypt it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SealedRevision(Arc<str>);

@@ -45,13 +45,14 @@ pub struct Recovered {
     pub retired: Option<PathBuf>,
     /// The revision in force, if one was installed.
     pub revision: Option<RecoveredRevision>,
-    /// What has turned out otherwise than planned.
+    /// The differences between the plan and the result.
     pub warnings: Vec<String>,
     /// What remains for operators, in order.
     pub next: Vec<String>,
 }
 
-/// The work in the database, once this machine's node has a log in it.
+/// The state of the steps that restore the database. They run once this machine's node has an audit
+/// log there.
 struct Restoration<'a> {
     request: RecoveryRequest<'a>,
     findings: &'a Findings,
@@ -101,7 +102,9 @@ pub async fn reseal(
     Box::pin(storage.restore_keys(&findings.configured, secrets)).await.map(drop)
 }
 
-/// Needs no journal: a machine without a node is a new one, and the running machines have all else.
+/// Replaces this machine's node by a new one that joins the running machines. It needs no journal:
+/// after an interruption, a machine without a node counts as a new one, and the running machines
+/// have all other state.
 async fn rejoin(
     machine: &impl MemberMachine,
     findings: &Findings,
@@ -173,6 +176,8 @@ async fn restore(
     let held = take_database(machine, &place).await?;
     let store = machine.open_database(&place, &binding).await?;
     let filled = Box::pin(work.fill(machine, &store)).await;
+    // The store and the lock are released before an error of `fill` is returned, so that a repeated
+    // command does not find the database in use.
     store.close().await;
     if let Some(held) = held {
         held.release().await;
@@ -348,6 +353,8 @@ impl Restoration<'_> {
     ) -> Result<Option<RecoveredRevision>, RecoveryFailure> {
         let Findings { facts, revision, offline, identities, .. } = self.findings;
         let region = &self.configured.compiled.policy.region;
+        // The recovery may have replaced the identity key, so the revision may be signed by an
+        // earlier key or by the new one.
         let mut signers: Vec<IdentityKey> = identities.iter().copied().collect();
         signers.push(self.identity);
         // The tables of an older release could not be read for the plan.
@@ -356,6 +363,7 @@ impl Restoration<'_> {
             read => read?.and_then(|bundle| bundle.check(region, &signers).ok()),
         };
         let planned = revision.as_ref().map_or(0, |known| known.header().number);
+        // A recovery never replaces a verified revision by an older one.
         let later = stored.filter(|stored| stored.header().number > planned);
         let offline = offline.as_ref().filter(|_| self.plan.revision == RevisionChoice::Files);
         let mut changes = Vec::new();
