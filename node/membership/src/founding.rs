@@ -52,7 +52,8 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(5);
 /// The lifetime of the invitation that a new machine issues for itself. It uses it at once.
 const INVITATION_TTL: Ttl = Ttl::from_seconds(86_400);
 
-/// The beginning of a node. While it exists, no other machine begins in the same region.
+/// The right to create a node. While the guard exists, no other machine creates one in the same
+/// region, so two machines cannot both found a ledger.
 pub struct FoundingGuard {
     entrance: Option<FoundingLock>,
     /// True if other machines can use the region's database.
@@ -61,7 +62,7 @@ pub struct FoundingGuard {
     /// The least epoch of a ledger that is founded.
     epoch_min: u32,
     invite: Option<RegionInvite>,
-    /// The nodes that count in place of those in the database.
+    /// The registrations to use instead of those in the database.
     given_nodes: Option<Vec<Registration>>,
 }
 
@@ -157,9 +158,9 @@ pub async fn initialise_node(
 }
 
 impl FoundingGuard {
-    /// Waits until no other machine begins in the region. Call this before the keys are created.
-    /// `others_lost` is true if the operator says that the region's other machines are permanently
-    /// lost.
+    /// Waits until no other machine creates a node in the region. Call this before the keys are
+    /// created. `others_lost` is true if the operator says that the region's other machines are
+    /// permanently lost.
     ///
     /// # Errors
     /// The region's database does not respond, or another machine does not finish.
@@ -251,6 +252,8 @@ impl FoundingGuard {
             node_files::write(&configured.node_directory(), INVITE_FILE, &invite.seal())?;
         }
         save_document(&configured.node_directory(), &configured.compiled.federation)?;
+        // This is read before `create_log`, which creates the database. An existing database may
+        // have tokens of an earlier ledger, so the new ledger then needs a later epoch.
         let database_existed = has_database(&configured, machine).await?;
         // Create the node before its log, because the log's id is the node's id.
         let binding =
@@ -280,6 +283,8 @@ impl FoundingGuard {
         if founds || registers {
             register(&membership, &configured, keys, machine, &place).await?;
         }
+        // The lock is released after the registration, so the next machine finds this node and does
+        // not found a second ledger.
         if let Some(entrance) = self.entrance {
             entrance.release().await;
         }
@@ -317,6 +322,8 @@ impl FoundingGuard {
         let own = &configured.compiled;
         let is_ours = own.description.identity == ours;
         let has_run = is_ours && Membership::from_config(configured)?.has_started()?;
+        // A writer of the database can add registrations, so only those that the region's identity
+        // key has signed may select a document.
         let nodes = known
             .nodes
             .iter()
@@ -417,6 +424,8 @@ async fn stored_document(
         let is_own = |document: &FederationDocument| {
             document.regions.get(region).is_some_and(|own| own.identity == identity)
         };
+        // The database is not trusted: the document must have the digest that the signed
+        // registration names.
         found.extend(
             document
                 .filter(|document| document.policy().digest == node.policy && is_own(document))

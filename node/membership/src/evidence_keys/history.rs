@@ -1,4 +1,4 @@
-//! What is known of keys and logs, how two histories are joined, and which keys a verifier gets.
+//! The history of keys and logs: how two histories are merged, and which keys a verifier gets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,9 @@ pub(super) struct LogStart {
 }
 
 impl LogStart {
-    /// A ledger that has lost the log and anchors it again must not make it younger.
+    /// Returns a time before which the log did not exist, if one is known. The first anchor limits
+    /// it, because a ledger that has lost the log and anchors it again must not make the log
+    /// younger.
     fn began_after(self) -> Option<UnixTime> {
         self.absent_at.map(|absent_at| absent_at.min(self.anchored_at))
     }
@@ -96,7 +98,7 @@ pub struct AuditKeyOwner {
     pub is_revoked: bool,
 }
 
-/// A key of its rightful region.
+/// A key, with the region that has published it first.
 struct OwnedKey<'a> {
     region: &'a RegionKeyHistory,
     public: IdentityKey,
@@ -283,6 +285,8 @@ impl KeyHistory {
     pub(crate) fn signed_head(&self, name: &str, log: LogId, checkpoint: &str) -> Option<TreeHead> {
         let (_, head) = read_checkpoint(checkpoint)?;
         let mut keys = self.clone();
+        // In a copy without logs, only a valid signature can add `log`. A log that was known before
+        // must not make an unsigned checkpoint pass.
         keys.regions.iter_mut().for_each(|region| region.logs.clear());
         keys.add_signed_log(name, checkpoint);
         keys.has_log(name, log).then_some(head)
@@ -353,6 +357,8 @@ impl KeyHistory {
 impl RegionKeyHistory {
     /// Adds what another history has of this region, and returns whether that has changed anything.
     fn add(&mut self, other: &Self) -> bool {
+        // Every field is merged by a union, a minimum or a maximum. So the order of merges does not
+        // matter, and an old copy cannot undo a revocation.
         let mut is_changed = other.was_witness && !self.was_witness;
         self.was_witness |= other.was_witness;
         if other.last_seen > self.last_seen {

@@ -25,7 +25,7 @@ use tokio::{
 pub use self::history::{AuditKeyOwner, KeyHistory};
 use crate::KnownDocuments;
 
-/// The time between two looks at the ledger.
+/// The interval at which the ledger is polled for new keys.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The time after which the note is read again although the ledger shows nothing new. A machine that
 /// returns from before a recovery can replace the note by its own copy, which lacks newer keys.
@@ -103,7 +103,7 @@ struct HistoryNote<'a> {
     key: Option<&'a RowKey>,
 }
 
-/// What the database has.
+/// The history in the database, with the state of its row.
 struct StoredHistory {
     history: KeyHistory,
     /// The revision of the row, or 0 if there is none.
@@ -134,7 +134,7 @@ impl HistoryNote<'_> {
         Ok(StoredHistory { history, revision, is_forged: row.is_some() && note.is_none() })
     }
 
-    /// Saves what the note lacks of `more`, and returns the whole history.
+    /// Merges `more` into the note, and returns the whole history.
     async fn merge(&self, more: &KeyHistory) -> Result<KeyHistory, KeyHistoryError> {
         loop {
             let stored = self.read().await?;

@@ -17,7 +17,7 @@ const STEP_TILES: u64 = 64;
 /// The last checkpoint of a log is kept as long as the database.
 const NO_END: UnixTime = UnixTime::from_seconds(u64::MAX);
 
-/// The members that every record has.
+/// The JSON members that every audit record has.
 #[derive(Deserialize)]
 struct Heading {
     at: UnixTime,
@@ -27,7 +27,7 @@ struct Heading {
 /// The last record under a head that the database proves.
 #[derive(Clone, Copy)]
 struct LastRecord {
-    /// It is absent if the record was deleted.
+    /// The time of the record, or `None` if the record was deleted.
     at: Option<UnixTime>,
 }
 
@@ -189,6 +189,8 @@ impl HeartbeatWriter {
                 }
             }
         }
+        // Only records that continue the anchored tree may be anchored. Otherwise this node would
+        // sign a fork of the log.
         if Head::from(&edge) != anchor {
             return unproven;
         }
@@ -237,7 +239,8 @@ fn read_heading(json: &[u8]) -> Option<Heading> {
     serde_json::from_slice(json).ok()
 }
 
-/// Separates rows that prove nothing from a database that fails, which decides no end.
+/// Turns a proof that does not match into `None`. A failure of the database stays an error, because
+/// the end of a log is final, and an outage is no evidence that records are lost.
 fn proven<T>(result: Result<T, ProofError>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(proven) => Ok(Some(proven)),

@@ -28,7 +28,7 @@ use crate::evidence_keys::{KeyHistory, KeyHistoryError, KeyHistoryKeeper};
 /// replace a checkpoint that it has.
 const COSIGNING_MAX: Ttl = Ttl::from_seconds(60);
 
-/// The ledger's part about the logs of the node's region.
+/// Reads and anchors the audit logs of the node's region in the ledger.
 pub trait RegionLedger: Send + Sync {
     /// Returns the region's nodes and anchors.
     fn logs(&self) -> LedgerLogs;
@@ -51,16 +51,16 @@ pub trait RegionLedger: Send + Sync {
     fn final_head(&self, log: LogId) -> Option<FinalHead>;
 }
 
-/// One state of the ledger.
+/// The region's nodes and anchors, all from the same state of the ledger.
 #[derive(Clone, Debug, Default)]
 pub struct LedgerLogs {
     /// The time, by the node's clock, up to which the state is known to be current.
     pub known_at: Option<UnixTime>,
     /// The bits of this node's id.
     pub node: u64,
-    /// Those of the region's nodes.
+    /// The bits of the ids of the region's nodes.
     pub members: BTreeSet<u64>,
-    /// Those of the region's nodes that have left.
+    /// The bits of the ids of the region's nodes that have left.
     pub removed: BTreeSet<u64>,
     /// The anchored heads of the region's logs.
     pub anchors: BTreeMap<LogId, Head>,
@@ -107,7 +107,7 @@ pub enum AnchorError {
 pub struct NodeLedger {
     /// Raft.
     pub consensus: Arc<Consensus>,
-    /// Says up to when the node has heard from the ledger.
+    /// The age of the node's view of the ledger.
     pub age: Arc<ViewAge>,
     /// The signers. The one for audit keys signs the heads.
     pub signers: Signers,

@@ -27,7 +27,7 @@ use crate::evidence_keys::{KeyHistory, KeyHistoryError};
 
 /// The interval at which the settings are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest time between two looks for logs that have stopped.
+/// The longest time between two checks for logs that have stopped.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// The time between two attempts to end a log.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -71,7 +71,7 @@ pub enum ListError {
     Store(#[from] StoreError),
 }
 
-/// The facts of one look at the region's logs.
+/// The state of the region's logs, as read at one time from the ledger and the database.
 struct Survey {
     sighting: LogSighting,
     anchors: BTreeMap<LogId, Head>,
@@ -171,6 +171,8 @@ impl HeartbeatWriter {
 
     async fn read_heartbeat(&self, known_at: UnixTime) -> Result<Heartbeat, ListError> {
         let Survey { mut sighting, .. } = self.survey().await?;
+        // The default means that the node cannot date its view of the ledger. The list is then
+        // still true as of the last heartbeat's time.
         if sighting.known_at == UnixTime::default() {
             sighting.known_at = known_at;
         }
@@ -227,6 +229,8 @@ impl HeartbeatWriter {
         let names: Vec<Vec<u8>> = sighting.removed.iter().map(name_of).collect();
         for Note { name, revision: before, value } in self.store.notes().await? {
             if names.contains(&name) && !value.is_empty() {
+                // The revision must exceed that of every copy, or a node would write the old
+                // content back.
                 let revision = sighting.now.seconds().max(before.saturating_add(1));
                 // If the revision has changed, another node was first.
                 self.store.replace_note(Note { name, revision, value: Vec::new() }, before).await?;
