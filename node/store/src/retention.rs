@@ -91,7 +91,7 @@ pub struct ProvenTile {
     pub root: [u8; 32],
 }
 
-/// The part of the database that ends the life of records. The tree of a log never changes.
+/// Packs, erases and deletes audit records. The Merkle tree of a log never changes.
 ///
 /// Each method that takes `rules` fails with [`StoreError::HoldsChanged`] as soon as the note
 /// [`HOLDS_NOTE`] has another revision than their holds.
@@ -259,6 +259,8 @@ impl<B: Backend> RetentionStore for B {
         let text = format!("DELETE FROM stored_token WHERE id IN ({})", places.join(", "));
         Box::pin(async move {
             for ids in ids.chunks(DELETED_AT_ONCE) {
+                // Ids are repeated to fill the list, so that the database prepares only one
+                // statement.
                 let padded = ids.iter().cycle().take(DELETED_AT_ONCE).map(|id| Bytes(id.to_vec()));
                 self.change(AssertSqlSafe(text.clone()), padded.collect()).await?;
             }

@@ -37,7 +37,8 @@ fn select_stored<B: Backend>(ids: usize) -> AssertSqlSafe<String> {
     ))
 }
 
-/// Checks that no row is in the way of the next batch of a log that ends with `base`.
+/// Checks that no stray segment has the first record number of the next batch, for a log that ends
+/// with `base`. Such a row would make every append fail with a duplicate key.
 async fn check_end(backend: &impl Backend, base: &Frontier) -> Result<(), StoreError> {
     let text = "SELECT first_seq FROM audit_segment JOIN audit_log USING (log) \
          WHERE log = $1 AND first_seq = $2 AND size = $2";
@@ -121,6 +122,8 @@ impl<B: Backend> Store for B {
         anchored: u64,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
+            // The new edge is saved before old ones are deleted, so a crash between the two
+            // statements leaves more edges, never none.
             let insert = "INSERT INTO audit_edge (log, size, frontier, mac) \
                  VALUES ($1, $2, $3, $4) ON CONFLICT (log, size) \
                  DO UPDATE SET frontier = excluded.frontier, mac = excluded.mac";
@@ -323,6 +326,8 @@ impl<B: Backend> Store for B {
 
     fn register(&self, registration: StoredRegistration) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
+            // An empty document marks a removed node. It is never overwritten, so that node cannot
+            // register again.
             let text = "INSERT INTO registration (node, document) VALUES ($1, $2) \
                  ON CONFLICT (node) DO UPDATE SET document = excluded.document \
                  WHERE length(registration.document) > 0";
@@ -333,6 +338,8 @@ impl<B: Backend> Store for B {
     }
 
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
+        // The newest checkpoint of each log is kept after its expiry, because no later one covers
+        // the log's records.
         let old_heads = format!(
             "DELETE FROM final_head WHERE (log, size) IN (SELECT log, size FROM final_head head \
              WHERE expires_at < $2 AND size < (SELECT max(size) FROM final_head WHERE log = head.log) \

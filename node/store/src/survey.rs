@@ -36,7 +36,7 @@ pub struct Survey {
     /// The deletions in anchored records, and those in later ones.
     proven: Deletions,
     claimed: Deletions,
-    /// A log whose deletions cannot be believed.
+    /// A log that has failed verification, so its records of deletions are not trusted.
     unverified: Option<u64>,
     /// True once the logs are read only for their deletions.
     is_widened: bool,
@@ -120,8 +120,9 @@ pub enum Verdict {
     Changed {
         /// The first fault, as a clause without personal data.
         how: String,
-        /// True if an anchored record says that the log was changed, and the log still has the end that the
-        /// record describes, or is true again. Any of its records may be false, so its other rows do not count.
+        /// True if an anchored record says that the log was changed, and the log still has the end
+        /// that the record describes, or matches its anchor again. Any of its records may be
+        /// forged, so its other rows do not count.
         is_recorded: bool,
     },
 }
@@ -237,7 +238,8 @@ impl Reading {
         self.fault.clone().or_else(|| self.walk.faults.of_rows().map(|fault| fault.to_string()))
     }
 
-    /// Returns whether the records that were taken for anchored are.
+    /// Returns whether the log matches a head that covers all records that the walk has treated as
+    /// anchored.
     fn is_proven(&self) -> bool {
         self.fault.is_none()
             && self.walk.faults.anchor.is_none()
@@ -333,6 +335,8 @@ impl Survey {
         };
         let proven = std::mem::take(&mut reading.proven);
         let claimed = std::mem::take(&mut reading.claimed);
+        // Deletions count as proven only after their log has matched its anchor. Otherwise a writer
+        // of the database could excuse a deletion with a forged record.
         if reading.is_proven() {
             self.proven.extend(proven);
             self.claimed.extend(claimed);
@@ -454,6 +458,7 @@ impl Survey {
         !listed.is_empty() && !listed.contains(&log.to_string())
     }
 
+    /// Returns whether a log has deleted records that no proven `records_pruned` names.
     fn lacks_names(&self) -> bool {
         let mut whole = self.read.iter().filter(|reading| reading.fault.is_none());
         whole.any(|reading| matches!(reading.unnamed(&self.proven), Ok(Some(_))))

@@ -154,8 +154,9 @@ pub(crate) struct Faults {
 pub enum Step {
     /// There is more to read.
     Advanced,
-    /// The rows have a fault. The next step reads them again, and believes what it finds. A caller that
-    /// has time can wait first: after a failover, a writer needs some seconds to save its records again.
+    /// The rows have a fault. The next step reads them again, and its result is final. A caller
+    /// that has time can wait first: after a failover, a writer needs some seconds to save its
+    /// records again.
     Doubted,
     /// There is nothing more to read.
     Ended,
@@ -292,7 +293,8 @@ impl LogWalk {
         }
     }
 
-    /// Notes the records of checked rows, which end before record `end`.
+    /// Counts the erased and deleted records of checked rows, which end before record `end`, and
+    /// passes each remaining record to `read`.
     fn count(&mut self, rows: &[SpanRow], end: u64, mut read: impl FnMut(&LogRecord)) {
         let mut next = self.tree.size();
         for record in rows.iter().flat_map(|row| &row.content).flat_map(|row| &row.records) {
@@ -344,6 +346,8 @@ impl SpanCheck<'_> {
             return Err(VerifyError::Unreadable { records: missing });
         }
         let ahead = self.anchors.iter().map(|head| head.size).filter(|ahead| *ahead > size).min();
+        // The walk continues beyond `until` while an anchor is ahead. Ending here would report that
+        // anchor as one that the log lacks.
         if size < tail.size() && (size < until || ahead.is_some()) {
             return Ok(Step::Advanced);
         }

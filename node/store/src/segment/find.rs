@@ -37,7 +37,7 @@ enum Lookup {
     Covered { hits: Vec<u64>, unindexed: Vec<u64>, end: u64 },
     /// No run covers the records before this one.
     Uncovered(u64),
-    /// A bucket of this run is missing or false.
+    /// A bucket of this run is missing or fails authentication.
     Unsound(Run),
 }
 
@@ -127,6 +127,7 @@ impl<B: Backend> Search<'_, B> {
         mut end: u64,
     ) -> Result<u64, StoreError> {
         if let Some(last) = hits.get(FOUND_MAX.saturating_sub(self.records.len())) {
+            // A cursor names a tile, so a step can end only at the end of one.
             end = (last + 1).next_multiple_of(TILE_WIDTH);
         }
         for (tile, decrypted) in unindexed.iter().zip(0_u64..) {
@@ -150,6 +151,8 @@ impl<B: Backend> Search<'_, B> {
     async fn read_hits(&mut self, of: LogId, mut hits: &[u64]) -> Result<(), StoreError> {
         while !hits.is_empty() {
             let (rows, wanted) = read_records(self.backend, of, &mut hits).await?;
+            // A record that the index names and no row has is counted, so that the result does not
+            // look complete.
             for hit in wanted {
                 self.unreadable += u64::from(!rows.iter().any(|row| records_of(row).contains(hit)));
             }
@@ -182,6 +185,8 @@ impl<B: Backend> Search<'_, B> {
             if wanted.is_some_and(|wanted| !wanted.contains(&part.seq)) {
                 return;
             }
+            // Two names may share a tag, so a hit of the index counts only if the decrypted part
+            // has the whole digest.
             match self.persons.names(part.salt, &part.personal) {
                 None => self.unreadable += 1,
                 Some(names) if names.contains(self.person) => {
@@ -243,7 +248,8 @@ async fn look_up<B: Backend>(
     Ok(Lookup::Covered { hits, unindexed, end })
 }
 
-/// Returns the records of a run that have a tag, in order, or `None` if a bucket is missing or false.
+/// Returns the records of a run that have a tag, in order, or `None` if a bucket is missing or
+/// fails authentication.
 fn hits_in<B: Backend>(
     index: &Index<'_, B>,
     run: &Run,

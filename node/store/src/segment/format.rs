@@ -72,6 +72,7 @@ pub fn write_hashes(hashes: &Hashes) -> Vec<u8> {
 /// Reads a column `hashes`. Returns `None` if it is malformed.
 #[must_use]
 pub fn read_hashes(column: &[u8]) -> Option<Hashes> {
+    // A leaf takes 33 bytes with its position, so the length tells a root from a list of leaves.
     if let Ok(root) = column.try_into() {
         return Some(Hashes::Root(root));
     }
@@ -201,6 +202,7 @@ fn inflate(stream: &[u8]) -> Option<Vec<u8>> {
     loop {
         let rest = stream.get(usize::try_from(inflater.total_in()).ok()?..)?;
         let status = inflater.decompress_vec(rest, &mut bundle, FlushDecompress::None).ok()?;
+        // A writer of the database could store a decompression bomb.
         if bundle.len() as u64 > BUNDLE_BYTES_MAX {
             return None;
         }

@@ -180,6 +180,8 @@ fn read_row(row: Columns, holds: &LegalHolds) -> SpanRow {
     let start = first_seq.max(0).cast_unsigned();
     let records = start..start.saturating_add(count.max(1).cast_unsigned());
     let width = records.end - start;
+    // A writer of the database controls these numbers. A row that crosses the end of a tile, or a
+    // tile that is not full, is reported as unreadable.
     let fits = first_seq >= 0
         && count > 0
         && width <= TILE_WIDTH - start % TILE_WIDTH

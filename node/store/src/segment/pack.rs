@@ -91,6 +91,7 @@ async fn pack_log(backend: &impl Backend, of: LogId, before: UnixTime) -> Result
         }
         for (first_seq,) in due {
             tiles += u64::from(pack_tile(backend, of, first_seq).await?);
+            // Damaged segments stay due, so the cursor moves past them, or this loop would not end.
             after = first_seq;
         }
     }
@@ -112,6 +113,8 @@ async fn pack_tile(backend: &impl Backend, of: LogId, first_seq: i64) -> Result<
         return Ok(false);
     };
     failpoint!("audit-pack");
+    // The oldest time of any class is a safe value for `requests_since`: it can only make the tile
+    // due too early, and packing need not parse the records.
     let oldest = records.iter().map(|record| column::from_time(record.recorded_at)).min();
     let mut row = tile.into_values(of);
     row.push(Optional(oldest));

@@ -1,4 +1,5 @@
-//! Reads records from tiles and segments. One statement reads both tables, so packing hides nothing.
+//! Reads records from tiles and segments. One statement reads both tables, so it sees one snapshot,
+//! and cannot miss records that packing moves from one table to the other.
 
 use std::ops::Range;
 
@@ -71,6 +72,7 @@ impl Table {
 
     /// Returns the expressions for [`RowColumns`].
     pub(super) fn columns(self, parts: Parts) -> String {
+        // This is always NULL, with the type of a binary column in both databases.
         const NULL: &str = "nullif(base, base)";
         let personal = if matches!(parts, Parts::Public) { NULL } else { "personal" };
         let entries = match parts {
@@ -261,6 +263,8 @@ fn join_rows(
     wanted: &Range<u64>,
     mut take: impl FnMut(StoredRecord),
 ) -> Result<u64, Range<u64>> {
+    // The row without records gives the end of the log. Without it, rows that were deleted from the
+    // end would look like the end.
     let ends = rows.extract_if(.., |(_, records, ..)| *records == 0);
     let reach = ends.map(|(reach, ..)| reach.cast_unsigned()).max().unwrap_or_default();
     rows.sort_by_key(|(first_seq, ..)| *first_seq);

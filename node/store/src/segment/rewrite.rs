@@ -149,6 +149,7 @@ impl<B: Backend> Rewriter<'_, B> {
                     let is_erased = erase(&mut content, |found| records.contains(&found.seq)) == 0
                         || self.write(&place, &content, false, in_index).await?;
                     let last = content.records.last().map_or(record, |last| last.seq.max(record));
+                    // After a conflict with another writer, the same row is read again.
                     end = if is_erased { last + 1 } else { record };
                 }
                 next = records.range(end..).next();
@@ -173,6 +174,8 @@ impl<B: Backend> Rewriter<'_, B> {
             let text = select(Table::Tiles, "log = $1 AND first_seq = $2");
             let row = self.read(Table::Tiles, text, place.clone()).await?.pop();
             let Some((place, Some(mut content))) = row else { return Err(altered()) };
+            // The row may have changed since it was proven. Deleting its records then would destroy
+            // the evidence of that change.
             if content.clone().into_tile().root() != Some(tile.root) {
                 return Err(altered());
             }
@@ -289,6 +292,8 @@ impl<B: Backend> Rewriter<'_, B> {
         columns: Vec<(&str, Value)>,
         mut in_index: Vec<Change>,
     ) -> Result<bool, StoreError> {
+        // The statement itself compares the revision of the holds, so that no hold can be saved
+        // between a separate check and the erasure.
         let set = (7..).zip(&columns).map(|(number, (name, _))| format!("{name} = ${number}"));
         let text = format!(
             "UPDATE {} SET {}, revision = revision + 1 \
@@ -313,6 +318,8 @@ impl<B: Backend> Rewriter<'_, B> {
         if is_written {
             return Ok(true);
         }
+        // A changed row can be read again. After a change of the holds, every retry with these
+        // rules would fail, so the caller must load new ones.
         let text = AssertSqlSafe(format!("SELECT {HOLDS} WHERE {HOLDS} = $2"));
         let same: Vec<(i64,)> = self.backend.rows(OpenMode::Read, text, holds).await?;
         if same.is_empty() { Err(StoreError::HoldsChanged) } else { Ok(false) }

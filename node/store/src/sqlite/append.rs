@@ -90,6 +90,7 @@ impl SqliteStore {
         batch: &[AppendItem],
     ) -> Result<AppendResult, StoreError> {
         let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(classify)?;
+        // An empty batch is a probe. It must write pages, or it would succeed on a full disk.
         if batch.is_empty() {
             prove_space(&mut tx).await?;
         }

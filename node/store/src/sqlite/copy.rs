@@ -43,7 +43,7 @@ pub struct SqliteImage {
     connection: SqliteConnection,
 }
 
-/// What [`SqliteImage::install`] has done.
+/// The outcome of [`SqliteImage::install`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Installation {
     /// The database is now that of the backup.
@@ -109,6 +109,8 @@ impl SqliteSnapshot {
             // A process that was killed may have left one.
             drop(TemporaryName(path.clone()));
             let name = TemporaryName(path);
+            // `VACUUM INTO` accepts an empty file. Creating it here makes it private before it has
+            // personal data.
             drop(create(&name.0)?);
             let location = name.0.display().to_string();
             let error = |e| to_open_error(&location, e);
@@ -203,6 +205,8 @@ impl SqliteImage {
             let mut place = || -> io::Result<Option<PathBuf>> {
                 self.file.rewind()?;
                 io::copy(&mut self.file, &mut target)?;
+                // The copy is durable before the old database moves, so a failed copy leaves that
+                // database in place.
                 target.sync_all()?;
                 let aside = move_aside(path)?;
                 // SQLite would apply a write-ahead log of the old file to the new one.

@@ -193,6 +193,8 @@ impl Backend for SqliteStore {
             .execute(&mut *tx)
             .await
             .map_err(classify)?;
+        // Only the call that raises the epoch reopens rows, so a repeated call does not send
+        // decided revocations again.
         if begun.rows_affected() == 1 {
             sqlx::query(
                 // The leases have ended long ago, in the order in which the rows were created.
@@ -250,6 +252,8 @@ async fn replace_on(connection: &mut SqliteConnection, tile: PackedTile) -> sqlx
     let mut deleted: Vec<(i64, i64, i64)> = delete.fetch_all(&mut *tx).await?;
     deleted.sort_unstable();
     let insert = query::<Sqlite>(INSERT_TILE, tile.row);
+    // Other revisions mean that a segment was rewritten since it was read. The tile would then
+    // bring back erased personal parts.
     let is_packed =
         deleted == tile.segments && insert.execute(&mut *tx).await?.rows_affected() == 1;
     if is_packed { tx.commit().await } else { tx.rollback().await }?;

@@ -391,6 +391,8 @@ async fn check(
         .ok_or_else(|| OpenError::NoLog { location: location.to_owned() })
 }
 
+/// Raises the writer epoch of a log, and returns it. It is a fencing token: each append compares
+/// it, so an earlier writer's appends fail from now on.
 async fn take_over(writer: &SqlitePool, log: LogId) -> Result<i64, sqlx::Error> {
     sqlx::query_scalar(
         "UPDATE audit_log SET writer_epoch = writer_epoch + 1 WHERE log = ?1 \

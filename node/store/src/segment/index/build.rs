@@ -38,7 +38,8 @@ struct Chain {
 enum Rest {
     /// No run begins before this record.
     Gap(u64),
-    /// A head that is false, or overlaps the chain, makes the runs before this record useless.
+    /// A head fails authentication or overlaps the chain, so the runs before this record are
+    /// deleted.
     Unsound(u64),
     /// The next heads were not read.
     Unread,
@@ -66,6 +67,8 @@ pub(crate) async fn index_step<B: Backend>(
     persons: &dyn PersonIndex,
 ) -> Result<IndexStep, StoreError> {
     let index = Index::new(backend, from.log, persons)?;
+    // The revision is read before heads and records. An erasure after this point makes `replace`
+    // fail, so a new run cannot bring back erased entries.
     let revision = index.revision().await?;
     let Chain { runs, reach, rest } =
         Chain::new(from.seq, index.heads(from.seq, HEADS_AT_ONCE).await?);
@@ -161,7 +164,8 @@ fn fits(group: &[Run], span: Ttl) -> bool {
         || (records <= RUN_RECORDS_MAX && spread <= u64::from(span.seconds()))
 }
 
-/// Returns the task for the first run that may know more than its rows, or less.
+/// Returns the task for the first run that is out of date: it may have entries of erased parts,
+/// lack entries, or show traces of an erasure.
 async fn review<'r, B: Backend>(
     index: &Index<'_, B>,
     runs: &'r [Run],
@@ -184,6 +188,8 @@ async fn review<'r, B: Backend>(
         {
             return Ok(Some(Task::Delete(run.records.clone())));
         }
+        // Merging a run with itself cuts its buckets again, so their sizes no longer show where
+        // tags were erased.
         if run.is_thinned {
             return Ok(Some(Task::Merge(std::slice::from_ref(run))));
         }

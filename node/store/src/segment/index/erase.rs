@@ -29,6 +29,8 @@ pub(crate) async fn remove_entries<B: Backend>(
     }
     match thin(&index, run.clone(), records, persons).await? {
         Some(thinned) => changes.extend(thinned),
+        // No entry may outlive its part, so the whole run is deleted. A search decrypts its records
+        // until the run is built again.
         None => changes.extend(index.deletion(&run.records)),
     }
     Ok(changes)

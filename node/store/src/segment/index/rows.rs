@@ -59,7 +59,8 @@ fn list(count: usize, expression: impl Fn(&str) -> String) -> String {
     (2..count + 2).map(|number| expression(&format!("${number}"))).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the log and `count` numbers, for which `numbers` is repeated.
+/// Returns the log and `count` numbers. It pads by repeating `numbers`, so that one prepared
+/// statement serves lists of any length.
 fn padded(of: LogId, numbers: &[u64], count: usize) -> Vec<Value> {
     std::iter::once(log(of)).chain(numbers.iter().copied().cycle().take(count).map(seq)).collect()
 }
@@ -197,7 +198,8 @@ impl<'a, B: Backend> Index<'a, B> {
         Ok(found)
     }
 
-    /// Takes a bucket out of the result of [`Self::buckets`]. Returns `None` if it is missing or false.
+    /// Takes a bucket out of the result of [`Self::buckets`], and decrypts it. Returns `None` if it
+    /// is missing or fails authentication.
     pub(crate) fn open(
         &self,
         run: &Run,
@@ -332,7 +334,8 @@ impl<'a, B: Backend> Index<'a, B> {
         self.backend.guard(self.backend.change_together(changes)).await
     }
 
-    /// Deletes a run with a missing or false bucket, so that it is built again.
+    /// Deletes a run whose bucket is missing or fails authentication, so that the run is built
+    /// again.
     pub(crate) async fn discard(&self, run: &Run) -> Result<bool, StoreError> {
         let revision = self.revision().await?;
         self.replace(revision, &run.records, Vec::new()).await

@@ -111,6 +111,8 @@ impl Run {
     /// Returns the column `seq` of the buckets that may have a tag, in order.
     pub(crate) fn buckets_of(&self, tag: Tag) -> Vec<u64> {
         let mut buckets = Vec::new();
+        // The entries of a tag may begin in the last bucket with a smaller first tag, and continue
+        // through all buckets that begin with the tag.
         for (bucket, first) in self.buckets().zip(&self.fences) {
             if *first < tag {
                 buckets.clear();
@@ -229,6 +231,8 @@ impl Cipher {
         Some(entries.iter().map(read).collect())
     }
 
+    /// Returns the associated data of a row. It binds the ciphertext to its kind, log, position and
+    /// owner, so a writer of the database cannot move it to another row.
     fn place(&self, kind: &[u8], seq: u64, owner: &[u8]) -> Vec<u8> {
         let parts: [&[u8]; 4] = [kind, &self.log.0.to_be_bytes(), &seq.to_be_bytes(), owner];
         parts.concat()
