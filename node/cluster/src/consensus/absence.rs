@@ -17,15 +17,15 @@ use super::maintenance::Maintenance;
 
 /// The interval at which the leader is asked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of looks in a row at which a machine must be silent: those of a day. Looks are counted
-/// and not time, so that a pause of this machine counts as one.
+/// The number of consecutive checks at which a machine must be silent: those of a day. Checks are
+/// counted instead of time, so that a pause of this machine counts as one check.
 const LOOKS_MAX: u32 = 24 * 60;
 
 /// Counts for how long machines are silent.
 struct Absences {
     interval: Duration,
     looks_max: u32,
-    /// For each silent machine, the number of looks in a row at which it was silent.
+    /// For each silent machine, the number of consecutive checks at which it was silent.
     looks: BTreeMap<NodeId, u32>,
 }
 
@@ -37,7 +37,7 @@ impl Absences {
         Self { interval: LOOK_INTERVAL, looks_max: LOOKS_MAX, looks: BTreeMap::new() }
     }
 
-    /// Counts a look, and returns the machines that have been silent for too long.
+    /// Records one check, and returns the machines that have been silent for too long.
     fn count(&mut self, silent: BTreeSet<NodeId>) -> Vec<NodeId> {
         let before = |node| self.looks.get(&node).copied().unwrap_or_default();
         self.looks =
@@ -77,6 +77,8 @@ impl Maintenance {
         if learners.is_empty() {
             return learners;
         }
+        // Without a leader's answer, this machine may be the one that is cut off. The empty set
+        // restarts all counts.
         let Some(check) = consensus.check_members().await else { return BTreeSet::new() };
         &learners & &check.nodes(|member| member.is_silent && !member.votes)
     }

@@ -66,6 +66,8 @@ impl Admission {
     ) -> Result<OwnedSemaphorePermit, RetryDelay> {
         let share = self.share(region);
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+        // The bytes are reserved first: a refusal below returns them by dropping the permit,
+        // whereas the rate limiter cannot give its tokens back.
         let room = Arc::clone(&share.bytes)
             .try_acquire_many_owned(permits)
             .map_err(|_| RetryDelay(BYTES_RETRY))?;

@@ -33,6 +33,8 @@ impl Maintenance {
         let mut led = Instant::now();
         loop {
             look.tick().await;
+            // Silence is measured from the start of this node's leadership, so a new leader does
+            // not take the votes of machines that have had no time to answer it.
             if !consensus.leads() || consensus.ledger().id().is_none() {
                 led = Instant::now();
                 continue;

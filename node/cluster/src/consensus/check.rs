@@ -71,6 +71,7 @@ impl Consensus {
                 member.is_chosen = chosen.contains(node);
             }
         }
+        // This node may have lost the leadership while it waited for the answers.
         self.leads().then(|| MembersCheck { members, is_changing: self.is_changing_voters() })
     }
 
@@ -113,6 +114,7 @@ impl Consensus {
     pub(super) fn is_changing_voters(&self) -> bool {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
         let voters = metrics.membership_config.get_joint_config();
+        // Two sets of voters are Raft's joint consensus, the first half of a change.
         voters.len() > 1 || voters != metrics.committed_membership_config.get_joint_config()
     }
 

@@ -207,7 +207,7 @@ pub struct DrillStatus {
     pub failed: u64,
 }
 
-/// What a federation can survive at its size.
+/// The fault tolerance that a federation has with its number of regions and machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage<'s> {
     /// The only machine decides.

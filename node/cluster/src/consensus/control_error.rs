@@ -23,7 +23,8 @@ pub enum ControlError {
     NoQuorum,
     #[error("another change of the members is in progress: try again when it is done")]
     InProgress,
-    /// The node is the only voter, or cannot lead.
+    /// The rules for voters and leaders forbid the request. The text gives the rule and the next
+    /// step.
     #[error("{0}")]
     VoterRules(String),
     #[error("node {0} is not a member: `exequatur status` lists the members")]

@@ -113,6 +113,8 @@ impl Consensus {
         if !voters.contains(&self.own.node) {
             return Err(ControlError::NotLeader { leader: Some(leader) });
         }
+        // Only the leader can change the voters, and no call between nodes asks for this change, so
+        // this node takes the leadership first.
         self.hand_over(Some(self.own.node)).await?;
         self.wait_until(|| self.present_leader() == Some(self.own.node)).await?;
         // A new leader knows which machines are ready only when they have answered it.

@@ -57,12 +57,12 @@ impl<Q, T> fmt::Debug for Source<Q, T> {
 }
 
 impl Gossip {
-    /// Replaces the registrations that this node tells others.
+    /// Replaces the registrations that this node sends to other nodes.
     pub fn know(&self, registrations: Vec<Registration>) {
         self.0.known.store(Arc::new(registrations));
     }
 
-    /// Returns the registrations that this node tells others.
+    /// Returns the registrations that this node sends to other nodes.
     #[must_use]
     pub fn known(&self) -> Vec<Registration> {
         Vec::clone(&self.0.known.load())
@@ -79,8 +79,8 @@ impl Gossip {
         std::mem::take(&mut *lock(&self.0.received)).into_values().flatten().collect()
     }
 
-    /// Keeps what a node of a region has sent. Each region has its own room, so that one that lies
-    /// does not displace what the others send.
+    /// Buffers the registrations that a node of a region has sent. Each region has its own limit,
+    /// so that a malicious region cannot displace what the others send.
     fn receive(&self, from: RegionNumber, registrations: Vec<Registration>) {
         let mut received = lock(&self.0.received);
         let received = received.entry(from).or_default();
@@ -94,7 +94,7 @@ impl Gossip {
         GossipCall { registrations: own.cloned().collect(), policy, ..GossipCall::default() }
     }
 
-    /// Takes what a node of a region tells, and returns what this node knows.
+    /// Answers the call of a node of the region `from`, and buffers its registrations.
     pub(super) fn answer(&self, from: RegionNumber, call: GossipCall) -> GossipAnswer {
         if call.asks_health {
             let health = self.0.health.get().map(|Source(health)| health(from));

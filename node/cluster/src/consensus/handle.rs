@@ -250,6 +250,8 @@ impl Consensus {
                  vote, and remove it then"
             )));
         }
+        // The deciding region must lead before the removal, because the leader gives all votes to
+        // its own region once two regions remain.
         self.prepare_last_two(node, deciding).await.map_err(explained)?;
         self.decide(Command::Leave(Leave { node })).await?;
         // A repeated request of the same region still waits for another region.
@@ -442,6 +444,8 @@ impl Consensus {
                 outcome: outcome @ (Outcome::Applied | Outcome::Duplicate | Outcome::Pending),
                 index,
             }) => {
+                // The answer says only that the leader has applied the command. Callers read this
+                // node's ledger next, which may be behind.
                 let mut applied = self.published();
                 let here = async {
                     let has = applied.wait_for(|last| last.is_some_and(|last| last.index >= index));

@@ -340,6 +340,8 @@ impl StoredSnapshot {
 
 impl SnapshotsState {
     fn publish(&self) {
+        // The log keeps the entries after the second newest snapshot, so that a start can recover
+        // from damage to the newest one.
         let before = match lock(&self.kept).as_slice() {
             [.., before, _] => before.head.last,
             _ => None,
@@ -423,6 +425,8 @@ impl SnapshotsState {
             let surplus = kept.len().saturating_sub(KEPT);
             kept.drain(..surplus);
         }
+        // The snapshot is durable by now. Purging the log or deleting older snapshots before the
+        // rename could lose the state in a crash.
         self.doubted.store(false, Ordering::Relaxed);
         self.publish();
         self.prune()

@@ -366,6 +366,8 @@ fn snapshot_reader(genesis: Digest) -> Arc<ReadSnapshot> {
     Arc::new(move |bytes, offered| {
         let (head, ledger) = restore(bytes, genesis)?;
         let last = offered.meta.last_log_id.as_ref().map(from_log_id);
+        // Raft installs the snapshot under the position in the offer, so the content must be what
+        // the offer describes.
         if head.last == last && ledger.digest() == offered.digest {
             return Ok((head, ledger));
         }

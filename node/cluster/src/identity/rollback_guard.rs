@@ -117,7 +117,8 @@ pub struct RollbackGuards {
 /// The reason for a change of the rollback guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RollbackGuardChange {
-    /// The node was started, or has pinned a federation.
+    /// The node was started, or has pinned a federation. All storage is written before the node
+    /// continues.
     Promise,
     /// The node has voted. Storage that wears out is updated later, and may miss votes.
     Vote,
@@ -331,6 +332,8 @@ impl RollbackGuards {
         lock(&self.behind).clone()
     }
 
+    /// Queues a vote for the background thread that writes to HSM slots, so that a slow HSM cannot
+    /// delay an election.
     fn write_beside(&self, vote: RollbackGuard) {
         let votes = self.votes.get_or_init(|| {
             let (sender, votes) = mpsc::channel();
@@ -369,6 +372,8 @@ fn write_votes(
     }
 }
 
+/// Writes a vote with a time limit. A call into an HSM cannot be cancelled, so the write runs on
+/// its own thread, which is abandoned if it hangs.
 fn write_in_time(store: &Arc<dyn RollbackGuardStore>, vote: RollbackGuard) -> Result<(), String> {
     // The list of rollback guards and the writing thread have a reference each. All others belong
     // to writes that hang.

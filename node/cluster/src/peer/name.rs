@@ -68,6 +68,8 @@ impl PeerName {
             .flatten()
             .filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None })
             .collect();
+        // The name selects the CA and identifies the node, so a certificate with several names
+        // would be ambiguous.
         let &[uri] = uris.as_slice() else { return Err(PeerNameError::Count { got: uris.len() }) };
         let name = Self::parse(uri, federation)?;
         // rustls does not reject a certificate without any extended key usage, so this function
@@ -90,6 +92,8 @@ impl PeerName {
             let (region, node) = path.strip_prefix("/region/")?.split_once("/node/")?;
             Some(Self { region: RegionId::new(region).ok()?, node: NodeId::from_hex(node)? })
         };
+        // The URI comes from a peer that is not verified yet, so the error quotes only its
+        // beginning.
         parts().ok_or_else(|| PeerNameError::Form {
             got: uri.chars().take(256).collect(),
             expected: format!("spiffe://{federation}/region/<region>/node/<id>"),

@@ -40,8 +40,8 @@ impl Observations {
         Self { state: Mutex::new(state), outages: OutageLog::default() }
     }
 
-    /// Records the number of starts in the valid greeting of a node. The node has everything that
-    /// it had before.
+    /// Records the number of starts in the valid greeting of a node. A valid greeting shows all
+    /// progress that the node had before, so it clears a recorded loss.
     pub fn started(&self, node: NodeId, starts: u64) {
         self.outages.greeted(node);
         let mut all = lock(&self.state);
@@ -67,7 +67,8 @@ impl Observations {
         lock(&self.state).nodes.clone()
     }
 
-    /// Records that a node proved its identity, but shows less than it had.
+    /// Records that an authenticated node reports less progress than this node has seen of it, so
+    /// it has lost data.
     pub fn lost(&self, node: NodeId, has: WitnessedProgress) {
         let mut all = lock(&self.state);
         let had = all.nodes.get(&node).copied().unwrap_or_default();

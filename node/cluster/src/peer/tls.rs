@@ -103,6 +103,8 @@ impl TlsConnector {
         node: NodeId,
         protocol: &[u8],
     ) -> Result<SecuredConnection<TlsStream<KeptOpen>>, PeerConnectError> {
+        // The credentials are loaded for each connection, so that a renewed certificate or a
+        // changed CA applies without a restart.
         let credentials = self.credentials.load();
         let client = Client {
             directory: &self.directory,
@@ -244,6 +246,8 @@ impl ServerConfigs {
             Arc::new(PeerCertificateVerifier::new(Arc::clone(credentials), provider)),
             PEER_PROTOCOL,
         )?;
+        // A region that joins or recovers has no certificate that this node trusts. Each of these
+        // configurations accepts only its own protocol, so such a client cannot make Raft calls.
         let of_applicants = config(WebPkiClientVerifier::no_client_auth(), JOIN_PROTOCOL)?;
         let of_inquirers = config(WebPkiClientVerifier::no_client_auth(), INQUIRY_PROTOCOL)?;
         Ok(Self { of_nodes, of_applicants, of_inquirers })

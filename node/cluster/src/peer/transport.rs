@@ -26,7 +26,8 @@ pub struct SecuredConnection<Io> {
     pub io: Io,
     /// The node that the peer's certificate names.
     pub certified: CertifiedNode,
-    /// The unique id of this connection. Only its two ends know it.
+    /// The channel binding: a value that is unique to this connection, and that only its two ends
+    /// know. A signature that covers it cannot be replayed on another connection.
     pub channel: FixedBytes<32>,
 }
 

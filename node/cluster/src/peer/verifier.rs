@@ -55,6 +55,8 @@ impl Authorities {
         now: UnixTime,
     ) -> Result<(PeerName, CertifiedNode), Error> {
         let name = PeerName::from_certificate(leaf, &self.federation, usage).map_err(not_a_node)?;
+        // With one trust store for all regions, the CA of any region could certify nodes of the
+        // others.
         let authority = self.regions.get(&name.region);
         let authority = authority.ok_or(CertificateError::UnknownIssuer)?;
         let roots = &authority.roots;

@@ -70,6 +70,7 @@ pub(crate) fn read_forwarded(
 ) -> Result<ForwardResponse, WireError> {
     Ok(match required("the result of proposals", message.result)? {
         Reply::Answers(proto::Answers { answers }) => {
+            // Answers are matched to proposals by their position.
             if answers.len() != sent {
                 return Err(WireError::Field { what: "number of answers" });
             }

@@ -23,7 +23,7 @@ pub struct PeerHealth {
     pub confirmed_for: Duration,
 }
 
-/// What a node tells another one, and asks it.
+/// A gossip request: the sender's registrations, and its questions to the receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GossipCall {
     /// The nodes of the sender's region.

@@ -181,6 +181,8 @@ impl SnapshotDisk for DataDirectory {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let path = self.snapshot_path(from);
+        // The content is synced before the rename, or a crash could leave an incomplete file under
+        // the final name.
         File::open(&path)?.sync_all()?;
         fs::rename(path, self.snapshot_path(to))?;
         sync_directory(&self.path.join(SNAPSHOTS))

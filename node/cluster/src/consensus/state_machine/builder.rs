@@ -50,6 +50,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let snapshot = saved.inspect_err(|error| {
             self.fault.raise(StorageFault::Snapshot { cause: error.to_string() });
         })?;
+        // Entries that were applied while the snapshot was written are not in it, so only the bytes
+        // counted at its start are covered.
         self.demand.covered(self.bytes, snapshot.length);
         self.space.reserve(snapshot.length);
         let meta = StateMachine::meta(&self.head)?;

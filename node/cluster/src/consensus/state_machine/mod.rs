@@ -132,6 +132,8 @@ impl StateMachine {
 
     fn apply_batch(&mut self, id: LogId, batch: &Batch) -> Result<Outcomes, String> {
         let ledger = &mut self.ledger;
+        // A panic may leave the ledger half changed. As a storage fault, it stops the node before
+        // that state is published.
         let outcomes = catch_unwind(AssertUnwindSafe(|| ledger.apply(id.index, batch)))
             .map_err(|_| "the ledger panicked".to_owned())?;
         if outcomes.len() as u64 != u64::from(batch.len()) {
@@ -234,6 +236,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(())
         });
         failpoint!("snapshot-install");
+        // The snapshot is durable before its state is published, so a restart cannot go back behind
+        // revocations that the node has enforced.
         let installed = self.parts.snapshots.install(*received).await;
         let VerifiedSnapshot { head, ledger, length } =
             installed.map_err(|error| self.failed(refused(error.to_string())))?;

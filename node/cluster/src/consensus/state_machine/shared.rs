@@ -180,6 +180,8 @@ impl SharedLedger {
     pub(super) fn publish(&self, view: LedgerView) {
         failpoint!("ledger-not-published", ());
         let applied = view.applied;
+        // The state is stored before the notification, so that a woken reader loads at least this
+        // state.
         self.view.store(Arc::new(view));
         self.applied.send_replace(applied);
     }

@@ -129,6 +129,8 @@ fn usable(
     let covered =
         found.valid.as_ref().and_then(|valid| valid.head.last).map_or(0, |id| id.index + 1);
     let refused = |cause: String| Err(RestoreError::NoSnapshot { cause, purged });
+    // An older snapshot replaces a damaged one only if the log has all entries between them.
+    // Otherwise the node would forget entries that it has acknowledged.
     if let Some((newest, cause)) = &found.damaged
         && log_end < *newest
     {
