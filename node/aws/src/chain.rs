@@ -1,8 +1,9 @@
 //! Selects the source of credentials that the environment names. The variables are those of the AWS
 //! SDKs and Tools Reference Guide, "Standardized credential providers".
 //!
-//! The library would skip a source that is named by half, and ask the instance. A pod would then work
-//! with the role of its machine, unnoticed. So the selection is made here, and such a source is an error.
+//! The library would skip a source whose variables are incomplete, and ask the instance metadata
+//! service. A pod would then use the role of its machine, unnoticed. So the selection is made here,
+//! and an incomplete source is an error.
 
 use std::net::IpAddr;
 
@@ -89,6 +90,8 @@ fn pair(
 
 fn sts(variable: Environment<'_>, aws_region: &str) -> Result<Url, CredentialsError> {
     let unusable = |reason| CredentialsError::Variable { name: STS, reason };
+    // The region becomes a part of the host name. Other characters could send the web identity
+    // token to another host.
     let is_label = aws_region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let regional = || is_label.then(|| public_endpoint("sts", aws_region));
     let text = variable(STS).or_else(regional);
@@ -101,6 +104,7 @@ fn container(variable: Environment<'_>) -> Result<Option<Endpoint>, CredentialsE
     let file = variable(CONTAINER_TOKEN_FILE).map(ContainerToken::File);
     let token = file.or_else(|| variable(CONTAINER_TOKEN).map(ContainerToken::Value));
     let url = match (variable(RELATIVE_URI), variable(FULL_URI)) {
+        // Without the slash, the value would continue the host part of the URL.
         (Some(path), _) if path.starts_with('/') => {
             protected_url(RELATIVE_URI, &format!("http://169.254.170.2{path}"))?
         }

@@ -88,7 +88,8 @@ struct Shared {
 
 enum Supply {
     Fixed(Arc<AwsCredential>),
-    /// It is read for each signature, which costs little beside the request.
+    /// The file is read for each signature, so a rotated key applies without a restart. That costs
+    /// little compared with the request.
     File {
         path: PathBuf,
         profile: String,

@@ -1,4 +1,4 @@
-//! Keeps temporary credentials at hand.
+//! Caches and renews temporary credentials.
 //!
 //! The library asks for new credentials when the old ones have five minutes left. It lets every caller
 //! wait for that, and fails if the server does, although the old ones are still valid. Here one caller
@@ -76,6 +76,8 @@ impl Renewing {
             (Err(_), Some(old)) => return Ok(old),
             (Err(_), None) => timeout_at(deadline, self.turn.lock()).await.map_err(|_| late())?,
         };
+        // This is read after the lock is taken, so callers that have waited share the outcome of
+        // the one that asked.
         let recent = lock(&self.cache).recent_outcome();
         if let Some(outcome) = recent {
             return outcome;
@@ -114,6 +116,8 @@ impl Renewing {
     }
 
     pub(crate) fn invalidate(&self) {
+        // The provider is dropped too, because its own cache would return the rejected credentials
+        // again.
         *lock(&self.cache) = Cache::default();
     }
 }
