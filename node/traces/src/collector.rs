@@ -89,6 +89,8 @@ impl Collector {
 
 impl SpanExporter for Collector {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        // A certificate that cannot be loaded does not stop the export, because the earlier one may
+        // still be valid. The cause is reported only if the export fails.
         let mut unusable = None;
         if let Some(certificate) = &self.certificate {
             unusable = certificate.reload().await.err().map(|error| with_causes(&error));
@@ -127,6 +129,7 @@ fn connector(
         Protocol::HttpProtobuf => b"http/1.1".to_vec(),
     }];
     let mut tcp = HttpConnector::new();
+    // By default this connector refuses `https` URLs, which the TLS connector passes to it.
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_keepalive(Some(KEEPALIVE));

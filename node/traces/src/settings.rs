@@ -277,6 +277,7 @@ impl Variables<'_> {
         let of_exporter = time(self.of_exporter("TIMEOUT"), 10_000);
         Batches {
             queue_max,
+            // A batch larger than the queue would never fill.
             batch_max: count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512).min(queue_max),
             delay: time(self.get("OTEL_BSP_SCHEDULE_DELAY"), 5_000),
             timeout: time(self.get("OTEL_BSP_EXPORT_TIMEOUT"), 30_000).min(of_exporter),

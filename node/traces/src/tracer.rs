@@ -136,6 +136,8 @@ impl Drop for RequestSpan {
         let tracer = &self.tracer;
         let now = tracer.seams.clock.monotonic();
         let facts = self.recording.finish();
+        // The limit applies at the end of the request, because only then is it known whether a
+        // client has authenticated.
         if facts.is_authenticated || tracer.admits_anonymous(now) {
             tracer.queue.add(self.served.spans(&facts, now, tracer.database));
         } else {
