@@ -156,6 +156,8 @@ impl Events {
                     return Ok(Some(event));
                 }
             }
+            // Only an incomplete event is left here. Without a limit, a feed that never ends one
+            // would exhaust the memory.
             if self.received.len() > EVENT_BYTES_MAX {
                 return Err(FetchError::Malformed);
             }

@@ -1,4 +1,4 @@
-//! What an issuer has answered at `/in-service`. The home region's answers decide whether the
+//! The cached answers of an issuer's `/in-service`. The home region's answers decide whether the
 //! tokens of a stand-in are accepted.
 
 use exequatur_core::time::{Ttl, UnixTime};
@@ -41,7 +41,9 @@ impl InServiceAnswers {
         self.answered.is_none_or(|at| at.seconds().abs_diff(now.seconds()) >= ANSWER_SECONDS)
     }
 
-    /// Returns whether the region was out of service when a token began, and that is not long ago.
+    /// Returns whether a stand-in's token that is valid from `begins` is acceptable: the home
+    /// region was recently found out of service, and the token was not issued more than a few
+    /// seconds after that.
     pub(crate) fn admits(self, begins: UnixTime, now: UnixTime) -> bool {
         self.away.is_some_and(|away| {
             begins.min(now) <= away.plus(ISSUED)

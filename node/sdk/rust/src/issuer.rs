@@ -180,6 +180,8 @@ impl Issuer {
     ) -> Result<(), ListError> {
         let jws = UnverifiedJws::parse_document(text)?;
         let claim = |name: &str| jws.payload().get(name).and_then(Value::as_str);
+        // One key signs many lists. Without these checks, a validly signed list could be
+        // substituted for the one in which a token is revoked.
         let is_this = jws.short_typ().as_deref() == Some(TYP_STATUS_LIST)
             && claim("iss") == Some(self.publisher.as_str())
             && claim("sub") == Some(self.list_uri(list).as_str());
@@ -248,6 +250,7 @@ impl Issuer {
     /// Returns the time up to which every revocation is known.
     pub(crate) fn as_of(&self) -> Option<UnixTime> {
         let published = self.read();
+        // `None` sorts first, so one undated list leaves only the feed's time.
         let lists = published.lists.values().map(|list| list.as_of).min().flatten();
         published.as_of.max(lists)
     }
@@ -295,6 +298,8 @@ impl Issuer {
 
 fn select(keys: &JwkSet, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> {
     let jwk = keys.select(Some(kid))?;
+    // The algorithm comes from the published key, never from the token's header, which prevents
+    // algorithm confusion (RFC 8725 section 3.1).
     Some((jwk.key.clone(), jwk.declared?))
 }
 

@@ -22,7 +22,7 @@
 //! Both arguments are in the region's file: `issuer`, and `id` of the service's `[[resource]]`.
 //! [`testing`] has a region for the tests of a service.
 //!
-//! The packages for Python and TypeScript in `node/sdk` decide in the same way. All pass
+//! The packages for Python, TypeScript, Java and Go in `node/sdk` decide in the same way. All pass
 //! the cases of `node/sdk/vectors/verify.json`.
 
 mod access;

@@ -31,10 +31,10 @@ const OPAQUE: &str = "exq_";
 const HEADER_BYTES_MAX: usize = 2_048;
 /// The position of the home region among the issuers.
 const HOME: usize = 0;
-/// The question whether the home region serves.
+/// The home region's answer at `/in-service`, as a document to fetch.
 const IN_SERVICE: DueDocument = DueDocument { issuer: HOME, document: Document::InService };
 
-/// What a request presents.
+/// The credentials of a request, and the parts of it that a proof of possession covers.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PresentedCredentials<'a> {
     pub(crate) authorization: &'a str,
@@ -149,6 +149,8 @@ impl Service {
                 return Err(Refusal::scope(scopes));
             }
             let (access, due) = self.judge(&token, now, tried)?;
+            // The proof is recorded last. A request that waits for a document is verified again,
+            // and would otherwise be refused as a replay of itself.
             proof.map_or(Ok(()), |proof| lock(&self.proofs).add(proof, now))?;
             Ok((access, due))
         });
@@ -301,11 +303,13 @@ impl Service {
             return Err(Reason::NotYetValid.into());
         }
         let Some(cnf) = token.access.claim("cnf") else {
+            // The scheme `DPoP` claims a binding that this token does not have.
             return if scheme == Scheme::Bearer { Ok(None) } else { Err(Reason::Binding.into()) };
         };
         match binding(cnf) {
             // RFC 9449 section 7.
             Some(("jkt", thumbprint)) => {
+                // A bound token must not pass as a bearer token, or a thief would not need the key.
                 if scheme == Scheme::Bearer || request.proof.is_empty() {
                     return Err(Reason::ProofMissing.into());
                 }
@@ -319,6 +323,8 @@ impl Service {
                 if !request.path.starts_with('/') || request.path.contains('#') {
                     return Err(Refusal::proof("`htu`"));
                 }
+                // The origin comes from the configuration. With the `Host` header, a sender could
+                // make a proof for another service fit.
                 let url = &format!("{}{}", self.base_url, request.path);
                 let expected =
                     ProofRequest { method: request.method, url, token: Some(digest), now };
@@ -335,7 +341,7 @@ impl Service {
         }
     }
 
-    /// Applies the status of a token.
+    /// Accepts or refuses a token by its revocation status.
     fn judge(
         &self,
         token: &Token,
@@ -394,6 +400,8 @@ impl Service {
             Refusal::from(Reason::Unavailable).until(document).lacking_home(position == HOME)
         };
         let issuer = self.issuers.get(position).ok_or(Reason::Issuer)?;
+        // A revocation from the feed is enough to refuse, so it is checked before any document that
+        // may be unavailable.
         if issuer.has_reported(token) {
             return Ok((Status::Revoked, Vec::new()));
         }

@@ -36,6 +36,8 @@ pub(crate) struct UsedProofs {
 
 impl ProofUse {
     pub(crate) fn new(thumbprint: &str, jti: &str, issued: UnixTime) -> Self {
+        // The id includes the key, so that one client cannot use up the `jti` of another. The
+        // digest gives every entry the same size.
         let id = sha256(format!("{thumbprint} {jti}").as_bytes());
         Self { key: sha256(thumbprint.as_bytes()), id, issued }
     }

@@ -56,7 +56,7 @@ pub struct Verifier {
     tasks: Arc<Mutex<Tasks>>,
 }
 
-/// What a request presents.
+/// The parts of an HTTP request that verification needs.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The method.
@@ -174,7 +174,8 @@ impl Verifier {
         }
     }
 
-    /// Decides. Waits for a document if that could change the answer, and decides again.
+    /// Runs `decide`. If a missing or old document could change a refusal, it waits for that
+    /// document, and runs `decide` again.
     async fn decide<T>(
         &self,
         decide: impl Fn(UnixTime, &[DueDocument]) -> Result<T, Refusal>,
@@ -191,6 +192,8 @@ impl Verifier {
             for &due in refused.background() {
                 drop(self.renew(due));
             }
+            // Each document is awaited once for a request, so the loop ends even if the issuer is
+            // down.
             let Some(due) = refused.due().filter(|due| !tried.contains(due)) else {
                 return Err(refused);
             };
@@ -262,6 +265,8 @@ impl VerifierState {
     /// Fetches the keys for tokens and those for lists.
     async fn fetch_keys(&self, issuer: &Issuer) -> Result<(), RenewError> {
         let metadata = self.metadata(issuer).await?;
+        // Keys are dated before they are fetched, so that a slow response cannot extend the time
+        // for which a revoked key is accepted.
         let requested = now();
         let url = address(issuer, &metadata, "jwks_uri")?;
         let keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
@@ -298,6 +303,7 @@ impl VerifierState {
             let body = self.fetcher.get(&issuer.list_uri(list), LIST_BYTES_MAX).await?;
             let text = str::from_utf8(&body).map_err(|_| FetchError::Malformed)?;
             match issuer.take_list(list, text, now()) {
+                // The issuer may have rotated its key for lists since the keys were fetched.
                 Err(ListError::KeyUnknown) => {
                     self.fetch_keys(issuer).await?;
                     issuer.take_list(list, text, now())?;
@@ -316,6 +322,7 @@ impl VerifierState {
         let url = format!("{}/.well-known/openid-configuration", issuer.issuer);
         let metadata = self.fetcher.get(&url, DOCUMENT_BYTES_MAX).await?;
         let metadata = parse_object(&metadata).map_err(|_| FetchError::Malformed)?;
+        // RFC 8414 section 3.3: metadata that names another issuer must not be used.
         if metadata.get("issuer").and_then(Value::as_str) != Some(issuer.issuer.as_str()) {
             return Err(RenewError::Issuer);
         }
@@ -357,6 +364,9 @@ fn address<'a>(
     metadata: &'a Map<String, Value>,
     endpoint: &'static str,
 ) -> Result<&'a str, RenewError> {
+    // The feed's endpoint gets the client's secret, and the key sets decide which tokens are valid,
+    // so no address may lead elsewhere. The slash excludes a longer host name with the same
+    // beginning.
     let is_below = |url: &&str| {
         url.strip_prefix(issuer.issuer.as_str()).is_some_and(|path| path.starts_with('/'))
     };
