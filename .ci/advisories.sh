@@ -31,10 +31,16 @@ days=$((($(date +%s) - seconds) / 86400))
 
 .ci/install.sh deny
 sed "/^\[advisories\]$/a db-path = \"$work\"" .deny.toml >"$work/deny.toml"
-# Without `--disable-fetch`, cargo-deny would update the database from GitHub. With it, it downloads no crates either.
+# Without `--offline`, cargo-deny would update the database from GitHub. With it, it downloads no crates either.
 cargo fetch --quiet --locked
+# install.sh may give either version: since 0.20, `--config` comes before the subcommand.
+if [[ $(cargo deny check --help) == *'--config <'* ]]; then
+    check=(check --config "$work/deny.toml")
+else
+    check=(--config "$work/deny.toml" check)
+fi
 status=0
-cargo deny --locked check --config "$work/deny.toml" --disable-fetch advisories || status=$?
+cargo deny --locked --offline "${check[@]}" advisories || status=$?
 
 if ((days > DAYS_MAX)); then
     say "the database is of $date, $days days old; expected at most $DAYS_MAX days. Update the clone, or accept its" \
