@@ -98,8 +98,8 @@ sim-campaign: ## simulated worlds under faults, SEEDS=1..10000 WORLD=faults DURA
 	target/sim/exequatur-sim run --world $(or $(WORLD),faults) --seeds $(or $(SEEDS),1..10000) --seconds $(or $(DURATION),120) --journal $(or $(JOURNAL),target/sim/campaign-$(or $(WORLD),faults).jsonl) $(ARGS)
 
 sim-mutants: ## injects known defects into nodes, and checks that a world detects each
-	cargo build -p exequatur-sim
-	target/debug/exequatur-sim mutants $(ARGS)
+	cargo build --profile sim -p exequatur-sim
+	target/sim/exequatur-sim mutants $(ARGS)
 
 drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
 	$(if $(filter failover,$(NAME)),.ci/install.sh python javascript)
