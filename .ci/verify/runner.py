@@ -17,9 +17,12 @@ from collections.abc import Callable
 
 # Every process of a step inherits this variable. It finds those that outlive their step or a killed run.
 MARK = "EXEQUATUR_VERIFY_RUN"
-# These would change what a step runs. make passes its command line on in the first three.
+# These would change what a step runs. make passes its command line on in the first three. With EXEQUATUR_PROGRAMS,
+# for example, the long tests would run the programs of another commit.
 FOREIGN = re.compile(
-    "MAKEFLAGS|MFLAGS|MAKEOVERRIDES|MAKELEVEL|ARGS|BASE|NAME|WORLD|SEEDS|DURATION|JOURNAL|CARGO_TARGET_DIR|NEXTEST_.*"
+    "MAKEFLAGS|MFLAGS|MAKEOVERRIDES|MAKELEVEL|GNUMAKEFLAGS|ARGS|BASE|NAME|WORLD|SEEDS|DURATION|JOURNAL|HSMS"
+    "|(EXEQUATUR|NEXTEST|PROPTEST)_.*|FAILPOINTS"
+    "|(CARGO_ENCODED_)?RUSTFLAGS|CARGO_(TARGET_DIR|BUILD_(TARGET|TARGET_DIR|RUSTFLAGS)|PROFILE_(RELEASE|SIM)_.*)"
 )
 # Only a step that hangs takes this long.
 STEP_SECONDS_MAX = 3 * 3600

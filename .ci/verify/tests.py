@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 import unittest
+import unittest.mock
 
 HERE = pathlib.Path(__file__).resolve().parent
 # An isolated interpreter does not look beside the script.
@@ -228,11 +229,10 @@ class Gate(unittest.TestCase):
         runner.Runner(self.top, journal, "a machine").run(cases, lambda name: True, minutes=60)
         self.assertEqual([journal.result(step)["result"] for step in cases], ["fail"] * len(cases))
 
-    def test_the_arguments_of_make_do_not_reach_a_step(self):
-        for name in ("ARGS", "MAKEFLAGS", "NEXTEST_PROFILE"):
-            os.environ[name] = "set"
-            self.addCleanup(os.environ.pop, name)
-        step = runner.Step("env", ["sh", "-c", '[ -z "$ARGS$MAKEFLAGS$NEXTEST_PROFILE" ]'])
+    def test_variables_that_change_what_runs_do_not_reach_a_step(self):
+        names = ["ARGS", "MAKEFLAGS", "NEXTEST_PROFILE", "EXEQUATUR_PROGRAMS", "PROPTEST_CASES", "RUSTFLAGS"]
+        self.enterContext(unittest.mock.patch.dict(os.environ, dict.fromkeys(names, "set")))
+        step = runner.Step("env", ["sh", "-c", f'[ -z "${"$".join(names)}" ]'])
         journal = self.journal()
         runner.Runner(self.top, journal, "a machine").run([step], lambda name: True, minutes=60)
         self.assertEqual(journal.result(step)["result"], "pass")
