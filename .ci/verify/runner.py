@@ -229,6 +229,11 @@ class Runner:
             reason = self.execute(step, work)
         except KeyboardInterrupt:
             self.journal.add("interrupted", step.name, seconds=time.monotonic() - began)
+            # The next run would keep the tests that have passed, and cannot see a change that was undone by then.
+            try:
+                self.require_commit()
+            except Refusal:
+                self.journal.add("void", step.name)
             raise
         finally:
             seconds = time.monotonic() - began

@@ -217,6 +217,15 @@ class Gate(unittest.TestCase):
         self.git("restore", "code")
         self.verify("suite", code=0, ran=ALL[1:4])
 
+    def test_a_change_before_an_interruption_voids_the_tests_too(self):
+        self.write("target/first.edits")
+        process = self.hang_in("third")
+        process.send_signal(signal.SIGTERM)
+        self.assertEqual(process.wait(PATIENCE_SECONDS), 130)
+        (self.top / "target/first.edits").unlink()
+        self.git("restore", "code")
+        self.verify("suite", code=0, ran=ALL[1:4])
+
     def test_exit_code_0_alone_is_no_pass(self):
         cases = [
             runner.Step("no-tests", ["true"], is_nextest=True),
