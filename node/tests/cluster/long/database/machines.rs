@@ -38,7 +38,10 @@ impl Machines {
     }
 
     /// Waits until each machine has issued a token.
-    #[expect(clippy::print_stderr, reason = "the times in `faults.md` come from this line")]
+    #[expect(
+        clippy::print_stderr,
+        reason = "the test asserts no time, so it shows how long it took"
+    )]
     pub(super) fn all_issue(&mut self, after: &str) {
         let since = Instant::now();
         for machine in self.world.lab.running() {
