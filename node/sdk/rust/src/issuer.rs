@@ -93,6 +93,8 @@ pub(crate) enum ListError {
     Malformed,
     #[error("the document is not the status list of this address")]
     Other,
+    #[error("the feed was reset after the status list was requested")]
+    Overtaken,
     #[error("the status list is not a valid JWS: {0}")]
     Signature(#[from] JwsError),
     #[error(transparent)]
@@ -168,7 +170,7 @@ impl Issuer {
         Ok(())
     }
 
-    /// Replaces a status list.
+    /// Replaces a status list. `resets` is the number of resets when the list was requested.
     ///
     /// # Errors
     /// The new version is not acceptable. The issuer keeps the previous one.
@@ -176,6 +178,7 @@ impl Issuer {
         &self,
         list: ListId,
         text: &str,
+        resets: u64,
         now: UnixTime,
     ) -> Result<(), ListError> {
         let jws = UnverifiedJws::parse_document(text)?;
@@ -196,6 +199,10 @@ impl Issuer {
             return Err(ListError::Expired);
         }
         let mut published = self.write();
+        // The list may lack a revocation that the feed will not report.
+        if published.resets != resets {
+            return Err(ListError::Overtaken);
+        }
         published.lists.retain(|_, old| old.expires > now);
         published.dated.retain(|_, old| old.expires > now);
         if new.as_of.is_some() {

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     Access, Config, Reason, Refusal, Status,
+    issuer::{Issuer, ListError},
     service::{Document, DueDocument, PresentedCredentials, Service},
     used_proofs::PROOFS_KEPT,
 };
@@ -59,7 +60,7 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
     } else if let Some(name) = step["list"].as_str() {
         let list = &vectors["lists"][name];
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);
-        issuer.take_list(id.unwrap(), list["text"].as_str().unwrap(), now).ok();
+        issuer.take_list(id.unwrap(), list["text"].as_str().unwrap(), issuer.resets(), now).ok();
     } else if let Some(is_in_service) = step["in_service"].as_bool() {
         service.take_answer(position, is_in_service, now);
     } else {
@@ -207,4 +208,24 @@ fn every_result_is_covered_by_a_vector() {
     let mut reasons: BTreeSet<&str> = Reason::ALL.map(Reason::as_str).into();
     reasons.insert("valid");
     assert_eq!(answers, reasons);
+}
+
+#[test]
+fn a_list_that_was_requested_before_a_reset_is_not_taken() {
+    let vectors = vectors();
+    let now = UnixTime::from_seconds(vectors["now"].as_u64().unwrap());
+    let issuer = Issuer::new(vectors["config"]["issuer"].as_str().unwrap());
+    issuer.take_keys(vectors["keys"]["region"].to_string().as_bytes(), None, now).unwrap();
+    let list = &vectors["lists"]["list"];
+    let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex).unwrap();
+    let signed = list["text"].as_str().unwrap();
+
+    let before = issuer.resets();
+    issuer.take_event("reset", &Map::new(), now);
+    let taken = issuer.take_list(id, signed, before, now);
+    assert!(matches!(taken, Err(ListError::Overtaken)), "{taken:?}");
+    assert!(!issuer.is_new(id, now));
+
+    issuer.take_list(id, signed, issuer.resets(), now).unwrap();
+    assert!(issuer.is_new(id, now));
 }

@@ -302,17 +302,17 @@ impl VerifierState {
             let resets = issuer.resets();
             let body = self.fetcher.get(&issuer.list_uri(list), LIST_BYTES_MAX).await?;
             let text = str::from_utf8(&body).map_err(|_| FetchError::Malformed)?;
-            match issuer.take_list(list, text, now()) {
+            let taken = match issuer.take_list(list, text, resets, now()) {
                 // The issuer may have rotated its key for lists since the keys were fetched.
                 Err(ListError::KeyUnknown) => {
                     self.fetch_keys(issuer).await?;
-                    issuer.take_list(list, text, now())?;
+                    issuer.take_list(list, text, resets, now())
                 }
-                taken => taken?,
-            }
+                taken => taken,
+            };
             // After a reset, the version that was on its way is too old.
-            if issuer.resets() == resets {
-                return Ok(());
+            if !matches!(taken, Err(ListError::Overtaken)) {
+                return taken.map_err(RenewError::List);
             }
         }
     }

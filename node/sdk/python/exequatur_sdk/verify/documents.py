@@ -139,8 +139,12 @@ class Issuer:
         list_keys = keys if list_text is None else _usable_keys(list_text, self.list_keys, "a status list")
         self.keys, self.list_keys, self.keys_fetched = keys, list_keys, now
 
-    def take_list(self, uri: str, text: str, now: int) -> None:
-        """Replaces a status list. Raises ValueError if the new version is not acceptable."""
+    def take_list(self, uri: str, text: str, resets: int, now: int) -> bool:
+        """Replaces a status list. Raises ValueError if the new version is not acceptable.
+
+        `resets` is the number of resets when the list was requested. Returns False, and changes nothing, if the feed
+        was reset since then: the list may lack a revocation that the feed will not report.
+        """
         signed = Jws(text, LIST_BYTES_MAX)
         claims = signed.claims
         if signed.typ != "statuslist+jwt" or claims.get("iss") != self.publisher or claims.get("sub") != uri:
@@ -157,9 +161,12 @@ class Issuer:
         if new.expires <= now:
             raise ValueError("the status list has expired")
         with self._lock:
+            if resets != self.resets:
+                return False
             self.lists = {uri: old for uri, old in self.lists.items() if old.expires > now} | {uri: new}
             dated = {uri: old for uri, old in self.dated.items() if old.expires > now}
             self.dated = dated if new.as_of is None else dated | {uri: new}
+        return True
 
     def take_event(self, name: str, data: dict[str, Any], now: int) -> None:
         """Acts on an event of the feed. Ignores unknown names."""

@@ -181,15 +181,15 @@ class Verifier:
         known = issuer.lists.get(uri)
         if known is not None and known.fetched == int(time.time()):
             return  # it was renewed after the request that needs it had begun
-        resets = None
-        while resets != issuer.resets:  # after a reset, the version that was on its way is too old
+        is_taken = False
+        while not is_taken:  # after a reset, the version that was on its way is too old
             resets = issuer.resets
             text = self._http.get(uri, LIST_BYTES_MAX).decode()
             try:
-                issuer.take_list(uri, text, int(time.time()))
+                is_taken = issuer.take_list(uri, text, resets, int(time.time()))
             except KeyUnknown:
                 self._renewal(Due(issuer)).done.wait()
-                issuer.take_list(uri, text, int(time.time()))
+                is_taken = issuer.take_list(uri, text, resets, int(time.time()))
 
     def _metadata(self, issuer: Issuer) -> dict[str, Any]:
         """Fetches the metadata of an issuer (RFC 8414)."""

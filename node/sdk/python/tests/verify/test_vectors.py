@@ -57,7 +57,7 @@ def take(issuer, step, now):
         issuer.take_keys(key_set(step["keys"]), list_keys, now)
     else:
         fetched = VECTORS["lists"][step["list"]]
-        issuer.take_list(fetched["uri"], fetched["text"], now)
+        issuer.take_list(fetched["uri"], fetched["text"], issuer.resets, now)
 
 
 def check(case):

@@ -163,6 +163,24 @@ class Verifying(unittest.TestCase):
         region.get = late
         self.assert_refused("revoked", verifying, token)
 
+    def test_a_list_that_was_on_its_way_during_a_reset_is_not_used_if_the_next_fetch_fails(self):
+        region = Network()
+        verifying = region.verifier()
+        verifying.verify(bearer(region.token()))
+        region.reconnect()
+        fetch, token = region.get, region.token()
+
+        def late(url, bytes_max=0):
+            text = fetch(url, bytes_max)
+            region.revoke(token)
+            region.reconnect()
+            region.is_away = True
+            return text
+
+        region.get = late
+        with self.assertLogs("exequatur_sdk.verify", "WARNING"):
+            self.assert_refused("unavailable", verifying, token)
+
     def test_addresses_outside_of_the_issuer_are_never_fetched(self):
         class Elsewhere(Network):
             def get(self, url, bytes_max=0):

@@ -162,8 +162,13 @@ export class Issuer {
     this.keysFetched = now;
   }
 
-  /** Replaces a status list. Throws if the new version is not acceptable. */
-  async takeList(uri: string, text: string, now: number): Promise<void> {
+  /**
+   * Replaces a status list. Throws if the new version is not acceptable.
+   *
+   * `resets` is the number of resets when the list was requested. Returns false, and changes nothing, if the feed was
+   * reset since then: the list may lack a revocation that the feed will not report.
+   */
+  async takeList(uri: string, text: string, resets: number, now: number): Promise<boolean> {
     const signed = new Jws(text, LIST_BYTES_MAX);
     const { iss, sub } = signed.claims;
     if (signed.typ !== 'statuslist+jwt' || iss !== this.publisher || sub !== uri) {
@@ -176,11 +181,14 @@ export class Issuer {
     }
     const list = new StatusList(signed.claims, now);
     if (list.expires <= now) throw new Unreadable('the status list has expired');
+    // This check follows the last `await`, because a reset can arrive during each of them.
+    if (resets !== this.resets) return false;
     for (const lists of [this.lists, this.dated]) {
       for (const [old, { expires }] of lists) if (expires <= now) lists.delete(old);
     }
     this.lists.set(uri, list);
     if (list.asOf !== undefined) this.dated.set(uri, list);
+    return true;
   }
 
   /** Acts on an event of the feed. Ignores unknown names. */

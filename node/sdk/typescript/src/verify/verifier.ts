@@ -160,15 +160,15 @@ export class Verifier {
   async #fetchList(issuer: Issuer, list: string): Promise<void> {
     // It may have been renewed after the request that needs it had begun.
     if (issuer.lists.get(list)?.fetched === now()) return;
-    let resets: number | undefined;
+    let isTaken = false;
     // After a reset, the version that was on its way is too old.
-    while (resets !== issuer.resets) {
-      resets = issuer.resets;
+    while (!isTaken) {
+      const resets = issuer.resets;
       const text = await get(this.#fetch, list, LIST_BYTES_MAX);
-      await issuer.takeList(list, text, now()).catch(async (error) => {
+      isTaken = await issuer.takeList(list, text, resets, now()).catch(async (error) => {
         if (!(error instanceof KeyUnknown)) throw error;
         await this.#renew({ issuer }).done;
-        await issuer.takeList(list, text, now());
+        return issuer.takeList(list, text, resets, now());
       });
     }
   }

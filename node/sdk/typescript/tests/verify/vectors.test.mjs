@@ -62,7 +62,7 @@ async function take(service, step, now) {
   // The next request shows whether a document is used.
   if (step.keys) return issuer.takeKeys(vectors.keys[step.keys], vectors.keys[step.list_keys], now).catch(() => {});
   const { uri, text } = vectors.lists[step.list];
-  return issuer.takeList(uri, text, now).catch(() => {});
+  return issuer.takeList(uri, text, issuer.resets, now).catch(() => {});
 }
 
 for (const { name, config, steps } of vectors.cases) {

@@ -162,7 +162,7 @@ test('a URL that a server has joined from `Host` does not choose the path of a p
     const service = new Service(vectors.config.issuer, vectors.config.audience);
     const issuer = service.issuers.get(vectors.config.issuer);
     await issuer.takeKeys(vectors.keys.region, undefined, vectors.now);
-    await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, vectors.now);
+    await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, issuer.resets, vectors.now);
     const request = new Request(`http://${host}${path}`, { headers: { authorization, dpop: proof, host } });
     return service.verify(request, [], vectors.now);
   };
@@ -261,6 +261,23 @@ test('a list that was on its way during a reset is fetched again', async () => {
     return answer;
   };
   await refuses(region.verifier({ fetch }), token, 'revoked');
+});
+
+test('a list that was on its way during a reset is not used if the next fetch fails', async () => {
+  const region = new TestRegion();
+  const token = region.token();
+  let isAway = false;
+  const fetch = async (url) => {
+    if (isAway) throw new TypeError('no route to the region');
+    const answer = await region.fetch(url);
+    if (url.includes('/statuslists/')) {
+      region.revoke(token);
+      region.reconnect();
+      isAway = true;
+    }
+    return answer;
+  };
+  await refuses(region.verifier({ fetch, onFailure: () => {} }), token, 'unavailable');
 });
 
 test('addresses outside of the issuer are never fetched', async () => {
