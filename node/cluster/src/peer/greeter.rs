@@ -100,7 +100,7 @@ impl Greeter {
         }
         if let Ok(notice) = EpochNotice::open(&frame) {
             let EpochStart { epoch, founder, .. } = notice.start;
-            self.observations.noticed(notice);
+            self.observations.noticed(secured.certified, notice);
             return Err(GreetError::LaterEpoch { epoch, founder });
         }
         let theirs = Hello::open(&frame).map_err(GreetError::Frame)?;

@@ -4,16 +4,20 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use exequatur_ledger::membership::{EpochNotice, Loss, Losses, NodeId, WitnessedProgress};
+use exequatur_core::region::RegionNumber;
+use exequatur_ledger::membership::{
+    CertifiedNode, EpochNotice, Loss, Losses, NodeId, WitnessedProgress,
+};
 use exequatur_platform::sync::lock;
 
 use super::outage_log::OutageLog;
 
-/// The maximum number of different notices. A federation has one, and two if survivors broke the
-/// rules.
-const NOTICES_MAX: usize = 8;
+/// The maximum number of nodes of one region whose notices are kept. The limit applies to each
+/// region, because the CA of a region can certify any number of node ids.
+const SENDERS_PER_REGION_MAX: usize = 8;
 
 /// The observations. Only members are recorded, so the tables cannot grow beyond the membership.
+/// Notices have a limit for each region instead.
 #[derive(Debug, Default)]
 pub struct Observations {
     state: Mutex<ObservationState>,
@@ -27,7 +31,8 @@ struct ObservationState {
     losses: Losses,
     /// The reason why the last call to a node failed.
     failures: BTreeMap<NodeId, String>,
-    notices: Vec<EpochNotice>,
+    /// The latest notice of each sender. Within a region, the most recent sender is last.
+    notices: BTreeMap<RegionNumber, Vec<(NodeId, EpochNotice)>>,
 }
 
 impl Observations {
@@ -110,16 +115,98 @@ impl Observations {
         lock(&self.state).failures.get(&node).cloned()
     }
 
-    /// Records the notice of a later epoch, which is not verified yet.
-    pub fn noticed(&self, notice: EpochNotice) {
+    /// Records the notice of a later epoch, which is not verified yet. It replaces the sender's
+    /// previous notice, or the oldest notice of the sender's region if that region is at its limit.
+    /// False notices therefore never displace a notice that another region has sent.
+    pub fn noticed(&self, sender: CertifiedNode, notice: EpochNotice) {
         let mut all = lock(&self.state);
-        if all.notices.len() < NOTICES_MAX && !all.notices.contains(&notice) {
-            all.notices.push(notice);
+        let of_region = all.notices.entry(sender.region).or_default();
+        of_region.retain(|(node, _)| *node != sender.node);
+        if of_region.len() >= SENDERS_PER_REGION_MAX {
+            of_region.remove(0);
+        }
+        of_region.push((sender.node, notice));
+    }
+
+    /// Returns the different notices of later epochs. Their order does not depend on the order of
+    /// arrival, so a repeated notice does not change the result.
+    pub fn notices(&self) -> Vec<EpochNotice> {
+        let mut sent: Vec<(NodeId, EpochNotice)> =
+            lock(&self.state).notices.values().flatten().copied().collect();
+        sent.sort_by_key(|(node, _)| *node);
+        let mut notices = Vec::new();
+        for (_, notice) in sent {
+            if !notices.contains(&notice) {
+                notices.push(notice);
+            }
+        }
+        notices
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::fixed::FixedBytes;
+    use exequatur_ledger::{IdentityKey, LogId, membership::EpochStart};
+
+    use super::*;
+
+    fn sender(region: u8, node: u8) -> CertifiedNode {
+        CertifiedNode {
+            region: RegionNumber::new(region.into()).unwrap(),
+            node: NodeId::new(node.into()).unwrap(),
         }
     }
 
-    /// Returns the notices of later epochs.
-    pub fn notices(&self) -> Vec<EpochNotice> {
-        lock(&self.state).notices.clone()
+    fn notice(number: u8) -> EpochNotice {
+        let CertifiedNode { region, node: founder } = sender(1, 1);
+        let start = EpochStart {
+            cluster: FixedBytes([0; 16]),
+            epoch: 1,
+            genesis: FixedBytes([1; 32]),
+            previous: FixedBytes([0; 32]),
+            last: LogId { term: 3, leader: founder, index: 300 },
+            committed: 299,
+            region,
+            founder,
+            key: IdentityKey::Ed25519(FixedBytes([0; 32])),
+        };
+        EpochNotice { start, signature: FixedBytes([number; 64]) }
+    }
+
+    #[test]
+    fn notices_of_one_sender_replace_only_each_other() {
+        let observations = Observations::default();
+        observations.noticed(sender(1, 1), notice(0));
+        for number in 1..=100 {
+            observations.noticed(sender(1, 2), notice(number));
+        }
+        observations.noticed(sender(1, 3), notice(200));
+        assert_eq!(observations.notices(), [notice(0), notice(100), notice(200)]);
+    }
+
+    #[test]
+    fn a_region_with_many_node_ids_displaces_only_its_own_notices() {
+        let observations = Observations::default();
+        observations.noticed(sender(1, 1), notice(0));
+        for number in 1..=100 {
+            observations.noticed(sender(2, number), notice(number));
+        }
+        observations.noticed(sender(3, 200), notice(200));
+        let kept = observations.notices();
+        assert_eq!(kept.len(), SENDERS_PER_REGION_MAX + 2);
+        for number in [0, 100, 200] {
+            assert!(kept.contains(&notice(number)), "{number}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_notice_changes_nothing() {
+        let observations = Observations::default();
+        observations.noticed(sender(1, 1), notice(1));
+        observations.noticed(sender(1, 2), notice(2));
+        observations.noticed(sender(1, 1), notice(1));
+        observations.noticed(sender(2, 3), notice(1));
+        assert_eq!(observations.notices(), [notice(1), notice(2)]);
     }
 }

@@ -346,7 +346,7 @@ async fn ask<C: PeerConnector, A>(
     let greeter = Arc::new(greeter);
     let dialer = &Dialer { connector, greeter, limits };
     let asking = async {
-        let mut seen = 0;
+        let mut seen: Vec<EpochNotice> = Vec::new();
         let mut failure = String::new();
         loop {
             // Every call fails, because this node accepts no other one.
@@ -356,13 +356,13 @@ async fn ask<C: PeerConnector, A>(
             });
             let failed = join_all(calls).await.into_iter().flatten().next();
             let notices = observations.notices();
-            for notice in notices.iter().skip(seen) {
+            for notice in notices.iter().filter(|notice| !seen.contains(notice)) {
                 match may_follow(notice) {
                     Ok(()) => return *notice,
                     Err(refused) => tracing::error!(%refused, "this node does not follow"),
                 }
             }
-            seen = notices.len();
+            seen = notices;
             if let Some(failed) = failed.filter(|failed| *failed != failure) {
                 tracing::warn!(%to, error = failed, "that node has not shown the next epoch yet");
                 failure = failed;
