@@ -343,6 +343,12 @@ impl Consensus {
         let successor = match to {
             Some(node) if node == self.own.node => return Ok(()),
             Some(node) if voters.contains(&node) => self.able_successor([node].into()).await?,
+            Some(node) if self.ledger().member(node).is_some() => {
+                return Err(ControlError::VoterRules(format!(
+                    "node {node} has no vote, so it cannot lead: choose one of the voters that \
+                     `exequatur status` lists"
+                )));
+            }
             Some(node) => return Err(ControlError::Unknown(node)),
             None if voters.iter().eq([&self.own.node]) => {
                 let text = "this node is the only voter, so no other node can lead: see `exequatur status`";

@@ -34,6 +34,9 @@ fn fourth_node_joins_as_learner_and_removal_is_final() {
     let last = lab.revoke_until_acknowledged(fourth);
     let status = lab.status_when(fourth, "the whole log", |status| status.applied >= Some(last));
     assert!(status.voters.len() == 3 && status.learners.contains(&id), "{status:?}");
+    let hand_over = ["node", "drain", "--leadership-only", "--to", &id];
+    let refusal = lab.sites[0].exequatur(&hand_over).refused(3);
+    assert!(refusal.contains(&format!("node {id} has no vote")), "{refusal}");
 
     lab.stop(fourth);
     lab.sites[0].exequatur(&["node", "remove", &id, "--yes-permanently", &id]).done();
