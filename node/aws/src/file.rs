@@ -28,6 +28,9 @@ fn parse(text: &str, profile: &str) -> Option<AwsCredential> {
     // The secret of this form may have a colon, so its key id cannot.
     if is_word(text.trim_ascii()) {
         let (key_id, secret) = text.trim_ascii().split_once(':')?;
+        if key_id.is_empty() || secret.is_empty() {
+            return None;
+        }
         return Some(AwsCredential {
             key_id: key_id.to_owned(),
             secret_key: secret.to_owned(),
@@ -65,6 +68,13 @@ mod tests {
         assert_eq!(parts(shared, "audit").unwrap(), "id secret ");
         assert_eq!(parts(shared, "other"), None);
         for text in ["secret", "id: secret", "[default]\naws_access_key_id = id\n"] {
+            assert_eq!(parts(text, "default"), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_line_with_an_empty_key_id_or_secret_is_refused() {
+        for text in [":", ":secret", "id:", "id:\n"] {
             assert_eq!(parts(text, "default"), None, "{text}");
         }
     }
