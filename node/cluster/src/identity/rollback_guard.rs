@@ -107,7 +107,7 @@ pub struct RollbackGuards {
     stores: Vec<Arc<dyn RollbackGuardStore>>,
     /// For a directory that succeeds another one: the genesis that the previous directory had
     /// pinned, and the new genesis.
-    policy_rollout: Option<(Digest, Digest)>,
+    genesis_change: Option<(Digest, Digest)>,
     /// Sends votes to the thread that writes them to storage that wears out.
     votes: OnceLock<mpsc::Sender<RollbackGuard>>,
     /// The reason why the last vote is missing in such storage.
@@ -247,7 +247,7 @@ impl RollbackGuards {
     #[must_use]
     pub fn new(stores: Vec<Box<dyn RollbackGuardStore>>) -> Self {
         let stores = stores.into_iter().map(Arc::from).collect();
-        Self { stores, policy_rollout: None, votes: OnceLock::new(), behind: Arc::default() }
+        Self { stores, genesis_change: None, votes: OnceLock::new(), behind: Arc::default() }
     }
 
     /// For a directory that has pinned `after` and succeeds one that had pinned `before`. Rollback
@@ -256,7 +256,7 @@ impl RollbackGuards {
     /// epoch in which the node no longer takes part.
     #[must_use]
     pub fn succeeding(mut self, before: Digest, after: Digest) -> Self {
-        self.policy_rollout = Some((before, after));
+        self.genesis_change = Some((before, after));
         self
     }
 
@@ -281,7 +281,7 @@ impl RollbackGuards {
     pub fn examine(&self, directory: &DirectoryState) -> Result<(), StartRefusal> {
         for store in &self.stores {
             let mut anchor = store.read()?;
-            if let (Some(anchor), Some((before, after))) = (&mut anchor, self.policy_rollout)
+            if let (Some(anchor), Some((before, after))) = (&mut anchor, self.genesis_change)
                 && anchor.genesis == Some(before)
             {
                 *anchor =
