@@ -29,11 +29,13 @@ pub(crate) enum Program {
 impl Program {
     /// Returns the command that runs it with a node's files.
     pub(crate) fn command(self, node: &Node) -> Command {
-        let exequatur = &node.program;
         match self {
             Self::Exequatur | Self::Previous => node.command(&["run"]),
             Self::Traced => node.command(&["run", "--log-level", "trace"]),
             Self::Driven => {
+                // The optimised build of `make test-long` has no examples, which would need the libraries
+                // of all tests. So this program always comes from the build of the tests.
+                let exequatur = Path::new(env!("CARGO_BIN_EXE_exequatur"));
                 let driven = exequatur.with_file_name("examples").join("driven");
                 // Cargo builds examples with all tests of a package, but not for `--test cluster`.
                 let built = |path: &Path| path.metadata().and_then(|m| m.modified()).ok();
