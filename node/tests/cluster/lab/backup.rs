@@ -46,7 +46,7 @@ impl Site {
     /// Deletes all files of a stopped machine, except its region file and those with these names.
     pub(crate) fn destroy(&self, kept: &[&str]) {
         delete_files(self.directory(), &[kept, &["region.toml"]].concat());
-        // Whoever sets a machine up makes the folder of the rollback guard.
+        // The set-up of a machine makes the folder of the rollback guard.
         fs::create_dir_all(self.path("anchor")).unwrap();
     }
 }
