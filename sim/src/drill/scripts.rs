@@ -12,7 +12,7 @@ use tokio::{
 use super::{
     Name, Pace, clock,
     libraries::Libraries,
-    stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage, eventually},
+    stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage, TRY_EVERY, eventually},
     workload::Operation,
 };
 use crate::{
@@ -214,10 +214,19 @@ impl Stage<'_> {
         let gone = TcpStream::connect(self.lab.parties.provider.address()).is_err();
         self.lab.parties.provider.restart()?;
         self.ends();
-        let mut back = Duration::ZERO;
+        let restarted = Instant::now();
         for region in 0..self.lab.len() {
-            back += self.until_acknowledged(region).await;
+            // After a long outage, a node fetches the provider's keys only once a minute. The usual
+            // wait would give up before that.
+            while self.clients.new_token(region).await.is_err() {
+                if restarted.elapsed() > NEW_KEY_WITHIN {
+                    break;
+                }
+                sleep(TRY_EVERY).await;
+            }
+            self.until_acknowledged(region).await;
         }
+        let back = restarted.elapsed();
         self.observed.recovery.push(back);
         let issued = self.served(from..until, |o| o.class == Class::Issue);
         self.observed.criteria.extend([
