@@ -16,7 +16,7 @@ use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::stage::cleared;
+use super::stage::{GIVEN_UP_AFTER, cleared};
 use crate::{
     lab::{Lab, LabError, STAND_IN, network::Place, provider::Provider},
     load::{
@@ -34,6 +34,9 @@ const SHOWN_EVERY: Duration = Duration::from_millis(500);
 const LATELY: Duration = Duration::from_secs(3);
 /// Interval between two introspection requests for a token that was revoked in another region.
 const ASK_EVERY: Duration = Duration::from_millis(50);
+/// The same once the revocation is older than [`GIVEN_UP_AFTER`]. A region that is away for minutes
+/// has hundreds of such tokens, and the requests for them would take all cores from the nodes.
+const ASK_OLD_EVERY: Duration = Duration::from_secs(5);
 /// Maximum number of introspection requests for one token at the end of a drill, until a region
 /// gives an answer.
 const ASKED_MAX: usize = 100;
@@ -358,7 +361,8 @@ impl Clients {
                 // The region gives no answer, as it must if its view is too old.
                 None => {}
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            let pause = if answered.elapsed() > GIVEN_UP_AFTER { ASK_OLD_EVERY } else { ASK_EVERY };
+            tokio::time::sleep(pause).await;
         }
     }
 
