@@ -102,7 +102,8 @@ sim-mutants: ## injects known defects into nodes, and checks that a world detect
 	target/sim/exequatur-sim mutants $(ARGS)
 
 drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
-	$(if $(filter failover,$(NAME)),.ci/install.sh python javascript)
+	.ci/install.sh drills
+	$(if $(filter failover,$(NAME)),.ci/install.sh interpreters python javascript)
 	$(if $(filter database-failover,$(NAME)),.ci/install.sh postgresql)
 	$(if $(filter region-loss evacuated-apply routine region-recovery services,$(NAME)),.ci/install.sh postgresql proxies)
 	$(if $(filter services,$(NAME)),.ci/examples.sh)
@@ -110,7 +111,7 @@ drill: ## loses a part of a real federation, NAME=leader-loss; the report is in 
 	target/release/exequatur-sim drill $(or $(NAME),leader-loss) $(ARGS)
 
 drills: ## every drill, one after the other; the reports are in target/drills (needs root)
-	.ci/install.sh python javascript postgresql proxies
+	.ci/install.sh drills interpreters python javascript postgresql proxies
 	.ci/examples.sh
 	cargo build --release -p exequatur -p exequatur-sim
 	target/release/exequatur-sim drill all $(ARGS)

@@ -23,13 +23,18 @@ if [[ -n $base ]]; then
     command+=(--base "$BASE_TREE/target/release/exequatur")
 fi
 "${BUILD[@]}"
+if [[ $name =~ ^(apply|audit|keycloak|store)$ ]]; then
+    .ci/install.sh postgresql
+fi
+if [[ $name == federation ]]; then
+    .ci/install.sh networks
+fi
 if [[ $name == keys ]]; then
     cargo build --release --target-dir target -p exequatur-faulty-hsm
     .ci/install.sh vault
     command=(.ci/hsms.sh "${command[@]}" --vault target/conda/bin/vault)
 fi
 if [[ $name == keycloak ]]; then
-    .ci/install.sh postgresql
     .ci/keycloak.sh target/keycloak
     JAVA_HOME=$PWD/target/keycloak/java target/keycloak/keycloak/bin/kc.sh build --db=postgres >&2
 fi

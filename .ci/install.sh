@@ -5,6 +5,8 @@
 # - packages: both, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
 # - long-packages: packages, and those that only `make test-long` and drills need
 # - postgresql, proxies: the server, and nginx and HAProxy, for the drills that need them
+# - networks: what gives each region a network of its own
+# - drills: networks, SoftHSM2 and libfaketime
 # - hsms: what the modules of .ci/hsms.sh need
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
@@ -139,6 +141,19 @@ install_proxies() {
     local missing=()
     [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
+    apt_install "${missing[@]}"
+}
+
+install_networks() {
+    command -v ip >/dev/null || apt_install iproute2
+}
+
+install_drills() {
+    install_networks
+    local missing=()
+    [[ -e /usr/lib/softhsm/libsofthsm2.so ]] && command -v softhsm2-util >/dev/null ||
+        missing+=(softhsm2)
+    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
     apt_install "${missing[@]}"
 }
 
@@ -333,6 +348,8 @@ for what in "$@"; do
         long-packages) install_long_packages ;;
         postgresql) install_postgresql ;;
         proxies) install_proxies ;;
+        networks) install_networks ;;
+        drills) install_drills ;;
         hsms) install_hsms ;;
         kryoptic) install_kryoptic ;;
         release) install_release ;;
