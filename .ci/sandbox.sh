@@ -9,6 +9,11 @@
 set -euo pipefail
 
 if [[ $1 != inside ]]; then
+    # Linux refuses an overlay with a layer inside another one, and says only "Too many levels of symbolic links".
+    if [[ $(realpath --canonicalize-missing "$2") =~ ^/(etc|usr|var)/ ]]; then
+        echo "sandbox: $2 is in /${BASH_REMATCH[1]}, which the sandbox covers: use a checkout outside /etc, /usr and /var" >&2
+        exit 1
+    fi
     network=()
     [[ $1 != run ]] || network=(--net)
     exec unshare --mount --pid --ipc "${network[@]}" --fork --kill-child --mount-proc \
