@@ -152,7 +152,7 @@ class Quoter:
                 'the same, with `failover = { after = "15s" }`',
             ],
         ]
-        return self.quote(["", "measured:", "conditions"], rows)
+        return self.quote(["", "measured:", "setup"], rows)
 
     def sizing(self):
         keys = ("postgres_per_s", "million_live_mib", "postgres_cpu_us", "postgres_rest_bytes", "wal_total_bytes")
