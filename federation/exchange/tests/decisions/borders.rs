@@ -125,8 +125,8 @@ impl Regions {
         let federation = FEDERATION.to_owned();
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
-        let [mut eu, mut us] =
-            [World::from_files(&eu, &federation), World::from_files(us, &federation)];
+        let mut eu = World::from_files(&eu, &federation);
+        let mut us = World::from_files(us, &federation);
         eu.now = UnixTime::from_seconds(ledger::NOW);
         us.now = UnixTime::from_seconds(ledger::NOW);
         let mut regions = Self { eu, us, ledger };

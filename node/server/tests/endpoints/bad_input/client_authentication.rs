@@ -138,8 +138,10 @@ fn other_endpoints(lab: &Lab) -> Vec<Case> {
 fn assertion_is_single_use_regardless_of_outcome() {
     let lab = Lab::start();
     let signed = || lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
-    let [granted_once, refused_once, introspected, revoked] =
-        [signed(), signed(), signed(), signed()];
+    let granted_once = signed();
+    let refused_once = signed();
+    let introspected = signed();
+    let revoked = signed();
     let wrong_scope = || request(&lab).set("scope", MARKER);
     let introspect = |assertion: &str| lab.introspect(MARKER).assertion(assertion);
     let revoke = |assertion: &str| lab.revoke(MARKER).assertion(assertion);
