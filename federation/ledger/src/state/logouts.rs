@@ -1,6 +1,6 @@
 //! Logins that ended at their provider. Regions report millions of them a day, so each one takes
 //! six bytes: 32 bits of its digest, and a number that it shares with the others of the same
-//! second.
+//! second. Another 12 bits of the digest select the `Part` that has the row.
 //!
 //! Both can only revoke more than was requested, never less:
 //!

@@ -11,7 +11,7 @@ use super::Outlook;
 use crate::model::{Overview, RegionOverview};
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
-/// every 30 s, and clocks may differ by 60 s. The remaining 30 s are for elections.
+/// every 10 s, and clocks may differ by 60 s. The remaining 50 s are for elections.
 const BEHIND_SECONDS_MAX: u64 = 120;
 
 /// A degradation.
