@@ -234,11 +234,9 @@ impl RotateSecret {
         let configured = target.configured();
         let id = &self.id;
         let local = |text: String| Err(CliError::new(Exit::Local, text));
-        let client = configured.compiled.policy.clients.get(&ClientId::new(id));
-        let Some(ClientAuth::Secret { hashes, .. }) = client.map(|client| &client.auth) else {
+        let Some(hashes) = hashes_of(configured, id) else {
             return local(format!("the region has no client `{id}` with a secret"));
         };
-        let hashes: Vec<String> = hashes.iter().map(secret_hash_text).collect();
         match (hashes.as_slice(), self.finish) {
             ([old], false) => {
                 let secret = NewSecret::draw()?;
@@ -254,6 +252,7 @@ impl RotateSecret {
                 )
             }
             ([_, new], true) => {
+                self.require_in_force(&hashes)?;
                 let remarks = vec![self.confirm_unused(configured)?];
                 let edit = set_hashes(configured, id, &[new])?;
                 target.complete(&edit, EditOutput { remarks, ..EditOutput::default() }, output)
@@ -265,6 +264,23 @@ impl RotateSecret {
                 local(format!("`{id}` has two secrets already: remove the old one with --finish"))
             }
         }
+    }
+
+    /// Checks that the node serves these secrets. It reports the uses of its own secrets by position,
+    /// so they say nothing about those of a file that was never applied, or was rolled back.
+    fn require_in_force(&self, hashes: &[String]) -> Result<(), CliError> {
+        let id = &self.id;
+        let in_force = self.edit.connection.configuration_in_force()?;
+        if hashes_of(&in_force.configured, id).is_some_and(|served| served == hashes) {
+            return Ok(());
+        }
+        let text = format_args!(
+            "revision {}, which is in force, has other secrets for `{id}` than the file, so the old \
+             one may still be in use: apply the file with both secrets first, and give the client the \
+             new one",
+            in_force.revision
+        );
+        Err(CliError::new(Exit::Refused, text))
     }
 
     /// Checks that the old secret may go, and returns when it was last used, in words.
@@ -302,6 +318,14 @@ impl RotateSecret {
         }
         Ok(text)
     }
+}
+
+/// Returns the hashes of a client's secrets, the older one first, or `None` unless the client exists
+/// and authenticates with a secret.
+fn hashes_of(configured: &LoadedConfig, id: &str) -> Option<Vec<String>> {
+    let client = configured.compiled.policy.clients.get(&ClientId::new(id))?;
+    let ClientAuth::Secret { hashes, .. } = &client.auth else { return None };
+    Some(hashes.iter().map(secret_hash_text).collect())
 }
 
 /// Returns the change that gives a client these hashes.

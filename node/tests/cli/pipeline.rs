@@ -325,6 +325,31 @@ fn printed_edits_pass_the_check_and_work_after_the_workflow() {
 }
 
 #[test]
+fn a_rotation_in_a_file_is_finished_only_while_it_is_in_force() {
+    let pipeline = Pipeline::start();
+    let edit = |words: &[&str]| {
+        let words = [&["config"], words, &["--print", "--from-file", "--output", "json"]].concat();
+        pipeline.remote("deployer", true, &words)
+    };
+    let edited = |words: &[&str]| {
+        let printed = edit(words);
+        assert_eq!(printed.code, Some(0), "{}", printed.err);
+        printed.json()["text"].as_str().unwrap().to_owned()
+    };
+    pipeline.commit(&pipeline.installed);
+    pipeline.deploy(&edited(&["add-client", "billing", "--resource", ORDERS]));
+    let with_both = edited(&["rotate-secret", "billing"]);
+    let finish = ["rotate-secret", "billing", "--finish"];
+
+    pipeline.commit(&with_both);
+    let early = edit(&finish);
+    assert!(early.code != Some(0) && early.err.contains("has other secrets"), "{}", early.err);
+
+    pipeline.deploy(&with_both);
+    assert_ne!(edited(&finish), with_both);
+}
+
+#[test]
 fn an_edit_changes_the_revision_in_force_and_only_files_that_equal_it() {
     let pipeline = Pipeline::start();
     let lab = &pipeline.lab;
