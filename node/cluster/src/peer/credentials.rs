@@ -105,7 +105,7 @@ pub enum CredentialError {
     #[error(
         "other nodes would refuse the certificate of node {node} in `{}`: it must name \
          `{expected}`, allow server and client authentication, and be signed by a CA in `region.ca`. \
-         Apply a new `region.ca` before you install its certificates", path.display()
+         A new `region.ca` counts once it is applied and `exequatur approve` lists nothing", path.display()
     )]
     Own { node: NodeId, path: PathBuf, expected: String, source: Box<rustls::Error> },
     #[error(

@@ -97,7 +97,7 @@ impl Outlook {
             }
             Self::WouldBeServed { by, automatic_after_seconds: None } => {
                 let why = if home.failover_after_seconds.is_some() {
-                    ". Automatic failover needs the stand-in's approval, and a third region in service"
+                    ". Automatic failover lacks the stand-in's approval or a third region in service"
                 } else {
                     ""
                 };
