@@ -1,15 +1,21 @@
-//! Tests the replay entries of client assertions, and the form of client secrets (RFC 6749 section
-//! 2.3, RFC 7523). The table in `requests` covers which credentials are accepted.
+//! Tests what follows from a client assertion, and the form of client secrets (RFC 6749 section 2.3,
+//! RFC 7523). The table in `requests` covers which credentials are accepted.
 
-use exequatur_core::{oauth::CLIENT_ASSERTION_JWT_BEARER, refusal, time::UnixTime};
+use exequatur_core::{
+    oauth::CLIENT_ASSERTION_JWT_BEARER,
+    refusal::{self, Hint},
+    time::UnixTime,
+};
 use exequatur_exchange::{
-    authenticate::{ClientCredentials, SECRET_CHARS, authenticate},
+    authenticate::{
+        ClientCredentials, CredentialKind, SECRET_CHARS, authenticate, needs_newer_keys,
+    },
     single_use::Replay,
 };
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use serde_json::{Value, json};
 
-use super::world::{ISSUER, NOW, SECRET, World, signed_by};
+use super::world::{ISSUER, NOW, SECRET, World, jwks, public_key, signed_by, with};
 
 fn assertion(client: &str, jti: &str, header: &Value, expires: u64) -> ClientCredentials {
     let claims = json!({
@@ -45,6 +51,59 @@ fn assertion_replay_key_covers_client_and_jti() {
     // Another assertion with the same `jti` has the same replay key.
     let again = replay(&assertion("signing", "a", &json!({"typ": "JWT"}), NOW + 90));
     assert_eq!(again.key, of("signing", "a").key);
+}
+
+/// Returns a region in which the client `signing` has the key of that name, for EdDSA only.
+fn with_signing_client() -> World {
+    World::with(
+        "[[client]]\nid = \"signing\"\ngrants = []\n\
+         auth = { private_key_jwt = \"signing\", algorithms = [\"EdDSA\"] }",
+    )
+}
+
+/// Returns the claims of a valid assertion of the client `signing`.
+fn signing_claims() -> Value {
+    json!({"iss": "signing", "sub": "signing", "aud": ISSUER, "exp": NOW + 60, "jti": "1"})
+}
+
+#[test]
+fn newer_keys_are_needed_only_if_another_key_may_verify_the_assertion() {
+    let world = with_signing_client();
+    let keys = jwks(&["signing"]);
+    let signed = |owner: &str, header: Value| signed_by(owner, &header, &signing_claims());
+    let known_kid = public_key("signing").thumbprint();
+    for (text, expected, case) in [
+        (signed("signing", json!({})), false, "a known key"),
+        (signed("next", json!({})), true, "a new key"),
+        (signed("next", json!({"kid": known_kid})), true, "a new key with a known id"),
+        (signed("next", json!({"alg": "ES256"})), false, "an algorithm that is not accepted"),
+        ("no token".to_owned(), false, "no token"),
+    ] {
+        let found = needs_newer_keys(&world.policy, CredentialKind::Assertion, &text, &keys);
+        assert_eq!(found, expected, "{case}");
+    }
+}
+
+#[test]
+fn only_the_client_itself_learns_that_its_assertion_has_a_wrong_subject() {
+    let world = with_signing_client();
+    for change in [json!({"sub": "other"}), json!({"sub": null})] {
+        let claims = with(&signing_claims(), &change);
+        let hint = |owner: &str| {
+            let credentials = ClientCredentials::Assertion {
+                kind: CLIENT_ASSERTION_JWT_BEARER.to_owned(),
+                assertion: signed_by(owner, &json!({}), &claims).into(),
+                client_id: None,
+                published: None,
+            };
+            let refused = authenticate(&world.policy, &credentials, world.now).unwrap_err();
+            assert_eq!(refused.id, refusal::CLIENT_AUTHENTICATION_FAILED, "{change}");
+            refused.hint
+        };
+        let fault = Hint::Fault("`sub` of the assertion must be the client's id".to_owned());
+        assert_eq!(hint("signing"), Some(fault), "{change}");
+        assert_eq!(hint("forger"), None, "{change}");
+    }
 }
 
 /// Returns a region in which the client `weak` has this secret.
