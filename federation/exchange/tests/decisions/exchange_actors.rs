@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::world::{GLOBAL, World, ada, batch, with};
+use super::world::{GLOBAL, ORDERS, World, ada, batch, with};
 
 fn bob() -> Value {
     with(&ada(), &json!({"sub": "bob"}))
@@ -61,5 +61,24 @@ fn an_actor_token_whose_own_actors_cannot_be_read_is_refused() {
     for act in [json!("eve"), json!([{"sub": "eve"}]), json!({"sub": 7}), deep] {
         let actor = with(&bob(), &json!({ "act": act }));
         assert_eq!(World::new().ask(&ada()).actor(&actor).refusal(), "actor_token_claims", "{act}");
+    }
+}
+
+/// With `upstream_ids = ["*"]`, the region knows no name of the client at the provider.
+#[test]
+fn may_act_must_name_the_id_of_a_client_that_accepts_every_token() {
+    let world = World::with(&format!(
+        "[[client]]\nid = \"any\"\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\
+         grants = [\"token-exchange\"]\nresources = [\"{ORDERS}\"]\nupstream_ids = [\"*\"]"
+    ));
+    for (may_act, expected) in [
+        (json!({"sub": "any"}), ""),
+        (json!({"client_id": "any", "iss": GLOBAL}), ""),
+        (json!({"sub": "gateway"}), "actor_not_allowed"),
+        (json!({"sub": "*"}), "actor_not_allowed"),
+        (json!({"sub": "any", "department": "any"}), "actor_not_allowed"),
+    ] {
+        let token = with(&ada(), &json!({ "may_act": may_act }));
+        assert_eq!(world.ask(&token).by_client("any").refusal(), expected, "{may_act}");
     }
 }
