@@ -36,8 +36,8 @@ use serde_json::{Map, Value, json};
 use super::{
     ledger::{self, region, revoke},
     world::{
-        FEDERATION, GLOBAL, ISSUER, REGION, TestRequest, US_ISSUER, World, ada, batch, jwks, read,
-        seal_keys, signed_as_issued, signed_by, with,
+        FEDERATION, GLOBAL, ISSUER, PARTNER, REGION, TestRequest, US_ISSUER, World, ada, batch,
+        jwks, read, seal_keys, signed_as_issued, signed_by, with,
     },
 };
 
@@ -353,6 +353,29 @@ fn weak_login_is_refused_with_required_acr() {
     let regions = Regions::with(TRANSFER, &floor);
     let grant = signed_as_issued(&regions.ask_for(&strong).decide().unwrap());
     assert_eq!(refused(regions.redeem(&grant)), "authentication_insufficient");
+}
+
+/// A grant does not name the provider at which the user has logged in.
+#[test]
+fn every_provider_that_ranks_both_classes_must_accept_the_login_of_a_visitor() {
+    let pwd = "urn:example:pwd";
+    let mfa = "urn:example:mfa";
+    let asks = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
+    let floor = US.replace("introspect_as", &format!("acr = \"{pwd}\"\nintrospect_as"));
+    let mut regions = Regions::with(&asks, &floor);
+    let strong = with(&person(), &json!({"acr": mfa}));
+    let grant = signed_as_issued(&regions.ask_for(&strong).decide().unwrap());
+    // The orders of a second provider. The first one ranks `mfa` above `pwd`.
+    for (order, expected) in [
+        ([pwd, mfa], ""),
+        ([mfa, pwd], "authentication_insufficient"),
+        ([mfa, "urn:example:key"], ""),
+    ] {
+        let mut second = regions.us.policy.upstreams[GLOBAL].clone();
+        second.acr_order = order.map(str::to_owned).to_vec();
+        regions.us.policy.upstreams.insert(PARTNER.to_owned(), second);
+        assert_eq!(refused(regions.redeem(&grant)), expected, "{order:?}");
+    }
 }
 
 #[test]
