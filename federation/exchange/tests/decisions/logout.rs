@@ -168,6 +168,47 @@ fn login_after_logout_is_valid_without_session_id() {
     }
 }
 
+/// Offline access outlives the session in which it was granted (section 2.7).
+#[test]
+fn offline_access_survives_only_the_plain_logout_of_its_session() {
+    let at = NOW - 50;
+    let logouts = [
+        json!({}),
+        json!({"events": { EVENT: {}, "revoke_offline_access": false }}),
+        json!({"events": { EVENT: {}, "revoke_offline_access": true }}),
+        json!({"sid": null}),
+    ];
+    let renewed = json!({
+        "sid": "session-1", "scope": "orders:read offline_access", "auth_time": NOW - 1_000,
+        "iat": at + 1,
+    });
+    // Changes of a token that was renewed after the logout, and whether each logout refuses it.
+    let cases = [
+        (json!({}), [false, false, true, true]),
+        (json!({"scope": "orders:read"}), [true; 4]),
+        (json!({"iat": at}), [true; 4]),
+        (json!({"sid": "session-2"}), [false, false, false, true]),
+        (json!({"auth_time": null}), [false, false, true, false]),
+        // The logout of a person compares only with the time of the login.
+        (json!({"iat": at, "auth_time": at + 1}), [true, true, true, false]),
+    ];
+    let mut world = world();
+    let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
+    let seal = seal_keys(&world.policy);
+    for (index, kind) in logouts.iter().enumerate() {
+        let claims = with(&with(&logout(), &json!({"iat": at})), kind);
+        let read = UnverifiedJws::parse(&signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &claims));
+        let accepted = logged_out(&world.policy, read, Some(&keys), world.now.into()).unwrap();
+        let revocations = accepted.revocations(&world.policy, &seal, world.now).unwrap();
+        world.revocations = view_with(&revocations);
+        for (change, ends) in &cases {
+            let token = with(&with(&ada(), &renewed), change);
+            let expected = if ends[index] { "login_revoked" } else { "" };
+            assert_eq!(world.ask(&token).refusal(), expected, "{kind}: {change}");
+        }
+    }
+}
+
 /// Its logins got tokens until it arrived.
 #[test]
 fn late_logout_is_retained_from_its_arrival() {
