@@ -1,10 +1,12 @@
 //! Tests chains of calls: a service exchanges the token that it has received for a token for the
 //! next service, in its own region or across a border.
 
+mod actors;
 mod bad_input;
 mod buckets;
 mod chains;
 mod conditions;
+mod identity_assertions;
 mod properties;
 mod provider_ids;
 
