@@ -6,14 +6,15 @@ use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
     decision::GrantInput,
     request::ExchangeRequest,
-    verified::IssuerKeys,
+    verified::{IssuerKeys, resources_of_assertion},
 };
 use exequatur_ledger::Ledger;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
 use super::world::{
-    GLOBAL, ISSUER, NOW, ORDERS, PARTNER, REGION, TestRequest, World, ada, jwks, signed_by, with,
+    BANK, GLOBAL, ISSUER, NOW, ORDERS, PARTNER, REGION, TestRequest, World, ada, jwks, signed_by,
+    with,
 };
 
 const AGENT: &str = r#"
@@ -108,6 +109,24 @@ fn assertion_for_another_audience_is_refused() {
     }
     assert_eq!(refusal(json!({"client_id": "gateway-eu"})), "grant_of_another_client");
     assert_eq!(refusal(json!({"home_region": "us"})), "home_region_elsewhere");
+}
+
+#[test]
+fn only_an_identity_assertion_names_the_resources_of_a_request() {
+    for (resource, expected) in [
+        (json!(ORDERS), vec![ORDERS]),
+        (json!([ORDERS]), vec![ORDERS]),
+        (json!([BANK, ORDERS]), vec![BANK, ORDERS]),
+        (json!(7), vec![]),
+        (Value::Null, vec![]),
+    ] {
+        let claims = with(&assertion(), &json!({"resource": resource}));
+        let named = resources_of_assertion(&signed_by(GLOBAL, &header(), &claims));
+        assert_eq!(named, expected, "{resource}");
+    }
+    let untyped = signed_by(GLOBAL, &json!({"typ": "JWT"}), &assertion());
+    assert!(resources_of_assertion(&untyped).is_empty());
+    assert!(resources_of_assertion("unreadable").is_empty());
 }
 
 #[test]
