@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use exequatur_core::time::UnixTime;
+use exequatur_core::{refusal::Hint, time::UnixTime};
 use exequatur_exchange::{
     revocation::{
         PendingRevocations, RevocableToken, RevocationMode, RevocationTarget, RevocationView,
@@ -412,6 +412,31 @@ fn other_tokens_and_forged_ones_are_refused_without_a_report() {
     }
 }
 
+#[test]
+fn only_the_operator_learns_the_accepted_audience_of_logout_tokens() {
+    let world = world();
+    let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
+    // Returns the hint for the sender, and the values for the operator.
+    let report = |changes: Value| {
+        let text = signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &with(&logout(), &changes));
+        let read = UnverifiedJws::parse(&text);
+        let refused = logged_out(&world.policy, read, Some(&keys), world.now.into()).unwrap_err();
+        (refused.refusal.hint, refused.mismatch.map(|mismatch| mismatch.to_string()))
+    };
+    for (audience, found) in [
+        (json!("shop"), "`shop`"),
+        (json!(["shop", "two\nlines"]), "`shop`, `two?lines`"),
+        (Value::Null, "none"),
+    ] {
+        let (hint, mismatch) = report(json!({"aud": audience}));
+        assert_eq!(hint, Some(Hint::Fault(format!("{} (found {found})", LogoutFault::Audience))));
+        assert_eq!(mismatch, Some(format!("found {found}, expected `eu-central`")));
+    }
+    let nameless = Hint::Fault(LogoutFault::Nameless.to_string());
+    assert_eq!(report(json!({"sid": null, "sub": null})), (Some(nameless), None));
+    assert_eq!(report(json!({"aud": "shop", "events": null})), (None, None), "not a logout token");
+}
+
 /// Returns the replay entry and the faults of an accepted logout token.
 fn accepted(world: &World, typ: &str, changes: &Value) -> (Replay, Vec<LogoutFault>) {
     let text = signed_by(GLOBAL, &json!({"typ": typ}), &with(&logout(), changes));
@@ -443,6 +468,16 @@ fn other_faults_of_a_logout_token_are_only_reported() {
     assert_eq!(accepted(&world, "secevent+jwt", &json!({})).1, [LogoutFault::Type]);
     // Several providers omit `exp`, although the specification requires it.
     assert_eq!(accepted(&world, "logout+jwt", &json!({"exp": null})).1, []);
+}
+
+#[test]
+fn logout_without_a_session_is_reported_only_with_a_remedy() {
+    let mut world = world();
+    let of_person = json!({"sid": null});
+    let remedy = world.policy.upstreams[GLOBAL].remedies.session;
+    assert_eq!(accepted(&world, "logout+jwt", &of_person).1, [LogoutFault::NoSession(remedy)]);
+    world.policy.upstreams.get_mut(GLOBAL).unwrap().remedies.session = "";
+    assert_eq!(accepted(&world, "logout+jwt", &of_person).1, []);
 }
 
 #[test]
