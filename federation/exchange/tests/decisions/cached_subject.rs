@@ -8,7 +8,7 @@ use exequatur_exchange::verified::{PresentedToken, VerifiedToken};
 use exequatur_verify::jose::Algorithm;
 use serde_json::json;
 
-use super::world::{GLOBAL, NOW, World, ada, exchanged, jwks, with};
+use super::world::{GLOBAL, NOW, PARTNER, World, ada, exchanged, jwks, signed_by, with};
 
 fn kept(world: &World) -> Arc<VerifiedToken> {
     exchanged(&world.ask(&ada()).decide().unwrap()).subject_token.clone()
@@ -43,6 +43,37 @@ fn a_signature_can_be_verified_before_the_decision() {
     assert!(read().is_signed_by(policy, own) && !read().is_signed_by(policy, other));
     assert!(matches!(read().verified(policy, own), PresentedToken::Verified(_)));
     assert!(matches!(read().verified(policy, other), PresentedToken::Read(Ok(_))));
+}
+
+#[test]
+fn a_token_names_the_same_key_before_and_after_its_verification() {
+    let world = World::new();
+    let kid = super::world::public_key(GLOBAL).thumbprint();
+    let fresh = world.ask(&ada()).subject;
+    let verified = fresh.clone().verified(&world.policy, &world.keys[GLOBAL]);
+    for token in [fresh, verified, PresentedToken::Known(kept(&world))] {
+        assert_eq!((token.issuer(), token.kid()), (Some(GLOBAL), Some(kid.as_str())));
+        assert!(token.has_accepted_algorithm(&world.policy));
+    }
+    let nameless = signed_by(GLOBAL, &json!({"kid": null}), &ada());
+    assert_eq!(super::world::read(&nameless).kid(), None);
+}
+
+/// A node fetches no newer keys for a token whose algorithm is not accepted.
+#[test]
+fn an_algorithm_is_accepted_only_if_the_issuer_of_the_token_has_it() {
+    let world = World::new();
+    for (issuer, algorithm, expected) in [
+        (GLOBAL, "ES256", true),
+        (GLOBAL, "ES384", false),
+        (PARTNER, "EdDSA", true),
+        (PARTNER, "ES256", false),
+        ("https://elsewhere.example", "EdDSA", false),
+    ] {
+        let text = signed_by(issuer, &json!({"alg": algorithm}), &json!({"iss": issuer}));
+        let is_accepted = super::world::read(&text).has_accepted_algorithm(&world.policy);
+        assert_eq!(is_accepted, expected, "{issuer} {algorithm}");
+    }
 }
 
 #[test]
