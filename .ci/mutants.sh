@@ -10,8 +10,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly SAMPLE=${SAMPLE:-200}
 
 .ci/install.sh compiler mutants
-# The sample is spread evenly over the files, and is the same for the same sources.
-sample=$(cargo mutants --list | awk -v wanted="$SAMPLE" '
+# The sample is spread evenly over the files, and is the same for the same sources. It is drawn without the exclusions,
+# because each new one would change it. cargo-mutants 27.1 adds the mutants that delete a field of a struct, to which it
+# does not apply `--re`.
+sample=$(cargo mutants --list --config <(sed '/^exclude_re/,$d' .cargo/mutants.toml) | awk -v wanted="$SAMPLE" '
     { names[NR] = $0 }
     END { for (at = 1; at <= NR; at++) if (int(at * wanted / NR) > int((at - 1) * wanted / NR)) print names[at] }')
 # shellcheck disable=SC2016 # the dollar sign is part of the expression
