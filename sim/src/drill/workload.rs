@@ -271,7 +271,12 @@ impl Clients {
             return false;
         };
         let token = self.tokens().get_mut(&region).and_then(|tokens| {
-            if class == Class::Revoke { tokens.pop() } else { tokens.last().cloned() }
+            // One token stays for introspections, which continue while a region issues none.
+            match class {
+                Class::Revoke if tokens.len() > 1 => tokens.pop(),
+                Class::Revoke => None,
+                Class::Issue | Class::Introspect => tokens.last().cloned(),
+            }
         });
         let request = match (class, &token) {
             (Class::Issue, _) => {
