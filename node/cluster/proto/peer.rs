@@ -48,6 +48,10 @@ pub struct Accepted {
     /// The last entry that is durable at the receiver and the same as the leader's.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
+    /// The last entry that the receiver had applied before this call of `AppendStream`. Every later leader has it too.
+    /// Absent in the answer to `Append`, and from release 0.2.
+    #[prost(message, optional, tag = "2")]
+    pub applied: ::core::option::Option<LogId>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteRequest {

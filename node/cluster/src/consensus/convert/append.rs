@@ -80,10 +80,17 @@ pub(crate) fn last_appended(
     request.entries.last().map(|entry| entry.log_id()).or(request.prev_log_id)
 }
 
-/// Encodes the response to one append of a stream.
-pub(crate) fn wire_append_result(result: &StreamAppendResult<TypeConfig>) -> proto::AppendResponse {
+/// Encodes the response to one append of a stream. `applied` is the last entry that this node had
+/// applied before the stream began.
+pub(crate) fn wire_append_result(
+    result: &StreamAppendResult<TypeConfig>,
+    applied: Option<&LogIdOf<TypeConfig>>,
+) -> proto::AppendResponse {
     let answer = match result {
-        Ok(last) => Answer::Accepted(proto::Accepted { last: last.as_ref().map(wire_log_id) }),
+        Ok(last) => Answer::Accepted(proto::Accepted {
+            last: last.as_ref().map(wire_log_id),
+            applied: applied.map(wire_log_id),
+        }),
         Err(StreamAppendError::Conflict(at)) => Answer::Conflict(wire_log_id(at)),
         Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(wire_vote(vote)),
     };
@@ -107,6 +114,26 @@ pub(crate) fn read_append_result(
             Err(StreamAppendError::HigherVote(read_vote("the higher vote", &vote)?))
         }
     })
+}
+
+/// Decodes the response to the only append of a stream. An acceptance then reaches at least to the
+/// last entry that the follower has applied.
+///
+/// A new leader searches for the end of each follower's log by halving, with a stream for each
+/// step. That takes a round trip for each doubling of the log, and nothing is committed meanwhile.
+/// An applied entry ends the search: it is durable at the follower, and every leader that the
+/// follower accepts afterwards has it too (Leader Completeness, section 5.4 of the Raft paper).
+///
+/// # Errors
+/// The message is invalid.
+pub(crate) fn read_probe_result(
+    message: proto::AppendResponse,
+) -> Result<StreamAppendResult<TypeConfig>, WireError> {
+    let applied = match &message.result {
+        Some(Answer::Accepted(accepted)) => read_log_id("the applied entry", accepted.applied)?,
+        Some(Answer::Conflict(_) | Answer::HigherVote(_)) | None => None,
+    };
+    Ok(read_append_result(message)?.map(|last| last.max(applied)))
 }
 
 /// Converts the response to a single append into the response to an append of a stream.

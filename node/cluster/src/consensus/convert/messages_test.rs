@@ -65,8 +65,26 @@ fn appends_and_responses_round_trip() {
         Err(StreamAppendError::Conflict(to_log_id(&id(4, 6)))),
         Err(StreamAppendError::HigherVote(vote(6, false))),
     ] {
-        let read = read_append_result(round_trip(&wire_append_result(&result))).unwrap();
-        assert_eq!(read, result);
+        let applied = to_log_id(&id(5, 9));
+        let message = wire_append_result(&result, Some(&applied));
+        assert_eq!(read_append_result(round_trip(&message)).unwrap(), result);
+    }
+}
+
+#[test]
+fn an_accepted_probe_reaches_to_the_applied_entry() {
+    let [earlier, later] = [8, 900].map(|index| Some(to_log_id(&id(5, index))));
+    let conflict = Err(StreamAppendError::Conflict(to_log_id(&id(4, 6))));
+    let deposed = Err(StreamAppendError::HigherVote(vote(6, false)));
+    for (result, applied, expected) in [
+        (Ok(earlier), later, Ok(later)),
+        (Ok(later), earlier, Ok(later)),
+        (Ok(earlier), None, Ok(earlier)),
+        (conflict.clone(), later, conflict),
+        (deposed.clone(), later, deposed),
+    ] {
+        let message = round_trip(&wire_append_result(&result, applied.as_ref()));
+        assert_eq!(read_probe_result(message).unwrap(), expected);
     }
 }
 

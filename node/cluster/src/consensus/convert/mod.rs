@@ -26,8 +26,8 @@ mod wire;
 
 pub use append::ENTRIES_MAX;
 pub(crate) use append::{
-    last_appended, read_append, read_append_result, to_single_answer, to_stream_result,
-    wire_append, wire_append_result,
+    last_appended, read_append, read_append_result, read_probe_result, to_single_answer,
+    to_stream_result, wire_append, wire_append_result,
 };
 pub(crate) use ballot::{read_ballot, read_ballot_answer, wire_ballot, wire_ballot_answer};
 pub use check::{MemberCheck, MembersCheck, VoterAnswer};

@@ -23,7 +23,7 @@ use super::{Connection, lane::CallError};
 use crate::{
     consensus::{
         TypeConfig,
-        convert::{proto, read_append_result, wire_append},
+        convert::{proto, read_append_result, read_probe_result, wire_append},
     },
     peer::transport::PeerConnector,
 };
@@ -119,6 +119,13 @@ where
 }
 
 impl<C: PeerConnector> Answers<'_, C> {
+    /// Returns whether the stream has ended after one append. Only then may an answer name a later
+    /// entry than its append: openraft would take it for the answer to all appends up to that entry,
+    /// and so date its contact with the follower too late.
+    fn is_probe(&self) -> bool {
+        self.sent.has_changed().is_err() && *self.sent.borrow() == 1
+    }
+
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, CallError>> {
         loop {
             let waits = *self.sent.borrow_and_update() > self.answered;
@@ -131,7 +138,11 @@ impl<C: PeerConnector> Answers<'_, C> {
                     };
                     self.answered += 1;
                     self.connection.lane.alive();
-                    let result = read_append_result(message);
+                    let result = if self.is_probe() {
+                        read_probe_result(message)
+                    } else {
+                        read_append_result(message)
+                    };
                     if let Ok(result) = &result {
                         let committed = self.committed.load(Ordering::Relaxed).checked_sub(1);
                         self.connection.acknowledged(result, committed);

@@ -280,7 +280,7 @@ where
         }
         let result = to_stream_result(&answer, previous, last)
             .ok_or_else(|| Status::internal("a conflict with nothing"))?;
-        Ok(Response::new(wire_append_result(&result)))
+        Ok(Response::new(wire_append_result(&result, None)))
     }
 
     async fn append_stream(

@@ -58,6 +58,33 @@ async fn the_lead_is_transferred_when_the_leader_asks() {
     federation.write(1).await;
 }
 
+/// openraft finds the end of a follower's log by halving, with a round trip and eight entries for
+/// each step. So this counts the entries that a new leader sends before its first commit: about 64
+/// in the eight steps of this log.
+#[tokio::test]
+async fn a_new_leader_does_not_search_the_log_of_a_follower() {
+    let federation = Federation::with_stable_leader().await;
+    federation.write(0).await;
+    let leader = federation.leader().await;
+    let entry = batch(&(1..=40).map(|serial| tick(1, 1, serial)).collect::<Vec<_>>());
+    let writes = (0..2_048).map(|_| federation.raft(leader).client_write(entry.clone()));
+    let written = futures_util::future::try_join_all(writes).await.unwrap();
+    let last = written.iter().map(|written| written.log_id.index).max().unwrap();
+    for number in 1..=3 {
+        federation.applied(number, last).await;
+    }
+
+    let next = leader % 3 + 1;
+    let follower = next % 3 + 1;
+    let received = || federation.members[&follower].proxy.passed.load(Ordering::Relaxed);
+    let before = received();
+    federation.raft(leader).trigger().transfer_leader(raft_id(next)).await.unwrap();
+    until("the next leads", || federation.raft(next).is_leader()).await;
+    federation.applied(follower, federation.write(1).await).await;
+    let entries = usize::try_from(received() - before).unwrap() / entry.sealed().len();
+    assert!(entries < 32, "the follower has received about {entries} entries");
+}
+
 /// A call to a failed leader ends as soon as the other nodes elect a new one, not after the time
 /// limit for a running leader.
 #[tokio::test]
