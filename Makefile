@@ -46,7 +46,7 @@ advisories: ## known vulnerabilities and yanked versions of dependencies; withou
 verify: ## all that a release needs, with a report; it continues where it was interrupted, and ARGS=--status lists the steps (needs root)
 	@python3 .ci/verify $(ARGS)
 
-check-report: ## requires that `make verify` has passed on the parent of HEAD, and that HEAD adds only its report
+check-report: ## requires that `make verify` has passed on an ancestor of HEAD, and that only its report has changed since
 	@python3 .ci/verify --check-release
 
 fix: ## format, and what clippy can repair by itself

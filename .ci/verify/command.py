@@ -6,6 +6,7 @@ When every step has passed, it writes sim/docs/verification.md and the blocks of
 
 import argparse
 import math
+import pathlib
 import signal
 import sys
 
@@ -17,13 +18,14 @@ def parse(words):
     parser = argparse.ArgumentParser(prog="verify", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="STEP", help="only these, such as `drills` or `drills/clock`")
     parser.add_argument("--minutes", type=float, default=math.inf, help="start no step after this time")
+    parser.add_argument("--merge", type=pathlib.Path, metavar="FILE", help="first add another machine's report")
     instead = parser.add_argument_group("instead of a run").add_mutually_exclusive_group()
     for option, text in {
         "--status": "list the steps and their results",
         "--write": "write the report as it is, also if it has not passed",
         "--pages": "fill the pages' blocks from the report that is in the checkout",
         "--check-pages": "require that the pages' blocks equal that report",
-        "--check-release": "require that HEAD's parent has passed, and that HEAD adds only its report",
+        "--check-release": "require that an ancestor has passed, and that HEAD adds only its report",
     }.items():
         instead.add_argument(option, action="store_true", help=text)
     return parser.parse_args(words)
@@ -71,6 +73,8 @@ def act(top, steps, arguments, prepare):
         return 0
 
     journal = Journal(top, head(top))
+    if arguments.merge:
+        report.merge(journal, arguments.merge)
     is_selected = selector(arguments.names)
     require_known(arguments.names, report.build(journal, steps)["steps"])
     if not arguments.status:

@@ -44,14 +44,32 @@ def build(journal, steps):
     """Returns the report of a journal."""
     results = [journal.result(step) for step in journal.expand(steps)]
     starts = [entry for entry in journal.events if entry["event"] == "start"]
+    has_passed = all(result["result"] == "pass" for result in results)
     return {
         "commit": journal.commit,
-        "passed": all(result["result"] == "pass" for result in results),
-        "began": starts[0]["at"] if starts else None,
+        "passed": has_passed,
+        "began": min((start["at"] for start in starts), default=None),
         "ended": max((result["at"] for result in results if "at" in result), default=None),
         "machines": list(dict.fromkeys(start["machine"] for start in starts)),
         "steps": results,
+        # For `merge`. Nothing is left to continue once every step has passed.
+        "journal": [] if has_passed else journal.export(),
     }
+
+
+def merge(journal, path):
+    """Adds what another machine has run on the same commit, from the report that `--write` has written there."""
+    try:
+        other = json.loads(path.read_text(encoding="utf-8"))
+        commit = other["commit"]
+        events = other["journal"] if commit else []
+    except (OSError, ValueError, LookupError, TypeError) as error:
+        raise Refusal(f"cannot read {path} ({error!r}), expected a copy of {DATA} after `--write`") from None
+    if not events:
+        raise Refusal(f"{path} has nothing to continue: no step has run, or every step has passed")
+    if commit != journal.commit:
+        raise Refusal(f"{path} is of {commit}, but HEAD is {journal.commit}: run `git switch --detach {commit}`")
+    journal.merge(events)
 
 
 def number(value):
@@ -336,16 +354,18 @@ def require_quoted(top):
 
 
 def require_release(top, steps):
-    """Refuses HEAD unless its parent has passed every step, and HEAD adds only the report."""
+    """Refuses HEAD unless an ancestor has passed every step, and each later commit changes only the report.
+
+    There is more than one such commit if an unfinished report has carried the run to another machine.
+    """
     report = load(top)
-    parents = git(top, "rev-list", "--parents", "-1", "HEAD").split()[1:]
     if not report["commit"]:
         raise Refusal(f"{DATA} is of no commit: run `make verify`, and commit what it writes")
-    if not parents:
-        raise Refusal("the history lacks the parent of HEAD: run `git fetch --deepen 1`")
-    if parents != [report["commit"]]:
+    history = git(top, "rev-list", "--first-parent", "HEAD").split()
+    if report["commit"] not in history:
         raise Refusal(
-            f"the report is of {report['commit']}, but HEAD follows {' and '.join(parents)}: run `make verify`"
+            f"the report is of {report['commit']}, which HEAD does not follow: run `make verify`, "
+            "or `git fetch --unshallow` if the history is incomplete"
         )
 
     passed = {step["name"]: step for step in report["steps"] if step["result"] == "pass"}
@@ -353,13 +373,20 @@ def require_release(top, steps):
     if missing := [step.name for step in [*steps, *members] if step.name not in passed]:
         raise Refusal(f"the report has no pass of {', '.join(missing)}: run `make verify` on {report['commit']}")
 
-    def outside_blocks(commit, name):
-        return BLOCK.sub(r"<!-- report: \g<name> -->", git(top, "show", f"{commit}:{name}"))
+    for commit in history[: history.index(report["commit"])]:
+        require_only_report(top, commit)
+    require_quoted(top)
 
-    for line in git(top, "diff", "--raw", "--no-renames", "HEAD^", "HEAD").splitlines():
+
+def require_only_report(top, commit):
+    """Refuses a commit that changes more than the report's data and the text within blocks."""
+
+    def outside_blocks(revision, name):
+        return BLOCK.sub(r"<!-- report: \g<name> -->", git(top, "show", f"{revision}:{name}"))
+
+    for line in git(top, "diff", "--raw", "--no-renames", f"{commit}^", commit).splitlines():
         change, name = line.split("\t")
         is_edit = change.startswith(":100644 100644 ")
         is_page = is_edit and name.endswith(".md")
-        if name != DATA and not (is_page and outside_blocks("HEAD^", name) == outside_blocks("HEAD", name)):
-            raise Refusal(f"HEAD changes {name} outside the report's blocks: commit that first, and run `make verify`")
-    require_quoted(top)
+        if name != DATA and not (is_page and outside_blocks(f"{commit}^", name) == outside_blocks(commit, name)):
+            raise Refusal(f"{commit} changes {name} outside the report's blocks: run `make verify` on that change")

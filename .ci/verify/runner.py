@@ -101,6 +101,25 @@ class Journal:
             file.write("\n" + json.dumps(entry))
         self.events.append(entry)
 
+    def export(self):
+        """Returns what another machine needs to continue: all events but the thousands of tests of a finished step."""
+        finished = {entry["step"] for entry in self.events if entry["event"] == "end" and entry["result"] == "pass"}
+        have_failed = {entry["test"] for entry in self.events if entry["event"] == "test" and not entry["passed"]}
+        return [
+            entry
+            for entry in self.events
+            if entry["event"] != "test" or entry["step"] not in finished or entry["test"] in have_failed
+        ]
+
+    def merge(self, events):
+        """Adds the events of another machine that this journal lacks, so a second merge counts no attempt twice."""
+        known = collections.Counter(map(json.dumps, self.events))
+        for entry in events:
+            if known[line := json.dumps(entry)]:
+                known[line] -= 1
+            else:
+                self.add(**entry)
+
     def of(self, event, step):
         return [entry for entry in self.events if entry["event"] == event and entry["step"] == step]
 
@@ -113,6 +132,9 @@ class Journal:
             elif entry["step"] == step and entry["event"] == "void":
                 last.clear()
         return last
+
+    def count_passed(self, step):
+        return sum(entry["passed"] for entry in self.tests(step).values())
 
     def result(self, step):
         """Returns the step's entry in the report. An attempt is a run that has ended with a result."""
@@ -129,7 +151,8 @@ class Journal:
             failed = collections.Counter(entry["test"] for entry in self.of("test", step.name) if not entry["passed"])
             last = self.tests(step.name)
             result["tests"] = {
-                "passed": sum(entry["passed"] for entry in last.values()),
+                # The tests of a step that has passed on another machine are not in this journal.
+                "passed": ends[-1]["tests_passed"] if result["result"] == "pass" else self.count_passed(step.name),
                 "failed": sorted(test for test, entry in last.items() if not entry["passed"]),
                 "failures": dict(sorted(failed.items())),
             }
@@ -233,7 +256,7 @@ class Runner:
             try:
                 self.require_commit()
             except Refusal:
-                self.journal.add("void", step.name)
+                self.journal.add("void", step.name, at=now())
             raise
         finally:
             seconds = time.monotonic() - began
@@ -255,12 +278,13 @@ class Runner:
             self.require_commit()
         except Refusal:
             # The step may have seen other files than those of the commit, and so may each of its tests.
-            self.journal.add("void", step.name)
+            self.journal.add("void", step.name, at=now())
             reason = "the checkout changed while it ran"
             raise
         finally:
             result = "fail" if reason else "pass"
-            self.journal.add("end", step.name, result=result, reason=reason, at=now(), seconds=seconds, figures=figures)
+            outcome = {"result": result, "reason": reason, "at": now(), "seconds": seconds, "figures": figures}
+            self.journal.add("end", step.name, **outcome, tests_passed=self.journal.count_passed(step.name))
             print(
                 f"{now()} {step.name}: {result} after {seconds:.0f} s" + (f": {reason}" if reason else ""), flush=True
             )

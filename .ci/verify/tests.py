@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -130,8 +131,56 @@ class Gate(unittest.TestCase):
         self.assertIn(commit[:8], self.read("README.md"))
         self.commit()
         self.verify("--check-release", code=0)
+        self.git("checkout", "--orphan", "other")
         self.commit()
-        self.verify("--check-release", code=2, says="but HEAD follows")
+        self.verify("--check-release", code=2, says="which HEAD does not follow")
+
+    def test_a_change_after_the_report_is_refused_also_if_it_was_undone(self):
+        self.verify(code=0, ran=ALL)
+        self.commit()
+        for text in ("changed", ""):
+            self.write("code", text)
+            self.commit()
+            self.verify("--check-release", code=2, says="changes code outside")
+
+    def move_to_another_machine(self):
+        """Commits the unfinished report, and leaves only a copy of it, on the commit that it is about."""
+        commit = runner.head(self.top)
+        self.verify("--write", code=1)
+        self.write("target/other.json", self.read(report.DATA))
+        self.commit()
+        unfinished = runner.head(self.top)
+        shutil.rmtree(self.mark)
+        self.verify("--merge", "target/other.json", code=2, says=f"git switch --detach {commit}")
+        self.git("switch", "--detach", commit)
+        return unfinished
+
+    def test_another_machine_continues_from_an_unfinished_report(self):
+        for name in ("second", "group-a"):
+            self.write(f"target/{name}.fails")
+        self.verify("one", "suite", "group", code=1, ran=ALL[:-1])
+        self.move_to_another_machine()
+        (self.top / "target/second.fails").unlink()
+        self.verify("--merge", "target/other.json", code=1, ran=["last", "second", "group-a"])
+
+        unfinished = self.move_to_another_machine()
+        self.assertNotIn("long::first", self.read("target/other.json"))
+        (self.top / "target/group-a.fails").unlink()
+        self.verify("--merge", "target/other.json", "--status", code=1, says="3 tests passed")
+        self.verify("--merge", "target/other.json", code=0, ran=["group-a"])
+        attempts = {name: step["attempts"] for name, step in self.results().items()}
+        self.assertEqual(attempts, {"one": 1, "suite": 2, "group": 1, "group/a": 3, "group/b": 1, "last": 1})
+        tests = {"passed": 3, "failed": [], "failures": {"crate::binary long::second": 1}}
+        self.assertEqual(self.results()["suite"]["tests"], tests)
+
+        self.git("reset", "--soft", unfinished)
+        self.commit()
+        self.verify("--check-release", code=0)
+
+    def test_only_an_unfinished_report_is_merged(self):
+        self.verify("--merge", "target/missing.json", code=2, says="cannot read")
+        self.verify("--merge", "README.md", code=2, says="cannot read")
+        self.verify("--merge", report.DATA, code=2, says="nothing to continue")
 
     def test_a_release_may_add_only_the_report(self):
         self.verify(code=0, ran=ALL)

@@ -25,7 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 2 # the report is about the commit before
+          fetch-depth: 0 # the report is about an earlier commit
           persist-credentials: false
       - run: make check-report
       - run: make advisories
