@@ -17,7 +17,7 @@ use super::world::{
     with,
 };
 
-const AGENT: &str = r#"
+pub(super) const AGENT: &str = r#"
 [[client]]
 id        = "agent"
 auth      = { secret_sha256 = ["SECRET_HASH"] }

@@ -8,19 +8,12 @@ use serde_json::{Value, json};
 use super::{
     super::{
         borders::person,
+        identity_assertions::AGENT,
         ledger,
         world::{GLOBAL, ISSUER, jwks, signed_by, with},
     },
     BILLING, EU_CENTRAL, ORDERS, Regions,
 };
-
-const AGENT: &str = r#"
-[[client]]
-id        = "agent"
-auth      = { secret_sha256 = ["SECRET_HASH"] }
-grants    = ["jwt-bearer"]
-resources = ["https://api.eu.example/orders"]
-"#;
 
 /// Returns the token for the first service that the agent gets for an assertion with these changes.
 fn redeemed(regions: &Regions, changes: &Value) -> String {
