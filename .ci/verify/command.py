@@ -74,7 +74,7 @@ def act(top, steps, arguments, prepare):
 
     journal = Journal(top, head(top))
     if arguments.merge:
-        report.merge(journal, arguments.merge)
+        report.merge(journal, steps, arguments.merge)
     is_selected = selector(arguments.names)
     require_known(arguments.names, report.build(journal, steps)["steps"])
     if not arguments.status:

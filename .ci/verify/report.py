@@ -4,6 +4,7 @@ A block is what lies between the lines `<!-- report: NAME -->` and `<!-- /report
 names.
 """
 
+import copy
 import json
 import math
 import os
@@ -57,12 +58,16 @@ def build(journal, steps):
     }
 
 
-def merge(journal, path):
+def merge(journal, steps, path):
     """Adds what another machine has run on the same commit, from the report that `--write` has written there."""
     try:
         other = json.loads(path.read_text(encoding="utf-8"))
         commit = other["commit"]
         events = other["journal"] if commit else []
+        # An event that cannot be read would stay in the journal, and stop every later run.
+        trial = copy.copy(journal)
+        trial.events = events
+        build(trial, steps)
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise Refusal(f"cannot read {path} ({error!r}), expected a copy of {DATA} after `--write`") from None
     if not events:
@@ -282,7 +287,10 @@ class Quoter:
         failures = [f"- `{step['name']}`: {reason}" for step in steps for reason in step.get("failures", [])]
         for step in steps:
             counts = step.get("tests", {}).get("failures", {})
-            failures += [f"- `{test}` in `{step['name']}`: failures: {count}" for test, count in counts.items()]
+            for test, count in counts.items():
+                # Apart, because a test of the pages would take `exequatur config::a` for a command.
+                binary, name = test.split()
+                failures.append(f"- `{name}` of `{binary}` in `{step['name']}`: failures: {count}")
         parts = ["\n".join(facts), table(["step", "result", "attempts:", "time:", "findings"], rows)]
         parts += ["### Attempts that failed", "\n".join(failures) or "None."]
         for name, benchmark in BENCHMARKS.items():
@@ -388,5 +396,6 @@ def require_only_report(top, commit):
         change, name = line.split("\t")
         is_edit = change.startswith(":100644 100644 ")
         is_page = is_edit and name.endswith(".md")
-        if name != DATA and not (is_page and outside_blocks(f"{commit}^", name) == outside_blocks(commit, name)):
+        is_within_blocks = is_page and outside_blocks(f"{commit}^", name) == outside_blocks(commit, name)
+        if not (is_edit and name == DATA) and not is_within_blocks:
             raise Refusal(f"{commit} changes {name} outside the report's blocks: run `make verify` on that change")

@@ -61,10 +61,11 @@ class Step:
 
 
 def git(top, *arguments):
-    done = subprocess.run(["git", "-C", top, *arguments], capture_output=True, text=True, check=False)
+    # Bytes, because text mode would hide a change of line endings.
+    done = subprocess.run(["git", "-C", top, *arguments], capture_output=True, check=False)
     if done.returncode != 0:
-        raise Refusal(f"`git {' '.join(arguments)}` failed: {done.stderr.strip()}")
-    return done.stdout
+        raise Refusal(f"`git {' '.join(arguments)}` failed: {done.stderr.decode().strip()}")
+    return done.stdout.decode()
 
 
 def head(top):
@@ -94,7 +95,8 @@ class Journal:
                 self.events.append(json.loads(line))
 
     def add(self, event, step, **fields):
-        entry = {"event": event, "step": step, **fields}
+        # The time also tells an event from a like one of another machine.
+        entry = {"event": event, "step": step, "at": now(), **fields}
         self.folder.mkdir(parents=True, exist_ok=True)
         with self.path.open("a") as file:
             # The line break comes first, so that it ends an incomplete line.
@@ -102,14 +104,9 @@ class Journal:
         self.events.append(entry)
 
     def export(self):
-        """Returns what another machine needs to continue: all events but the thousands of tests of a finished step."""
+        """Returns what another machine needs to continue: all events but the passed tests of a finished step."""
         finished = {entry["step"] for entry in self.events if entry["event"] == "end" and entry["result"] == "pass"}
-        have_failed = {entry["test"] for entry in self.events if entry["event"] == "test" and not entry["passed"]}
-        return [
-            entry
-            for entry in self.events
-            if entry["event"] != "test" or entry["step"] not in finished or entry["test"] in have_failed
-        ]
+        return [entry for entry in self.events if not (entry.get("passed") and entry["step"] in finished)]
 
     def merge(self, events):
         """Adds the events of another machine that this journal lacks, so a second merge counts no attempt twice."""
@@ -138,7 +135,8 @@ class Journal:
 
     def result(self, step):
         """Returns the step's entry in the report. An attempt is a run that has ended with a result."""
-        ends = self.of("end", step.name)
+        # A pass counts also if the failure of another machine was merged after it.
+        ends = sorted(self.of("end", step.name), key=lambda end: end["result"] == "pass")
         starts = len(self.of("start", step.name))
         result = {"name": step.name, "result": "not run", "attempts": len(ends), "interruptions": starts - len(ends)}
         if ends:
@@ -149,13 +147,13 @@ class Journal:
             result["seconds"] = round(sum(part["seconds"] for part in parts))
         if step.is_nextest:
             failed = collections.Counter(entry["test"] for entry in self.of("test", step.name) if not entry["passed"])
-            last = self.tests(step.name)
-            result["tests"] = {
-                # The tests of a step that has passed on another machine are not in this journal.
-                "passed": ends[-1]["tests_passed"] if result["result"] == "pass" else self.count_passed(step.name),
-                "failed": sorted(test for test, entry in last.items() if not entry["passed"]),
-                "failures": dict(sorted(failed.items())),
-            }
+            if result["result"] == "pass":
+                # If it has passed on another machine, this journal has only the failures of its tests.
+                tests = {"passed": ends[-1]["tests_passed"], "failed": []}
+            else:
+                still_failing = sorted(test for test, entry in self.tests(step.name).items() if not entry["passed"])
+                tests = {"passed": self.count_passed(step.name), "failed": still_failing}
+            result["tests"] = tests | {"failures": dict(sorted(failed.items()))}
         return result
 
     def expand(self, steps):
@@ -246,7 +244,7 @@ class Runner:
         shutil.rmtree(work, ignore_errors=True)
         work.mkdir(parents=True)
         print(f"{now()} {step.name}: its output is in {work.relative_to(self.top)}", flush=True)
-        self.journal.add("start", step.name, at=now(), machine=self.machine)
+        self.journal.add("start", step.name, machine=self.machine)
         began = time.monotonic()
         try:
             reason = self.execute(step, work)
@@ -256,7 +254,7 @@ class Runner:
             try:
                 self.require_commit()
             except Refusal:
-                self.journal.add("void", step.name, at=now())
+                self.journal.add("void", step.name)
             raise
         finally:
             seconds = time.monotonic() - began
@@ -278,12 +276,12 @@ class Runner:
             self.require_commit()
         except Refusal:
             # The step may have seen other files than those of the commit, and so may each of its tests.
-            self.journal.add("void", step.name, at=now())
+            self.journal.add("void", step.name)
             reason = "the checkout changed while it ran"
             raise
         finally:
             result = "fail" if reason else "pass"
-            outcome = {"result": result, "reason": reason, "at": now(), "seconds": seconds, "figures": figures}
+            outcome = {"result": result, "reason": reason, "seconds": seconds, "figures": figures}
             self.journal.add("end", step.name, **outcome, tests_passed=self.journal.count_passed(step.name))
             print(
                 f"{now()} {step.name}: {result} after {seconds:.0f} s" + (f": {reason}" if reason else ""), flush=True

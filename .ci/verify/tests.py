@@ -75,7 +75,7 @@ class Gate(unittest.TestCase):
         self.write("code", "")
         self.write("README.md", "Before\n<!-- report: source -->\n<!-- /report -->\n")
         self.write(report.PAGE, "<!-- report: results -->\n<!-- /report -->\n")
-        self.git("init")
+        self.git("init", "--initial-branch=main")
         self.git("add", ".")
         report.write(self.top, {"commit": None, "passed": False, "steps": []})
         self.commit()
@@ -148,12 +148,11 @@ class Gate(unittest.TestCase):
         commit = runner.head(self.top)
         self.verify("--write", code=1)
         self.write("target/other.json", self.read(report.DATA))
+        self.git("symbolic-ref", "HEAD", "refs/heads/main")
         self.commit()
-        unfinished = runner.head(self.top)
         shutil.rmtree(self.mark)
         self.verify("--merge", "target/other.json", code=2, says=f"git switch --detach {commit}")
         self.git("switch", "--detach", commit)
-        return unfinished
 
     def test_another_machine_continues_from_an_unfinished_report(self):
         for name in ("second", "group-a"):
@@ -163,7 +162,7 @@ class Gate(unittest.TestCase):
         (self.top / "target/second.fails").unlink()
         self.verify("--merge", "target/other.json", code=1, ran=["last", "second", "group-a"])
 
-        unfinished = self.move_to_another_machine()
+        self.move_to_another_machine()
         self.assertNotIn("long::first", self.read("target/other.json"))
         (self.top / "target/group-a.fails").unlink()
         self.verify("--merge", "target/other.json", "--status", code=1, says="3 tests passed")
@@ -173,7 +172,7 @@ class Gate(unittest.TestCase):
         tests = {"passed": 3, "failed": [], "failures": {"crate::binary long::second": 1}}
         self.assertEqual(self.results()["suite"]["tests"], tests)
 
-        self.git("reset", "--soft", unfinished)
+        self.git("symbolic-ref", "HEAD", "refs/heads/main")
         self.commit()
         self.verify("--check-release", code=0)
 
@@ -181,6 +180,21 @@ class Gate(unittest.TestCase):
         self.verify("--merge", "target/missing.json", code=2, says="cannot read")
         self.verify("--merge", "README.md", code=2, says="cannot read")
         self.verify("--merge", report.DATA, code=2, says="nothing to continue")
+        odd = {"commit": runner.head(self.top), "journal": [{"event": "end", "step": "one"}]}
+        self.write("target/odd.json", json.dumps(odd))
+        self.verify("--merge", "target/odd.json", code=2, says="cannot read")
+        self.verify(code=0, ran=ALL)
+
+    def test_a_failure_elsewhere_is_counted_and_undoes_no_pass(self):
+        self.write("target/second.fails")
+        self.verify("suite", code=1, ran=ALL[1:4])
+        self.move_to_another_machine()
+        (self.top / "target/second.fails").unlink()
+        self.verify("suite", code=0, ran=ALL[1:4])
+        self.verify("--merge", "target/other.json", code=0, ran=["one", *ALL[4:]])
+        suite = self.results()["suite"]
+        self.assertEqual((suite["attempts"], suite["tests"]["failed"]), (2, []))
+        self.assertEqual(suite["tests"]["failures"], {"crate::binary long::second": 1})
 
     def test_a_release_may_add_only_the_report(self):
         self.verify(code=0, ran=ALL)
@@ -192,6 +206,7 @@ class Gate(unittest.TestCase):
             ("code", "changed", "changes code outside"),
             ("new.md", "", "changes new.md outside"),
             ("README.md", self.read("README.md").replace("Before", "After"), "changes README.md outside"),
+            ("README.md", self.read("README.md").replace("Before", "Before\r"), "changes README.md outside"),
             ("README.md", self.read("README.md").replace("From the", "By the"), "blocks of README.md differ"),
             (report.DATA, json.dumps(data), "no pass of group/b"),
         ]:
@@ -210,7 +225,7 @@ class Gate(unittest.TestCase):
         self.verify(code=0, ran=["second", "group-a"])
         attempts = {name: step["attempts"] for name, step in self.results().items()}
         self.assertEqual(attempts, {"one": 1, "suite": 2, "group": 1, "group/a": 2, "group/b": 1, "last": 1})
-        self.assertIn("`crate::binary long::second` in `suite`: failures: 1", self.read(report.PAGE))
+        self.assertIn("`long::second` of `crate::binary` in `suite`: failures: 1", self.read(report.PAGE))
 
     def test_steps_that_have_not_run_precede_those_that_have_failed(self):
         self.write("target/one.fails")
