@@ -87,15 +87,23 @@ impl ClockHistory {
 impl Ledger {
     /// Returns whether the other regions confirm the clock of a region's node. Either another
     /// region has reported a time close to `clock`, or another region last reported at about the
-    /// same time as this region and `clock` is not behind all reports. Replicated time is not
-    /// considered, because a fast clock may have advanced it permanently.
+    /// same time as this region. Neither counts for a clock that was set back behind the reports of
+    /// its own region and of another one. Replicated time is not considered, because a fast clock
+    /// may have advanced it permanently.
     #[must_use]
     pub fn is_in_step(&self, region: RegionNumber, clock: UnixTime) -> bool {
-        let latest = clock.plus(APART_MAX);
-        let heard = self.has_report_near(region, clock);
-        let mut others = self.others(region).peekable();
-        let behind = others.peek().is_some() && others.all(|other| other > latest);
-        heard || (self.is_time_confirmed(region) && !behind)
+        let is_confirmed = self.has_report_near(region, clock) || self.is_time_confirmed(region);
+        is_confirmed && !self.is_set_back(region, clock)
+    }
+
+    /// Returns whether both the region itself and another one have reported a later time than
+    /// `clock`. An early report of a third region excuses nothing: that region may have been silent
+    /// since then, or its clock may be slow too.
+    fn is_set_back(&self, region: RegionNumber, clock: UnixTime) -> bool {
+        let is_later = |report: UnixTime| report > clock.plus(APART_MAX);
+        // The region's report may be that much older than a simultaneous one of the other region.
+        self.region(region).is_none_or(|own| is_later(own.latest.plus(REPORTED_WITHIN)))
+            && self.others(region).any(is_later)
     }
 
     /// Returns whether another region's last reported time is close to that of this region. A

@@ -299,6 +299,39 @@ fn corrected_clock_is_trusted_again() {
 }
 
 #[test]
+fn a_slow_clock_is_not_excused_by_an_even_earlier_report() {
+    // Region 2 leads with a clock that is ten minutes slow, or has been silent for that long.
+    for is_silent in [false, true] {
+        let mut world = World::new(3, 1);
+        world.pass(30, 3);
+        let early = world.now;
+        let now = early + 600;
+        world.now = now;
+        for reporting in [1, 3].into_iter().chain((!is_silent).then_some(2)) {
+            world.propose(reporting, Command::Tick(Tick {}));
+        }
+        if !is_silent {
+            world.now = early;
+            world.propose(2, Command::Tick(Tick {}));
+        }
+        assert_eq!(world.ledger.region(region(2)).unwrap().latest, at(early));
+
+        let mut history = ClockHistory::default();
+        let mut check = |clock| history.check(&world.ledger, region(3), moment(now, clock));
+        assert_eq!(check(now), Ok(()));
+        for clock in [now - 31, now - 350, early] {
+            assert_eq!(check(clock), Err(IssuanceBlock::ClockApart), "{is_silent} {clock}");
+        }
+        assert_eq!(check(now), Ok(()), "it was corrected");
+
+        // The reports of region 3 are refused from now on, and those of region 1 continue.
+        world.now = now + 25;
+        world.propose(1, Command::Tick(Tick {}));
+        assert!(!world.ledger.is_in_step(region(3), at(early + 25)), "{is_silent}");
+    }
+}
+
+#[test]
 fn region_cannot_be_returned_without_its_consent() {
     let mut world = World::new(3, 1);
     evacuate(&mut world, 1);

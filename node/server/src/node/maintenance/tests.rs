@@ -5,6 +5,7 @@ use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_ledger::{Command, Tick};
 use exequatur_platform::clock::Clock;
 use exequatur_providers::KeyAges;
 use exequatur_store::{AppendItem, AppendOutcome, ReplayEntry};
@@ -86,7 +87,9 @@ async fn deletion_waits_for_local_and_common_time() {
     let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
     let fast_clock = ([NOW; 4], NOW, YEAR_2100);
     for (times, common, wall) in [lying_leader, fast_clock] {
-        let ledger = SharedLedger::with_times(times);
+        // The region's own true report follows, and replicated time does not go back with it.
+        let report = [Command::Tick(Tick {})];
+        let ledger = SharedLedger::with_times(times).after(RegionNumber::FIRST, NOW, report);
         assert_eq!(ledger.load().ledger.time(), common);
         assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
         let (maintenance, _directory) = maintenance_of(ledger, wall).await;
