@@ -248,7 +248,8 @@ class Quoter:
                 f"(accepted: {figures['age_days_max']}). Later advisories were not checked"
             )
         if group == "interop":
-            return f"{figures['checks']} checks with {'; '.join(figures['software'])}"
+            checks = "1 check" if figures["checks"] == 1 else f"{figures['checks']} checks"
+            return f"{checks} with {'; '.join(figures['software'])}"
         if group == "worlds":
             found = figures["violations"] + [f"seed {seed} failed" for seed in figures["failed_seeds"]]
             return "; ".join([f"seeds {figures['seeds']}, {figures['simulated_seconds']:,} simulated seconds", *found])
