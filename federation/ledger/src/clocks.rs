@@ -20,7 +20,7 @@ use super::{IssuanceBlock, Ledger};
 const APART_MAX: Ttl = Ttl::from_seconds(30);
 /// The maximum difference between the last reports of two regions that count as simultaneous. It
 /// allows each region to miss one report. A region whose clock goes wrong stops issuing tokens
-/// within 30 s.
+/// within 30 s, provided that the other regions continue to report.
 const REPORTED_WITHIN: Ttl = Ttl::from_seconds(20);
 /// The time in which a node that was absent applies the reports that it has missed, and in which the
 /// other regions report again after all were silent.
