@@ -15,8 +15,9 @@ pub enum IssuanceBlock {
     /// The node's clock is wrong. It would accept expired logins or issue tokens that live too
     /// long.
     #[error(
-        "this node's clock disagrees with every other region: synchronise it with NTP. If it is right, \
-         the other regions do not report their time, and `exequatur status` shows why"
+        "this node's clock disagrees with every other region, or is behind what both its own region \
+         and another one have reported: synchronise it with NTP. If it is right, other clocks are \
+         ahead or the other regions do not report their time: see `exequatur status`"
     )]
     ClockApart,
     /// The node has just started, and the other regions' reports of the time are older than its clock.
