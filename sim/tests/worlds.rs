@@ -212,6 +212,15 @@ mod long {
         }
     }
 
+    #[test]
+    fn a_truncation_that_misses_the_log_or_its_rollback_guard_is_detected() {
+        for mutant in ["log-not-cut", "anchor-not-lowered"] {
+            let output = simulator(&["mutants", "--only", mutant, "--output", "json"]);
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(report["mutants"][0]["noticed"], "I-C8", "{report}");
+        }
+    }
+
     /// Any seven consecutive seeds have every kind of loss.
     #[test]
     fn regions_are_recovered_from_every_kind_of_loss() {

@@ -103,7 +103,7 @@ pub(crate) enum Order {
     EndKey,
     /// Takes the region out of service.
     Evacuate,
-    /// Writes entries, if the region's node leads and has lost the other regions.
+    /// Writes entries, if the region's node leads.
     Write,
     /// Requests a snapshot.
     Snapshot,
@@ -370,16 +370,22 @@ pub(crate) fn hung_hsms(machines: usize, until: Duration) -> Vec<PlannedFault> {
     table.sorted()
 }
 
-/// Returns the faults of a world in which a leader writes after it was disconnected. Meanwhile the
-/// others elect several leaders, and may replace the beginning of their log by a snapshot. The log
-/// of the former leader is then truncated in several steps.
+/// Returns the faults of a world in which a leader writes after it was disconnected, and the next
+/// leaders replace these entries.
+///
+/// After a short absence, it loses more entries than it gets. During a long one, the others elect several
+/// leaders, and may replace the beginning of their log by a snapshot. Its log is then truncated before
+/// the new entries arrive.
 pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     let from = draws.random_range(13_000..15_000_u64);
-    table.add(Fault::Deposed { step: None }, from, 32_200);
-    let mut orders = vec![(Order::Write, 5_000), (Order::Write, 18_700)];
-    if draws.random_ratio(3, 4) {
+    let is_short = draws.random();
+    let lasts = if is_short { draws.random_range(7_500..9_000) } else { 32_200 };
+    table.add(Fault::Deposed { step: None }, from, lasts);
+    // At once, because openraft refuses writes when the leader's lease has ended.
+    let mut orders = vec![(Order::Write, 0)];
+    if !is_short && draws.random_ratio(3, 4) {
         let second = draws.random_range(15_000..17_000);
         orders.extend([
             (Order::Snapshot, 8_000),

@@ -182,18 +182,22 @@ impl MachineOperator {
         Ok(())
     }
 
-    /// Writes entries to the log if this node leads and has lost its followers. The next leader
-    /// replaces them.
+    /// Writes entries to the log if this node leads. It has just lost its followers, so the next
+    /// leader replaces them.
     async fn write_alone(&self) {
-        if !self.consensus.leads() || self.consensus.present_leader().is_some() {
+        if !self.consensus.leads() {
             return;
         }
         let owner = self.consensus.own().region;
+        let before = self.consensus.last_entry();
         for number in 0..ENTRIES {
             let proposal = self.consensus.revoke_many([scale::revoke(owner, 0, number)]);
             let _ = tokio::time::timeout(ENTRY_EVERY, proposal).await;
         }
-        self.shared.trace.count("written alone");
+        // A proposal without an answer may have been refused.
+        if self.consensus.last_entry() > before {
+            self.shared.trace.count("written alone");
+        }
     }
 
     /// Transfers leadership if this node leads a majority.
