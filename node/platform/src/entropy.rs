@@ -50,3 +50,15 @@ impl Entropy for NoEntropy {
         Err(EntropyError)
     }
 }
+
+/// A source of randomness for tests, which returns only this byte.
+#[cfg(feature = "testing")]
+pub struct RepeatingEntropy(pub u8);
+
+#[cfg(feature = "testing")]
+impl Entropy for RepeatingEntropy {
+    fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
+        bytes.fill(self.0);
+        Ok(())
+    }
+}

@@ -18,6 +18,10 @@ use crate::decoys::DecoySeed;
 /// at random would take more than two attempts on average.
 pub(crate) const USED_MAX: u32 = LIST_SIZE / 2;
 
+/// The number of attempts to draw a free index. About half of a list is free, so they all fail only if
+/// random numbers repeat. The search holds the lock that every new token needs, so it must end.
+const DRAWS_MAX: usize = 128;
+
 /// The age at which a list gets no new tokens. Its decoys last for a day. An unused list is soon no
 /// longer published, while a list in permanent use would only grow.
 const AGE_MAX: Ttl = Ttl::from_seconds(86_400);
@@ -64,7 +68,7 @@ pub struct ReservedIndex<'i> {
 /// The reason why a new token gets no index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
-    /// No random number can be generated.
+    /// No random number can be generated, or the numbers repeat.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     /// The list is full and the next one is not saved yet.
@@ -93,7 +97,7 @@ impl StatusIndexes {
             let next = state.next.take().ok_or(IndexError::Exhausted)?;
             state.current = UsedList::new(&next);
         }
-        loop {
+        for _ in 0..DRAWS_MAX {
             // A random index reveals neither the order of tokens nor their number. `LIST_SIZE` is a
             // power of two, so all indexes are equally likely.
             let index = u32::from_be_bytes(draw(self.entropy.as_ref())?) % LIST_SIZE;
@@ -102,6 +106,7 @@ impl StatusIndexes {
                 return Ok(StatusReference { list: state.current.id, index });
             }
         }
+        Err(EntropyError.into())
     }
 
     /// Switches to the next list if the current one is too old. Returns true if another list should
@@ -209,7 +214,7 @@ impl UsedList {
 mod tests {
     use std::collections::BTreeSet;
 
-    use exequatur_platform::entropy::{NoEntropy, SystemEntropy};
+    use exequatur_platform::entropy::{NoEntropy, RepeatingEntropy, SystemEntropy};
 
     use super::*;
 
@@ -291,6 +296,13 @@ mod tests {
         indexes.provide(created_list(3, 0));
         indexes.retire(|list| list.bits() < 3);
         assert_eq!(indexes.draw().unwrap().list, ListId::new(3));
+    }
+
+    #[test]
+    fn repeating_random_numbers_end_the_search_for_an_index() {
+        let indexes = StatusIndexes::new(&created_list(1, 0), Arc::new(RepeatingEntropy(7)));
+        indexes.draw().unwrap();
+        assert_eq!(indexes.draw(), Err(IndexError::Entropy(EntropyError)));
     }
 
     #[test]

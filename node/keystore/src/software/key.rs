@@ -150,19 +150,9 @@ fn rsa(pair: RsaKeyPair, encoding: &'static dyn RsaEncoding) -> Pair {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_platform::entropy::EntropyError;
+    use exequatur_platform::entropy::RepeatingEntropy;
 
     use super::*;
-
-    /// Returns the same bytes each time.
-    struct RepeatingEntropy(u8);
-
-    impl Entropy for RepeatingEntropy {
-        fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
-            bytes.fill(self.0);
-            Ok(())
-        }
-    }
 
     #[test]
     fn same_random_bytes_give_the_same_ec_key() {

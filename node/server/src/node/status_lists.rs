@@ -12,7 +12,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_membership::LISTS_FILE;
 use exequatur_platform::{
     blocking,
-    entropy::draw,
+    entropy::{EntropyError, draw},
     error_chain::with_causes,
     private_file::{self, PrivateFileError, Replacement},
     seams::Seams,
@@ -25,6 +25,8 @@ use super::StartError;
 
 /// The number of lists that are noted.
 const NOTED_MAX: usize = 16;
+/// The number of attempts to draw an unused id of 64 bits. They all fail only if random numbers repeat.
+const DRAWS_MAX: usize = 128;
 
 /// The last status lists of this node, oldest first.
 pub(super) struct EarlierLists(Vec<[u8; 8]>);
@@ -83,7 +85,7 @@ pub(super) async fn draw_list(
     directory: PathBuf,
     seams: &Seams,
 ) -> Result<CreatedList, StartError> {
-    loop {
+    for _ in 0..DRAWS_MAX {
         let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
         let seed = draw(seams.entropy.as_ref())?;
         let drawn_at = seams.clock.now();
@@ -95,6 +97,7 @@ pub(super) async fn draw_list(
             return Ok(CreatedList { id, drawn_at, decoys: DecoySeed::new(&seed) });
         }
     }
+    Err(EntropyError.into())
 }
 
 /// Notes a list. A failure is only logged, because a full disk must not stop the node.
@@ -120,9 +123,20 @@ fn row(store: &dyn Store, list_id: u64, now: UnixTime) -> StatusList {
 #[cfg(test)]
 mod tests {
     use exequatur_issuance::audit::faulty::FaultyStore;
+    use exequatur_platform::entropy::RepeatingEntropy;
     use exequatur_store::LogId;
 
     use super::*;
+
+    #[tokio::test]
+    async fn repeating_random_numbers_end_the_search_for_an_id() {
+        let directory = tempfile::tempdir().unwrap();
+        let seams = Seams { entropy: Arc::new(RepeatingEntropy(7)), ..Seams::system() };
+        let store = FaultyStore::new().await;
+        let draw = || draw_list(store.as_ref(), directory.path().to_owned(), &seams);
+        draw().await.unwrap();
+        assert!(matches!(draw().await, Err(StartError::Entropy(_))));
+    }
 
     #[tokio::test]
     async fn a_lost_start_counts_until_another_log_has_recorded_the_loss() {
