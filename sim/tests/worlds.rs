@@ -213,11 +213,13 @@ mod long {
     }
 
     #[test]
-    fn a_truncation_that_misses_the_log_or_its_rollback_guard_is_detected() {
-        for mutant in ["log-not-cut", "anchor-not-lowered"] {
+    fn invariants_about_the_log_detect_their_mutants() {
+        for (mutant, invariant) in
+            [("log-not-cut", "I-C8"), ("anchor-not-lowered", "I-C8"), ("vote-not-saved", "I-C15")]
+        {
             let output = simulator(&["mutants", "--only", mutant, "--output", "json"]);
             let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-            assert_eq!(report["mutants"][0]["noticed"], "I-C8", "{report}");
+            assert_eq!(report["mutants"][0]["noticed"], invariant, "{report}");
         }
     }
 

@@ -161,7 +161,7 @@ impl Mutants {
 fn kind_for(mutant: &str) -> Kind {
     match mutant {
         "abroad-not-noted" => Kind::Logouts,
-        "anchor-not-lowered" | "log-not-cut" => Kind::DeposedLeader,
+        "anchor-not-lowered" | "log-not-cut" | "vote-not-saved" => Kind::DeposedLeader,
         "audit-not-restored"
         | "batches-not-kept"
         | "late-batch-not-fenced"
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 32);
+        assert_eq!(own.count(), 33);
     }
 
     /// How a world ends.

@@ -16,6 +16,7 @@ use exequatur_ledger::{LogName, membership::NodeId};
 
 use super::{
     WorldState,
+    disk::facts_without_power,
     failovers::{AuditFindings, RecordedLoss, token_id},
     invariants::{
         advances::{self, RaftProgress},
@@ -25,7 +26,7 @@ use super::{
         known_until::{self, CommitTimes},
         log_order, not_early, one_record, recovery, remembered, residency, restartable,
         revoked_everywhere::STALENESS_MAX,
-        same_ledger, saved_again,
+        same_ledger, saved_again, vote_kept,
     },
     region::Region,
     replacement,
@@ -144,7 +145,13 @@ impl Watch {
         checks.last = last;
         if at < checks.close_until || checks.checked + DISK_EVERY <= at {
             checks.checked = at;
-            if let Some(seen) = restartable::check(region) {
+            let facts = facts_without_power(&region.disk);
+            if let Ok(facts) = &facts
+                && let Some(seen) = vote_kept::check(region.host, facts)
+            {
+                trace.violated(&vote_kept::IS, at, seen);
+            }
+            if let Some(seen) = restartable::check(region, facts) {
                 trace.violated(&restartable::IS, at, seen);
             }
         }

@@ -48,6 +48,7 @@ pub(super) mod same_subject;
 pub(super) mod saved_again;
 pub(super) mod tokens_end;
 pub(super) mod unrecorded_ends;
+pub(super) mod vote_kept;
 pub(super) mod withdrawn;
 
 use std::time::Duration;
@@ -69,7 +70,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 48] = [
+pub(crate) const ALL: [&Invariant; 49] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -104,6 +105,7 @@ pub(crate) const ALL: [&Invariant; 48] = [
     &replaced::IS,
     &later_epoch::IS,
     &bridged::IS,
+    &vote_kept::IS,
     &withdrawn::IS,
     &effective::IS,
     &ready::IS,

@@ -2,13 +2,10 @@
 //! guard is ahead of the log, the node refuses to start until it joins as a new one.
 
 use exequatur_cluster::identity::{
-    DirectoryState, FileRollbackGuard, RollbackGuardStore as _, examine,
+    DirectoryFacts, DirectoryState, FileRollbackGuard, RollbackGuardStore as _, examine,
 };
 
-use super::{
-    super::{disk::facts_without_power, region::Region},
-    Invariant,
-};
+use super::{super::region::Region, Invariant};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C8",
@@ -16,13 +13,16 @@ pub(crate) static IS: Invariant = Invariant {
     source: "`federation/docs/ledger.md`, rollback guards",
 };
 
-pub(in super::super) fn check(region: &Region) -> Option<String> {
-    let refused = start(region).err()?;
+/// `facts` are those of the region's disk after a power failure, or the reason why it cannot be read.
+pub(in super::super) fn check(
+    region: &Region,
+    facts: Result<DirectoryFacts, String>,
+) -> Option<String> {
+    let refused = facts.and_then(|facts| start(region, facts)).err()?;
     Some(format!("{} could not start after a power failure: {refused}", region.host))
 }
 
-fn start(region: &Region) -> Result<(), String> {
-    let facts = facts_without_power(&region.disk)?;
+fn start(region: &Region, facts: DirectoryFacts) -> Result<(), String> {
     let path = region.directory.join("anchor/node");
     let anchor = FileRollbackGuard::new(path, &region.directory.join("cluster"));
     let anchor = anchor.and_then(|file| file.read()).map_err(|error| error.to_string())?;

@@ -31,7 +31,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
-        failpoint!("vote-not-saved", Ok(()));
+        failpoint!("vote-not-saved", {
+            // A leader replicates only while it reads its own vote from here.
+            self.shared.queue().vote = Some(*vote);
+            Ok(())
+        });
         failpoint!("vote-save");
         let (done, saved) = oneshot::channel();
         self.shared.enqueue(LogChange::Vote { vote: from_vote(vote), done })?;
