@@ -118,6 +118,8 @@ mod long {
             "two-regions", "1..10", 60, "/operations/issued";
         a_new_region_signs_only_with_keys_that_all_know:
             "new-region", "1..10", 30, "/operations/region joined";
+        a_login_ends_if_two_machines_have_accepted_its_refresh_token:
+            "late-machine", "1..3", 60, "/operations/value worked twice";
         a_machine_that_was_replaced_confirms_no_view_and_ends:
             "machine-replaced", "1..5", 60, "/operations/epoch founded";
         witnesses_confirm_audit_logs_after_a_leader_has_lied:
@@ -213,10 +215,13 @@ mod long {
     }
 
     #[test]
-    fn invariants_about_the_log_detect_their_mutants() {
-        for (mutant, invariant) in
-            [("log-not-cut", "I-C8"), ("anchor-not-lowered", "I-C8"), ("vote-not-saved", "I-C15")]
-        {
+    fn invariants_about_storage_detect_their_mutants() {
+        for (mutant, invariant) in [
+            ("log-not-cut", "I-C8"),
+            ("anchor-not-lowered", "I-C8"),
+            ("vote-not-saved", "I-C15"),
+            ("reuse-not-ended", "I-S7"),
+        ] {
             let output = simulator(&["mutants", "--only", mutant, "--output", "json"]);
             let report: Value = serde_json::from_slice(&output.stdout).unwrap();
             assert_eq!(report["mutants"][0]["noticed"], invariant, "{report}");

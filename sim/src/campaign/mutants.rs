@@ -167,7 +167,6 @@ fn kind_for(mutant: &str) -> Kind {
         | "late-batch-not-fenced"
         | "loss-ends-nothing"
         | "loss-not-recorded"
-        | "reuse-not-ended"
         | "values-not-restored" => Kind::DatabaseFailovers,
         "ballot-forgotten" => Kind::MajorityLost,
         "build-not-announced" => Kind::OneRegion,
@@ -183,6 +182,7 @@ fn kind_for(mutant: &str) -> Kind {
         "loss-confirmed-unseen" => Kind::OneSidedEvacuation,
         "recovery-ends-no-tokens" | "recovery-keeps-backup" => Kind::Losses,
         "request-not-withdrawn" => Kind::ForgottenRequest,
+        "reuse-not-ended" => Kind::LateMachine,
         "stand-in-always-ready" => Kind::DeciderLost,
         "stand-in-unasked" => Kind::Drills,
         "vote-needs-slot" => Kind::HungHsms,

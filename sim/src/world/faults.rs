@@ -9,7 +9,7 @@ use exequatur_platform::failpoints::STEPS;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 pub(crate) use self::{
-    failovers::failovers,
+    failovers::{failovers, late_machine},
     losses::{around_recovery, losses},
 };
 use super::loss::Loss;

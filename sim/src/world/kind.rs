@@ -36,6 +36,9 @@ pub(crate) enum Kind {
     /// One to three regions whose databases lose their last commits and turn read-only, also while
     /// nodes crash. Clients present single-use values again.
     DatabaseFailovers,
+    /// After each failover of a database, one of three machines reaches the new primary late. The others
+    /// meanwhile accept the single-use values that it had accepted.
+    LateMachine,
     /// The only voter of a region loses the database, and another machine continues the region.
     /// There are no clients.
     MachineReplaced,
@@ -139,7 +142,7 @@ impl Kind {
             locks_out: matches!(self, Self::LyingLeader),
             replaces: matches!(self, Self::MachineReplaced),
             claims_users: matches!(self, Self::NewRegion),
-            fails_over: matches!(self, Self::DatabaseFailovers),
+            fails_over: matches!(self, Self::DatabaseFailovers | Self::LateMachine),
             recovers: matches!(self, Self::Losses),
         }
     }
@@ -176,6 +179,8 @@ impl Kind {
                 };
                 Layout { standbys: true, ..layout }
             }
+            // A region without others issues no refresh tokens.
+            Self::LateMachine => Layout { machines: 3, standbys: true, ..Layout::new(2, 2) },
             Self::MachineReplaced => Layout { machines: 2, spares: true, ..Layout::new(1, 1) },
             Self::HungHsms => Layout { hsms: true, ..Layout::new(3, 3) },
             Self::LyingLeader | Self::DeposedLeader => Layout::new(3, 3),
@@ -242,6 +247,7 @@ impl Kind {
             }
             Self::NewRegion => faults::new_region(seed, machines, until),
             Self::DatabaseFailovers => faults::failovers(seed, machines, until),
+            Self::LateMachine => faults::late_machine(seed, layout, until),
             Self::MachineReplaced => faults::database_cut(seed, until),
             Self::LyingLeader => faults::lying_leader_faults(machines, until),
             Self::HungHsms => faults::hung_hsms(machines, until),

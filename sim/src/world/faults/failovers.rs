@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{Fault, PlannedFault, Timetable, plan};
+use crate::world::region::Layout;
 
 /// The time at which the first standby may fall behind, in milliseconds.
 const FIRST_MS: (u64, u64) = (9_000, 14_000);
@@ -100,6 +101,32 @@ fn add_failover(table: &mut Timetable, draws: &mut SmallRng, region: usize, from
         _ => {}
     }
     end
+}
+
+/// Returns failovers of the first region's database, after each of which one of its machines is cut off
+/// from the new primary for a while.
+///
+/// No machine dies. That would be a recorded loss, which ends the tokens anyway. Here, only the late
+/// machine can find out that a value has worked twice, when it saves its batches again.
+pub(crate) fn late_machine(seed: u64, layout: Layout, until: Duration) -> Vec<PlannedFault> {
+    /// Enough for the client to use several refresh tokens at each machine, in milliseconds.
+    const LAG_MS: u64 = 4_000;
+    /// Enough for the client to present them again, in milliseconds.
+    const CUT_MS: u64 = 2_000;
+    /// From one failover to the next, in milliseconds.
+    const EVERY_MS: usize = 10_000;
+
+    let mut draws = SmallRng::seed_from_u64(seed);
+    let mut table = Timetable::new(until);
+    let machines = layout.homes().enumerate().filter(|(_, home)| *home == 0);
+    let machines: Vec<usize> = machines.map(|(machine, _)| machine).collect();
+    let first = draws.random_range(FIRST_MS.0..FIRST_MS.1);
+    let end = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
+    for (from, region) in (first..end).step_by(EVERY_MS).zip(machines.into_iter().cycle()) {
+        table.add(Fault::CommitsLost { region }, from, LAG_MS);
+        table.add(Fault::DatabaseCut { region }, from + LAG_MS, CUT_MS);
+    }
+    table.sorted()
 }
 
 #[cfg(test)]
