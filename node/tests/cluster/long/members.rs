@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use exequatur_testkit::wait::retry;
+
 use super::super::{
     lab::{Lab, Plan, files::NO_ISSUER},
     revocation::World,
@@ -83,8 +85,11 @@ fn voter_change_completes_after_the_leader_is_killed() {
 
 #[test]
 fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
-    /// Login sessions in one question to a node. Each takes more than 22 bytes in a snapshot.
-    const SESSIONS: u32 = 8_000;
+    /// Login sessions that each region revokes. Each takes more than 22 bytes in a snapshot.
+    const SESSIONS: usize = 32_000;
+    /// Sessions in one question to a node. A question that fails is repeated as a whole, so it must be
+    /// small enough for a busy machine.
+    const AT_ONCE: usize = 500;
     /// The bytes that a leader sends without an acknowledgement, in 32 chunks.
     const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
     let url = database("snapshot");
@@ -94,11 +99,13 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     // The revocations of each region are a table of their own.
     for node in &founders {
         let lines = lab.switchboard.lines(*node);
-        for round in 0..4 {
-            let question = format!("sessions {} {SESSIONS}", round * SESSIONS);
-            let is_decided =
-                || lines.ask(&question).is_some_and(|said| said.starts_with("decided"));
-            assert!((0..5).any(|_| is_decided()), "node {node} has not revoked the sessions");
+        for first in (0..SESSIONS).step_by(AT_ONCE) {
+            retry("the revocation of the sessions", || {
+                match lines.ask(&format!("sessions {first} {AT_ONCE}")) {
+                    Some(said) if said.starts_with("decided") => Ok(()),
+                    other => Err(other),
+                }
+            });
         }
     }
     // A log keeps its entries back to the snapshot before the newest. Every founder may lead.
