@@ -211,9 +211,11 @@ fn side_by_side<T: Sync>(
     })
 }
 
-/// Timeout for a world, in real seconds. A world takes a few seconds, but far more on a busy
-/// machine.
-const WORLD_SECONDS_MAX: &str = "300";
+/// Limit of a world's processor time, in seconds. A world takes a few seconds, and a debug build far more.
+const WORLD_CPU_SECONDS_MAX: u32 = 300;
+/// Limit of a world's real time, in seconds, for one that waits endlessly. It is much higher, because the
+/// long tests give worlds only the processor time that other tests leave.
+const WORLD_SECONDS_MAX: &str = "1800";
 
 /// Runs one world in a separate process. Fails if the world ends without a result.
 fn one(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String> {
@@ -231,7 +233,9 @@ fn attempt(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String>
     let started = Instant::now();
     // A broken node may prevent its world from ending.
     let mut command = Command::new("timeout");
-    command.arg(WORLD_SECONDS_MAX).arg(program);
+    // Only the soft limit, whose signal SIGXCPU names the cause.
+    command.args([WORLD_SECONDS_MAX, "prlimit", &format!("--cpu={WORLD_CPU_SECONDS_MAX}:")]);
+    command.arg(program);
     command.args(["run", "--output", "json"]).args(changes.options());
     command.args(["--seed", &seed.to_string(), "--seconds", &pace.seconds.to_string()]);
     let output = command.stderr(Stdio::piped()).output().map_err(|error| error.to_string())?;
