@@ -411,7 +411,7 @@ catalogue! {
         "This region's copy of the home region's configuration is out of date.",
         "The home region sends the next copy by itself, as soon as one of its nodes reaches this region. If it is lost, an operator here can run `exequatur region evacuate REGION --older-copy`.";
     CLOCK_APART = "clock_apart", 503 TemporarilyUnavailable,
-        "The clock of this node disagrees with the region's database or with every other region, so the node issues nothing and cannot tell what has expired.",
+        "The clock of this node disagrees with the region's database or with the times that regions have reported, so the node issues nothing and cannot tell what has expired.",
         "Ask another node of the region. The operator sets the clock, and issuing resumes by itself.";
     POLICY_CHANGING = "policy_changing", 503 TemporarilyUnavailable,
         "The federation document has changed, and this node does not have it yet.",

@@ -111,8 +111,8 @@ impl<'f> Call<'f> {
     }
 
     /// Returns `clock_apart` instead of a refusal that depends on time, if this node's clock
-    /// disagrees with the region's database or with every other region, because this node may be
-    /// wrong.
+    /// disagrees with the region's database or with the times that regions have reported, because this
+    /// node may be wrong.
     pub(super) fn judged_by_clock(&self, refusal: Refusal) -> Refusal {
         if self.facade.issuance_gate.is_in_step() {
             refusal
