@@ -3,7 +3,7 @@
 //! which only tests and the simulator enable.
 //!
 //! `failpoint!("log-sync")` is placed directly before or after a step that must survive a crash on
-//! either side. `failpoint!("vote-not-saved", Ok(()))` is a mutant: when it is set to `return`, the
+//! either side. `failpoint!("log-not-cut", Ok(()))` is a mutant: when it is set to `return`, the
 //! enclosing function returns this value immediately. Names are unique. [`STEPS`] lists the steps,
 //! and [`MUTANTS`] the mutants.
 
