@@ -239,6 +239,14 @@ fn attempt(seed: u64, pace: &Pace, changes: &Changes) -> Result<Summary, String>
     command.args(["run", "--output", "json"]).args(changes.options());
     command.args(["--seed", &seed.to_string(), "--seconds", &pace.seconds.to_string()]);
     let output = command.stderr(Stdio::piped()).output().map_err(|error| error.to_string())?;
+    // Both programs exit with these codes if they cannot run the next one.
+    if matches!(output.status.code(), Some(126 | 127)) {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!(
+            "cannot start a world, which needs `prlimit` of util-linux: {}",
+            said.trim_end()
+        ));
+    }
     let line = String::from_utf8_lossy(&output.stdout);
     let summary: Result<Summary, _> = serde_json::from_str(line.lines().last().unwrap_or_default());
     let mut summary = summary.unwrap_or_else(|_| {
