@@ -140,7 +140,7 @@ fn require_page(folder: &Path, charts: u64) {
 
 /// Requires that a report matches the published schema.
 fn require_form(report: &Value) {
-    let schema = include_str!("../../node/drill/src/report.schema.json");
+    let schema = include_str!("../../node/crates/drill/src/report.schema.json");
     let schema = serde_json::from_str(schema).unwrap();
     let mut faults = Vec::new();
     compare(&schema, report, "report", &mut faults);

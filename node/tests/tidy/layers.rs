@@ -4,32 +4,32 @@ use super::tree::{SourceFile, Violation, assert_bites, assert_none, files};
 
 /// A library and the only places that may name it.
 const HOMES: [(&str, &[&str]); 14] = [
-    ("cryptoki", &["node/keystore/pkcs11-calls", "node/keystore/src/pkcs11"]),
-    ("cryptoki_sys", &["node/keystore/pkcs11-calls", "sim/faulty-hsm"]),
+    ("cryptoki", &["node/crates/keystore/pkcs11-calls", "node/crates/keystore/src/pkcs11"]),
+    ("cryptoki_sys", &["node/crates/keystore/pkcs11-calls", "sim/faulty-hsm"]),
     // The mock issuer must not become a part of the program `exequatur`.
     ("exequatur_dev", &["node/dev", "node/tests", "node/src/config/export/nginx/long", "sim"]),
     ("exequatur_sim", &["sim"]),
-    ("object_store", &["node/archiver/src", "node/aws/src"]),
-    ("openraft", &["node/cluster/src/consensus"]),
+    ("object_store", &["node/crates/archiver/src", "node/crates/aws/src"]),
+    ("openraft", &["node/crates/consensus/src/consensus"]),
     // No other code can write an attribute of a span.
-    ("opentelemetry", &["node/traces/src"]),
-    ("opentelemetry_otlp", &["node/traces/src"]),
-    ("opentelemetry_sdk", &["node/traces/src"]),
+    ("opentelemetry", &["node/crates/traces/src"]),
+    ("opentelemetry_otlp", &["node/crates/traces/src"]),
+    ("opentelemetry_sdk", &["node/crates/traces/src"]),
     ("prost", RPC),
-    ("redb", &["node/cluster/src/consensus"]),
-    ("sqlx", &["node/store/src", "node/tests/store", "node/src/audit/bundle/period_tests"]),
+    ("redb", &["node/crates/consensus/src/consensus"]),
+    ("sqlx", &["node/crates/store/src", "node/tests/store", "node/src/audit/bundle/period_tests"]),
     ("tonic", RPC),
     ("tonic_prost", RPC),
 ];
 
 /// Protobuf types stay in conversions and services.
 const RPC: &[&str] = &[
-    "node/cluster/src/consensus/convert",
-    "node/cluster/src/consensus/network",
-    "node/cluster/src/consensus/service",
-    "node/server/src/facade/gateway/ext_authz",
-    "node/testkit/src/collector",
-    "node/traces/src/collector",
+    "node/crates/consensus/src/consensus/convert",
+    "node/crates/consensus/src/consensus/network",
+    "node/crates/consensus/src/consensus/service",
+    "node/crates/server/src/facade/gateway/ext_authz",
+    "node/crates/testkit/src/collector",
+    "node/crates/traces/src/collector",
 ];
 
 /// Returns whether a line imports a library, or has a path that begins with it. Comments and string
@@ -68,13 +68,13 @@ fn libraries_are_used_only_in_their_modules() {
 #[test]
 fn check_detects_a_misplaced_library() {
     let cases = [
-        ("node/server/src/facade/token.rs", "use sqlx::Row;"),
-        ("node/keystore/src/software.rs", "fn a(_: cryptoki::session::Session) {}"),
-        ("node/keystore/src/pkcs11x.rs", "use cryptoki;"),
-        ("node/issuance/src/audit/writer.rs", "type A = ::sqlx::Pool<B>;"),
-        ("node/revocation/src/probe.rs", "use openraft::{Raft, Config};"),
-        ("node/cluster/src/consensus/log_store.rs", "use tonic::Status;"),
-        ("node/server/src/node.rs", "extern crate exequatur_sim;"),
+        ("node/crates/server/src/facade/token.rs", "use sqlx::Row;"),
+        ("node/crates/keystore/src/software.rs", "fn a(_: cryptoki::session::Session) {}"),
+        ("node/crates/keystore/src/pkcs11x.rs", "use cryptoki;"),
+        ("node/crates/issuance/src/audit/writer.rs", "type A = ::sqlx::Pool<B>;"),
+        ("node/crates/revocation/src/probe.rs", "use openraft::{Raft, Config};"),
+        ("node/crates/consensus/src/consensus/log_store.rs", "use tonic::Status;"),
+        ("node/crates/server/src/node.rs", "extern crate exequatur_sim;"),
         ("node/src/run.rs", "use exequatur_dev::kit::GlobalIssuer;"),
         ("federation/policy/src/claims.rs", "#[derive(sqlx::FromRow)] struct A;"),
     ];
@@ -87,15 +87,15 @@ fn check_detects_a_misplaced_library() {
 #[test]
 fn check_allows_permitted_modules_and_comments() {
     let cases = [
-        ("node/keystore/src/pkcs11/signer.rs", "use cryptoki::object::Attribute;"),
-        ("node/keystore/src/pkcs11.rs", "use cryptoki::context::Pkcs11;"),
-        ("node/store/src/sqlite/mod.rs", "use sqlx::SqlitePool;"),
-        ("node/cluster/src/consensus/service.rs", "use tonic::Request;"),
+        ("node/crates/keystore/src/pkcs11/signer.rs", "use cryptoki::object::Attribute;"),
+        ("node/crates/keystore/src/pkcs11.rs", "use cryptoki::context::Pkcs11;"),
+        ("node/crates/store/src/sqlite/mod.rs", "use sqlx::SqlitePool;"),
+        ("node/crates/consensus/src/consensus/service.rs", "use tonic::Request;"),
         (
-            "node/server/src/node.rs",
+            "node/crates/server/src/node.rs",
             "// sqlx::Pool is opened by the store\nuse crate::store::sqlx::A;",
         ),
-        ("node/server/src/node.rs", "let pool = \"sqlx::Pool\";"),
+        ("node/crates/server/src/node.rs", "let pool = \"sqlx::Pool\";"),
     ];
     for (path, text) in cases {
         let found = misplaced_libraries(&SourceFile::new(path, text));

@@ -46,7 +46,7 @@ fn federation_manifests() -> impl Iterator<Item = SourceFile> {
 }
 
 /// The crate of the node with unsafe code. Apart from that, it has the workspace's lints.
-const UNSAFE_CALLS: &str = "node/keystore/pkcs11-calls";
+const UNSAFE_CALLS: &str = "node/crates/keystore/pkcs11-calls";
 /// The crates with unsafe code, because they use or offer an interface of C. They list their own lints.
 const UNSAFE_MEMBERS: [&str; 2] = [UNSAFE_CALLS, "sim/faulty-hsm"];
 

@@ -11,8 +11,8 @@ const CATALOGUE: &str = "federation/core/src/refusal.rs";
 /// Files whose tests send requests to a node. The node's tests also send those in `requests`.
 const SENDING: [&str; 4] = [
     "federation/fixtures/src/requests/",
-    "node/server/src/facade/",
-    "node/server/tests/",
+    "node/crates/server/src/facade/",
+    "node/crates/server/tests/",
     "node/tests/",
 ];
 /// Files among them that list refusals and receive none.
@@ -62,7 +62,7 @@ fn check_ignores_refusals_named_only_in_comments() {
     };
     let catalogue = SourceFile::new(CATALOGUE, &(entry("scope_unknown") + &entry("scope_lost")));
     let test = "// scope_lost\nassert_eq!(answer.error_id(), \"scope_unknown\");\n";
-    let test = SourceFile::new("node/server/tests/a.rs", test);
+    let test = SourceFile::new("node/crates/server/tests/a.rs", test);
     assert!(receives_answers(&test));
     assert_bites(&unexpected(&catalogue, &[test]), 2, "`scope_lost`");
 }
@@ -110,7 +110,8 @@ fn check_finds_a_discarded_cause() {
         "group.ok_or(INTERNAL_FAULT)?;",
         "return Err(refusal::INTERNAL_FAULT.into());",
     ] {
-        let source = SourceFile::new("node/server/src/a.rs", &format!("{permitted}{planted}"));
+        let source =
+            SourceFile::new("node/crates/server/src/a.rs", &format!("{permitted}{planted}"));
         assert_bites(&without_cause(&source), 4, "the cause is lost");
     }
 }

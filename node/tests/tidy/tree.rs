@@ -33,7 +33,7 @@ impl SourceFile {
     pub(crate) fn is_test(&self) -> bool {
         self.path.contains("/tests/")
             || self.path.starts_with("federation/fixtures/")
-            || self.path.starts_with("node/testkit/")
+            || self.path.starts_with("node/crates/testkit/")
             || self.path.ends_with("/tests.rs")
             || self.path.ends_with("_test.rs")
     }

@@ -7,7 +7,7 @@
     dead_code,
     reason = "it is a file of tests: what is wrong with it must be loud, and other tests use the rest"
 )]
-#[path = "../../../node/cluster/src/consensus/disk/simulated.rs"]
+#[path = "../../../node/crates/consensus/src/consensus/disk/simulated.rs"]
 mod simulated;
 
 use std::{io, sync::Arc, time::Duration};

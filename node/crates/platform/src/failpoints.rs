@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn every_failpoint_is_unique_and_listed() {
         let mut found = BTreeMap::new();
-        find(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
+        find(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), &mut found);
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
         let settings = [
             ABSENCE_IS_SHORT,

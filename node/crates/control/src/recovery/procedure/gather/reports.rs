@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn only_a_confirmed_report_replaces_the_document() {
-        let text = include_str!("../../../../../../region-configs/federation.json");
+        let text = include_str!("../../../../../../../region-configs/federation.json");
         let known = FederationDocument::parse(text).unwrap();
         let mut reported = known.clone();
         reported.version += 1;

@@ -134,7 +134,7 @@ impl SharedLedger {
         use exequatur_verify::jose::sha256;
 
         let golden = include_str!(
-            "../../../../../federation/ledger/testdata/golden/level-1/proposal-Genesis.hex"
+            "../../../../../../federation/ledger/testdata/golden/level-1/proposal-Genesis.hex"
         );
         let founding = hex::decode(golden.replace('\n', "")).unwrap();
         let mut ledger = Ledger::new(FixedBytes(sha256(&founding)));
