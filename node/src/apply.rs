@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use exequatur_operator::{
+use exequatur_admin_api::{
     model::{ApplyOutcome, ApplyRequest},
     status::text::write_open,
 };

@@ -5,14 +5,14 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_core::region::RegionId;
-use exequatur_ledger::membership::NodeId;
-use exequatur_membership::admin_socket;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminClient, AdminRequest, CallError, Cause, OperatorCredentials, OperatorEndpoint,
     OperatorRequestId, Receipt, RecordedRequest,
     model::{Plan, Source},
 };
+use exequatur_core::region::RegionId;
+use exequatur_ledger::membership::NodeId;
+use exequatur_membership::admin_socket;
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::operator::Permission;
 use exequatur_server::admin::{

@@ -7,8 +7,8 @@ mod report;
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand, ValueEnum};
+use exequatur_admin_api::model::Overview;
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_operator::model::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
     drill::{Drill as Kind, DrillPlan, Interruption, OPERATOR_EVACUATES_WITHIN},

@@ -7,9 +7,9 @@
 use std::{fs, path::PathBuf};
 
 use clap::Args;
+use exequatur_admin_api::model::{ApplyOutcome, ApplyRequest, Plan, Source};
 use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
-use exequatur_operator::model::{ApplyOutcome, ApplyRequest, Plan, Source};
 use exequatur_server::admin::revisions::ApplyRevision;
 
 use crate::{

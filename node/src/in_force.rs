@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_admin_api::model::ShownRevision;
 use exequatur_membership::{LoadedConfig, Sources, first_error};
-use exequatur_operator::model::ShownRevision;
 use exequatur_policy::{config::SourceFile, federation::FederationDocument};
 use exequatur_server::admin::revisions::{GetFederationDocument, GetRevision};
 

@@ -1,7 +1,7 @@
 //! The argument by which an operator selects a machine: its name, or the id of its node.
 
+use exequatur_admin_api::model::Overview;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::model::Overview;
 use exequatur_policy::machine::MachineName;
 use exequatur_server::admin::status::GetOverview;
 

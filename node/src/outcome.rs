@@ -1,9 +1,9 @@
 //! The outcome of a request, as text and exit code.
 
-use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, CallError, Cause, ConnectError, Done, OperatorRequestId, Receipt,
 };
+use exequatur_ledger::membership::NodeId;
 use serde::Serialize;
 
 use crate::{CliError, Exit, Output};

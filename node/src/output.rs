@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-pub(crate) use exequatur_operator::status::text::{count_with_noun, format_duration};
+pub(crate) use exequatur_admin_api::status::text::{count_with_noun, format_duration};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::Serialize;
 

@@ -7,9 +7,9 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_admin_api::model::{Plan as NodePlan, Source};
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::model::{Plan as NodePlan, Source};
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::{
     change::{ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary},

@@ -12,9 +12,9 @@ use std::{
 };
 
 use clap::{Args, Subcommand, ValueEnum};
+use exequatur_admin_api::PersonalText;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
-use exequatur_operator::PersonalText;
 use exequatur_server::admin::{
     blocks::NamedSubject,
     pseudonyms::{LiftPseudonymBlock, PseudonymRevocation, RevokePseudonym},

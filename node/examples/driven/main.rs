@@ -19,7 +19,7 @@ use std::{
 
 use clap::Parser;
 use exequatur_cli::Files;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_platform::{
     error_chain::with_causes,
     seams::Seams,

@@ -11,7 +11,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Answer, Consensus, PROPOSALS_PER_CALL_MAX, ProposeError};
+use exequatur_consensus::consensus::{Answer, Consensus, PROPOSALS_PER_CALL_MAX, ProposeError};
 use exequatur_core::{
     fixed::FixedBytes,
     region::RegionNumber,

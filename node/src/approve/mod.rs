@@ -8,12 +8,12 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_core::region::RegionId;
-use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
+use exequatur_admin_api::{
     model::{Decision, OpenAgreement, Subject},
     status::text::write_open,
 };
+use exequatur_core::region::RegionId;
+use exequatur_membership::LoadedConfig;
 use exequatur_policy::{
     agreement::{Awaited, Proposal, Terms},
     client::ClientId,

@@ -2,10 +2,10 @@
 
 use std::{ops::Range, sync::Mutex, time::Duration};
 
+use exequatur_admin_api::{AdminClient, AdminRequest, CallError, Cause};
 use exequatur_audit::{Frontier, LogTile, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
-use exequatur_operator::{AdminClient, AdminRequest, CallError, Cause};
 use exequatur_platform::sync::lock;
 use exequatur_server::admin::audit::{
     FindAuditLogs, FindAuditPeriod, GetAuditRecords, GetAuditRows, GetAuditTile, GetCheckpoint,

@@ -14,7 +14,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use exequatur_cluster::consensus::DataDirectory;
+use exequatur_consensus::consensus::DataDirectory;
 use exequatur_control::recovery::backup::{BackupSource, BackupSummary, Draft};
 use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::{

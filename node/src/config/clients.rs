@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_admin_api::model::{ApplyOutcome, SecretUses};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::authenticate::{SECRET_CHARS, check_secret};
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::model::{ApplyOutcome, SecretUses};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},

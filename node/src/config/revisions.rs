@@ -1,7 +1,7 @@
 //! `exequatur config history`, `config show` and `config rollback`.
 
 use clap::Args;
-use exequatur_operator::model::{
+use exequatur_admin_api::model::{
     ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
 use exequatur_policy::revision::RevisionHeader;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_admin_api::model::{Overview, RegionOverview};
 use exequatur_audit::{Action, EventKind};
 use exequatur_core::{
     fixed::FixedBytes,
@@ -13,7 +14,6 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
-use exequatur_operator::model::{Overview, RegionOverview};
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{
     drills::{AttestReport, GetDrillRecords},

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use exequatur_cluster::consensus::control::KeyStatus;
+use exequatur_consensus::consensus::control::KeyStatus;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{KeyState, KeyThumbprint};
 use exequatur_server::admin::status::GetStatus;

@@ -11,6 +11,7 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_admin_api::model::Plan;
 use exequatur_control::{
     Consent, RecoveredRevision, SavedRevision,
     recovery::{
@@ -19,7 +20,6 @@ use exequatur_control::{
     },
 };
 use exequatur_membership::{LoadedConfig, Sources, check_peer_certificate, location};
-use exequatur_operator::model::Plan;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     config::{FileContent, SourceFile},

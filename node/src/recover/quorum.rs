@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_cluster::{identity::read_document, peer::NodeEntry};
+use exequatur_consensus::{identity::read_document, peer::NodeEntry};
 use exequatur_ledger::{
     IdentityKey, envelope,
     membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefusal, Registration},

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::peer::NodeEntry;
+use exequatur_consensus::peer::NodeEntry;
 use exequatur_ledger::membership::NodeId;
 
 /// Timeout for a connection to another node. It exceeds any round trip, and allows for one

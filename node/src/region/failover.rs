@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
+use exequatur_admin_api::{Done, Receipt, model::CopyState};
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_operator::{Done, Receipt, model::CopyState};
 use exequatur_server::admin::{
     failover::{self, Evacuated, Evacuation, ReturnEffect, Returned, StandInChoice},
     status::GetOverview,

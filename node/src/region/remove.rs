@@ -1,7 +1,7 @@
 //! `exequatur region remove`: proposes that a region leaves the federation.
 
 use clap::Args;
-use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_consensus::consensus::control::ClusterStatus;
 use exequatur_core::region::RegionId;
 use exequatur_policy::federation::FederationDocument;
 use exequatur_server::admin::{

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use exequatur_admin_api::PersonalText;
 use exequatur_core::region::RegionId;
-use exequatur_operator::PersonalText;
 use exequatur_server::admin::{
     blocks::NamedSubject,
     pseudonyms::{FindPseudonym, LinkedPseudonym, PseudonymAnswer},

@@ -1,7 +1,7 @@
 //! `exequatur revoke show`: lists the blocks and suspensions that are in force.
 
 use clap::Args;
-use exequatur_operator::model::{Block, Blocks};
+use exequatur_admin_api::model::{Block, Blocks};
 use exequatur_server::admin::revocations::ListBlocks;
 use exequatur_server::node::rfc3339;
 

@@ -5,14 +5,14 @@ mod summary;
 mod table;
 
 use clap::Args;
-use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
-};
-use exequatur_core::time::UnixTime;
-use exequatur_operator::{
+use exequatur_admin_api::{
     model::{Overview, Probe},
     status::{Degradation, Outlook, Verdict, text::warnings},
 };
+use exequatur_consensus::consensus::control::{
+    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
+};
+use exequatur_core::time::UnixTime;
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::machine::MachineNames;
 use exequatur_server::admin::status::{GetHealth, GetOverview, GetStatus};

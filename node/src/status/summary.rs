@@ -2,16 +2,16 @@
 
 use std::io::{self, Write};
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
-use exequatur_exchange::comparison::Comparison;
-use exequatur_operator::model::{
+use exequatur_admin_api::model::{
     ArchiveOverview, ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview,
     TransmitterOverview, TrialOverview,
 };
-use exequatur_operator::status::text::{
+use exequatur_admin_api::status::text::{
     describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
     printable, write_open,
 };
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     bucket_probe::{LockMode, ObjectLock, Overwrite},

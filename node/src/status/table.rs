@@ -5,16 +5,16 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::control::{
+use exequatur_admin_api::model::Overview;
+use exequatur_admin_api::status::{
+    Degradation, Outlook,
+    text::{format_seconds, printable, quorum, role, warnings},
+};
+use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, TableStatus, ViewStatus,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::model::Overview;
-use exequatur_operator::status::{
-    Degradation, Outlook,
-    text::{format_seconds, printable, quorum, role, warnings},
-};
 use exequatur_policy::{freshness::minutes_left, machine::MachineNames};
 
 use super::{super::output::count_with_noun, name, view_name};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_operator::PersonalText;
+use exequatur_admin_api::PersonalText;
 use exequatur_server::admin::subject_map::{MapSubjects, MappedSubjects, PseudonymBasis};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
@@ -309,8 +309,8 @@ fn parse_id(line: &[u8]) -> Result<PersonalText, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_admin_api::AdminRequest as _;
     use exequatur_core::region::RegionId;
-    use exequatur_operator::AdminRequest as _;
 
     use super::*;
 

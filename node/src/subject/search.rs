@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use exequatur_admin_api::{AdminClient, AdminRequest, PersonalText};
 use exequatur_core::region::RegionId;
-use exequatur_operator::{AdminClient, AdminRequest, PersonalText};
 use exequatur_policy::revision::SearchScope;
 use exequatur_server::admin::subjects::{
     GetProcessing, Identification, IdentifySubject, ListProviders, Processing, SubjectCursor,

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use exequatur_operator::Cause;
+use exequatur_admin_api::Cause;
 use exequatur_policy::operator::Role;
 use exequatur_server::admin::openapi;
 use exequatur_testkit::wait::wait_until;

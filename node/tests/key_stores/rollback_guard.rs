@@ -5,7 +5,7 @@ use std::{
     thread,
 };
 
-use exequatur_cluster::identity::{
+use exequatur_consensus::identity::{
     DirectoryFacts, DirectoryState, FileRollbackGuard, RollbackGuardChange,
     RollbackGuardStore as _, RollbackGuards, SlotRollbackGuard, StartRefusal,
 };

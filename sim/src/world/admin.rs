@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, error::Error, time::Duration};
 
-use exequatur_core::region::{Jurisdiction, RegionId};
-use exequatur_ledger::{KeyPurpose, KeyState, membership::RegionInvite};
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminClient, AdminError, AdminRequest, CallError, Cause, Done, PersonalText,
     model::{ApplyOutcome, ApplyRequest, Decision, Source},
 };
+use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_ledger::{KeyPurpose, KeyState, membership::RegionInvite};
 use exequatur_policy::{
     agreement::{InvitedRegion, Proposal},
     revision::RevisionContent,

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::model::Subject;
 use exequatur_membership::saved_document;
-use exequatur_operator::model::Subject;
 use exequatur_server::admin::agreements::ListAgreements;
 
 use super::{

@@ -12,7 +12,7 @@ mod simulated;
 
 use std::{io, sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{
         DiskExecutor, FaultSignal, Job, LogBytes, LogDisk, LogParts, LogStore, RollbackGuardSink,
         SnapshotBytes, SnapshotDisk, Space,

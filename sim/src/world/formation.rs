@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
+use exequatur_consensus::consensus::{Consensus, SeededRuntime, control::NodeStatus};
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::{
     JoinAnswer, RegionInvite,

@@ -2,7 +2,7 @@
 
 use std::{fs, io, sync::Arc};
 
-use exequatur_cluster::consensus::{LogDisk as _, SnapshotDisk as _};
+use exequatur_consensus::consensus::{LogDisk as _, SnapshotDisk as _};
 
 use super::{World, region::Region};
 

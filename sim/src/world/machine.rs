@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::{
+use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener};
+use exequatur_consensus::{
     consensus::DiskExecutor,
     peer::{CredentialFiles, Directory},
 };
@@ -19,7 +20,6 @@ use exequatur_ledger::membership::{CertifiedNode, NodeId};
 use exequatur_membership::{
     ClusterError, Connected, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
 };
-use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_providers::{DocumentFetcher, Egress, EgressError};
 use exequatur_server::node::Machine;

@@ -51,7 +51,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_policy::freshness::ViewCompleteness;
 use exequatur_server::node::Node;
 use exequatur_verify::jose::base64url;

@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use exequatur_cluster::peer::{
+use exequatur_consensus::peer::{
     Directory,
     transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
 };

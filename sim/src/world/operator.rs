@@ -3,10 +3,10 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_admin_api::CallError;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::time::Ttl;
 use exequatur_ledger::RegionState;
-use exequatur_operator::CallError;
 use exequatur_policy::drill::{Drill, DrillPlan};
 use exequatur_server::admin::{
     drills::BeginDrill,

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::Node;
 use futures_util::future::try_join;

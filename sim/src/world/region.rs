@@ -10,10 +10,10 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::MemoryConnector;
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::MemoryConnector;
 use rand::rngs::SmallRng;
 
 use super::{

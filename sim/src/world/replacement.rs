@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::recovery::{DatabaseClaim, RecoveryAction};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 

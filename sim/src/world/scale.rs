@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Answer, Consensus};
+use exequatur_consensus::consensus::{Answer, Consensus};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_drill::milliseconds_at;
 use exequatur_ledger::{

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::SeededRuntime;
+use exequatur_consensus::consensus::SeededRuntime;
 use tempfile::TempDir;
 use turmoil::{Builder, Sim};
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::SeededRuntime;
+use exequatur_consensus::consensus::SeededRuntime;
 use exequatur_server::node::Node;
 use tokio::io::AsyncWriteExt as _;
 use turmoil::net::TcpStream;

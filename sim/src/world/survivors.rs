@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::recovery::RecoveryAction;
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::membership::{BallotFile, LogEnd, NodeId};

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use turmoil::Sim;
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use exequatur_audit::Frontier;
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     Consensus, LedgerView,
     control::{ClusterStatus, NodeState},
 };

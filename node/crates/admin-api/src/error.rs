@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_consensus::consensus::control::ControlError;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

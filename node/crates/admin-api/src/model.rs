@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;

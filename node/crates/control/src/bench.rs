@@ -12,8 +12,12 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{
+    AdminError, Intent, RecordedAction, Recorder,
+    model::{ApplyOutcome, ApplyRequest, Plan, Source},
+};
 use exequatur_audit::Action;
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{AgreeRequest, AgreeResponder as _, AgreeResponse, control::ControlError},
     identity::{
         build, federation_digest, make_genesis, make_ticket, sign_command, sign_for_ledger,
@@ -40,10 +44,6 @@ use exequatur_ledger::{
     membership::{LevelRange, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
 };
 use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
-use exequatur_operator::{
-    AdminError, Intent, RecordedAction, Recorder,
-    model::{ApplyOutcome, ApplyRequest, Plan, Source},
-};
 use exequatur_platform::{seams::Seams, sync::lock, telemetry::health::Health};
 use exequatur_policy::{
     config::SourceFile, federation::FederationDocument, operator::Operator,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     AgreeRequest, AgreeResponse, Consensus, SharedLedger, control::ControlError,
 };
 use exequatur_core::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, RecordedAction,
     model::{ApplyOutcome, ApplyRequest},
 };

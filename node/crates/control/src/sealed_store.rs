@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::identity::sign_for_ledger;
+use exequatur_consensus::identity::sign_for_ledger;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::{
     key_plan::{IDENTITY_ALGORITHM, RegionKeysError},

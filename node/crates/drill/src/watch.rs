@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::{AnnounceDrill, DRILL_SILENCE_MAX, DrillKind};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::control::{ControlError, DrillStatus};
+use exequatur_consensus::consensus::control::{ControlError, DrillStatus};
 use exequatur_core::time::Ttl;
 use exequatur_platform::{clock::Clock, sync::lock};
 use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall, SilenceStage};

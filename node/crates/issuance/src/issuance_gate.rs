@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
     fixed::Digest,
     refusal::{self, RefusalId},

@@ -12,7 +12,7 @@ use std::{
 };
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::consensus::{Consensus, SharedLedger};
+use exequatur_consensus::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::Ttl;
 use exequatur_keystore::{KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, Revision};
 use exequatur_ledger::{ActivateKey, Command, KeyPurpose, KeyState, KeyThumbprint};

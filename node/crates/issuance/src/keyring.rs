@@ -7,7 +7,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
     fixed::FixedBytes,
     region::RegionNumber,

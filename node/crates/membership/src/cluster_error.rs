@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{OpenLogError, OutdatedProgram, RestoreError, StartRaftError},
     identity::{DirectoryError, StartRefusal},
     peer::CredentialError,

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_ledger::IssuanceBlock;
 use exequatur_platform::clock::Clock;
 use exequatur_revocation::ViewAge;

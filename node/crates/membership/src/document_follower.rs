@@ -6,7 +6,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Consensus, SharedLedger, control::ControlError},
     peer::Regions,
 };

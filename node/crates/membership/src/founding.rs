@@ -8,7 +8,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use exequatur_cluster::identity::{FoundingError, LedgerSignError, make_genesis, make_invite};
+use exequatur_consensus::identity::{FoundingError, LedgerSignError, make_genesis, make_invite};
 use exequatur_core::{
     fixed::{CapacityError, FixedBytes},
     region::RegionNumber,

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, PeerHealth};
+use exequatur_consensus::consensus::{Consensus, PeerHealth};
 use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{
     clock::{every, within},

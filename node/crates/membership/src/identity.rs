@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::identity::{
+use exequatur_consensus::identity::{
     ClusterDirectory, Contents, DirectoryError, DirectoryFacts, DirectoryState, FileRollbackGuard,
     LedgerSignError, NodeIdentity, Pin, Rejoin, RollbackGuardChange, RollbackGuardError,
     RollbackGuardStore, RollbackGuards, SlotRollbackGuard, StartRefusal, build, draw_node_id,

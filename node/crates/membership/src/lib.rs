@@ -1,7 +1,7 @@
 //! A node's membership in its federation: its identity, the founding of a ledger, the joining of
 //! machines and regions, changes of the federation document, and recovery in a new epoch.
 //!
-//! The rules are in `exequatur_ledger`, and Raft is in `exequatur_cluster`. This crate applies them to
+//! The rules are in `exequatur_ledger`, and Raft is in `exequatur_consensus`. This crate applies them to
 //! a node's configuration, directory, database and key store.
 
 mod cluster;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::audit::{Federation, LossParts, LossSettings, OutboxRow};
 use exequatur_ledger::{Mode, Revoke, Target};

@@ -3,7 +3,7 @@
 
 use std::{io, net::SocketAddr, path::Path, sync::Arc};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{DiskExecutor, LogDisk, SnapshotDisk, Task},
     peer::{
         CredentialFiles, Directory,

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     identity::{LedgerSignError, sign_for_ledger},
     peer::{CertificateSource, CredentialError, CredentialWatch, TlsConnector},
 };

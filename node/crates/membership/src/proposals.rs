@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Answer, Consensus, StandInQuestion},
     identity::build,
 };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Consensus, Gossip},
     identity::{LedgerSignError, Pin, sign_for_ledger},
     peer::{NodeEntry, RegisteredNodes},
@@ -492,7 +492,7 @@ pub fn addresses(
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
-    use exequatur_cluster::identity::build;
+    use exequatur_consensus::identity::build;
     use exequatur_core::fixed::FixedBytes;
     use exequatur_core::region::RegionId;
     use exequatur_ledger::{

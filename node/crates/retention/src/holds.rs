@@ -1,7 +1,7 @@
 //! The holds of a region. They are one note in its database, which all nodes read.
 
+use exequatur_admin_api::RecordedAction;
 use exequatur_audit::{LegalHold, LegalHolds};
-use exequatur_operator::RecordedAction;
 use exequatur_store::{HOLDS_NOTE, Note, StoreError};
 use serde_json::json;
 

@@ -3,13 +3,13 @@
 
 mod claims;
 
+use exequatur_admin_api::RecordedAction;
 use exequatur_audit::{
     Crossing, PersonName, PersonRole, RecordPeriods, Retention, StoredClaims, StoredKind,
     SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::stored_tokens::split_stored;
-use exequatur_operator::RecordedAction;
 use serde::Deserialize;
 use serde_json::Map;
 

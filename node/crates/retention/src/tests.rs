@@ -5,6 +5,7 @@ mod search;
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use exequatur_admin_api::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
     Action, AuthorizedToken, ErasureCounts, Guest, LegalHold, PersonName, PersonRole,
@@ -16,7 +17,6 @@ use exequatur_issuance::audit::{
     PersonalReadError, faulty::FaultyStore, open_log, read_personal_parts,
 };
 use exequatur_ledger::FinalHead;
-use exequatur_operator::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_policy::operator::Operator;

@@ -401,7 +401,7 @@ impl Cascade {
 pub(super) mod tests {
 
     use exequatur_audit::{Frontier, Salts, seal};
-    use exequatur_cluster::consensus::SharedLedger;
+    use exequatur_consensus::consensus::SharedLedger;
     use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_ledger::trailer::{Ancestor, ClientReference, SubjectDigest};

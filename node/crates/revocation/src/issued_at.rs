@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_ledger::{LedgerId, LedgerPosition, LogId};
 use exequatur_platform::failpoint;
 

@@ -96,7 +96,7 @@ impl FeedNotifier {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_cluster::consensus::SharedLedger;
+    use exequatur_consensus::consensus::SharedLedger;
     use exequatur_core::{region::RegionNumber, time::UnixTime};
     use exequatur_exchange::revocation::Revocation;
     use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Answer, Consensus};
+use exequatur_consensus::consensus::{Answer, Consensus};
 use exequatur_core::{region::RegionNumber, time::Ttl};
 use exequatur_exchange::revocation::{DeliveryOutcome, Revocation};
 use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};

@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{ReadIndexError, ReadsIndex};
+use exequatur_consensus::consensus::{ReadIndexError, ReadsIndex};
 use exequatur_ledger::{DigestVerdict, LogId};
 use exequatur_platform::{
     clock::every,

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use exequatur_cluster::consensus::{ProbeConfirmation, ReadingIndex};
+use exequatur_consensus::consensus::{ProbeConfirmation, ReadingIndex};
 use exequatur_ledger::membership::NodeId;
 use exequatur_platform::clock::testing::HandClock;
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 
 use std::{path::Path, sync::Mutex};
 
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Moment,

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Answer, Consensus, ProposeError};
+use exequatur_consensus::consensus::{Answer, Consensus, ProposeError};
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_ledger::{LedgerPosition, Objection, Revoke};

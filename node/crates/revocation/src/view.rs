@@ -8,7 +8,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{
     PendingRevocations, Present, Revocation, RevocationView, past,

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_platform::seams::Seams;
 use tempfile::TempDir;
 

@@ -8,7 +8,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_membership::{
     LoadedConfig, RegionSource, Sources, initialise_node, location, saved_document,
 };

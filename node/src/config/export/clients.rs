@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_admin_api::model::Overview;
 use exequatur_core::issuer::stand_in_issuer;
-use exequatur_operator::model::Overview;
 use exequatur_policy::{
     config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},

@@ -11,9 +11,9 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_admin_api::model::{Plan, ShownRevision};
 use exequatur_control::{ReservedFiles, real_path};
 use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
-use exequatur_operator::model::{Plan, ShownRevision};
 use exequatur_policy::config::{SourceFile, with_machine_settings};
 use exequatur_server::admin::revisions::GetRevision;
 use serde_json::json;

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_cluster::identity::read_document;
+use exequatur_consensus::identity::read_document;
 use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite, fingerprint};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::{entropy::draw, net::loopback::free_port};

@@ -1,8 +1,8 @@
 //! What changes something: arguments, answers, exit codes, records.
 
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_admin_api::model::{Overview, RegionOverview, RegionProgress};
+use exequatur_consensus::consensus::control::ControlError;
 use exequatur_ledger::RegionState;
-use exequatur_operator::model::{Overview, RegionOverview, RegionProgress};
 use serde_json::json;
 
 use super::{

@@ -1,6 +1,6 @@
 //! `node debug entry`: what the log holds, decoded and byte by byte.
 
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_consensus::consensus::control::ControlError;
 
 use super::service::Service;
 

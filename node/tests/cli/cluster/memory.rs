@@ -6,7 +6,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use exequatur_cluster::consensus::control::{
+use exequatur_admin_api::{
+    AdminError, Api, Authorized, Done, Recorded, RecordedRequest,
+    model::{CopyOverview, CopyState, Overview, RegionProgress},
+};
+use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, ControlError, DrillStatus, KeyStatus, NodeState, NodeStatus,
     RegionStatus, StandInStatus, TableStatus, ViewState, ViewStatus, VoterCheck,
 };
@@ -15,10 +19,6 @@ use exequatur_ledger::{
     Batch, Command, EntryPayload, Header, IdentityKey, KeyPurpose, KeyState, LogEntry, LogId, Mode,
     Proposal, RegionState, Revoke, StatusTarget, Target,
     membership::{Build, LevelRange, NodeId},
-};
-use exequatur_operator::{
-    AdminError, Api, Authorized, Done, Recorded, RecordedRequest,
-    model::{CopyOverview, CopyState, Overview, RegionProgress},
 };
 use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{

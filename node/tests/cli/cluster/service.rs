@@ -6,7 +6,8 @@ use std::{
     thread::JoinHandle,
 };
 
-use exequatur_cluster::consensus::control::{
+use exequatur_admin_api::{AdminEndpoint, AdminListener, AdminService, Recorder, ServiceParts};
+use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RegionStatus, ViewState, ViewStatus,
 };
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
@@ -14,7 +15,6 @@ use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
 use exequatur_ledger::membership::{Build, LEVELS, NodeId};
 use exequatur_membership::log_binding;
-use exequatur_operator::{AdminEndpoint, AdminListener, AdminService, Recorder, ServiceParts};
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     entropy::SystemEntropy,

@@ -1,6 +1,6 @@
 //! `status`: text for people, a stable object for programs, and when it says "degraded".
 
-use exequatur_cluster::consensus::control::{NodeState, ViewState, ViewStatus, VoterCheck};
+use exequatur_consensus::consensus::control::{NodeState, ViewState, ViewStatus, VoterCheck};
 use exequatur_core::time::UnixTime;
 use serde_json::json;
 

@@ -3,15 +3,15 @@
 
 use std::{env, fs, path::Path, process::Command};
 
-use exequatur_cluster::consensus::control::{
+use exequatur_admin_api::{
+    model::{BorderOverview, NodeSummary, Overview, RegionOverview},
+    status::Observation,
+};
+use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RegionStatus, VoterCheck,
 };
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{
-    model::{BorderOverview, NodeSummary, Overview, RegionOverview},
-    status::Observation,
-};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{Lab, request::escape, wait::retry};
 use serde_json::{Value, json};

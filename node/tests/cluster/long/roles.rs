@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use exequatur_dev::kit::postgres::PostgresServer;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminClient, AdminError, CallError, Cause, OperatorCredentials, OperatorEndpoint,
 };
+use exequatur_dev::kit::postgres::PostgresServer;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_server::admin::status::GetOperator;
 

@@ -1,6 +1,6 @@
 //! The terms, commits and applied entries of a process never decrease.
 
-use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_consensus::consensus::control::ClusterStatus;
 
 use super::Invariant;
 

@@ -1,6 +1,6 @@
 //! An audit log cannot be changed afterwards: every region's ledger contains its anchors.
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_ledger::LogName;
 
 use super::Invariant;

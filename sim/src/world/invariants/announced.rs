@@ -1,7 +1,7 @@
 //! The ledger knows which rules each node can apply, so that no node meets an entry that it cannot
 //! apply.
 
-use exequatur_cluster::{consensus::Consensus, identity::build};
+use exequatur_consensus::{consensus::Consensus, identity::build};
 use exequatur_ledger::membership::LEVELS;
 
 use super::Invariant;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use exequatur_cluster::consensus::control::AuditLogStatus;
+use exequatur_consensus::consensus::control::AuditLogStatus;
 
 use super::Invariant;
 

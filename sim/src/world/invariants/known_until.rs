@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeState};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeState};
 
 use super::Invariant;
 

@@ -1,6 +1,6 @@
 //! The purged, snapshot, applied and last positions of a log are in this order.
 
-use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_consensus::consensus::control::ClusterStatus;
 
 use super::Invariant;
 

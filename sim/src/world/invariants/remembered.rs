@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::LedgerView;
+use exequatur_consensus::consensus::LedgerView;
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::revocation::RevocationView;
 

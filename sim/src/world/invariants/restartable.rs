@@ -1,7 +1,7 @@
 //! A power failure at any time leaves a disk from which the node can continue. If the rollback
 //! guard is ahead of the log, the node refuses to start until it joins as a new one.
 
-use exequatur_cluster::identity::{
+use exequatur_consensus::identity::{
     DirectoryFacts, DirectoryState, FileRollbackGuard, RollbackGuardStore as _, examine,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_cluster::consensus::LedgerView;
+use exequatur_consensus::consensus::LedgerView;
 use exequatur_core::fixed::Digest;
 
 use super::Invariant;

@@ -1,7 +1,7 @@
 //! A node saves its vote before it accepts a leader's entries. One that forgets it could vote twice in
 //! a term. Worlds seldom show two such leaders, so the check reads the disk instead.
 
-use exequatur_cluster::identity::DirectoryFacts;
+use exequatur_consensus::identity::DirectoryFacts;
 
 use super::Invariant;
 

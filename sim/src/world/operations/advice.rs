@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use exequatur_core::time::UnixTime;
-use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{
+use exequatur_admin_api::{
     CallError,
     model::Overview,
     status::{Action, NextStep, Place, Verdict},
 };
+use exequatur_core::time::UnixTime;
+use exequatur_ledger::membership::NodeId;
 use exequatur_server::admin::{
     nodes::{BeginAuditLog, TransferLeader},
     status::{GetOverview, GetStatus},

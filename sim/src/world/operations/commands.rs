@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use exequatur_core::time::Ttl;
-use exequatur_ledger::KeyPurpose;
-use exequatur_operator::{
+use exequatur_admin_api::{
     CallError,
     model::{CopyState, Source},
 };
+use exequatur_core::time::Ttl;
+use exequatur_ledger::KeyPurpose;
 use exequatur_policy::drill::{Drill, DrillPlan};
 use exequatur_server::admin::{
     agreements::ListAgreements,

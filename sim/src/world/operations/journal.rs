@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use exequatur_operator::{CallError, Cause};
+use exequatur_admin_api::{CallError, Cause};
 
 /// The observations of a world with operators.
 #[derive(Clone, Debug, Default)]

@@ -3,9 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::model::Decision;
 use exequatur_control::recovery::{DatabaseClaim, RecoveryAction};
 use exequatur_ledger::membership::RegionInvite;
-use exequatur_operator::model::Decision;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::admin::agreements::{DecideProposal, GetJoinProposal};
 use futures_util::future::try_join3;

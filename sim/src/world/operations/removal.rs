@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_operator::CallError;
+use exequatur_admin_api::CallError;
 use exequatur_server::admin::{
     agreements::GetRemovalProposal, nodes::RemoveNode, status::GetStatus,
 };

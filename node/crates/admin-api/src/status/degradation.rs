@@ -1,6 +1,6 @@
 //! The degradations of a federation, for which `exequatur status` exits with code 4.
 
-use exequatur_cluster::consensus::control::{
+use exequatur_consensus::consensus::control::{
     ClusterStatus, NodeState, Stage, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
@@ -175,7 +175,7 @@ impl Degradation {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use exequatur_cluster::consensus::control::{NodeStatus, RegionStatus, ViewStatus};
+    use exequatur_consensus::consensus::control::{NodeStatus, RegionStatus, ViewStatus};
     use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::membership::NodeId;
 

@@ -4,7 +4,7 @@
 //! [`Action::Status`] leads either to a machine with a fault of its own, or to the home region of a copy.
 //! At both places an earlier rule applies, which names a command, a repair or a wait.
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage};
 use exequatur_ledger::{Feature, LossCause, RegionState};
 use exequatur_platform::failpoint;
 use exequatur_policy::{

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::time::UnixTime;
 use exequatur_policy::machine::{Absence, MachineName, MachineNames};
 use jiff::Timestamp;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_ledger::{LossCause, RegionState, membership::NodeId};

@@ -5,7 +5,7 @@ use std::{
     io::{self, Write},
 };
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
 use exequatur_policy::{

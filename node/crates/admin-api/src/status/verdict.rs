@@ -1,6 +1,6 @@
 //! What `exequatur status` concludes from a node's replies.
 
-use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_consensus::consensus::control::ClusterStatus;
 use exequatur_core::time::UnixTime;
 
 use super::{Degradation, NextStep, next::next_step};

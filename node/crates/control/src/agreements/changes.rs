@@ -7,13 +7,13 @@ use std::{
     sync::Arc,
 };
 
+use exequatur_admin_api::AdminError;
 use exequatur_core::{
     fixed::List,
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{Feature, PolicyVersion, STAND_INS_MAX};
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, failpoint, sync::lock};
 use exequatur_policy::{
     agreement::{ChangeFacts, Proposal},

@@ -8,13 +8,13 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use exequatur_admin_api::{
+    AdminError, RecordedAction,
+    model::{ApplyOutcome, CopyOverview, CopyState},
+};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::{
     AnnounceConfig, ConfigScope, FailoverRules, Feature, Ledger, PolicyVersion,
-};
-use exequatur_operator::{
-    AdminError, RecordedAction,
-    model::{ApplyOutcome, CopyOverview, CopyState},
 };
 use exequatur_platform::{
     clock::{every, within},

@@ -3,14 +3,14 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{
+    AdminError, Cause,
+    model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Decision, Source, Subject},
+};
 use exequatur_audit::Action;
 use exequatur_ledger::{
     AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PENDING_WAIT, PolicyVersion,
     RegionState, RequestPart, SetRegionState, Tick,
-};
-use exequatur_operator::{
-    AdminError, Cause,
-    model::{ApplyOutcome, ApplyRequest, CopyOverview, CopyState, Decision, Source, Subject},
 };
 use exequatur_platform::sync::lock;
 

@@ -4,7 +4,7 @@
 //! The first machine that settles the agreements for a revision stores the ciphertext as an object, and the
 //! agreements name it: see [`DepositedRevision`].
 
-use exequatur_operator::AdminError;
+use exequatur_admin_api::AdminError;
 use exequatur_platform::sync::lock;
 use exequatur_policy::{
     agreement::{Agreements, DepositedRevision},

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use exequatur_cluster::identity::federation_digest;
+use exequatur_admin_api::{AdminError, Cause, RecordedAction};
+use exequatur_consensus::identity::federation_digest;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::{
     HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite, RegionRequest,
     RegionRequestError, Registration,
 };
-use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::clock::within;
 use exequatur_policy::{
     agreement::{Agreements, INVITE_TTL, InvitedRegion, Proposal},

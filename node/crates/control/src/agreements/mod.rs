@@ -27,13 +27,13 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{AdminError, Recorder};
 use exequatur_audit::{Action, AuditRecord, Event};
-use exequatur_cluster::identity::ReceiverKey;
+use exequatur_consensus::identity::ReceiverKey;
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::Feature;
 use exequatur_membership::{LoadedConfig, OwnConfiguration};
-use exequatur_operator::{AdminError, Recorder};
 use exequatur_platform::{clock::every, error_chain::with_causes, seams::Seams, sync::lock};
 use exequatur_policy::{
     agreement::{

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use exequatur_audit::Action;
-use exequatur_core::region::RegionId;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, Intent, RecordedAction,
     model::{ApplyOutcome, Decision, OpenAgreement, Subject},
 };
+use exequatur_audit::Action;
+use exequatur_core::region::RegionId;
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::{
     agreement::{Awaited, Link, OpenChange, Proposal, Renewal, Terms},

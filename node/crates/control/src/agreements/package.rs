@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     identity::{ReceiverKey, derive_key},
     peer::limits::MESSAGE_BYTES_MAX,
 };

@@ -5,14 +5,14 @@
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_admin_api::AdminError;
 use exequatur_audit::Action;
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse},
     identity::seal_for,
 };
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::membership::{JoinAnswer, RegionRequest};
-use exequatur_operator::AdminError;
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,

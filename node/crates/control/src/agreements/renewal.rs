@@ -1,9 +1,9 @@
 //! Renews agreements for a new identity key: with an operator's approval in the other regions, and without
 //! a running node in the region that is recovered.
 
+use exequatur_admin_api::{AdminError, RecordedAction, model::Decision};
 use exequatur_core::region::RegionId;
 use exequatur_ledger::{IdentityKey, Ledger};
-use exequatur_operator::{AdminError, RecordedAction, model::Decision};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     agreement::{Agreements, Proposal, Renewal},

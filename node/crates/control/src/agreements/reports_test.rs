@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     identity::sign_for_ledger,
     peer::transport::{PeerConnectError, SecuredConnection},
 };

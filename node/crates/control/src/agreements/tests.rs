@@ -1,9 +1,9 @@
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::{AdminError, Cause, model::Decision};
 use exequatur_audit::Action;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{IdentityKey, membership::fingerprint};
-use exequatur_operator::{AdminError, Cause, model::Decision};
 use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
 use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _, StoreError};
 

@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::model::NodeSummary;
 use exequatur_core::{region::RegionNumber, time::Ttl};
 use exequatur_ledger::{
     ANSWER_MAX, ASK_EVERY_MAX, Contacts, Ledger, Loss, Round, membership::NodeId,
 };
-use exequatur_operator::model::NodeSummary;
 use exequatur_platform::{
     clock::{Clock, next_tick, within},
     sync::lock,

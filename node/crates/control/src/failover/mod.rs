@@ -17,8 +17,12 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{
+    AdminError, Cause, Durability, Intent, Recorder,
+    model::{NodeSummary, WaitingRequest},
+};
 use exequatur_audit::Action;
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_consensus::consensus::control::ControlError;
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
@@ -26,10 +30,6 @@ use exequatur_core::{
 use exequatur_ledger::{
     Command, FailoverFacts, FailoverStep, Ledger, RegionState, RequestPart, SetRegionState,
     membership::NodeId,
-};
-use exequatur_operator::{
-    AdminError, Cause, Durability, Intent, Recorder,
-    model::{NodeSummary, WaitingRequest},
 };
 use exequatur_platform::{
     clock::{Clock, every},

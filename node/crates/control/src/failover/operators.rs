@@ -4,17 +4,17 @@
 //! node. The command asks for the [progress](Failover::progress) meanwhile. When it no longer does,
 //! because it was killed or its connection broke, the node withdraws the request.
 
-use exequatur_cluster::consensus::control::{ControlError, RegionChange};
+use exequatur_admin_api::{
+    AdminError, Cause, RecordedAction,
+    model::{NodeSummary, RegionProgress},
+};
+use exequatur_consensus::consensus::control::{ControlError, RegionChange};
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
     Command, Feature, Ledger, RegionState, RequestPart, SetRegionState, WaitingChange,
-};
-use exequatur_operator::{
-    AdminError, Cause, RecordedAction,
-    model::{NodeSummary, RegionProgress},
 };
 use exequatur_platform::{failpoint, sync::lock};
 

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
-use exequatur_cluster::consensus::control::RegionChange;
+use exequatur_consensus::consensus::control::RegionChange;
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_issuance::audit::faulty::Fault;
 use exequatur_ledger::{

@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::{consensus::DataDirectory, identity::ClusterDirectory};
+use exequatur_consensus::{consensus::DataDirectory, identity::ClusterDirectory};
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::Erasure;
 use exequatur_platform::{blocking::BlockingExecutor, error_chain::with_causes};

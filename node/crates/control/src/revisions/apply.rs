@@ -9,13 +9,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_audit::Event;
-use exequatur_core::time::UnixTime;
-use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, Cause, RecordedAction,
     model::{ApplyOutcome, ApplyRequest, Plan},
 };
+use exequatur_audit::Event;
+use exequatur_core::time::UnixTime;
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,

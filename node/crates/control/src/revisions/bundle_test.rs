@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
+use exequatur_admin_api::model::ApplyRequest;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{CopyVersion, RegionState};
-use exequatur_operator::model::ApplyRequest;
 use exequatur_policy::change::{ActiveBlocks, IrreversibleChange};
 
 use super::{

@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
+use exequatur_admin_api::AdminError;
 use exequatur_ledger::Feature;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::AdminError;
 use exequatur_platform::{blocking::BlockingExecutor, error_chain::with_causes};
 use exequatur_policy::{
     config::CompiledConfig,

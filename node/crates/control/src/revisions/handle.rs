@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, Cause, RecordedAction,
     model::{
         ApplyOutcome, ApplyRequest, ConfigurationOverview, Plan, RevisionList, SecretUses,

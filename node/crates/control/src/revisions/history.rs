@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError,
     model::{RevisionList, ShownCandidate, ShownRevision, TriedCandidate},
 };

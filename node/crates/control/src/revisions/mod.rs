@@ -32,16 +32,16 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{
+    AdminError, Recorder,
+    model::{ConfigurationOverview, TrialOverview, TrialPart},
+};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{LoadedConfig, OwnConfiguration, RegionSource};
-use exequatur_operator::{
-    AdminError, Recorder,
-    model::{ConfigurationOverview, TrialOverview, TrialPart},
-};
 use exequatur_platform::{
     clock::every,
     error_chain::with_causes,

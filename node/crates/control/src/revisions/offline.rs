@@ -3,9 +3,9 @@
 //! A recovery needs this if the newest revision that it has found is older than the one that the ledger has
 //! announced. A node refuses clients then, because the older one may have a client that was removed.
 
+use exequatur_admin_api::model::Plan;
 use exequatur_core::time::UnixTime;
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::model::Plan;
 use exequatur_policy::{
     change::{ActiveBlocks, IrreversibleChange},
     revision::{Fingerprint, History, RevisionHeader, Succession, changed_tables, describe_change},

@@ -6,17 +6,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use exequatur_admin_api::{
+    AdminError, RecordedAction,
+    model::{LostRevisions, Plan, RevisionList, SecretUses, Source},
+    status::text::explain_missing_quorum,
+};
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
 use exequatur_ledger::{CutRow, Feature, KeyPurpose, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
-    AdminError, RecordedAction,
-    model::{LostRevisions, Plan, RevisionList, SecretUses, Source},
-    status::text::explain_missing_quorum,
-};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
     agreement::Terms,

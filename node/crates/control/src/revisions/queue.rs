@@ -5,7 +5,7 @@
 //! rollback does not wait for the request in progress either: that request is cancelled, unless it
 //! has begun to replace the revision pointer.
 
-use exequatur_operator::{AdminError, Cause};
+use exequatur_admin_api::{AdminError, Cause};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use exequatur_operator::{AdminError, Cause, model::Source};
+use exequatur_admin_api::{AdminError, Cause, model::Source};
 use exequatur_policy::{
     operator::{Operator, Roles},
     revision::{Author, AuthorRefusal, Fingerprint, Succession},

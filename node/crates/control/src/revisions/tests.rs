@@ -1,11 +1,11 @@
 use std::{sync::Arc, time::Duration};
 
-use exequatur_audit::Action;
-use exequatur_ledger::KeyPurpose;
-use exequatur_operator::{
+use exequatur_admin_api::{
     Cause,
     model::{ApplyRequest, Source},
 };
+use exequatur_audit::Action;
+use exequatur_ledger::KeyPurpose;
 use exequatur_platform::sync::lock;
 use exequatur_policy::{config::StandInCopy, operator::Permission, rollout::StopLimits};
 use exequatur_store::{HEAD_NOTE, Note, NoteStore as _};

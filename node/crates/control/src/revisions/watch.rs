@@ -6,11 +6,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_audit::Action;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, Cause, Intent,
     model::{ApplyRequest, Source},
 };
+use exequatur_audit::Action;
 use exequatur_policy::{operator::Operator, revision::History};
 use tokio::time::Instant;
 

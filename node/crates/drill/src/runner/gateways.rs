@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use exequatur_cluster::consensus::{GatewayVerdicts, ServedClient};
+use exequatur_consensus::consensus::{GatewayVerdicts, ServedClient};
 
 use crate::{GatewayFigures, live::SWITCH_WITHIN};
 

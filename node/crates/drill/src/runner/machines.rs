@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
-use exequatur_cluster::consensus::{GatewayVerdicts, ServedClient};
+use exequatur_consensus::consensus::{GatewayVerdicts, ServedClient};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::membership::NodeId;

@@ -12,7 +12,7 @@ mod silence;
 use std::{collections::BTreeSet, convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     Consensus, StandInQuestion,
     control::{ControlError, RegionChange},
 };

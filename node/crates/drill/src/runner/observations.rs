@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use exequatur_cluster::consensus::{ServedClient, StandInAnswer};
+use exequatur_consensus::consensus::{ServedClient, StandInAnswer};
 use exequatur_core::time::Ttl;
 use exequatur_platform::telemetry::metrics::{Endpoint, Metrics, Tally};
 use exequatur_policy::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_cluster::consensus::StandInAnswer;
+use exequatur_consensus::consensus::StandInAnswer;
 use exequatur_core::time::Ttl;
 use exequatur_policy::drill::{Obstacle, SilenceStage, SilentScene, StandInState};
 

@@ -1,6 +1,6 @@
 //! Creates the command that anchors a tree head of one of the region's audit logs in the ledger.
 
-use exequatur_cluster::identity::{LedgerSignError, sign_for_ledger};
+use exequatur_consensus::identity::{LedgerSignError, sign_for_ledger};
 use exequatur_core::fixed::{FixedBytes, List};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, TreeHead, checkpoint_body,

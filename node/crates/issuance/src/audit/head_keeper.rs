@@ -7,7 +7,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, SharedLedger};
+use exequatur_consensus::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{Cosigning, FinalHead, LogName, default_quorum};
 use exequatur_platform::error_chain::with_causes;

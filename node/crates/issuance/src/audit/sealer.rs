@@ -8,7 +8,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_audit::{Continuity, Growth};
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Answer, Consensus, ProposeError},
     identity::LedgerSignError,
 };

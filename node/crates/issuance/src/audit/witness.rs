@@ -5,7 +5,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Answer, Consensus},
     identity::{LedgerSignError, sign_for_ledger},
 };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{LogReader, SharedLedger},
     identity::{self, build},
     peer::{LocalPeerState, NodeKeyError, NodeSigner, Regions, RegisteredNodes},

@@ -12,7 +12,7 @@ mod startability;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     Consensus, FaultSignal, OutdatedProgram, Task, control::RECOVER_ADVICE,
 };
 use exequatur_keystore::KeyStore;

@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, OpenedLog},
     identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{

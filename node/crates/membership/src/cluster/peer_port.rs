@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Consensus, Task},
     peer::{
         CredentialFiles, Directory, Greeter, InquiryResponder, JoinResponder, PeerHandler,

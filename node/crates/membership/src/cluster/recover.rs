@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{FaultSignal, LogStore, OpenLogError, OpenedLog, Snapshots},
     identity::{
         ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument, FoundingError,

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Mutex};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::RollbackGuardSink,
     identity::{DirectoryFacts, DirectoryState, RollbackGuardChange, RollbackGuards, StartRefusal},
 };

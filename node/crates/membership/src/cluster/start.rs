@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{
         ConsensusParts, FaultSignal, FederationMap, LogDisk as _, LogParts, LogStore, Network,
         OpenLogError, OpenedLog, RaftId, RaftMember, RunningConsensus, SharedLedger, Snapshots,

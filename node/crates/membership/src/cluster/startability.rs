@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{OpenLogError, RestoreError},
     identity::{
         Contents, DirectoryError, RollbackGuardError, RollbackGuardStore as _, StartRefusal,

@@ -12,7 +12,7 @@ mod tests;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{fixed::FixedBytes, region::RegionId};
 use exequatur_ledger::Ledger;
 use exequatur_platform::{clock::within, error_chain::with_causes};

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     consensus::{Answer, Consensus, ProposeError},
     identity::LedgerSignError,
 };

@@ -26,6 +26,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{AdminError, RecordedAction, Recorder};
 use exequatur_audit::{PersonDigest, PersonName};
 use exequatur_core::{
     fixed::FixedBytes,
@@ -34,7 +35,6 @@ use exequatur_core::{
 };
 use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::{Command, Erasure, ErasureId, Ledger};
-use exequatur_operator::{AdminError, RecordedAction, Recorder};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, draw},

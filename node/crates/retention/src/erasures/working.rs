@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_admin_api::{AdminError, Intent};
 use exequatur_audit::{Action, PersonDigest, PersonName};
 use exequatur_core::{
     region::{RegionId, RegionNumber},
@@ -9,7 +10,6 @@ use exequatur_core::{
 };
 use exequatur_issuance::audit::LogHistory;
 use exequatur_ledger::{Erasure, ErasureRow, Feature, Ledger};
-use exequatur_operator::{AdminError, Intent};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::operator::Operator;
 use exequatur_store::ErasureOrder;

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use exequatur_audit::Action;
-use exequatur_control::AgreementKeeper;
-use exequatur_core::region::RegionId;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
     model::{Decision, OpenAgreement},
 };
+use exequatur_audit::Action;
+use exequatur_control::AgreementKeeper;
+use exequatur_core::region::RegionId;
 use exequatur_policy::{
     agreement::{InvitedRegion, OnwardTransfer, Proposal},
     operator::Permission,

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Lane, Recorded, RecordedRequest, Route, model::CopyOverview,
+};
 use exequatur_audit::Action;
 use exequatur_control::AgreementKeeper;
 use exequatur_core::region::RegionId;
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Lane, Recorded, RecordedRequest, Route, model::CopyOverview,
-};
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -2,11 +2,11 @@
 //! first, and goes on only if it succeeds. So the outcome `done` means that the command was allowed to go
 //! on: the node does not learn whether it did.
 
-use exequatur_audit::Action;
-use exequatur_issuance::audit::AuditLog;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Cause, Done, Recorded, RecordedRequest, Route,
 };
+use exequatur_audit::Action;
+use exequatur_issuance::audit::AuditLog;
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

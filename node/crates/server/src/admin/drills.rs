@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Cause, Done, Lane, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::Action;
-use exequatur_cluster::consensus::{Consensus, StandInQuestion, control::ControlError};
+use exequatur_consensus::consensus::{Consensus, StandInQuestion, control::ControlError};
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrillRecordsError;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Cause, Done, Lane, Recorded, RecordedRequest, Route,
-};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, ProbeCall},
     operator::Permission,

@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, PersonalText, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::{Action, PersonDigest, PersonName};
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_exchange::guest;
 use exequatur_ledger::{ErasureId, Feature};
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, PersonalText, Recorded, RecordedRequest, Route,
-};
 use exequatur_platform::clock::Clock;
 use exequatur_policy::{operator::Permission, subject::Subject};
 use exequatur_retention::Eraser;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::{Feature, RegionState};
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminClient, AdminError, AdminRequest as _, CallError, Cause, OperatorRequestId,
     model::{CopyOverview, RegionProgress, WaitingRequest},
 };
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_ledger::{Feature, RegionState};
 use exequatur_platform::failpoint;
 use tokio::time::sleep;
 
@@ -28,7 +28,7 @@ const UNSERVED_QUESTIONS_MAX: u32 = 32;
 /// The region that is to serve the users of an evacuated one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StandInChoice {
-    /// The [preferred one](exequatur_operator::model::Overview::preferred_stand_in), if there is any.
+    /// The [preferred one](exequatur_admin_api::model::Overview::preferred_stand_in), if there is any.
     Preferred,
     /// This one.
     Named(RegionId),

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_audit::{Action, LegalHold};
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
 };
+use exequatur_audit::{Action, LegalHold};
 use exequatur_policy::{client::ClientId, operator::Permission};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

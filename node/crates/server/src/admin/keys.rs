@@ -5,8 +5,11 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::Action;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
     key_plan::key_plan,
@@ -17,9 +20,6 @@ use exequatur_issuance::{
 use exequatur_keystore::{KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, Secret32};
 use exequatur_ledger::{Feature, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_membership::{LoadedConfig, SecretsError, StoredSecrets};
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Recorded, RecordedRequest, Route,
-};
 use exequatur_platform::{
     blocking,
     entropy::{Entropy, EntropyError},

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_admin_api::{AdminError, AdminRequest, Api, Recorded, RecordedRequest, Route};
 use exequatur_audit::Action;
 use exequatur_issuance::audit::AuditLog;
-use exequatur_operator::{AdminError, AdminRequest, Api, Recorded, RecordedRequest, Route};
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

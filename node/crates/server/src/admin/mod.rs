@@ -1,5 +1,5 @@
 //! The requests of operators, one file a noun. Each request is one type with its reply, its permission and
-//! its audit target, and its handler follows it. [`exequatur_operator`] has the dispatcher that they all
+//! its audit target, and its handler follows it. [`exequatur_admin_api`] has the dispatcher that they all
 //! pass, and the client.
 
 pub mod agreements;
@@ -27,7 +27,7 @@ pub mod subjects;
 #[cfg(test)]
 mod tests;
 
-use exequatur_operator::{AdminError, AdminRequest, Api, Authorized, Route};
+use exequatur_admin_api::{AdminError, AdminRequest, Api, Authorized, Route};
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

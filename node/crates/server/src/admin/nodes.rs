@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::Action;
-use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_consensus::consensus::{Consensus, control::ControlError};
 use exequatur_core::region::RegionId;
 use exequatur_issuance::audit::Recheck;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Done, Lane, Recorded, RecordedRequest, Route,
-};
 use exequatur_policy::operator::Permission;
 use exequatur_verify::jose::base64url;
 use schemars::JsonSchema;

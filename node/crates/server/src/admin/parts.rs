@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_admin_api::{AdminError, Cause, model::Overview};
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::{
     audit::{AuditLog, Recheck},
     drills::Drills,
 };
 use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
-use exequatur_operator::{AdminError, Cause, model::Overview};
 use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
 use exequatur_retention::{Custodian, RetentionError};
 use futures_util::future::BoxFuture;

@@ -6,12 +6,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Cause, Lane, PersonalText, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::{Action, Guest};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Cause, Lane, PersonalText, Recorded, RecordedRequest, Route,
-};
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy, trust::Upstream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use exequatur_audit::Action;
-use exequatur_cluster::consensus::control::RegionChange;
-use exequatur_control::{Failover, RegionRequest};
-use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::{PENDING_WAIT, RegionState};
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Done, Durability, Lane, Recorded, RecordedRequest,
     Route, model::RegionProgress,
 };
+use exequatur_audit::Action;
+use exequatur_consensus::consensus::control::RegionChange;
+use exequatur_control::{Failover, RegionRequest};
+use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_ledger::{PENDING_WAIT, RegionState};
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

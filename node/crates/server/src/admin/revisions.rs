@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_audit::Action;
-use exequatur_control::RegionControl;
-use exequatur_ledger::CutRow;
-use exequatur_membership::LoadedConfig;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Lane, REQUEST_BYTES_MAX, Recorded, RecordedRequest,
     Route,
     model::{
@@ -14,6 +10,10 @@ use exequatur_operator::{
         Source,
     },
 };
+use exequatur_audit::Action;
+use exequatur_control::RegionControl;
+use exequatur_ledger::CutRow;
+use exequatur_membership::LoadedConfig;
 use exequatur_policy::{
     change::{AffectedData, Count},
     federation::FederationDocument,

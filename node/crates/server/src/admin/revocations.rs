@@ -6,8 +6,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Cause, Durability, Lane, PersonalText, Recorded,
+    RecordedAction, RecordedRequest, Route,
+    model::{Block, Blocks},
+};
 use exequatur_audit::Action;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
@@ -15,11 +20,6 @@ use exequatur_core::{
 use exequatur_exchange::revocation::{OrderError, RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_issuance::key_rotation::KeyRotator;
 use exequatur_ledger::{CutRow, KeyThumbprint, Ledger};
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Cause, Durability, Lane, PersonalText, Recorded,
-    RecordedAction, RecordedRequest, Route,
-    model::{Block, Blocks},
-};
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
 use exequatur_store::Store;
 use exequatur_verify::status_list::ListId;

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_cluster::consensus::control::ClusterStatus;
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Lane, Route,
     model::{Overview, Probe},
 };
+use exequatur_consensus::consensus::control::ClusterStatus;
 use exequatur_platform::telemetry::health::Health;
 use exequatur_policy::operator::{Permission, Role};
 use schemars::JsonSchema;

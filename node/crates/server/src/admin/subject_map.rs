@@ -5,12 +5,12 @@
 
 use std::fmt;
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Lane, PersonalText, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::Action;
 use exequatur_core::region::RegionId;
 use exequatur_exchange::verified::SUBJECT_BYTES_MAX;
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Lane, PersonalText, Recorded, RecordedRequest, Route,
-};
 use exequatur_policy::{
     operator::Permission,
     region_policy::{RegionPolicy, Resource},

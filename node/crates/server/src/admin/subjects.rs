@@ -7,10 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Intent, PersonalText, Recorded, RecordedAction,
+    RecordedRequest, Recorder, Route,
+};
 use exequatur_audit::{
     Action, ErasureCounts, PersonName, RecordPeriods, SearchCursor, SubjectPage, SubjectQuery,
 };
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     Consensus, SubjectResponder,
     control::{ActionFuture, ControlError},
 };
@@ -18,10 +22,6 @@ use exequatur_control::RegionControl;
 use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
 use exequatur_exchange::guest;
 use exequatur_ledger::Feature;
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Intent, PersonalText, Recorded, RecordedAction,
-    RecordedRequest, Recorder, Route,
-};
 use exequatur_policy::{
     config::ArchiveContent,
     operator::{Operator, Permission},

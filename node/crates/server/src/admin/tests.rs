@@ -1,9 +1,9 @@
 //! Some actions share their name with their opposite, and OCSF tells them apart by the words of their
 //! targets. This test fails if a request changes those words.
 
+use exequatur_admin_api::RecordedRequest;
 use exequatur_audit::{AuditRecord, Event, ExportedEvent, PublicRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_operator::RecordedRequest;
 use serde_json::{Value, json};
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{
+use exequatur_consensus::consensus::{
     StandInAnswer, StandInFuture, StandInQuestion, StandInResponder, control::ControlError,
 };
 use exequatur_core::{

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::Consensus;
-use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
-use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
-use exequatur_operator::{
+use exequatur_admin_api::{
     AdminListener, AdminService, RoleSource, ServiceParts,
     model::{ArchiveOverview, Overview},
 };
+use exequatur_consensus::consensus::Consensus;
+use exequatur_control::{Failover, RegionControl};
+use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
+use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
 use exequatur_retention::Eraser;
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use exequatur_audit::Continuity;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
     audit::{AuditLog, HeadKeeper, Sealer, SealerParts, Witness},
     keyring::Signers,

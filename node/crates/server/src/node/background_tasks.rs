@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::Recorder;
 use exequatur_archiver::BucketProbes;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
     drills::Drills,
     key_rotation::KeyRotator,
 };
 use exequatur_membership::{LoadedConfig, resolve};
-use exequatur_operator::Recorder;
 use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Health, HealthCheck},

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
+use exequatur_admin_api::model::BackupOverview;
 use exequatur_control::recovery::backup::LastBackup;
-use exequatur_operator::model::BackupOverview;
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,

@@ -6,7 +6,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_ledger::default_quorum;
 use exequatur_platform::clock::{every, within};
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{
     AgreementKeeper, AgreementParts, ClusterFederation, Observations, RegionControl, RegionSecrets,
     RevisionParts, Revisions, SavedRevision, SealedStore, SealingKeys, StartingRevision,

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, SharedLedger};
+use exequatur_admin_api::model::{ErasureOverview, OpenErasures};
+use exequatur_consensus::consensus::{Consensus, SharedLedger};
 use exequatur_control::recovery::former_erasures;
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{Command, Feature, Ledger};
-use exequatur_operator::model::{ErasureOverview, OpenErasures};
 use exequatur_platform::{blocking, clock::every};
 use exequatur_retention::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
 

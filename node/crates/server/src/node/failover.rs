@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_admin_api::model::NodeSummary;
+use exequatur_consensus::consensus::{Consensus, control::ControlError};
 use exequatur_control::{Failover, FailoverNode, LedgerReader};
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_issuance::audit::{AuditFault, AuditLog};
 use exequatur_ledger::{Bearer, Command, IssuanceBlock, Ledger, Outage, membership::NodeId};
-use exequatur_operator::model::NodeSummary;
 use exequatur_platform::telemetry::health::{Capability, Health};
 use exequatur_store::StoreError;
 use futures_util::future::BoxFuture;

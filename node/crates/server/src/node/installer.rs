@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Approvals, Installer, Prepared, ServedRevision, Standing, Trial};
 use exequatur_core::region::RegionId;
 use exequatur_ledger::KeyPurpose;

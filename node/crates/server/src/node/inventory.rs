@@ -1,9 +1,9 @@
 //! The borders and the keys of a region, for an overview.
 
+use exequatur_admin_api::model::{BorderOverview, KeyOverview};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{RevocationStatus, RevocationView};
 use exequatur_ledger::{KeyPurpose, KeyState, Ledger, rotation};
-use exequatur_operator::model::{BorderOverview, KeyOverview};
 use exequatur_policy::{client::id_number, residency::Destination};
 use exequatur_verify::jose::base64url;
 

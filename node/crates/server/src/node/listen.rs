@@ -7,8 +7,8 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
+use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_membership::{LoadedConfig, admin_socket, resolve};
-use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     entropy::Entropy,
     net::{

@@ -9,7 +9,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use exequatur_cluster::{
+use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener};
+use exequatur_consensus::{
     consensus::{DataDirectory, DiskExecutor, DiskThread},
     peer::{
         CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector, connect_for_inquiry,
@@ -23,7 +24,6 @@ use exequatur_membership::{
     ClusterError, Connected, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
     StoredSecrets,
 };
-use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     net::{
         certificate::POLL_INTERVAL,

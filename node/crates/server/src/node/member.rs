@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::{AdminListener, RoleSource};
 use exequatur_audit::Event;
-use exequatur_cluster::consensus::{Consensus, StandInResponder};
+use exequatur_consensus::consensus::{Consensus, StandInResponder};
 use exequatur_control::RegionControl;
 use exequatur_drill::{DrillRunner, DrillWatch};
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, HealthExchange, Registry, RequiredProposals};
-use exequatur_operator::{AdminListener, RoleSource};
 use exequatur_platform::seams::Seams;
 use exequatur_platform::telemetry::operations::operations_router;
 use exequatur_revocation::OutboxSender;

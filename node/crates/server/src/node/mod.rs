@@ -44,7 +44,7 @@ mod trusted_files;
 use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 
 use axum::Router;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
     audit::{AuditWriter, NodeHeads, RecordError, WriterError},
     drills::Drills,

@@ -4,7 +4,7 @@
 use std::{io, sync::Arc};
 
 use exequatur_audit::{Action, AuditRecord, Continuity, Event};
-use exequatur_cluster::consensus::DataDirectory;
+use exequatur_consensus::consensus::DataDirectory;
 use exequatur_issuance::{
     audit::{RecordError, WriterError, open_log},
     key_plan::RegionKeysError,

@@ -10,12 +10,12 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Consensus, control::StandInStatus};
+use exequatur_admin_api::model::{ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview};
+use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
 use exequatur_ledger::{ANSWER_MAX, Ledger, LogName, LossCause, membership::NodeId};
-use exequatur_operator::model::{ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview};
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,

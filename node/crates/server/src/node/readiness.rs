@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_cluster::consensus::LedgerView;
+use exequatur_admin_api::model::NodeSummary;
+use exequatur_consensus::consensus::LedgerView;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::model::NodeSummary;
 use exequatur_platform::failpoint;
 use exequatur_policy::stand_in::{Abilities, StandInFacts, StandInFault, Survivors};
 

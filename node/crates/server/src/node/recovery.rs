@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_cluster::consensus::{Consensus, control::ControlError};
+use exequatur_consensus::consensus::{Consensus, control::ControlError};
 use exequatur_control::{LedgerReader, RecoveryFinisher, RecoveryNode};
 use exequatur_core::region::RegionNumber;
 use exequatur_issuance::audit::{AuditFault, AuditLog};

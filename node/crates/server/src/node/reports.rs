@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_cluster::{consensus::Consensus, peer::InquiryResponder};
+use exequatur_consensus::{consensus::Consensus, peer::InquiryResponder};
 use exequatur_control::{AgreementKeeper, RegionObserver, ReportedMember};
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::NodeId;

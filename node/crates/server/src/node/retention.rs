@@ -2,9 +2,9 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_admin_api::AdminError;
 use exequatur_archiver::Archiver;
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
-use exequatur_operator::AdminError;
 use exequatur_platform::{clock::every, error_chain::with_causes};
 use exequatur_policy::config::Audit;
 use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};

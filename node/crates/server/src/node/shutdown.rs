@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{Bearer, membership::NodeId};
 use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock, hand_over};

@@ -1,6 +1,6 @@
 //! The errors of a node's start.
 
-use exequatur_cluster::identity::{RollbackGuardError, StartRefusal};
+use exequatur_consensus::identity::{RollbackGuardError, StartRefusal};
 use exequatur_issuance::{audit::AuditFault, key_plan::RegionKeysError};
 use exequatur_keystore::KeyStoreError;
 use exequatur_membership::{ClusterError, RegisterError, SecretsError};
@@ -19,7 +19,7 @@ use crate::facade::DocumentsError;
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
     #[error(transparent)]
-    Admin(#[from] exequatur_operator::AdminListenError),
+    Admin(#[from] exequatur_admin_api::AdminListenError),
     #[error(
         "another machine has founded the ledger of this region again (epoch {latest}), so this one does \
          not have its revocations. To continue here, stop the other machine, run \

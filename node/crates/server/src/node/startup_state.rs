@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_audit::Continuity;
-use exequatur_cluster::consensus::Consensus;
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{FoundRecovery, SealingKeys};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{

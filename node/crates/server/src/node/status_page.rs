@@ -11,11 +11,11 @@ use axum::{
     response::{Html, IntoResponse as _, Response},
     routing::get,
 };
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeState};
-use exequatur_operator::{
+use exequatur_admin_api::{
     model::{CopyState, Overview},
     status::{Observation, due_evacuation},
 };
+use exequatur_consensus::consensus::control::{ClusterStatus, NodeState};
 use exequatur_platform::{
     clock::{Clock, every},
     telemetry::metrics::{FailoverMeters, Metrics},

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_admin_api::model::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
 use exequatur_control::NotedMachine;
 use exequatur_core::{
     region::RegionNumber,
@@ -13,7 +14,6 @@ use exequatur_core::{
 use exequatur_drill::MachineCounters;
 use exequatur_exchange::comparison::Comparison;
 use exequatur_ledger::{AnnounceDrill, DRILL_RETURN_MAX, DrillKind, Ledger};
-use exequatur_operator::model::{DrillOverview, NodeSummary, TrialOverview, TrialPart};
 use exequatur_policy::{
     drill::{Drill, SilenceStage},
     machine::{Absence, FigureGap, MachineName},

@@ -7,7 +7,7 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{AnchoredSize, Keys};
-use exequatur_cluster::consensus::ProposeError;
+use exequatur_consensus::consensus::ProposeError;
 use exequatur_core::{
     fixed::{FixedBytes, List},
     region::RegionNumber,

@@ -322,7 +322,7 @@ mod tests {
             (HOME, warning("database_rows"), true),
             (HOME, warning("database_rows").replace("WARN", "INFO"), false),
             (OTHER, warning("regions"), false),
-            (THIRD, "Z  WARN exequatur_cluster: it has lost data".to_owned(), true),
+            (THIRD, "Z  WARN exequatur_consensus: it has lost data".to_owned(), true),
             (HOME, "Z ERROR exequatur_issuance: the audit log is halted".to_owned(), true),
         ] {
             assert_eq!(is_false_alarm(machine, &line), expected, "{line}");

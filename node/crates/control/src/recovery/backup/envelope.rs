@@ -17,7 +17,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use exequatur_cluster::identity::{ReceiverKey, derive_key, seal_for};
+use exequatur_consensus::identity::{ReceiverKey, derive_key, seal_for};
 use exequatur_core::region::RegionId;
 use exequatur_keystore::{
     Secret32,

@@ -23,7 +23,7 @@ mod tests;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_audit::{Action, AuditRecord, Event};
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_consensus::consensus::control::ControlError;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
 use exequatur_issuance::audit::{AuditFault, AuditItem, AuditLog, RecordError, ReplayEntry};

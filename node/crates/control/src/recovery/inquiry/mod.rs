@@ -10,7 +10,7 @@ mod sealed_revision;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use exequatur_cluster::{
+use exequatur_consensus::{
     identity::sign_for_ledger,
     peer::{
         Directory, Regions, send_inquiry,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use exequatur_admin_api::status::text::format_duration;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::status::text::format_duration;
 use serde::Serialize;
 
 use super::facts::{

@@ -3,13 +3,13 @@
 
 use std::{borrow::Cow, ops::Range};
 
+use exequatur_admin_api::AdminError;
 use exequatur_audit::{Entry, Frontier, LogTile, SealedRecord, TileContent};
 use exequatur_core::{
     fixed::{Digest, FixedBytes},
     time::UnixTime,
 };
 use exequatur_ledger::FinalHead;
-use exequatur_operator::AdminError;
 use exequatur_store::{LogId, LogRecord, LogSummary, PersonalState, RecordId, StoreError};
 use exequatur_verify::jose::{base64url, from_base64url};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};

@@ -11,6 +11,9 @@ mod rows;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
+use exequatur_admin_api::{
+    AdminError, AdminRequest, Api, Authorized, Cause, Lane, Recorded, RecordedRequest, Route,
+};
 use exequatur_audit::Action;
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_drill::{DrillRecords, DrillRecordsError, REPORT_AGE_MAX, drill_records};
@@ -19,9 +22,6 @@ use exequatur_issuance::{
     statement::{IncidentError, IncidentReport},
 };
 use exequatur_ledger::KeyThumbprint;
-use exequatur_operator::{
-    AdminError, AdminRequest, Api, Authorized, Cause, Lane, Recorded, RecordedRequest, Route,
-};
 use exequatur_platform::{clock::Clock, error_chain::with_causes};
 use exequatur_policy::operator::Permission;
 use exequatur_store::{

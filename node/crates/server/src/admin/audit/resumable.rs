@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_operator::{AdminError, Cause};
+use exequatur_admin_api::{AdminError, Cause};
 use tokio::{
     sync::Mutex,
     task::JoinSet,

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
+use exequatur_admin_api::{AdminError, AdminRequest, Authorized, Lane, Route};
 use exequatur_audit::{SealedRecord, TILE_WIDTH};
 use exequatur_core::fixed::{Digest, FixedBytes};
-use exequatur_operator::{AdminError, AdminRequest, Authorized, Lane, Route};
 use exequatur_policy::operator::Permission;
 use exequatur_store::{
     Column, FoundLog, Head, LogReader as _, LogSpan, RecordId, SPAN_TILES_MAX, SpanContent,

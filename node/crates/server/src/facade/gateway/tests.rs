@@ -2,7 +2,7 @@
 //! possession.
 
 use axum::extract::Request;
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
     oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
     time::Ttl,

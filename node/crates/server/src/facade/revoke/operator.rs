@@ -3,8 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::{AdminError, Cause, RecordedAction};
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_cluster::consensus::control::ControlError;
+use exequatur_consensus::consensus::control::ControlError;
 use exequatur_exchange::revocation::{
     self, BlockInForce, NotRevocableError, OrderError, RevocationMode, RevocationTarget,
     RevocationView,
@@ -14,7 +15,6 @@ use exequatur_issuance::{
     stored_tokens::StoredTokenError,
 };
 use exequatur_ledger::{Objection, RegionRow, Revoke, Target};
-use exequatur_operator::{AdminError, Cause, RecordedAction};
 use exequatur_platform::{clock::within, entropy::EntropyError};
 use exequatur_policy::{
     freshness::{self, DataScope},

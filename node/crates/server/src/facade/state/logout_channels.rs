@@ -7,12 +7,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use exequatur_admin_api::model::{LogoutClientOverview, TransmitterOverview};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
     signals::{Contacts, Protocol, SignalFault, all_streams, logout_upstreams},
     verified::{LogoutFault, Mismatch},
 };
-use exequatur_operator::model::{LogoutClientOverview, TransmitterOverview};
 use exequatur_platform::{sync::lock, telemetry::health::HealthCheck};
 use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 

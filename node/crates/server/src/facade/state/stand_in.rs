@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{
+use exequatur_admin_api::model::{CopyOverview, CopyState};
+use exequatur_consensus::consensus::{
     GatewayVerdicts, ServedClient, StandInAnswer, control::StandInStatus,
 };
 use exequatur_control::describe_copy;
@@ -20,7 +21,6 @@ use exequatur_exchange::{
     gateway::Denial, requested_grant::RequestedGrant, verified::is_identity_assertion,
 };
 use exequatur_ledger::{KeyPurpose, NoStandIn};
-use exequatur_operator::model::{CopyOverview, CopyState};
 use exequatur_platform::{
     clock::every,
     sync::lock,

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::ORDER_MARGIN;
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
     oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
     time::Ttl,

@@ -12,7 +12,7 @@ use std::{
 
 use axum::{body::Body, extract::Request, response::Response};
 use bytes::Bytes;
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_control::Trial;
 use exequatur_core::{
     fixed::FixedBytes,

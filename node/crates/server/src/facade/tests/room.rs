@@ -1,6 +1,6 @@
 //! Tests that providers leave operators their room in the ledger.
 
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty, order};
 use exequatur_ledger::{Command, ROWS_PER_SHARD_MAX, Revoke, Target};

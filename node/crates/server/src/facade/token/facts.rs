@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::LedgerView;
+use exequatur_consensus::consensus::LedgerView;
 use exequatur_core::{
     refusal::{self, Refusal, RefusalId},
     time::UnixTime,

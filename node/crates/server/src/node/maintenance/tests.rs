@@ -1,7 +1,7 @@
 //! Tests the periodic work with a real database.
 
 use exequatur_audit::{Salts, seal};
-use exequatur_cluster::consensus::SharedLedger;
+use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use exequatur_admin_api::check_socket_path;
 use exequatur_membership::{
     LoadedConfig, MemberMachine as _, SecretsError, StoredSecrets, admin_socket,
     check_peer_certificate, location, log_binding, node_id,
 };
-use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::config::{KeyProvider, Listen, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};

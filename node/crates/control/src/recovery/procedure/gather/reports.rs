@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::peer::{Directory, Regions};
+use exequatur_consensus::peer::{Directory, Regions};
 use exequatur_core::region::RegionId;
 use exequatur_ledger::{
     RegionState,
