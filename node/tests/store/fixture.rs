@@ -39,7 +39,7 @@ use exequatur_issuance::audit::PersonalKeys;
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget, AuditArchive};
-use exequatur_retention::PersonalReader;
+use exequatur_privacy::PersonalReader;
 use exequatur_store::{
     AppendItem, AuthenticatedStore, Binding, EndMark, HOLDS_NOTE, Head, IndexRules, IndexStep,
     LOG_LIST_NOTE, LogId, Note, NoteFiles, OpenMode, ProvenTile, RecordId, RowKey, STREAMS_NOTE,

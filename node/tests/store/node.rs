@@ -35,7 +35,7 @@ use exequatur_platform::{
     telemetry::{health::Health, metrics::Metrics},
 };
 use exequatur_policy::config::{Audit, AuditStream, OnLoss, StreamFormat, StreamTarget};
-use exequatur_retention::Custodian;
+use exequatur_privacy::Custodian;
 use exequatur_store::{AppendItem, Head, LogId, OutboxRow, RecordedDeletions, TrustedHeads};
 use exequatur_verify::jose::KeyId;
 use serde_json::Value;

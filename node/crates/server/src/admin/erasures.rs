@@ -16,7 +16,7 @@ use exequatur_exchange::guest;
 use exequatur_ledger::{ErasureId, Feature};
 use exequatur_platform::clock::Clock;
 use exequatur_policy::{operator::Permission, subject::Subject};
-use exequatur_retention::Eraser;
+use exequatur_privacy::Eraser;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -11,7 +11,7 @@ use exequatur_issuance::{
 };
 use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
 use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
-use exequatur_retention::{Custodian, RetentionError};
+use exequatur_privacy::{Custodian, RetentionError};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

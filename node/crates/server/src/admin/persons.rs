@@ -14,7 +14,7 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     subject::{PairwiseKey, Subject},
 };
-use exequatur_retention::Custodian;
+use exequatur_privacy::Custodian;
 use exequatur_store::RecordId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@ use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
 use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
-use exequatur_retention::Eraser;
+use exequatur_privacy::Eraser;
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 

@@ -8,7 +8,7 @@ use exequatur_control::recovery::former_erasures;
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{Command, Feature, Ledger};
 use exequatur_platform::{blocking, clock::every};
-use exequatur_retention::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
+use exequatur_privacy::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders};
 
 use super::{background_tasks::TaskParts, tasks::Tasks};
 use crate::facade::ActiveFacade;

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use exequatur_ledger::Feature;
 use exequatur_platform::{clock::every, error_chain::with_causes};
-use exequatur_retention::{IndexPass, RetentionError, interval};
+use exequatur_privacy::{IndexPass, RetentionError, interval};
 use exequatur_store::INDEX_STEP_RECORDS;
 
 use super::background_tasks::TaskParts;

@@ -7,7 +7,7 @@ use exequatur_archiver::Archiver;
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_platform::{clock::every, error_chain::with_causes};
 use exequatur_policy::config::Audit;
-use exequatur_retention::{Custodian, PersonalReader, RetentionError, interval};
+use exequatur_privacy::{Custodian, PersonalReader, RetentionError, interval};
 use exequatur_store::StoreError;
 
 use super::background_tasks::TaskParts;

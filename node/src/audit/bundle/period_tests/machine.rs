@@ -18,7 +18,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_membership::heartbeat::{HeartbeatWriter, RegionLedger as _};
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{Audit, OnLoss};
-use exequatur_retention::{Custodian, PersonalReader};
+use exequatur_privacy::{Custodian, PersonalReader};
 use exequatur_store::{
     AppendItem, AuthenticatedStore, DatabaseLogs, Head, LEAVES_PAGE, NoteFiles, ProofError, RowKey,
     Store, StoreError, StoredEdge, TrustedHeads as _, advance, prove_records,

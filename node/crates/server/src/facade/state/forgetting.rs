@@ -11,7 +11,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_platform::clock::{every, within};
-use exequatur_retention::{ANNOUNCEMENT_INTERVAL, announced_erasure};
+use exequatur_privacy::{ANNOUNCEMENT_INTERVAL, announced_erasure};
 use exequatur_store::Store;
 use tokio::time::Instant;
 
