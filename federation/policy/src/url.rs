@@ -6,6 +6,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
+use exequatur_core::remote_text::sanitise;
 use http::{
     Uri,
     uri::{Authority, Scheme},
@@ -14,8 +15,6 @@ use http::{
 /// The maximum length of a URL. Real ones are shorter than 200 bytes, and the issuer's URL is part
 /// of every token.
 const URL_BYTES_MAX: usize = 1_024;
-/// The maximum length of remote text in an error message.
-const SHOWN_CHARS_MAX: usize = 120;
 
 /// An absolute URL, kept byte for byte as it was written, because issuers are compared without
 /// normalisation (RFC 8414 section 3.3).
@@ -176,13 +175,6 @@ pub fn is_same_resource(one: &str, other: &str) -> bool {
     one == other || normal(one).is_some_and(|one| Some(one) == normal(other))
 }
 
-/// Shortens remote text for an error message and replaces characters that could forge a log line.
-#[must_use]
-pub fn sanitise(text: &str) -> String {
-    let visible = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
-    text.chars().take(SHOWN_CHARS_MAX).map(visible).collect()
-}
-
 /// Returns true for `localhost` and for loopback addresses. An IPv6 address has brackets.
 pub(crate) fn is_loopback(host: &str) -> bool {
     let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -315,11 +307,5 @@ mod tests {
         ] {
             assert_eq!(is_same_resource(one, other), is_same, "{one} {other}");
         }
-    }
-
-    #[test]
-    fn remote_text_cannot_forge_a_log_line() {
-        assert_eq!(sanitise("a\r\nb\u{202e}c"), "a??b?c");
-        assert_eq!(sanitise(&"x".repeat(1_000)).len(), SHOWN_CHARS_MAX);
     }
 }

@@ -14,13 +14,16 @@ use exequatur_core::{
     issuer::stand_in_issuer,
     oauth::{GRANT_CLIENT_CREDENTIALS, GRANT_TOKEN_EXCHANGE, TokenType},
     region::RegionId,
+    remote_text::sanitise,
 };
 use exequatur_drill::Verdict;
 use exequatur_membership::LoadedConfig;
-use exequatur_policy::{drill::ProbeCall, url::sanitise};
+use exequatur_policy::drill::ProbeCall;
 use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
-use exequatur_server::admin::drills::{ProbeReceipt, ReportProbeCall};
-use exequatur_server::node::egress;
+use exequatur_server::{
+    admin::drills::{ProbeReceipt, ReportProbeCall},
+    node::egress,
+};
 use exequatur_verify::jose::parse_object;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;

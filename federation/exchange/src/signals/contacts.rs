@@ -6,10 +6,11 @@
 
 use std::{cmp, collections::BTreeMap};
 
-use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_policy::{
-    region_policy::RegionPolicy, remedies::with_remedy, trust::Upstream, url::sanitise,
+use exequatur_core::{
+    remote_text::sanitise,
+    time::{Ttl, UnixTime},
 };
+use exequatur_policy::{region_policy::RegionPolicy, remedies::with_remedy, trust::Upstream};
 use serde::{Deserialize, Serialize};
 
 use super::{Signal, Stream, all_streams, event::StreamStatus};

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use exequatur_policy::{claims::elements, url::sanitise};
+use exequatur_core::remote_text::sanitise;
+use exequatur_policy::claims::elements;
 use serde_json::Value;
 
 use crate::cause::format_names;

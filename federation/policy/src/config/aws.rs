@@ -1,5 +1,6 @@
 //! The keys that every table for a service of AWS has: `credentials` and `credentials_file`.
 
+use exequatur_core::aws::AwsCredentials;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -11,22 +12,6 @@ use super::{diagnostic::Report, key::Key, scalar::SecretFile};
 pub enum AwsCredentialsSetting {
     /// The `AWS_*` variables, a web identity, the container's role, or the instance's role.
     DefaultChain,
-}
-
-/// Where the credentials for a service of AWS come from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AwsCredentials {
-    /// A private file, relative to the region's file.
-    File(String),
-    /// The platform on which the node runs.
-    DefaultChain,
-}
-
-impl Default for AwsCredentials {
-    /// Names no file, so that the platform's credentials are never used by omission.
-    fn default() -> Self {
-        Self::File(String::new())
-    }
 }
 
 /// Reads the two keys of a table, which must have exactly one of them.

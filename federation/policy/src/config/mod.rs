@@ -90,7 +90,7 @@ mod workload;
 mod workload_checks;
 
 pub use crate::values::{ChangedValue, ConfigValues};
-pub use aws::{AwsCredentials, AwsCredentialsSetting};
+pub use aws::AwsCredentialsSetting;
 pub use cluster::address_fault;
 pub use compile::{FILE_BYTES_MAX, cluster_settings, compile};
 pub use compiled::CompiledConfig;

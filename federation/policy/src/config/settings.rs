@@ -10,12 +10,11 @@ use std::{
 };
 
 use exequatur_audit::{EventKind, HEARTBEAT_INTERVAL_MAX};
-use exequatur_core::{region::Jurisdiction, slot::SlotName, time::Ttl};
+use exequatur_core::{aws::AwsCredentials, region::Jurisdiction, slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::aws::AwsCredentials;
 use crate::{keeping::Keeping, machine::MachineName, operator::Roles, residency::LegalBasisCode};
 
 /// The settings of a region's node.

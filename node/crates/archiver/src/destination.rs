@@ -4,11 +4,9 @@ use std::{error::Error as StdError, iter::successors, path::PathBuf, sync::Arc, 
 
 use exequatur_archive::{EDGES, FILE_BYTES_MAX, LogPath};
 use exequatur_aws::{CredentialSource, Credentials, CredentialsError, error_code};
+use exequatur_core::remote_text::sanitise;
 use exequatur_platform::error_chain::with_causes;
-use exequatur_policy::{
-    config::{ArchiveTarget, Bucket, Encryption},
-    url::sanitise,
-};
+use exequatur_policy::config::{ArchiveTarget, Bucket, Encryption};
 use exequatur_providers::{Egress, EgressError, FetchLimits, TrustRoots};
 use futures_util::TryStreamExt as _;
 use object_store::{

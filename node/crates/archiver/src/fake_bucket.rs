@@ -9,8 +9,9 @@ use std::{
     thread,
 };
 
+use exequatur_core::aws::AwsCredentials;
 use exequatur_platform::{private_file::Replacement, sync::lock};
-use exequatur_policy::config::{ArchiveTarget, AwsCredentials, Bucket};
+use exequatur_policy::config::{ArchiveTarget, Bucket};
 use exequatur_providers::Egress;
 use tempfile::TempDir;
 

@@ -20,7 +20,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use exequatur_policy::config::AwsCredentials;
+use exequatur_core::aws::AwsCredentials;
 use object_store::{
     CredentialProvider,
     aws::{AwsAuthorizer, AwsCredential},

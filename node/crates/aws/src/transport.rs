@@ -3,11 +3,11 @@
 use std::{fmt, fs, io, time::Duration};
 
 use async_trait::async_trait;
+use exequatur_core::remote_text::sanitise;
 use exequatur_platform::{
     error_chain::{causes, with_causes},
     net::roots::TrustRoots,
 };
-use exequatur_policy::url::sanitise;
 use futures_util::TryStreamExt as _;
 use object_store::{
     ClientOptions, HeaderValue, RetryConfig, RetryError,

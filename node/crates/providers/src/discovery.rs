@@ -2,7 +2,7 @@
 //! 8414 (section 3). The metadata must name exactly the requested issuer (section 4.3; RFC 8414
 //! section 3.3), or one issuer could impersonate another. Unknown members are ignored.
 
-use exequatur_policy::url::sanitise;
+use exequatur_core::remote_text::sanitise;
 use exequatur_verify::jose::{JsonError, parse_object};
 use serde_json::{Map, Value};
 

@@ -4,6 +4,7 @@
 use std::{error::Error as StdError, io, net::SocketAddr, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
+use exequatur_core::remote_text::sanitise;
 use exequatur_platform::{
     error_chain::{causes, with_causes},
     telemetry::{
@@ -11,7 +12,6 @@ use exequatur_platform::{
         trace::TRACEPARENT,
     },
 };
-use exequatur_policy::url::sanitise;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use reqwest::{Client, RequestBuilder, Response, redirect, retry};

@@ -14,11 +14,8 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_core::issuer::stand_in_issuer;
-use exequatur_policy::{
-    config::CompiledConfig,
-    url::{RemoteUrl, sanitise},
-};
+use exequatur_core::{issuer::stand_in_issuer, remote_text::sanitise};
+use exequatur_policy::{config::CompiledConfig, url::RemoteUrl};
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde::Serialize;
 use serde_json::json;

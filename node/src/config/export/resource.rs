@@ -5,10 +5,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_policy::{
-    region_policy::{self, RegionPolicy},
-    url::sanitise,
-};
+use exequatur_core::remote_text::sanitise;
+use exequatur_policy::region_policy::{self, RegionPolicy};
 use exequatur_providers::{DocumentFetcher as _, Egress, FetchRequest, RemoteUrl};
 use exequatur_server::node::egress;
 use exequatur_verify::jose::parse_object;

@@ -1,9 +1,7 @@
 //! Finds the issuer of a provider, its other names, and the place of its keys.
 
-use exequatur_policy::{
-    config::{KeyLocation, preset_for_issuer},
-    url::sanitise,
-};
+use exequatur_core::remote_text::sanitise;
+use exequatur_policy::config::{KeyLocation, preset_for_issuer};
 use exequatur_providers::{
     DocumentFetcher, IssuerMetadata, RemoteUrl, UrlError, discover, fetch_metadata,
 };

@@ -11,7 +11,10 @@ use exequatur_consensus::{
     consensus::{AgreeFuture, AgreeRequest, AgreeResponder, AgreeResponse},
     identity::seal_for,
 };
-use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    remote_text::sanitise,
+};
 use exequatur_ledger::membership::{JoinAnswer, RegionRequest};
 use exequatur_platform::{
     clock::{every, within},
@@ -20,7 +23,6 @@ use exequatur_platform::{
 use exequatur_policy::{
     agreement::{ArrivedCopy, Link, SignedStatement},
     revision::Fingerprint,
-    url::sanitise,
 };
 use exequatur_verify::jose::from_base64url;
 use futures_util::{

@@ -6,14 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, remote_text::sanitise};
 use exequatur_ledger::{IdentityKey, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::error_chain::with_causes;
-use exequatur_policy::{
-    revision::{Fingerprint, RevisionContent, RevisionHeader, RevisionPointer},
-    url::sanitise,
-};
+use exequatur_policy::revision::{Fingerprint, RevisionContent, RevisionHeader, RevisionPointer};
 use exequatur_store::{HEAD_NOTE, Note};
 use serde::{Deserialize, Serialize};
 

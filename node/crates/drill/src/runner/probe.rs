@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use exequatur_policy::{drill::ProbeCall, url::sanitise};
+use exequatur_core::remote_text::sanitise;
+use exequatur_policy::drill::ProbeCall;
 
 use super::{observations::period_at, seconds};
 use crate::{ProbeFigures, live::SWITCH_WITHIN};

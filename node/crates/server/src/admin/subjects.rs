@@ -19,7 +19,10 @@ use exequatur_consensus::consensus::{
     control::{ActionFuture, ControlError},
 };
 use exequatur_control::RegionControl;
-use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
+use exequatur_core::{
+    region::{Jurisdiction, RegionId, RegionNumber},
+    remote_text::sanitise,
+};
 use exequatur_exchange::guest;
 use exequatur_ledger::Feature;
 use exequatur_policy::{
@@ -27,7 +30,6 @@ use exequatur_policy::{
     operator::{Operator, Permission},
     revision::{Provider, ProviderHistory, ProviderPeriod, SearchedIssuer},
     subject::Subject,
-    url::sanitise,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use schemars::JsonSchema;

@@ -17,12 +17,15 @@ use exequatur_consensus::{
         transport::{PeerConnectError, PeerIo, SecuredConnection},
     },
 };
-use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    remote_text::sanitise,
+};
 use exequatur_keystore::Signer;
 use exequatur_ledger::membership::{Inquiry, InviteProof, NodeId, RegionInvitation, Registration};
 use exequatur_membership::{MemberMachine, addresses};
 use exequatur_platform::{clock::within, error_chain::with_causes};
-use exequatur_policy::{federation::FederationDocument, url::sanitise};
+use exequatur_policy::federation::FederationDocument;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 
 pub(crate) use comparison::compare_reports;
