@@ -9,10 +9,9 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_admin_api::model::Overview;
 use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_ledger::drill::{Drill as Kind, DrillPlan, OPERATOR_EVACUATES_WITHIN};
 use exequatur_policy::{
-    config::CompiledConfig,
-    drill::{Drill as Kind, DrillPlan, Interruption, OPERATOR_EVACUATES_WITHIN},
-    region_policy::RegionPolicy,
+    config::CompiledConfig, interruption::Interruption, region_policy::RegionPolicy,
 };
 use exequatur_server::admin::{
     drills::{BeginDrill, EndDrill, PlanDrill},

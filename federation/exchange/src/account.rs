@@ -5,11 +5,12 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::UnixTime,
 };
+use exequatur_ledger::revocation::{RevocableToken, RevocationView};
 use exequatur_policy::{client::ClientId, region_policy::RegionPolicy, trust::Upstream};
 use serde_json::json;
 
 use crate::{
-    revocation::{RevocableToken, RevocationTarget, RevocationView, RevokedParty, logout_reach},
+    revocation::{RevocationTarget, RevokedParty, logout_reach},
     seal::SealKeys,
     single_use::{Replay, personal_replay_key},
     stored_login::StoredLogin,

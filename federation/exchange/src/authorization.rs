@@ -9,11 +9,13 @@ use exequatur_core::{
     region::RegionId,
     time::UnixTime,
 };
-use exequatur_ledger::trailer::Trailer;
+use exequatur_ledger::{
+    freshness::{self, DataScope, Freshness, ViewFacts},
+    trailer::Trailer,
+};
 use exequatur_policy::{
     claims::RegionalClaims,
     details::Detail,
-    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::RegionPolicy,
     residency::{Destination, RuleEffect, TransferPurpose, TransferRule},
 };

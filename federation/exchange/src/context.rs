@@ -1,10 +1,13 @@
 //! The facts that every check and every grant reads.
 
 use exequatur_core::{refusal::RefusalId, time::UnixTime};
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{
+    LedgerPosition,
+    freshness::{self, Bounds, DataScope, Freshness, ViewFacts},
+    revocation::RevocationView,
+};
 use exequatur_policy::{
     conditions::CallerAddress,
-    freshness::{self, Bounds, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
     subject::PairwiseKey,
 };
@@ -16,7 +19,6 @@ use exequatur_verify::{
 use crate::{
     authenticate::AuthenticatedClient,
     binding::ProvedKey,
-    revocation::RevocationView,
     seal::SealKeys,
     token::{OpaqueToken, STAND_IN_TTL_MAX, TokenId},
 };

@@ -10,11 +10,13 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, KeyPurpose, KeyThumbprint, Ledger};
+use exequatur_ledger::{
+    CLOCK_SECONDS_APART_MAX, KeyPurpose, KeyThumbprint, Ledger, revocation::RevocableToken,
+};
 use exequatur_policy::{region_policy::RegionPolicy, trust::issued_at};
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 
-use crate::{revocation::RevocableToken, seal::SealKeys, token::RegionalToken};
+use crate::{seal::SealKeys, token::RegionalToken};
 
 /// The maximum difference between the clocks of two regions. The leader's clock is between them.
 const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;

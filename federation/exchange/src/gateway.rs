@@ -11,10 +11,8 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
     time::{Ttl, UnixTime},
 };
-use exequatur_policy::{
-    freshness::{self, DataScope, ViewFacts},
-    region_policy::{RegionPolicy, Resource},
-};
+use exequatur_ledger::freshness::{self, DataScope, ViewFacts};
+use exequatur_policy::region_policy::{RegionPolicy, Resource};
 use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 
 use crate::{

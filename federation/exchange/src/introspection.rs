@@ -6,10 +6,13 @@ use exequatur_core::{
     refusal::{self, Refusal, RefusalCause, RefusalId},
     time::UnixTime,
 };
-use exequatur_ledger::Ledger;
+use exequatur_ledger::{
+    Ledger,
+    freshness::{self, DataScope, Freshness, ViewFacts},
+    revocation::{RevocableToken, RevocationView},
+};
 use exequatur_policy::{
     client::{Client, Grant},
-    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
     residency::PRIVATE_PREFIX,
 };
@@ -23,7 +26,6 @@ use crate::{
     checks::revocation_check::has_registered_clients,
     foreign::{ForeignToken, KEY_ENDED},
     grants::border_redemption::carried_scopes,
-    revocation::{RevocableToken, RevocationView},
     token::{HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
 };
 

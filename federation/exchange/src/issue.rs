@@ -1,8 +1,8 @@
 //! Builds the token of a grant: claim rules, conditions and layout.
 
 use exequatur_core::refusal::{self, Refusal};
+use exequatur_ledger::freshness::{DataScope, Freshness};
 use exequatur_policy::{
-    freshness::{DataScope, Freshness},
     region_policy::TokenForm,
     residency::{Projection, ProjectionInput, project},
     subject::SubjectForm,

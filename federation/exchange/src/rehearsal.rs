@@ -11,12 +11,11 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::{Moment, UnixTime},
 };
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{LedgerPosition, freshness::ViewFacts, revocation::RevocationView};
 use exequatur_policy::{
     claims::elements,
     client::{Client, Grant},
     conditions::CallerAddress,
-    freshness::ViewFacts,
     region_policy::{RegionPolicy, Resource},
     residency::{Explanation, explain},
     subject::PairwiseKey,
@@ -38,7 +37,6 @@ use crate::{
     grants::RegionalSubject,
     request::ExchangeRequest,
     requested_grant::{RequestedExchange, RequestedGrant, precheck},
-    revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
     token::{RegionalToken, TokenId, UnsignedToken},
     verified::{

@@ -7,10 +7,12 @@ use exequatur_core::{
     },
     refusal::{self, Refusal},
 };
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{
+    KeyPurpose,
+    freshness::{self, DataScope, Freshness, ViewFacts},
+};
 use exequatur_policy::{
     client::Grant,
-    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
 };
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exequatur_core::{oauth::TokenType, refusal, time::UnixTime};
-use exequatur_ledger::trailer::Trailer;
+use exequatur_ledger::{revocation::Revocation, trailer::Trailer};
 use exequatur_policy::{claims::GlobalClaims, client::ClientId};
 use exequatur_verify::{
     jose::{KeyId, base64url, from_base64url},
@@ -14,7 +14,6 @@ use serde_json::{Map, Value, json};
 use crate::{
     binding::{Confirmation, KeyBinding},
     checks::scope,
-    revocation::Revocation,
     single_use::{Replay, replay_key},
     token::{OpaqueToken, OpaqueUse},
     verified::VerifiedToken,

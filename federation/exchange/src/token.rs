@@ -11,7 +11,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::trailer::Trailer;
+use exequatur_ledger::{revocation::RevocableToken, trailer::Trailer};
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
     residency::TransferPurpose, trust::issued_at,
@@ -27,7 +27,6 @@ use serde_json::{Map, Value};
 
 use crate::{
     binding::Confirmation,
-    revocation::RevocableToken,
     seal::{SealKeys, TokenName, UnsealError},
     signature_cache::GenuineJws,
 };

@@ -18,7 +18,7 @@ use exequatur_core::{
 use super::{
     Bearer, Command, Contacts, Feature, Ledger, Loss, PENDING_WAIT, RegionState, RequestPart,
     RequestRegionState, SetRegionState,
-    drill::{DRILL_MAX, ReturnDelay},
+    drill::ending::{DRILL_MAX, ReturnDelay},
     membership::NodeId,
     state::{PendingAction, PendingRow},
 };

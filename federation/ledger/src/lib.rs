@@ -13,13 +13,14 @@ mod command;
 mod copies;
 mod database_clock;
 mod drift;
-mod drill;
+pub mod drill;
 mod ecdsa;
 mod entry;
 pub mod envelope;
 mod erasure;
 mod failover;
 mod feature;
+pub mod freshness;
 pub mod identity_text;
 mod issuance;
 mod key;
@@ -33,6 +34,7 @@ mod outcome;
 mod proposal;
 mod recovery;
 mod required_proposals;
+pub mod revocation;
 pub mod rotation;
 mod rules;
 mod snapshot;
@@ -55,7 +57,9 @@ pub use command::{
 pub use copies::{CopyVersion, NoStandIn};
 pub use database_clock::{AgreeingClocks, DatabaseClock};
 pub use drift::Drift;
-pub use drill::{DRILL_MAX, DRILL_RETURN_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay};
+pub use drill::ending::{
+    DRILL_MAX, DRILL_RETURN_MAX, DRILL_SILENCE_MAX, DrillWitness, ReturnDelay,
+};
 pub use entry::{
     CONFIGURATIONS_MAX, EntryPayload, LogEntry, LogId, LogState, Member, Membership, NODES_MAX,
     Vote,

@@ -14,6 +14,7 @@ use exequatur_core::{
     region::{Jurisdiction, RegionId, RegionNumber},
     time::Ttl,
 };
+use exequatur_ledger::freshness::{Bounds, OnStale};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -23,7 +24,6 @@ use crate::{
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
     details::DetailTypes,
-    freshness::{Bounds, OnStale},
     permit::Permit,
     provider_ids::ProviderIds,
     residency::{ClaimRule, ImportRule, TransferRule},

@@ -6,7 +6,7 @@ use std::time::Duration;
 use exequatur_admin_api::{model::Overview, status::text::labels};
 use exequatur_core::time::UnixTime;
 use exequatur_drill::Figures;
-use exequatur_policy::drill::Drill;
+use exequatur_ledger::drill::Drill;
 use exequatur_server::admin::status::{GetOverview, GetStatus};
 
 use crate::{CliError, Exit, connection::Connection};

@@ -17,8 +17,8 @@ use exequatur_core::{
     remote_text::sanitise,
 };
 use exequatur_drill::Verdict;
+use exequatur_ledger::drill::ProbeCall;
 use exequatur_membership::LoadedConfig;
-use exequatur_policy::drill::ProbeCall;
 use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
 use exequatur_server::{
     admin::drills::{ProbeReceipt, ReportProbeCall},

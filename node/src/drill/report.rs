@@ -14,23 +14,27 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
-use exequatur_policy::drill::Drill;
-use exequatur_server::admin::{
-    drills::{AttestReport, GetDrillRecords},
-    revisions::GetFederationDocument,
-    status::{GetOverview, GetStatus},
+use exequatur_ledger::drill::Drill;
+use exequatur_server::{
+    admin::{
+        drills::{AttestReport, GetDrillRecords},
+        revisions::GetFederationDocument,
+        status::{GetOverview, GetStatus},
+    },
+    node::rfc3339,
 };
-use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::super::{
-    CliError, Exit, Output,
-    connection::{Change, Connection, region},
-    run::system_seams,
+use super::{
+    super::{
+        CliError, Exit, Output,
+        connection::{Change, Connection, region},
+        run::system_seams,
+    },
+    elsewhere::RegionDrills,
 };
-use super::elsewhere::RegionDrills;
 
 /// The time after its start within which a node records the figures of `leader-loss`.
 const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);

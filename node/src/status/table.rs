@@ -5,17 +5,19 @@ use std::{
     time::Duration,
 };
 
-use exequatur_admin_api::model::Overview;
-use exequatur_admin_api::status::{
-    Degradation, Outlook,
-    text::{format_seconds, printable, quorum, role, warnings},
+use exequatur_admin_api::{
+    model::Overview,
+    status::{
+        Degradation, Outlook,
+        text::{format_seconds, printable, quorum, role, warnings},
+    },
 };
 use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, TableStatus, ViewStatus,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::membership::NodeId;
-use exequatur_policy::{freshness::minutes_left, machine::MachineNames};
+use exequatur_ledger::{freshness::minutes_left, membership::NodeId};
+use exequatur_policy::machine::MachineNames;
 
 use super::{super::output::count_with_noun, name, view_name};
 

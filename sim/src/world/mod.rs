@@ -52,7 +52,7 @@ use std::{
 };
 
 use exequatur_consensus::consensus::Consensus;
-use exequatur_policy::freshness::ViewCompleteness;
+use exequatur_ledger::freshness::ViewCompleteness;
 use exequatur_server::node::Node;
 use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};

@@ -6,8 +6,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use exequatur_admin_api::CallError;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_core::time::Ttl;
-use exequatur_ledger::RegionState;
-use exequatur_policy::drill::{Drill, DrillPlan};
+use exequatur_ledger::{
+    RegionState,
+    drill::{Drill, DrillPlan},
+};
 use exequatur_server::admin::{
     drills::BeginDrill,
     failover::{self, Evacuation, Return, StandInChoice},

@@ -5,7 +5,10 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal},
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::trailer::{Ancestor, LoginTime, RuleReference};
+use exequatur_ledger::{
+    revocation::{Login, RevocableToken, RevocationStatus},
+    trailer::{Ancestor, LoginTime, RuleReference},
+};
 use exequatur_policy::{
     client::ClientId, region_policy::RegionPolicy, subject::Subject, trust::issued_at,
 };
@@ -15,7 +18,6 @@ use crate::{
     checks::{Crossing, acting::ActingParty},
     context::IssueContext,
     party::{Identity, digests},
-    revocation::{Login, RevocableToken, RevocationStatus},
     token::RegionalToken,
     verified::AdmittedToken,
 };

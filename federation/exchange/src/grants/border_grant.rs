@@ -10,9 +10,9 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::{Ttl, UnixTime},
 };
+use exequatur_ledger::freshness::{DataScope, Freshness};
 use exequatur_policy::{
     calls::CALLS_MAX,
-    freshness::{DataScope, Freshness},
     residency::{TransferPurpose, TransferRule},
     subject::Subject,
 };

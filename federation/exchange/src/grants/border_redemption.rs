@@ -11,11 +11,12 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     Ledger,
+    freshness::DataScope,
+    revocation::RevocableToken,
     trailer::{Ancestor, Trailer},
 };
 use exequatur_policy::{
     client::{ActorMode, Client},
-    freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{AcceptedTransfer, ClaimedTransfer, TransferPurpose},
     subject::Subject,
@@ -39,7 +40,6 @@ use crate::{
     grants::border_grant::GRANT_TTL,
     party::{KnownParty, Pseudonyms},
     provider_id,
-    revocation::RevocableToken,
     seal::{SEALED_CLAIM, UnsealError},
     sealing,
     single_use::{Replay, replay_key},

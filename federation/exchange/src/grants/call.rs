@@ -12,12 +12,11 @@ use exequatur_core::{
     refusal::{self, Refusal, RefusalCause},
     time::UnixTime,
 };
-use exequatur_ledger::trailer::Trailer;
+use exequatur_ledger::{freshness::DataScope, trailer::Trailer};
 use exequatur_policy::{
     calls::{CALLS_MAX, Call, Callee},
     client::Client,
     details::DetailTypes,
-    freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{TransferPurpose, TransferRule, requested_purpose},
     trust::{Upstream, issued_at},

@@ -1,7 +1,8 @@
 //! Issues an access token to a client itself (RFC 6749 section 4.4), without a user.
 
 use exequatur_core::refusal::Refusal;
-use exequatur_policy::{freshness::DataScope, region_policy::Resource};
+use exequatur_ledger::freshness::DataScope;
+use exequatur_policy::region_policy::Resource;
 
 use crate::{
     authorization::{Authorization, Origin, TokenContent},

@@ -14,10 +14,11 @@ use exequatur_core::{
     refusal::{self, Refusal, RefusalId},
     time::Ttl,
 };
-use exequatur_policy::{
+use exequatur_ledger::{
     freshness::{self, DataScope},
-    region_policy::Resource,
+    revocation::RevocableToken,
 };
+use exequatur_policy::region_policy::Resource;
 
 use crate::{
     account::AccountFacts,
@@ -26,7 +27,6 @@ use crate::{
     checks::{TokenTarget, requester},
     context::{IssueContext, LoginIds},
     grants::token_exchange::{self, Scopes},
-    revocation::RevocableToken,
     stored_login::{Continuation, EarlierUse, StoredLogin},
     verified::{AdmittedToken, Party, admit_kept},
 };

@@ -1,9 +1,8 @@
 //! Exchanges a global token for an access token of this region.
 
 use exequatur_core::refusal::Refusal;
-use exequatur_policy::{
-    client::ActorMode, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
-};
+use exequatur_ledger::freshness::DataScope;
+use exequatur_policy::{client::ActorMode, region_policy::Resource, trust::ScopeRule};
 use serde_json::Value;
 
 use crate::{

@@ -14,6 +14,7 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     BlockId, KeyThumbprint, LOGOUT_HOURS_MAX, Mode, Revoke, StatusTarget, Target, logout_lifetime,
+    revocation::{PERSON_CUTOFF_LIFETIME, Revocation},
 };
 use exequatur_policy::{
     client::{ClientId, REFRESH_FOR_MAX},
@@ -23,7 +24,7 @@ use exequatur_policy::{
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
-use super::{NotRevocableError, PERSON_CUTOFF_LIFETIME, Revocation, logout_retention::hours};
+use super::{NotRevocableError, logout_retention::hours};
 use crate::{
     seal::{DigestKey, SealKeys},
     token::RegionalToken,
@@ -312,7 +313,7 @@ pub(crate) fn end_offline_access(
 
 /// Returns the revocations of one target. A block also needs a cut-off with its own expiry, from
 /// which the time of the cut-off is derived. The ids of blocks and lifts follow from the view: see
-/// [`RevocationView::block`](super::RevocationView::block).
+/// [`RevocationView::block`](exequatur_ledger::revocation::RevocationView::block).
 fn target_revocations(
     owner: RegionNumber,
     target: Target,

@@ -4,8 +4,9 @@ use exequatur_core::{
     refusal::{self, RefusalId},
     time::UnixTime,
 };
+use exequatur_ledger::revocation::Revocation;
 
-use super::{NotRevocableError, Revocation};
+use super::NotRevocableError;
 use crate::{authenticate::AuthenticatedClient, token::RegionalToken};
 
 /// The decision on a revocation request.

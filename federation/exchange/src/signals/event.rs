@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_ledger::revocation::PERSON_CUTOFF_LIFETIME;
 use exequatur_policy::{
     events::{EVENT_TYPES, EventEffect as Effect},
     trust::{Transmitter, Upstream},
@@ -12,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::{SignalFault, subject::EventSubject};
 use crate::{
-    revocation::{PERSON_CUTOFF_LIFETIME, Present, RevocationTarget, RevokedParty},
+    revocation::{Present, RevocationTarget, RevokedParty},
     verified::AHEAD_MAX,
 };
 

@@ -28,11 +28,10 @@ pub use self::{
     contacts::{Contacts, logout_upstreams, unlisted_client},
     fault::SignalFault,
 };
+use exequatur_ledger::revocation::{PERSON_CUTOFF_LIFETIME, RevocationView};
+
 use crate::{
-    revocation::{
-        PERSON_CUTOFF_LIFETIME, Present, RevocationMode, RevocationTarget, RevocationView,
-        logout_reach, order,
-    },
+    revocation::{Present, RevocationMode, RevocationTarget, logout_reach, order},
     seal::SealKeys,
     single_use::{Replay, personal_replay_key, replay_key},
     verified::{LOGGED_OUT, VerifiedToken, has_audience, signed_by},

@@ -10,7 +10,7 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal},
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::Revoke;
+use exequatur_ledger::{Revoke, revocation::PERSON_CUTOFF_LIFETIME};
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
@@ -23,8 +23,8 @@ use super::{IssuerKeys, Mismatch, VerifiedToken, signed_by};
 use crate::{
     cause,
     revocation::{
-        OrderError, PERSON_CUTOFF_LIFETIME, Present, RevocationMode, RevocationTarget,
-        RevokedParty, end_offline_access, logout_reach, order,
+        OrderError, Present, RevocationMode, RevocationTarget, RevokedParty, end_offline_access,
+        logout_reach, order,
     },
     seal::SealKeys,
     single_use::{Replay, personal_replay_key},

@@ -15,21 +15,19 @@ use exequatur_exchange::{
     introspection::judge_view,
     record::authorization_record,
     request::ExchangeRequest,
-    revocation::{RevocationMode, RevocationTarget, RevocationView, RevokedParty, order},
+    revocation::{RevocationMode, RevocationTarget, RevokedParty, order},
     seal::DigestKey,
     single_use::Replay,
     token::RegionalToken,
 };
 use exequatur_fixtures::region::RegionFiles;
 use exequatur_ledger::{
-    BlockId, Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget, Target,
-};
-use exequatur_policy::{
-    agreement::Terms,
-    client::ClientId,
+    BlockId, Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget,
+    Target,
     freshness::{Freshness, ViewCompleteness, ViewFacts},
-    subject::Subject,
+    revocation::RevocationView,
 };
+use exequatur_policy::{agreement::Terms, client::ClientId, subject::Subject};
 use exequatur_verify::jose::{KeyId, UnverifiedJws};
 use serde_json::{Map, Value, json};
 

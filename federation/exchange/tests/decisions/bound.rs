@@ -4,9 +4,9 @@ use exequatur_core::{refusal, time::UnixTime};
 use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
     introspection::introspect,
-    revocation::RevocationView,
     single_use::Replay,
 };
+use exequatur_ledger::revocation::RevocationView;
 use exequatur_verify::jose::KeyId;
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
 //! Tests the tenants of a provider, which have separate issuers and are never mixed.
 
-use exequatur_exchange::{introspection::introspect, revocation::RevocationView};
+use exequatur_exchange::introspection::introspect;
+use exequatur_ledger::revocation::RevocationView;
 use serde_json::{Value, json};
 
 use super::world::{BANK, NOW, World, signed_by, with};

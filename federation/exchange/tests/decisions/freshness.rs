@@ -7,7 +7,7 @@ use exequatur_core::{
     time::Moment,
 };
 use exequatur_exchange::{introspection::judge_view, record::authorization_record};
-use exequatur_policy::freshness::{Freshness, ViewCompleteness, ViewFacts};
+use exequatur_ledger::freshness::{Freshness, ViewCompleteness, ViewFacts};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 

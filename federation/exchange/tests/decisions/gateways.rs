@@ -7,9 +7,9 @@ use exequatur_core::{
 use exequatur_exchange::{
     gateway::{CheckedRequirements, Denial, Presentation, claims_regional_issuer, reusable_until},
     introspection::introspect,
-    revocation::RevocationView,
     token::RegionalToken,
 };
+use exequatur_ledger::revocation::RevocationView;
 use exequatur_verify::jose::ProofRequest;
 use serde_json::json;
 

@@ -6,10 +6,12 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     foreign::{ForeignToken, ForeignTokenError},
     introspection::{Introspection, introspect, introspect_foreign},
-    revocation::{PendingRevocations, Revocation, RevocationView},
     token::RegionalToken,
 };
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{
+    KeyPurpose,
+    revocation::{PendingRevocations, Revocation, RevocationView},
+};
 use exequatur_policy::agreement::Terms;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};

@@ -4,15 +4,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_core::{refusal::Hint, time::UnixTime};
 use exequatur_exchange::{
-    revocation::{
-        PendingRevocations, RevocableToken, RevocationMode, RevocationTarget, RevocationView,
-        RevokedParty, ended_at, order, order_abroad,
-    },
+    revocation::{RevocationMode, RevocationTarget, RevokedParty, order, order_abroad},
     seal::SealKeys,
     single_use::Replay,
     verified::{IssuerKeys, LogoutFault, logged_out},
 };
-use exequatur_ledger::{LedgerPosition, Mode, Revoke, Target};
+use exequatur_ledger::{
+    LedgerPosition, Mode, Revoke, Target,
+    revocation::{PendingRevocations, RevocableToken, RevocationView, ended_at},
+};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 

@@ -4,12 +4,14 @@
 use exequatur_core::time::Ttl;
 use exequatur_exchange::{
     revocation::{
-        OrderError, PendingRevocations, RevocationMode, RevocationTarget, RevocationView,
-        RevokedParty, homes, may_return, order,
+        OrderError, RevocationMode, RevocationTarget, RevokedParty, homes, may_return, order,
     },
     seal::{DigestKey, KeyVersion, SealKeys, Versions},
 };
-use exequatur_ledger::Revoke;
+use exequatur_ledger::{
+    Revoke,
+    revocation::{PendingRevocations, RevocationView},
+};
 use exequatur_verify::status_list::ListId;
 use serde_json::{Value, json};
 

@@ -14,15 +14,15 @@ use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
     decision::GrantInput,
     request::ExchangeRequest,
-    revocation::{PendingRevocations, RevocationView},
     stored_login::{EarlierUse, StoredLogin},
     verified::PresentedToken,
 };
-use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};
-use exequatur_policy::{
-    client::ClientId,
+use exequatur_ledger::{
+    Mode, Revoke, StatusTarget, Target,
     freshness::{ViewCompleteness, ViewFacts},
+    revocation::{PendingRevocations, RevocationView},
 };
+use exequatur_policy::client::ClientId;
 use serde_json::{Map, Value, json};
 
 use super::{

@@ -2,9 +2,10 @@
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    revocation::{NotRevocableError, Revocation, RevokeDecision, revoke},
+    revocation::{NotRevocableError, RevokeDecision, revoke},
     token::{OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
 };
+use exequatur_ledger::revocation::Revocation;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::json;
 

@@ -8,11 +8,11 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_exchange::{
+use exequatur_exchange::seal::DigestKey;
+use exequatur_ledger::{
+    BlockId, LedgerPosition, Mode, Revoke, Target, logout_lifetime,
     revocation::{PERSON_CUTOFF_LIFETIME, PendingRevocations, RevocationView},
-    seal::DigestKey,
 };
-use exequatur_ledger::{BlockId, LedgerPosition, Mode, Revoke, Target, logout_lifetime};
 use exequatur_policy::{client::ClientId, subject::Subject};
 use serde_json::{Value, json};
 

@@ -6,14 +6,16 @@ use std::collections::BTreeSet;
 use exequatur_core::region::RegionNumber;
 use exequatur_exchange::{
     introspection::introspect,
-    revocation::RevocationView,
     seal::{
         DigestKey, KeyVersion, ReaderKey, SEALED_READER_BYTES, SealKeys, TokenName, UnsealError,
         Versions,
     },
     token::RegionalToken,
 };
-use exequatur_ledger::trailer::{ClientReference, Trailer};
+use exequatur_ledger::{
+    revocation::RevocationView,
+    trailer::{ClientReference, Trailer},
+};
 use exequatur_policy::{client::ClientId, region_policy::FOREIGN_READERS_MAX, subject::Subject};
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 use serde_json::{Map, Value, json};

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
-use exequatur_exchange::revocation::{
-    Login, PERSON_CUTOFF_LIFETIME, PendingRevocations, RevocableToken, RevocationDelta,
-    RevocationStatus, RevocationView,
-};
 use exequatur_ledger::{
     BlockId, Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
+    revocation::{
+        Login, PERSON_CUTOFF_LIFETIME, PendingRevocations, RevocableToken, RevocationDelta,
+        RevocationStatus, RevocationView,
+    },
     trailer::{Ancestor, ClientReference, LoginTime, reference_key},
 };
 use exequatur_verify::status_list::{ListId, StatusReference};

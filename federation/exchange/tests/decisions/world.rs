@@ -20,17 +20,15 @@ use exequatur_exchange::{
     grants::RegionalSubject,
     request::ExchangeRequest,
     requested_grant::precheck,
-    revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
     token::{OpaqueToken, OpaqueUse, RegionalToken, TokenId},
     verified::{IssuerKeys, PresentedToken, TokenFacts, VerifiedToken},
 };
 use exequatur_fixtures::{keys::Key, region::RegionFiles, requests::Request};
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{LedgerPosition, freshness::ViewFacts, revocation::RevocationView};
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
     conditions::CallerAddress,
-    freshness::ViewFacts,
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };

@@ -9,7 +9,7 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    Feature, Objection, RegionState, RevokeRegion, SetRegionState, drill::is_in_drill,
+    Feature, Objection, RegionState, RevokeRegion, SetRegionState, drill::ending::is_in_drill,
     state::PendingAction,
 };
 

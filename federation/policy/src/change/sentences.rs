@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use exequatur_ledger::freshness::{Bounds, OnStale};
 use exequatur_verify::jose::{base64url, sha256};
 
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
         Admin, ArchiveContent, ArchiveTarget, AuditArchive, CompiledConfig, KeyLocation,
         UpstreamFetch, UpstreamIntrospection,
     },
-    freshness::{Bounds, OnStale},
     gateway::{GatewayHost, GatewayRequirements},
     operator::Role,
     permit::{Permit, Topic},

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use exequatur_audit::EventKind;
 use exequatur_core::time::Ttl;
+use exequatur_ledger::freshness::OnStale;
 use exequatur_verify::jose::{Algorithm, VerifiableAlgorithm, sha256};
 use proptest::prelude::*;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -18,7 +19,6 @@ use crate::{
         UpstreamIds,
     },
     federation::FederationDocument,
-    freshness::OnStale,
     region_policy::TokenForm,
     residency::{ClaimAction, Coarsening, Join, Selector},
     trust::{Marker, ScopeRule, ServicesHome, UserHome},

@@ -1,6 +1,7 @@
 //! `[revocation]`: the maximum age of the revocation view. A `[[resource]]` may be stricter.
 
 use exequatur_core::time::Ttl;
+use exequatur_ledger::freshness::{Bounds, OnStale};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -10,7 +11,6 @@ use super::{
     lifetime::token_ttl,
     scalar::Period,
 };
-use crate::freshness::{Bounds, OnStale};
 
 const LOCAL_SECONDS_MAX: u32 = 86_400;
 

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{issuer::stand_in_issuer, region::RegionId, time::Ttl};
+use exequatur_ledger::freshness::Bounds;
 
 use super::{
     call_graph, claim, client, cluster, condition,
@@ -26,7 +27,6 @@ use crate::{
     client::{Client, ClientAuth, ClientId},
     events::{EffectRule, EventEffect},
     federation::RegionDescription,
-    freshness::Bounds,
     region_policy::RegionPolicy,
     trust::Upstream,
     url::RemoteUrl,

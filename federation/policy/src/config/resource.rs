@@ -7,6 +7,7 @@ use exequatur_core::{
     region::RegionId,
     time::Ttl,
 };
+use exequatur_ledger::freshness::{Bounds, OnStale};
 use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -24,7 +25,6 @@ use super::{
 use crate::{
     client::ClientId,
     details::{DetailTypes, is_free},
-    freshness::{Bounds, OnStale},
     region_policy::{RegionPolicy, Resource, TokenForm},
     subject::SubjectForm,
 };

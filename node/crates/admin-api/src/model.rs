@@ -11,14 +11,13 @@ use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;
-use exequatur_ledger::{LossCause, Outage, RegionState};
+use exequatur_ledger::{LossCause, Outage, RegionState, drill::Drill};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
     bucket_probe::BucketProbe,
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
-    drill::Drill,
     machine::{Absence, FigureGap, MachineName, MachineNames},
     revision::{Fingerprint, RevisionContent, RevisionHeader},
     rollout::StopLimits,

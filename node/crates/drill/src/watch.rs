@@ -6,12 +6,14 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_issuance::drills::Drills;
-use exequatur_ledger::{AnnounceDrill, DRILL_SILENCE_MAX, DrillKind};
+use exequatur_ledger::{
+    AnnounceDrill, DRILL_SILENCE_MAX, DrillKind,
+    drill::{Attendance, Drill, RunnerAnswer, SilenceStage},
+};
 use exequatur_platform::{
     clock::{Clock, every, next_tick},
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::drill::{Attendance, Drill, RunnerAnswer, SilenceStage};
 use tokio::time::sleep_until;
 
 use crate::{DrillRunner, DrilledMachines, DrilledRegion};

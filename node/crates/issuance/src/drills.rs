@@ -1,5 +1,5 @@
 //! The drill that runs on this node. Its state is in memory only, so a restart ends it. The rules
-//! are in [`exequatur_policy::drill`]. The node simulates the failure, and ends the drill.
+//! are in [`exequatur_ledger::drill`]. The node simulates the failure, and ends the drill.
 
 use std::{
     sync::{
@@ -11,8 +11,9 @@ use std::{
 
 use exequatur_consensus::consensus::control::{ControlError, DrillStatus};
 use exequatur_core::time::Ttl;
+use exequatur_ledger::drill::{Drill, DrillPlan, ProbeCall, SilenceStage};
 use exequatur_platform::{clock::Clock, sync::lock};
-use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall, SilenceStage};
+use exequatur_policy::interruption::Interruption;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};

@@ -18,7 +18,7 @@ use exequatur_core::{
 };
 use exequatur_ledger::{ClockHistory, CopyVersion, IssuanceBlock, KeyPurpose, Ledger, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::health::HealthCheck};
-use exequatur_policy::{agreement::CopyLabel, drill::Interruption};
+use exequatur_policy::{agreement::CopyLabel, interruption::Interruption};
 use tokio::{sync::watch, time::sleep};
 
 use crate::{drills::Drills, keyring::KeyRing};

@@ -18,10 +18,12 @@
 use std::time::Duration;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::revocation::{
-    DeliveryOutcome, PendingRevocations, RevocableToken, Revocation,
+use exequatur_exchange::revocation::DeliveryOutcome;
+use exequatur_ledger::{
+    Revoke,
+    revocation::{PendingRevocations, RevocableToken, Revocation},
+    trailer::Trailer,
 };
-use exequatur_ledger::{Revoke, trailer::Trailer};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use tokio::time::timeout;
 

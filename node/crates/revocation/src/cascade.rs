@@ -21,11 +21,13 @@ use std::{
 };
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_exchange::revocation::{
-    RevocableToken, Revocation, RevocationDelta, RevocationView, TOKENS_CUTOFF_LIFETIME,
-};
+use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
 use exequatur_issuance::audit::{AuditLog, LogHistory};
-use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target, trailer::Trailer};
+use exequatur_ledger::{
+    KeyThumbprint, Mode, Revoke, Target,
+    revocation::{RevocableToken, Revocation, RevocationDelta, RevocationView},
+    trailer::Trailer,
+};
 use exequatur_platform::clock::{Clock, next_tick};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use exequatur_verify::status_list::StatusReference;

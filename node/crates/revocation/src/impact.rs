@@ -2,8 +2,11 @@
 //! effect.
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::revocation::{PendingRevocations, RevocableToken, RevocationView};
-use exequatur_ledger::{Revoke, trailer::Trailer};
+use exequatur_ledger::{
+    Revoke,
+    revocation::{PendingRevocations, RevocableToken, RevocationView},
+    trailer::Trailer,
+};
 use exequatur_store::{IssuedToken, Store, StoreError};
 
 /// A revocation, with the data needed to count its effect.

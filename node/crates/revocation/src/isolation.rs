@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Moment, Ttl, UnixTime};
-use exequatur_policy::freshness::ViewCompleteness;
+use exequatur_ledger::freshness::ViewCompleteness;
 
 use super::{Feed, Publisher, ViewAge, publish::PublicationRequests};
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_exchange::revocation::ListStamp;
+use exequatur_ledger::revocation::ListStamp;
 use exequatur_platform::clock::next_tick;
 use exequatur_verify::status_list::{ListId, Marks, StatusReference};
 
@@ -98,14 +98,15 @@ impl FeedNotifier {
 mod tests {
     use exequatur_consensus::consensus::SharedLedger;
     use exequatur_core::{region::RegionNumber, time::UnixTime};
-    use exequatur_exchange::revocation::Revocation;
-    use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};
+    use exequatur_ledger::{
+        Mode, Revoke, StatusTarget, Target, freshness::ViewCompleteness, revocation::Revocation,
+    };
     use exequatur_platform::{
         clock::{Clock as _, testing::HandClock},
         entropy::SystemEntropy,
         telemetry::metrics::Metrics,
     };
-    use exequatur_policy::{client::ClientId, freshness::ViewCompleteness};
+    use exequatur_policy::client::ClientId;
     use futures_util::StreamExt as _;
 
     use super::*;

@@ -12,9 +12,9 @@ use std::{
 
 use exequatur_consensus::consensus::{Answer, Consensus};
 use exequatur_core::{region::RegionNumber, time::Ttl};
-use exequatur_exchange::revocation::{DeliveryOutcome, Revocation};
+use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
-use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target};
+use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target, revocation::Revocation};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, EntropyError, draw},

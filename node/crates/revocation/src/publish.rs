@@ -10,21 +10,21 @@ use exequatur_core::{
 };
 use exequatur_issuance::keyring::Signers;
 use exequatur_keystore::{SignError, Signer};
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{KeyPurpose, freshness::ViewCompleteness};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor, JobError},
     clock::{Clock, every},
     failpoint,
     telemetry::metrics::StatusListMeters,
 };
-use exequatur_policy::{config::StatusLists, freshness::ViewCompleteness};
+use exequatur_policy::config::StatusLists;
 use exequatur_store::{StatusList, Store};
 use exequatur_verify::{
     jose::{KeyId, SigningInput},
     status_list::{ListId, Marks, Publication, StatusArray, StatusListError},
 };
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     time::Duration,
 };
 
@@ -32,8 +32,6 @@ use super::{
     Feed, SharedView, ViewAge,
     published::{PublishedList, PublishedLists},
 };
-use tokio::sync::watch;
-
 use crate::decoys::DecoySeed;
 
 /// The time for which a list is published after its last use: the maximum lifetime of a token, and

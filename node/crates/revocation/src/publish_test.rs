@@ -8,15 +8,14 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Moment,
 };
-use exequatur_exchange::revocation::Revocation;
 use exequatur_keystore::{
     HeldKey, KeyStore as _, Outage, Purpose, SignFuture,
     software::{SoftwareConfig, SoftwareKeyStore},
 };
+use exequatur_ledger::{freshness::ViewCompleteness, revocation::Revocation};
 use exequatur_platform::{
     blocking::BlockingPool, entropy::SystemEntropy, telemetry::metrics::Metrics,
 };
-use exequatur_policy::freshness::ViewCompleteness;
 use exequatur_store::{Binding, Location, LogId, OpenMode, RowMac, create, open};
 use exequatur_verify::{
     jose::{Algorithm, from_base64url, parse_object},

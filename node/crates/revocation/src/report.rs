@@ -2,15 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_ledger::freshness::{
+    Bounds, DataScope, Freshness, ViewCompleteness, ViewFacts, judge, minutes_left,
+};
 use exequatur_platform::{
     clock::every,
     telemetry::{
         health::HealthCheck,
         metrics::{ViewMeters, ViewStateLabel},
     },
-};
-use exequatur_policy::freshness::{
-    Bounds, DataScope, Freshness, ViewCompleteness, ViewFacts, judge, minutes_left,
 };
 
 use super::ViewAge;
@@ -115,11 +115,11 @@ const fn stale_text(facts: &ViewFacts, has_database_server: bool) -> &'static st
 #[cfg(test)]
 mod tests {
     use exequatur_core::time::Ttl;
+    use exequatur_ledger::freshness::OnStale;
     use exequatur_platform::{
         clock::{Clock as _, testing::HandClock},
         telemetry::{health::Health, metrics::Metrics},
     };
-    use exequatur_policy::freshness::OnStale;
 
     use super::*;
 

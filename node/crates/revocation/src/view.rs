@@ -10,10 +10,11 @@ use std::{
 use arc_swap::ArcSwap;
 use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::revocation::{
-    PendingRevocations, Present, Revocation, RevocationView, past,
+use exequatur_exchange::revocation::{Present, past};
+use exequatur_ledger::{
+    KeyThumbprint, LedgerPosition, Revoke,
+    revocation::{PendingRevocations, Revocation, RevocationView},
 };
-use exequatur_ledger::{KeyThumbprint, LedgerPosition, Revoke};
 use exequatur_platform::{failpoint, sync::lock};
 use exequatur_store::OutboxKey;
 use tokio::sync::watch;

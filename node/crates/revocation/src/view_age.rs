@@ -1,5 +1,5 @@
 //! The time up to which this node's revocation view is known to be complete. The probe updates it,
-//! and every request reads it. `exequatur_policy::freshness` decides what follows from it.
+//! and every request reads it. `exequatur_ledger::freshness` decides what follows from it.
 
 use std::{
     convert::Infallible,
@@ -12,11 +12,11 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use exequatur_core::time::{Moment, UnixTime};
+use exequatur_ledger::freshness::{ViewCompleteness, ViewFacts};
 use exequatur_platform::{
     clock::{Clock, every},
     failpoint,
 };
-use exequatur_policy::freshness::{ViewCompleteness, ViewFacts};
 use tokio::{sync::Notify, time::sleep};
 
 use super::pauses::{PULSE, Pauses, Source};
@@ -432,8 +432,8 @@ mod tests {
     use std::time::Duration;
 
     use exequatur_core::time::Ttl;
+    use exequatur_ledger::freshness::{Bounds, DataScope, Freshness, OnStale, judge};
     use exequatur_platform::clock::testing::HandClock;
-    use exequatur_policy::freshness::{Bounds, DataScope, Freshness, OnStale, judge};
 
     use super::*;
 

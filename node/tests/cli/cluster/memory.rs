@@ -18,9 +18,9 @@ use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     Batch, Command, EntryPayload, Header, IdentityKey, KeyPurpose, KeyState, LogEntry, LogId, Mode,
     Proposal, RegionState, Revoke, StatusTarget, Target,
+    drill::Drill,
     membership::{Build, LevelRange, NodeId},
 };
-use exequatur_policy::drill::Drill;
 use exequatur_server::admin::{
     copies::AcceptOlderCopy,
     nodes::{

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use exequatur_consensus::consensus::LedgerView;
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::revocation::RevocationView;
+use exequatur_ledger::revocation::RevocationView;
 
 use super::Invariant;
 

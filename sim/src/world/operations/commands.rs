@@ -8,8 +8,10 @@ use exequatur_admin_api::{
     model::{CopyState, Source},
 };
 use exequatur_core::time::Ttl;
-use exequatur_ledger::KeyPurpose;
-use exequatur_policy::drill::{Drill, DrillPlan};
+use exequatur_ledger::{
+    KeyPurpose,
+    drill::{Drill, DrillPlan},
+};
 use exequatur_server::admin::{
     agreements::ListAgreements,
     drills::BeginDrill,

@@ -9,12 +9,14 @@ use exequatur_core::{
 use exequatur_exchange::{
     authorization::Authorization,
     decision::GrantInput,
-    revocation::{PendingRevocations, RevocationView},
     seal::DigestKey,
     single_use::Replay,
     token::{OpaqueToken, OpaqueUse},
 };
-use exequatur_ledger::{BlockId, Mode, Revoke, Target};
+use exequatur_ledger::{
+    BlockId, Mode, Revoke, Target,
+    revocation::{PendingRevocations, RevocationView},
+};
 use exequatur_policy::{client::ClientId, subject::Subject};
 use exequatur_verify::jose::base64url;
 use serde_json::{Value, json};

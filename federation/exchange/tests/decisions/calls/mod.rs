@@ -29,12 +29,11 @@ use exequatur_exchange::{
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken, presented_subject_id, stored_subject_id},
 };
-use exequatur_ledger::{KeyPurpose, Mode, Outcome, StatusTarget, Target};
-use exequatur_policy::{
-    client::ClientId,
+use exequatur_ledger::{
+    KeyPurpose, Mode, Outcome, StatusTarget, Target,
     freshness::{ViewCompleteness, ViewFacts},
-    region_policy::TokenForm,
 };
+use exequatur_policy::{client::ClientId, region_policy::TokenForm};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Map, Value};
 

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
-use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
+use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     agreement::{Awaited, Keeping, Proposal},
-    drill::Drill,
     machine::{Absence, FigureGap, MachineName},
     revision::Fingerprint,
     stand_in::StandInFault,

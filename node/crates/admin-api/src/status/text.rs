@@ -7,10 +7,9 @@ use std::{
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_ledger::{LossCause, RegionState, membership::NodeId};
+use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
-    drill::Drill,
     machine::MachineNames,
     provider_ids::migration_warning,
     residency::expiry_notice,

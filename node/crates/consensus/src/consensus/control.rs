@@ -8,12 +8,11 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, RegionState, identity_text,
-    membership::{Build, LevelRange, NodeId},
-};
-use exequatur_policy::{
+    IdentityKey, KeyPurpose, KeyState, KeyThumbprint, RegionState,
     drill::{Drill, Scene},
     freshness::{Bounds, DataScope, Freshness, ViewFacts, judge},
+    identity_text,
+    membership::{Build, LevelRange, NodeId},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,7 @@
 //! The errors of operators' commands.
 
 use exequatur_core::region::RegionId;
-use exequatur_ledger::{Objection, membership::NodeId};
-use exequatur_policy::drill::Obstacle;
+use exequatur_ledger::{Objection, drill::Obstacle, membership::NodeId};
 
 /// The step after the permanent loss of a quorum.
 pub const RECOVER_ADVICE: &str = "If most voters are permanently lost, stop the node on every machine \

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use exequatur_core::time::Ttl;
-use exequatur_ledger::{AnnounceDrill, Command, DrillKind, Feature, Objection};
-use exequatur_policy::drill::{DrillPlan, Obstacle};
+use exequatur_ledger::{
+    AnnounceDrill, Command, DrillKind, Feature, Objection,
+    drill::{DrillPlan, Obstacle},
+};
 
 use super::{Consensus, control::ControlError};
 

@@ -40,7 +40,7 @@ use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::signals::Contacts;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_ledger::PolicyVersion;
+use exequatur_ledger::{PolicyVersion, drill::Drill};
 use exequatur_membership::{LoadedConfig, OwnConfiguration, RegionSource};
 use exequatur_platform::{
     clock::every,
@@ -53,7 +53,6 @@ use exequatur_policy::{
     agreement::CopyLabel,
     client::ClientAuth,
     config::sets_machine_limits,
-    drill::Drill,
     machine::{FigureGap, MachineName},
     operator::Roles,
     revision::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_policy::drill::OPERATOR_EVACUATES_WITHIN;
+use exequatur_ledger::drill::OPERATOR_EVACUATES_WITHIN;
 
 use super::{
     BACK_WITHIN, EVACUATION, Figures, NODE_LOST, ProbeFigures, SWITCH_WITHIN, SilenceFigures,

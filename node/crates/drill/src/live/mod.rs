@@ -9,7 +9,8 @@ mod tests;
 use std::time::Duration;
 
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_policy::{drill::FailedRequests, machine::FigureGap};
+use exequatur_ledger::drill::FailedRequests;
+use exequatur_policy::machine::FigureGap;
 use serde::{Deserialize, Serialize};
 
 use self::limits::{limits, not_tested};

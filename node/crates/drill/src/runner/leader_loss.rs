@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_audit::{Action, EventKind};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::NodeHeads;
-use exequatur_policy::drill::DrillPlan;
+use exequatur_ledger::drill::DrillPlan;
 use exequatur_store::RecordedDeletions;
 use serde::Deserialize;
 use serde_json::Value;

@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, pin::Pin, time::Duration};
 use exequatur_consensus::consensus::{GatewayVerdicts, ServedClient};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::drills::Drills;
-use exequatur_ledger::membership::NodeId;
-use exequatur_platform::telemetry::metrics::Metrics;
-use exequatur_policy::{
-    drill::{FailedRequests, Interruption, RunnerAnswer},
-    machine::FigureGap,
+use exequatur_ledger::{
+    drill::{FailedRequests, RunnerAnswer},
+    membership::NodeId,
 };
+use exequatur_platform::telemetry::metrics::Metrics;
+use exequatur_policy::{interruption::Interruption, machine::FigureGap};
 use serde::{Deserialize, Serialize};
 
 use super::{observations::Counts, seconds};

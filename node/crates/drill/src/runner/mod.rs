@@ -24,13 +24,13 @@ use exequatur_issuance::{
     audit::AuditLog,
     drills::{DrillOutcome, Drills, RunningDrill},
 };
-use exequatur_ledger::{DrillKind, RegionState, ReturnDelay, membership::NodeId};
-use exequatur_platform::clock::{Clock, every};
-use exequatur_policy::{
+use exequatur_ledger::{
+    DrillKind, RegionState, ReturnDelay,
     drill::{Drill, DrillPlan, LossScene, Obstacle, Scene, Setting, SilenceStage, StandInState},
-    machine::FigureGap,
-    region_policy::RegionPolicy,
+    membership::NodeId,
 };
+use exequatur_platform::clock::{Clock, every};
+use exequatur_policy::{machine::FigureGap, region_policy::RegionPolicy};
 use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 

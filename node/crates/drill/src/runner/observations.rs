@@ -5,11 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_consensus::consensus::{ServedClient, StandInAnswer};
 use exequatur_core::time::Ttl;
+use exequatur_ledger::drill::{Drill, DrillPlan, FailedRequests};
 use exequatur_platform::telemetry::metrics::{Endpoint, Metrics, Tally};
-use exequatur_policy::{
-    drill::{Drill, DrillPlan, FailedRequests, Interruption},
-    region_policy::RegionPolicy,
-};
+use exequatur_policy::{interruption::Interruption, region_policy::RegionPolicy};
 use serde::{Deserialize, Serialize};
 
 use super::{gateways::Gateways, probe::ProbeCalls, seconds};
@@ -353,10 +351,8 @@ mod tests {
     use exequatur_core::region::RegionId;
     use exequatur_fixtures::region::RegionFiles;
     use exequatur_issuance::audit::RECORD_BYTES_MAX;
-    use exequatur_policy::{
-        calls::{Call, Callee},
-        drill::ProbeCall,
-    };
+    use exequatur_ledger::drill::ProbeCall;
+    use exequatur_policy::calls::{Call, Callee};
 
     use super::*;
     use crate::{GatewayFigures, runner::gateways::GATEWAYS_MAX};

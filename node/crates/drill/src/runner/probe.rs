@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use exequatur_core::remote_text::sanitise;
-use exequatur_policy::drill::ProbeCall;
+use exequatur_ledger::drill::ProbeCall;
 
 use super::{observations::period_at, seconds};
 use crate::{ProbeFigures, live::SWITCH_WITHIN};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use exequatur_consensus::consensus::StandInAnswer;
 use exequatur_core::time::Ttl;
-use exequatur_policy::drill::{Obstacle, SilenceStage, SilentScene, StandInState};
+use exequatur_ledger::drill::{Obstacle, SilenceStage, SilentScene, StandInState};
 
 use super::{ActiveDrill, DrillRunner, seconds};
 use crate::SilenceFigures;

@@ -8,7 +8,7 @@ use std::{
 
 use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::revocation::Revocation;
+use exequatur_ledger::revocation::Revocation;
 use exequatur_store::AppendItem;
 
 /// The time for which a batch is kept. It covers the lag of any standby that is fit for promotion.

@@ -12,11 +12,11 @@ use exequatur_audit::{AuditRecord, Halt};
 use exequatur_core::{refusal, time::UnixTime};
 use exequatur_exchange::{
     authorization::Authorization,
-    revocation::Revocation,
     seal::SealError,
     single_use::Replay,
     token::{TokenKind, UnsignedToken},
 };
+use exequatur_ledger::revocation::Revocation;
 use exequatur_platform::{
     clock::within,
     failpoint,

@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 use exequatur_admin_api::{AdminError, AdminRequest, Api, Cause, Recorded, RecordedRequest, Route};
 use exequatur_audit::Action;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_exchange::revocation::{self, BlockInForce, RevocationTarget};
-use exequatur_ledger::{Mode, REVOCATION_LIFETIME_MAX, Revoke};
+use exequatur_exchange::revocation::{self, RevocationTarget};
+use exequatur_ledger::{Mode, REVOCATION_LIFETIME_MAX, Revoke, revocation::BlockInForce};
 use exequatur_platform::clock::within;
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
 use exequatur_store::{

@@ -10,10 +10,8 @@ use exequatur_consensus::consensus::{Consensus, StandInQuestion, control::Contro
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrillRecordsError;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_policy::{
-    drill::{Drill, DrillPlan, ProbeCall},
-    operator::Permission,
-};
+use exequatur_ledger::drill::{Drill, DrillPlan, ProbeCall};
+use exequatur_policy::operator::Permission;
 use exequatur_store::ProofError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -8,11 +8,11 @@ use exequatur_consensus::consensus::{
 };
 use exequatur_drill::DrilledRegion;
 use exequatur_issuance::drills::Drills;
-use exequatur_ledger::Feature;
-use exequatur_policy::{
+use exequatur_ledger::{
+    Feature,
     drill::{DrillPlan, Obstacle, Scene, Setting, StandInState},
-    region_policy::RegionPolicy,
 };
+use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_revocation::ViewAge;
 
 use crate::facade::ActiveFacade;

@@ -8,8 +8,7 @@ use std::time::Duration;
 use exequatur_admin_api::{AdminError, Cause};
 use exequatur_audit::{Guest, PersonName, PersonalData, SearchCursor};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::revocation::BlockInForce;
-use exequatur_ledger::Target;
+use exequatur_ledger::{Target, revocation::BlockInForce};
 use exequatur_policy::{
     region_policy::RegionPolicy,
     subject::{PairwiseKey, Subject},

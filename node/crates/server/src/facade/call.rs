@@ -24,13 +24,12 @@ use exequatur_issuance::{
     audit::{AuditItem, CounterKey, RecordError},
     issuer::IssueError,
 };
+use exequatur_ledger::freshness::ViewFacts;
 use exequatur_platform::{
     net::listener::RemotePeer,
     telemetry::{metrics::Endpoint, trace::TraceParent},
 };
-use exequatur_policy::{
-    client::ClientId, conditions::CallerAddress, freshness::ViewFacts, region_policy::RegionPolicy,
-};
+use exequatur_policy::{client::ClientId, conditions::CallerAddress, region_policy::RegionPolicy};
 use http::{HeaderName, request::Parts};
 
 use super::{

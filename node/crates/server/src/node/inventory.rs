@@ -2,8 +2,11 @@
 
 use exequatur_admin_api::model::{BorderOverview, KeyOverview};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::revocation::{RevocationStatus, RevocationView};
-use exequatur_ledger::{KeyPurpose, KeyState, Ledger, rotation};
+use exequatur_ledger::{
+    KeyPurpose, KeyState, Ledger,
+    revocation::{RevocationStatus, RevocationView},
+    rotation,
+};
 use exequatur_policy::{client::id_number, residency::Destination};
 use exequatur_verify::jose::base64url;
 

@@ -4,9 +4,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::revocation::RevocationStatus;
 use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, CountedRefusals, CounterKey};
-use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
+use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger, revocation::RevocationStatus};
 use exequatur_platform::{
     clock::every,
     error_chain::with_causes,

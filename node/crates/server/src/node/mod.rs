@@ -51,13 +51,13 @@ use exequatur_issuance::{
     key_rotation::KeyRotator,
     library_watch::watch_library,
 };
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{KeyPurpose, freshness::ViewFacts};
 use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, location,
     with_own_identity,
 };
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_policy::{config::NodeSettings, freshness::ViewFacts, machine::MachineName};
+use exequatur_policy::{config::NodeSettings, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
 use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, StoreError};
 use exequatur_traces::{DatabaseSystem, Export, NodeFacts, Traces};

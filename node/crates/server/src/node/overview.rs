@@ -15,15 +15,14 @@ use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
-use exequatur_ledger::{ANSWER_MAX, Ledger, LogName, LossCause, membership::NodeId};
+use exequatur_ledger::{
+    ANSWER_MAX, Ledger, LogName, LossCause, drill::RunnerAnswer, membership::NodeId,
+};
 use exequatur_platform::{
     clock::{every, within},
     sync::lock,
 };
-use exequatur_policy::{
-    drill::RunnerAnswer,
-    machine::{MachineName, MachineNames},
-};
+use exequatur_policy::machine::{MachineName, MachineNames};
 use futures_util::future::join_all;
 
 use super::{

@@ -13,9 +13,11 @@ use exequatur_core::{
 };
 use exequatur_drill::MachineCounters;
 use exequatur_exchange::comparison::Comparison;
-use exequatur_ledger::{AnnounceDrill, DRILL_RETURN_MAX, DrillKind, Ledger};
-use exequatur_policy::{
+use exequatur_ledger::{
+    AnnounceDrill, DRILL_RETURN_MAX, DrillKind, Ledger,
     drill::{Drill, SilenceStage},
+};
+use exequatur_policy::{
     machine::{Absence, FigureGap, MachineName},
     revision::Fingerprint,
 };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use exequatur_core::fixed::{Digest, FixedBytes};
-use exequatur_policy::drill::FailedRequests;
+use exequatur_ledger::drill::FailedRequests;
 
 use super::{WireError, proto};
 

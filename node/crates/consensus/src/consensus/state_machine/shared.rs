@@ -14,8 +14,9 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Moment, UnixTime},
 };
-use exequatur_exchange::revocation::PendingRevocations;
-use exequatur_ledger::{DatabaseClock, Ledger, LogId, Membership, Revoke, clocks_agree};
+use exequatur_ledger::{
+    DatabaseClock, Ledger, LogId, Membership, Revoke, clocks_agree, revocation::PendingRevocations,
+};
 use exequatur_platform::{failpoint, sync::lock};
 use tokio::sync::watch;
 

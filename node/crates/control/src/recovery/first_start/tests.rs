@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::revocation::RevocationView;
 use exequatur_ledger::{
     BlockId, LedgerPosition, Outcome, RegionState, SetRegionState, membership::NodeId,
+    revocation::RevocationView,
 };
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_store::{LogId, OutboxKey, OutboxState, RowMac, StatusList, StoredRow};

@@ -17,8 +17,8 @@ use exequatur_audit::{
     ORDER_MARGIN, TILE_WIDTH,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_exchange::revocation::{Revocation, TOKENS_CUTOFF_LIFETIME};
-use exequatur_ledger::{StatusTarget, Target};
+use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
+use exequatur_ledger::{StatusTarget, Target, revocation::Revocation};
 use exequatur_platform::{
     clock::Clock,
     entropy::{EntropyError, draw},

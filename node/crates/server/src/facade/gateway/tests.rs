@@ -7,8 +7,8 @@ use exequatur_core::{
     oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
     time::Ttl,
 };
-use exequatur_exchange::revocation::Revocation;
 use exequatur_issuance::audit::CounterKey;
+use exequatur_ledger::revocation::Revocation;
 use exequatur_platform::{
     clock::Clock as _,
     net::listener::{RemoteOrigin, RemotePeer},

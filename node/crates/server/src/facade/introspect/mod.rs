@@ -18,9 +18,8 @@ use exequatur_exchange::{
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_issuance::stored_tokens::LookupSender;
-use exequatur_ledger::Ledger;
+use exequatur_ledger::{Ledger, freshness::ViewFacts};
 use exequatur_platform::net::is_media_type;
-use exequatur_policy::freshness::ViewFacts;
 use exequatur_verify::jose::{UnverifiedJws, sha256};
 use http::{HeaderMap, Uri, header::ACCEPT, request::Parts};
 

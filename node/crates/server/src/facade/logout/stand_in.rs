@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use exequatur_core::{refusal, region::RegionNumber};
-use exequatur_ledger::LogoutDuty;
-use exequatur_platform::failpoint;
-use exequatur_policy::{
+use exequatur_ledger::{
+    LogoutDuty,
     freshness::{DataScope, Freshness, judge},
-    trust::Upstream,
 };
+use exequatur_platform::failpoint;
+use exequatur_policy::trust::Upstream;
 use exequatur_revocation::Outbox;
 use exequatur_verify::jose::UnverifiedJws;
 

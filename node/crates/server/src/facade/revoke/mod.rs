@@ -8,10 +8,11 @@ use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    revocation::{Revocation, RevokeDecision, revoke},
+    revocation::{RevokeDecision, revoke},
     stored_login::StoredLogin,
 };
 use exequatur_issuance::audit::AuditItem;
+use exequatur_ledger::revocation::Revocation;
 use exequatur_platform::failpoint;
 use exequatur_revocation::{Draft, Outbox, Requester, SendOutcome};
 use exequatur_verify::jose::base64url;

@@ -7,19 +7,19 @@ use exequatur_admin_api::{AdminError, Cause, RecordedAction};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_consensus::consensus::control::ControlError;
 use exequatur_exchange::revocation::{
-    self, BlockInForce, NotRevocableError, OrderError, RevocationMode, RevocationTarget,
-    RevocationView,
+    self, NotRevocableError, OrderError, RevocationMode, RevocationTarget,
 };
 use exequatur_issuance::{
     audit::{AuditItem, RecordError},
     stored_tokens::StoredTokenError,
 };
-use exequatur_ledger::{Objection, RegionRow, Revoke, Target};
-use exequatur_platform::{clock::within, entropy::EntropyError};
-use exequatur_policy::{
+use exequatur_ledger::{
+    Objection, RegionRow, Revoke, Target,
     freshness::{self, DataScope},
-    subject::Subject,
+    revocation::{BlockInForce, RevocationView},
 };
+use exequatur_platform::{clock::within, entropy::EntropyError};
+use exequatur_policy::subject::Subject;
 use exequatur_revocation::{
     Draft, Outbox, Requester, RevocationImpact, RevocationTally, SendOutcome,
 };

@@ -20,7 +20,11 @@ use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
     gateway::Denial, requested_grant::RequestedGrant, verified::is_identity_assertion,
 };
-use exequatur_ledger::{KeyPurpose, NoStandIn};
+use exequatur_ledger::{
+    KeyPurpose, NoStandIn,
+    drill::FailedRequests,
+    freshness::{DataScope, judge},
+};
 use exequatur_platform::{
     clock::every,
     sync::lock,
@@ -28,8 +32,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
-    drill::{FailedRequests, Interruption},
-    freshness::{DataScope, judge},
+    interruption::Interruption,
     region_policy::RegionPolicy,
     stand_in::{StandInFacts, StandInFault, StandInMachine, Survivors},
 };

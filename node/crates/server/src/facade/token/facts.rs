@@ -15,15 +15,12 @@ use exequatur_exchange::{
     decision::{GrantInput, decide},
     request::ExchangeRequest,
     requested_grant::RequestedGrant,
-    revocation::RevocationView,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, TokenId},
 };
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{LedgerPosition, freshness::ViewFacts, revocation::RevocationView};
 use exequatur_platform::entropy::draw;
-use exequatur_policy::{
-    conditions::CallerAddress, freshness::ViewFacts, region_policy::RegionPolicy,
-};
+use exequatur_policy::{conditions::CallerAddress, region_policy::RegionPolicy};
 use exequatur_revocation::ReservedIndex;
 use exequatur_verify::{
     jose::{Algorithm, KeyId},

@@ -14,14 +14,12 @@ use exequatur_core::{
     time::Ttl,
 };
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate};
+use exequatur_ledger::drill::{Drill, DrillPlan};
 use exequatur_platform::{
     clock::{Clock, testing::HandClock},
     telemetry::metrics::Endpoint,
 };
-use exequatur_policy::{
-    drill::{Drill, DrillPlan, Interruption},
-    region_policy::RegionPolicy,
-};
+use exequatur_policy::{interruption::Interruption, region_policy::RegionPolicy};
 use exequatur_verify::jose::base64url;
 use serde_json::json;
 

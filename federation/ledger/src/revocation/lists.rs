@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_ledger::{CutRow, LedgerPosition, ListRow, Owner};
 use exequatur_verify::status_list::{self, ListId};
 use roaring::RoaringBitmap;
 
 use super::{PendingRevocations, pending::MarkedList};
+use crate::{CutRow, LedgerPosition, ListRow, Owner};
 
 /// The revoked entries of one list.
 #[derive(Clone, Debug)]

@@ -212,5 +212,4 @@ fn length(ttl: Ttl) -> Duration {
 }
 
 #[cfg(test)]
-#[path = "freshness_test.rs"]
 mod tests;

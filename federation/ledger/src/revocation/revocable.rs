@@ -5,11 +5,12 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::{
+use exequatur_verify::status_list::StatusReference;
+
+use crate::{
     LedgerPosition, Mode, Target, logout_lifetime,
     trailer::{ActorDigests, Ancestor, ClientReference, LoginTime, Trailer},
 };
-use exequatur_verify::status_list::StatusReference;
 
 /// Retention time of an operator's cut-off of a person, in which older logins are recognised. It is
 /// the longest retention time of the ledger, less one hour by which the ledger's time may be behind.

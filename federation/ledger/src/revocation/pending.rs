@@ -8,13 +8,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_ledger::{
-    BlockId, LedgerPosition, Mode, Revoke, ShardedMap, Spread, StatusTarget, Target,
-};
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
 
 use super::{Login, RevocableToken, Revocation, RevocationDelta, RevocationStatus, ended_at};
+use crate::{BlockId, LedgerPosition, Mode, Revoke, ShardedMap, Spread, StatusTarget, Target};
 
 /// A set of pending revocations.
 #[derive(Clone, Debug, Default)]

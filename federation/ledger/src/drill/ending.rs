@@ -15,7 +15,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 
-use super::{
+use crate::{
     AnnounceDrill, DrillKind, Feature, Ledger, RegionState, SetRegionState, failover::back,
     state::RegionRow,
 };

@@ -11,15 +11,15 @@ use exequatur_core::{
     region::RegionNumber,
     time::UnixTime,
 };
-use exequatur_ledger::{
-    BlockId, CutRow, EndedLogin, LOGOUTS_PER_REGION_MAX, Ledger, LedgerPosition, Mode, Owner,
-    ROWS_PER_SHARD_MAX, RegionRow, Revoke, SharedRevocations, StatusTarget, Target,
-};
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::{
     ListView, Login, PendingRevocations, RevocableToken, RevocationDelta, RevocationStatus,
     ended_at, lists::all_lists, revocable::login_targets,
+};
+use crate::{
+    BlockId, CutRow, EndedLogin, LOGOUTS_PER_REGION_MAX, Ledger, LedgerPosition, Mode, Owner,
+    ROWS_PER_SHARD_MAX, RegionRow, Revoke, SharedRevocations, StatusTarget, Target,
 };
 
 /// The share of the operators' tables of sessions and persons that providers may fill, in rows of a
@@ -345,7 +345,8 @@ impl RevocationView {
     }
 
     /// Returns whether the ledger has this logout of a session, or a later one.
-    pub(crate) fn has_ended_session(&self, revoke: &Revoke) -> bool {
+    #[must_use]
+    pub fn has_ended_session(&self, revoke: &Revoke) -> bool {
         matches!((revoke.mode, revoke.target), (Mode::Logout(_), Target::Session(_)))
             && self.has_committed(revoke)
     }
@@ -378,7 +379,8 @@ impl RevocationView {
     }
 
     /// Returns whether an account is blocked by an event from the same time as this lift.
-    pub(crate) fn is_tied(&self, lift: &Revoke) -> bool {
+    #[must_use]
+    pub fn is_tied(&self, lift: &Revoke) -> bool {
         let Mode::Lift(id) = lift.mode else { return false };
         let cut = self.cut(lift.owner, &lift.target).filter(|cut| cut.blocked_until.is_some());
         cut.and_then(|cut| cut.block)

@@ -1,6 +1,7 @@
 //! Drills on a running federation with real clients: the conditions to start a drill, and the
 //! conditions that end it. This module contains only the rules; the node simulates the failure.
 
+pub(crate) mod ending;
 mod failures;
 mod region_loss;
 mod silence;
@@ -8,12 +9,13 @@ mod silence;
 use std::fmt;
 
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::{DrillKind, LOST_AFTER};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::{DrillKind, LOST_AFTER};
+
 pub use failures::FailedRequests;
-pub use region_loss::{Interruption, LossScene, StandInState};
+pub use region_loss::{LossScene, StandInState};
 pub use silence::{Attendance, OPERATOR_EVACUATES_WITHIN, RunnerAnswer, SilenceStage, SilentScene};
 
 /// The number of failed requests that ends a drill. Requests that the drill itself makes fail do
@@ -251,7 +253,7 @@ impl Drill {
         match self {
             Self::LeaderLoss => Ttl::from_seconds(60),
             Self::Evacuation => Ttl::from_seconds(3_600),
-            // Every node of the region ends the drill after `exequatur_ledger::DRILL_MAX`.
+            // Every node of the region ends the drill after `crate::DRILL_MAX`.
             Self::RegionLoss => Ttl::from_seconds(1_500),
         }
     }
@@ -349,7 +351,7 @@ mod tests {
 
     #[test]
     fn the_node_that_runs_a_drill_ends_it_before_the_others_do() {
-        assert!(Drill::RegionLoss.length_max() < exequatur_ledger::DRILL_MAX);
+        assert!(Drill::RegionLoss.length_max() < crate::DRILL_MAX);
     }
 
     #[test]

@@ -4,11 +4,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
-use exequatur_ledger::{
-    ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key, trailer::reference_key,
-};
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
+
+use crate::{
+    ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key, trailer::reference_key,
+};
 
 /// The maximum number of keys. Looking up more would take longer than reading all tokens of a
 /// region with millions of people.
@@ -22,7 +23,7 @@ pub struct RevocationDelta {
     pub everything: bool,
     /// The keys of revoked sessions and persons ([`login_key`]), and of revoked tokens from which
     /// others may be derived ([`reference_key`]).
-    /// [`search_keys`](exequatur_ledger::trailer::search_keys) returns those of a token.
+    /// [`search_keys`](crate::trailer::search_keys) returns those of a token.
     pub keys: BTreeSet<u64>,
 }
 
