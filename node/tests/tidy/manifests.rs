@@ -176,12 +176,14 @@ fn crates_below(name: &str) -> Vec<String> {
     found
 }
 
+/// These crates compile beside Cedar, and a new key of the configuration does not rebuild them.
 #[test]
-fn store_depends_on_neither_policy_nor_exchange() {
-    let below = crates_below("exequatur-store");
-    let has = |name: &str| below.iter().any(|dependency| dependency == name);
-    assert!(has("exequatur-audit"), "{below:?}");
-    assert!(!has("exequatur-policy") && !has("exequatur-exchange"), "{below:?}");
+fn lower_crates_do_not_depend_on_policy() {
+    for name in ["aws", "keystore", "store", "consensus"] {
+        let below = crates_below(&format!("exequatur-{name}"));
+        let has = |name: &str| below.iter().any(|dependency| dependency == name);
+        assert!(has("exequatur-core") && !has("exequatur-policy"), "{name}: {below:?}");
+    }
 }
 
 #[test]

@@ -43,7 +43,9 @@ use exequatur_ledger::{
     Ledger, LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
     membership::{LevelRange, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
 };
-use exequatur_membership::{KnownDocument, LoadedConfig, OwnConfiguration, Sources};
+use exequatur_membership::{
+    KnownDocument, LoadedConfig, OwnConfiguration, Sources, genesis_settings,
+};
 use exequatur_platform::{seams::Seams, sync::lock, telemetry::health::Health};
 use exequatur_policy::{
     config::SourceFile, federation::FederationDocument, operator::Operator,
@@ -590,8 +592,15 @@ async fn found_ledger(
     seams: &Seams,
 ) -> Ledger {
     let founder = ticket(identity, document, region, level).await;
-    let genesis =
-        make_genesis(identity, document, founder, LEDGER, seams.clock.now()).await.unwrap();
+    let genesis = make_genesis(
+        identity,
+        genesis_settings(document).unwrap(),
+        founder,
+        LEDGER,
+        seams.clock.now(),
+    )
+    .await
+    .unwrap();
     let mut ledger = Ledger::new(FixedBytes(sha256(&genesis.seal())));
     assert_eq!(ledger.apply(0, &Batch::from_proposal(&genesis).unwrap()), [Outcome::Applied]);
     ledger

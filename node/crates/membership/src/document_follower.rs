@@ -24,7 +24,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{configured::LoadedConfig, node_files::save_document, registry::Registry};
+use crate::{
+    configured::LoadedConfig, consensus_settings::peer_regions, node_files::save_document,
+    registry::Registry,
+};
 
 /// The part of the node that reports a document which it lacks or cannot save.
 const PART: &str = "federation document";
@@ -184,7 +187,7 @@ impl DocumentFollower {
         // The ledger of a node that has just joined is older than its document.
         if ledger.id().is_some() && in_force != applied && in_force.version >= applied.version {
             let applied = find(in_force).await?;
-            self.regions.replace(&applied.document);
+            self.regions.replace(peer_regions(&applied.document));
             self.registry.follow(&applied.document);
             self.known.send_replace(KnownDocuments { applied, next: None });
             self.share();

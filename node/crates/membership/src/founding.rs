@@ -36,6 +36,7 @@ use exequatur_store::{
 
 use crate::{
     configured::{LoadedConfig, location, log_binding},
+    consensus_settings::genesis_settings,
     identity::{
         IdentityError, InitialisedIdentity, Membership, initialise_identity, node_id,
         open_identity_with, own_identity, with_own_identity,
@@ -491,8 +492,14 @@ async fn found_alone(
     let ledger = LedgerId { cluster: FixedBytes(draw(seams.entropy.as_ref())?), epoch };
     let settings = membership.federation();
     let now = seams.clock.now();
-    let genesis =
-        make_genesis(open.region.as_ref(), settings, open.node.ticket, ledger, now).await?;
+    let genesis = make_genesis(
+        open.region.as_ref(),
+        genesis_settings(settings)?,
+        open.node.ticket,
+        ledger,
+        now,
+    )
+    .await?;
     open.pin_federation(|directory| directory.pin_genesis(&genesis.seal()))?;
     Ok(())
 }

@@ -7,6 +7,7 @@
 mod cluster;
 mod cluster_error;
 mod configured;
+mod consensus_settings;
 pub mod database_lock;
 mod default_places;
 mod document_follower;
@@ -36,6 +37,7 @@ pub use configured::{
     LoadedConfig, RegionSource, Sources, address_in_environment, admin_socket, first_error,
     location, log_binding, read_file, read_text, resolve,
 };
+pub use consensus_settings::{genesis_settings, peer_regions};
 pub use default_places::place_installed;
 pub use document_follower::{DocumentFollower, KnownDocument, KnownDocuments};
 pub use founding::{

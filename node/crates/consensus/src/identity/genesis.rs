@@ -7,10 +7,10 @@ use exequatur_core::{
 };
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Command, Genesis, Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal,
+    Command, Genesis, Header, LedgerId, PROPOSAL_BYTES_MAX, PolicyVersion, Proposal, REGIONS_MAX,
+    RegionEntry,
     membership::{NodeDescription, NodeTicket},
 };
-use exequatur_policy::federation::FederationDocument;
 
 use super::ticket::{LedgerSignError, sign_for_ledger};
 
@@ -28,13 +28,22 @@ pub enum FoundingError {
     Sign(#[from] LedgerSignError),
 }
 
+/// The part of the federation document that a genesis contains.
+#[derive(Clone, Debug)]
+pub struct GenesisSettings {
+    /// The version of the document.
+    pub policy: PolicyVersion,
+    /// The regions with which the ledger begins.
+    pub regions: List<RegionEntry, REGIONS_MAX>,
+}
+
 /// Returns the signed genesis of a ledger. It begins at the highest feature level of its founder.
 ///
 /// # Errors
 /// See [`FoundingError`].
 pub async fn make_genesis(
     signer: &dyn Signer,
-    settings: &FederationDocument,
+    settings: GenesisSettings,
     founder: NodeTicket,
     ledger: LedgerId,
     now: UnixTime,
@@ -45,8 +54,8 @@ pub async fn make_genesis(
         cluster: ledger.cluster,
         epoch: ledger.epoch,
         level: levels.highest,
-        policy: settings.policy(),
-        regions: settings.regions_table()?,
+        policy: settings.policy,
+        regions: settings.regions,
         founders: List::new(vec![founder])?,
     };
     sign_command(signer, ledger, header, Command::Genesis(genesis)).await

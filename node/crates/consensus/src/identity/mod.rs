@@ -18,7 +18,7 @@ mod ticket;
 pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id};
 pub use directory_error::DirectoryError;
 pub use epochs::EpochDocument;
-pub use genesis::{FoundingError, make_genesis, sign_command};
+pub use genesis::{FoundingError, GenesisSettings, make_genesis, sign_command};
 pub use handover::{ReceiverKey, derive_key, seal_for};
 pub use node_key::NodeKey;
 pub use rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};

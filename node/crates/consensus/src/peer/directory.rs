@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use arc_swap::ArcSwap;
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{IdentityKey, membership::NodeId};
-use exequatur_policy::federation::{FederationDocument, RegionDescription};
 use tokio::sync::watch;
 
 /// The federation's name, its regions, and the addresses of its nodes.
@@ -68,27 +67,9 @@ impl From<BTreeMap<RegionId, KnownRegion>> for Regions {
 }
 
 impl Regions {
-    /// Returns the regions of a document.
-    #[must_use]
-    pub fn new(document: &FederationDocument) -> Self {
-        let regions = Self::default();
-        regions.replace(document);
-        regions
-    }
-
     /// Replaces all regions by those of another document.
-    pub fn replace(&self, document: &FederationDocument) {
-        let known = |(name, region): (&RegionId, &RegionDescription)| {
-            let known = KnownRegion {
-                number: region.number,
-                identity: region.identity,
-                ca: region.roles.ca.clone(),
-                prefer_leader: region.roles.prefer_leader,
-                is_tiebreaker: region.profile.tiebreaker,
-            };
-            (name.clone(), known)
-        };
-        self.0.send_replace(Arc::new(document.regions.iter().map(known).collect()));
+    pub fn replace(&self, regions: BTreeMap<RegionId, KnownRegion>) {
+        self.0.send_replace(Arc::new(regions));
     }
 
     /// Returns the present regions.

@@ -44,6 +44,7 @@ use super::{
 use crate::{
     cluster_error::ClusterError,
     configured::LoadedConfig,
+    consensus_settings::peer_regions,
     identity::{Membership, OpenIdentity, open_identity_with},
     machine::{MemberMachine, PeerLinks},
     node_files,
@@ -240,7 +241,8 @@ pub async fn follow_epoch<M: MemberMachine>(
     };
     remembering.examine(&found)?;
     let federation = membership.federation();
-    let following = EpochFollower { directory, pin, regions: Regions::new(federation) };
+    let following =
+        EpochFollower { directory, pin, regions: Regions::from(peer_regions(federation)) };
     let may_follow = |notice: &EpochNotice| {
         let facts = following.facts(notice);
         FollowerFacts { last: found.last, given: given.as_ref(), ..facts }.may_follow(notice)

@@ -38,6 +38,7 @@ use super::{
 use crate::{
     cluster_error::ClusterError,
     configured::{LoadedConfig, resolve},
+    consensus_settings::peer_regions,
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
     machine::MemberMachine,
     registry::Registry,
@@ -353,7 +354,7 @@ pub async fn check_peer_certificate(
     let Some(certificate) = installed_certificate(configured).filter(|_| has_peers) else {
         return Ok(());
     };
-    let regions = Regions::new(&configured.compiled.federation);
+    let regions = Regions::from(peer_regions(&configured.compiled.federation));
     let files = credential_files_with(configured, &regions, node, certificate);
     CredentialWatch::open(files, clock, Arc::new(Metrics::new())).await.map(drop)
 }
@@ -384,6 +385,6 @@ pub(crate) fn credential_files_with(
 
 pub(crate) fn peer_directory(configured: &LoadedConfig, registered: RegisteredNodes) -> Directory {
     let federation = &configured.compiled.federation;
-    let regions = Regions::new(federation);
+    let regions = Regions::from(peer_regions(federation));
     Directory { federation: federation.name.clone(), regions, registered }
 }

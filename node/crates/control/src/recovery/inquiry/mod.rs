@@ -23,7 +23,7 @@ use exequatur_core::{
 };
 use exequatur_keystore::Signer;
 use exequatur_ledger::membership::{Inquiry, InviteProof, NodeId, RegionInvitation, Registration};
-use exequatur_membership::{MemberMachine, addresses};
+use exequatur_membership::{MemberMachine, addresses, peer_regions};
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::federation::FederationDocument;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
@@ -120,7 +120,7 @@ impl Inquirer<'_> {
         nodes.sort_by_key(|known| (known.node.epoch, known.node.registered_at));
         Directory {
             federation: self.document.name.clone(),
-            regions: Regions::new(self.document),
+            regions: Regions::from(peer_regions(self.document)),
             registered: addresses(self.document, &nodes).into(),
         }
     }

@@ -11,7 +11,7 @@ use exequatur_ledger::{
     RegionState,
     membership::{NodeId, Registration},
 };
-use exequatur_membership::{MemberMachine, addresses};
+use exequatur_membership::{MemberMachine, addresses, peer_regions};
 use exequatur_platform::clock::within;
 use exequatur_policy::federation::FederationDocument;
 use futures_util::future::join_all;
@@ -114,7 +114,7 @@ impl Survey<'_> {
         let ids: Vec<NodeId> = known.keys().copied().collect();
         let directory = &Directory {
             federation: document.name.clone(),
-            regions: Regions::new(document),
+            regions: Regions::from(peer_regions(document)),
             registered: known.into(),
         };
         let calls = ids.into_iter().map(|node| async move {
