@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use exequatur_audit::LegalHold;
 use exequatur_core::time::Ttl;
+use exequatur_platform::clock::rfc3339;
 use exequatur_server::admin::holds::{AddHold, ListHolds, ReleaseHold};
-use exequatur_server::node::rfc3339;
 use serde_json::json;
 
 use super::period::{Moment, period};

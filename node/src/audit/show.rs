@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use clap::Args;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 use exequatur_store::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, read_records};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -10,9 +10,10 @@ use std::{
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::read_checkpoint;
 use exequatur_membership::{Membership, Survivor, open_key_store, with_own_identity};
+use exequatur_platform::clock::rfc3339;
 use exequatur_server::{
     admin::{audit::FindAuditLogs, status::GetStatus},
-    node::{Host, rfc3339},
+    node::Host,
 };
 use exequatur_store::{
     Anchors, CheckpointKeys, FoundLog, Head, LogId, LogReader, LogReport, LossRecord,

@@ -22,8 +22,7 @@ use exequatur_keystore::{
     recovery::{SharedKey, Shares},
 };
 use exequatur_membership::{LoadedConfig, location, log_binding, node_id, saved_document};
-use exequatur_platform::{entropy::Entropy, private_file, seams::Seams};
-use exequatur_server::node::rfc3339;
+use exequatur_platform::{clock::rfc3339, entropy::Entropy, private_file, seams::Seams};
 use exequatur_store::{Location, Note, NoteFiles, OpenMode, SqliteSnapshot, open, save_note};
 
 pub(crate) use self::input::BackupInput;

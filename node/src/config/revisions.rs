@@ -4,11 +4,11 @@ use clap::Args;
 use exequatur_admin_api::model::{
     ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
+use exequatur_platform::clock::rfc3339;
 use exequatur_policy::revision::RevisionHeader;
 use exequatur_server::admin::revisions::{
     GetCandidate, GetFederationDocument, GetRevision, ListRevisions, WithdrawCandidate,
 };
-use exequatur_server::node::rfc3339;
 use serde_json::json;
 
 use crate::{

@@ -15,13 +15,11 @@ use exequatur_core::{
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
 use exequatur_ledger::drill::Drill;
-use exequatur_server::{
-    admin::{
-        drills::{AttestReport, GetDrillRecords},
-        revisions::GetFederationDocument,
-        status::{GetOverview, GetStatus},
-    },
-    node::rfc3339,
+use exequatur_platform::clock::rfc3339;
+use exequatur_server::admin::{
+    drills::{AttestReport, GetDrillRecords},
+    revisions::GetFederationDocument,
+    status::{GetOverview, GetStatus},
 };
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@ use clap::Args;
 use exequatur_consensus::consensus::control::KeyStatus;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{KeyState, KeyThumbprint};
+use exequatur_platform::clock::rfc3339;
 use exequatur_server::admin::status::GetStatus;
-use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::base64url;
 use serde::Serialize;
 

@@ -3,10 +3,8 @@
 use std::io;
 
 use clap::Args;
-use exequatur_server::{
-    admin::blocks::{BlockRecord, CheckBlock, ExplainedBlock, SubjectBlocks},
-    node::rfc3339,
-};
+use exequatur_platform::clock::rfc3339;
+use exequatur_server::admin::blocks::{BlockRecord, CheckBlock, ExplainedBlock, SubjectBlocks};
 
 use super::{
     Home,

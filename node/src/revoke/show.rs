@@ -2,8 +2,8 @@
 
 use clap::Args;
 use exequatur_admin_api::model::{Block, Blocks};
+use exequatur_platform::clock::rfc3339;
 use exequatur_server::admin::revocations::ListBlocks;
-use exequatur_server::node::rfc3339;
 
 use crate::{CliError, Output, connection::Connection, output::count_with_noun};
 

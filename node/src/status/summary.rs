@@ -12,12 +12,11 @@ use exequatur_admin_api::status::text::{
 };
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
-use exequatur_platform::telemetry::health::Fault;
+use exequatur_platform::{clock::rfc3339, telemetry::health::Fault};
 use exequatur_policy::{
     bucket_probe::{LockMode, ObjectLock, Overwrite},
     machine::MachineNames,
 };
-use exequatur_server::node::rfc3339;
 
 use crate::{
     apply::describe_share,

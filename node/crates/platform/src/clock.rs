@@ -160,6 +160,13 @@ pub mod testing {
     }
 }
 
+/// Formats a time as RFC 3339.
+#[must_use]
+pub fn rfc3339(time: UnixTime) -> String {
+    let seconds = i64::try_from(time.seconds()).unwrap_or(i64::MAX);
+    jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,6 +20,7 @@ mod deletions;
 mod erasure_orders;
 mod error;
 mod live;
+mod log_number;
 mod logs;
 mod notes;
 mod open;
@@ -64,6 +65,7 @@ pub use deletions::DeletionCheck;
 pub use erasure_orders::{ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders};
 pub use error::{AdvisoryLockError, CopyError, OpenError, StoreError};
 pub use live::LiveTokenKey;
+pub use log_number::LogNumber;
 pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
     ServerIdentity, StoredLog,

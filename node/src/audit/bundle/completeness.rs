@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use exequatur_archive::{Completeness, Findings, Obstacle, PeriodVerdict, RegionCompleteness};
 use exequatur_audit::ORDER_MARGIN;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 
 use super::name_records;
 use crate::output::count_with_noun;

@@ -15,8 +15,7 @@ use exequatur_archive::{
     PeriodVerdict, README, Verifier, VerifyError,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_platform::error_chain::with_causes;
-use exequatur_server::node::rfc3339;
+use exequatur_platform::{clock::rfc3339, error_chain::with_causes};
 use exequatur_store::{LogId, LogReader};
 use indicatif::ProgressBar;
 use serde::Serialize;

@@ -24,8 +24,7 @@ use exequatur_archive::{
     archive_regions, claimed_period,
 };
 use exequatur_ledger::read_checkpoint;
-use exequatur_platform::error_chain::with_causes;
-use exequatur_server::node::rfc3339;
+use exequatur_platform::{clock::rfc3339, error_chain::with_causes};
 use exequatur_store::LogId;
 use exequatur_verify::jose::{base64url, sha256};
 use serde::Serialize;

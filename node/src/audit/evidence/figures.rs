@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use exequatur_audit::EventKind::{self, *};
 use exequatur_core::time::UnixTime;
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -6,7 +6,7 @@ use exequatur_archive::ProvenRecord;
 use exequatur_audit::EventKind;
 use exequatur_core::time::UnixTime;
 use exequatur_drill::{Figures, PROMISES, Verdict as DrillVerdict};
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::{PersonRole, StoredClaims, StoredKind};
 use exequatur_core::time::UnixTime;
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 use serde_json::Value;
 
 use crate::output::count_with_noun;

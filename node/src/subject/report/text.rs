@@ -7,7 +7,8 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_server::{admin::persons::PersonBlock, node::rfc3339};
+use exequatur_platform::clock::rfc3339;
+use exequatur_server::admin::persons::PersonBlock;
 
 use super::{Reason, RegionReport, Report, destination, stored};
 use crate::{

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{KeyPurpose, KeyState, rotation::PUBLISHED_BEFORE};
-use exequatur_server::node::rfc3339;
+use exequatur_platform::clock::rfc3339;
 use exequatur_testkit::{
     Lab,
     http::HttpRequest,

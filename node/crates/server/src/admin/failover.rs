@@ -9,7 +9,7 @@ use exequatur_admin_api::{
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_ledger::{Feature, RegionState};
-use exequatur_platform::failpoint;
+use exequatur_platform::{clock::rfc3339, failpoint};
 use tokio::time::sleep;
 
 use super::{
@@ -17,7 +17,6 @@ use super::{
     regions::{GetRegionProgress, SetRegionState},
     status::{GetOperator, GetOverview, GetStatus},
 };
-use crate::node::rfc3339;
 
 /// The interval at which the command polls the progress.
 const ASK_EVERY: Duration = Duration::from_millis(250);

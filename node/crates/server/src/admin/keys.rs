@@ -22,6 +22,7 @@ use exequatur_ledger::{Feature, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_membership::{LoadedConfig, SecretsError, StoredSecrets};
 use exequatur_platform::{
     blocking,
+    clock::rfc3339,
     entropy::{Entropy, EntropyError},
     error_chain::with_causes,
     seams::Seams,
@@ -37,10 +38,7 @@ use tokio::{
 };
 
 use super::parts::AdminParts;
-use crate::{
-    facade::{ActiveFacade, KeySet},
-    node::rfc3339,
-};
+use crate::facade::{ActiveFacade, KeySet};
 
 /// The time for which a rotation waits until the ledger has a key. That takes about a second.
 const PUBLICATION_MAX: Duration = Duration::from_secs(4);

@@ -14,13 +14,13 @@ use exequatur_policy::{
     subject::{PairwiseKey, Subject},
 };
 use exequatur_privacy::Custodian;
-use exequatur_store::RecordId;
+use exequatur_store::{LogNumber, RecordId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{audit::LogNumber, parts::retention_error};
+use super::parts::retention_error;
 use crate::facade::Facade;
 
 /// The time after which a request begins no further step of a search. Each request leaves two records, so

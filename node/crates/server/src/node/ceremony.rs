@@ -11,7 +11,10 @@ use std::{
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_issuance::secrets::SECRETS;
 use exequatur_keystore::{Custody, KeyStore, Purpose};
-use exequatur_platform::private_file::{PrivateFileError, Replacement};
+use exequatur_platform::{
+    clock::rfc3339,
+    private_file::{PrivateFileError, Replacement},
+};
 use exequatur_policy::operator::Person;
 use exequatur_verify::jose::sha256;
 use serde::Serialize;
@@ -108,11 +111,4 @@ impl CeremonyRecord {
 /// Returns the beginning of the names of a region's records.
 fn prefix(region: &str) -> String {
     format!("{region}.ceremony-")
-}
-
-/// Formats a time as RFC 3339.
-#[must_use]
-pub fn rfc3339(time: UnixTime) -> String {
-    let seconds = i64::try_from(time.seconds()).unwrap_or(i64::MAX);
-    jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }

@@ -84,7 +84,7 @@ use crate::facade::{
     stack::{Routes, fixed},
 };
 
-pub use ceremony::{CeremonyRecord, rfc3339};
+pub use ceremony::CeremonyRecord;
 pub use facade::egress;
 pub use file_access::{check_file_access, check_folders};
 pub use keystore::{

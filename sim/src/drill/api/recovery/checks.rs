@@ -8,8 +8,7 @@ use std::{
 };
 
 use exequatur_core::time::Ttl;
-use exequatur_platform::error_chain::with_causes;
-use exequatur_server::node::rfc3339;
+use exequatur_platform::{clock::rfc3339, error_chain::with_causes};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::Value;
 use tokio::{task::block_in_place, time::Instant};

@@ -10,27 +10,10 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::FinalHead;
-use exequatur_store::{LogId, LogRecord, LogSummary, PersonalState, RecordId, StoreError};
+use exequatur_store::{LogNumber, LogRecord, LogSummary, PersonalState, RecordId, StoreError};
 use exequatur_verify::jose::{base64url, from_base64url};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-
-/// The number of an audit log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(transparent)]
-pub struct LogNumber(FixedBytes<8>);
-
-impl From<LogId> for LogNumber {
-    fn from(log: LogId) -> Self {
-        Self(FixedBytes(log.0.to_be_bytes()))
-    }
-}
-
-impl From<LogNumber> for LogId {
-    fn from(LogNumber(bytes): LogNumber) -> Self {
-        Self(u64::from_be_bytes(bytes.0))
-    }
-}
 
 /// Bytes, written in base64url without padding.
 pub struct Base64(pub(super) Vec<u8>);

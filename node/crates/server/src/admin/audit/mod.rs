@@ -25,7 +25,8 @@ use exequatur_ledger::KeyThumbprint;
 use exequatur_platform::{clock::Clock, error_chain::with_causes};
 use exequatur_policy::operator::Permission;
 use exequatur_store::{
-    DatabaseLogs, LogId, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads, VerifyError,
+    DatabaseLogs, LogId, LogNumber, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads,
+    VerifyError,
 };
 use exequatur_verify::jose::{KeyId, base64url};
 use schemars::JsonSchema;
@@ -35,7 +36,7 @@ use tokio::{sync::Mutex, task::JoinSet, time::timeout};
 
 pub use self::encoding::{
     Base64, EncodedCheckpoint, EncodedEntry, EncodedLog, EncodedPlace, EncodedRecord, EncodedTile,
-    EncodedTileContent, LogAnswer, LogNumber, PageEntry, PersonalPartState, Tree,
+    EncodedTileContent, LogAnswer, PageEntry, PersonalPartState, Tree,
 };
 pub use self::keys::GetKeyHistory;
 use self::resumable::Resumable;

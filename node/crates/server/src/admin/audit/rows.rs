@@ -7,14 +7,14 @@ use exequatur_audit::{SealedRecord, TILE_WIDTH};
 use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_policy::operator::Permission;
 use exequatur_store::{
-    Column, FoundLog, Head, LogReader as _, LogSpan, RecordId, SPAN_TILES_MAX, SpanContent,
-    SpanHead, SpanRow,
+    Column, FoundLog, Head, LogNumber, LogReader as _, LogSpan, RecordId, SPAN_TILES_MAX,
+    SpanContent, SpanHead, SpanRow,
     format::{read_hashes, write_hashes},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AuditLogs, Base64, LogNumber, PAGE_BYTES_MAX, PageEntry, Tree};
+use super::{AuditLogs, Base64, PAGE_BYTES_MAX, PageEntry, Tree};
 
 /// Returns every log of which any table of the database has a row, also a damaged one.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
