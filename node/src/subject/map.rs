@@ -11,7 +11,8 @@ use std::{
 
 use clap::Args;
 use exequatur_admin_api::PersonalText;
-use exequatur_server::admin::subject_map::{MapSubjects, MappedSubjects, PseudonymBasis};
+use exequatur_privacy::{MappedSubjects, PseudonymBasis};
+use exequatur_server::admin::subject_map::MapSubjects;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
 use zeroize::Zeroizing;

@@ -3,9 +3,9 @@
 
 mod erase;
 mod map;
+mod print;
 mod report;
 mod search;
-mod wording;
 
 use std::path::PathBuf;
 

@@ -2,189 +2,53 @@
 //!
 //! Standard output is for that person. Whatever the operator should do goes to standard error.
 
-mod stored;
-#[cfg(test)]
-mod tests;
-mod text;
-
-use std::collections::{BTreeMap, BTreeSet};
-
-use exequatur_audit::{PersonRole, RecordPeriods, SubjectPage, SubjectRecord};
+use exequatur_audit::SubjectPage;
 use exequatur_core::region::RegionId;
-use exequatur_policy::agreement::{Keeping, OnwardTransfer};
-use exequatur_server::admin::{
-    agreements::ListOnwardTransfers,
-    erasures::OpenErasure,
-    persons::PersonBlock,
-    subjects::{Processing, ReportSubject, ServiceAccount},
-};
+use exequatur_privacy::{Accounts, RegionAnswer, Report, ReportDraft};
+use exequatur_server::admin::{agreements::ListOnwardTransfers, subjects::ReportSubject};
 use futures_util::{StreamExt as _, stream};
-use serde::Serialize;
 
 use super::{
     Person,
+    print::{degraded_by, write_lines},
     search::{REGIONS_AT_ONCE, Search},
-    wording::{UNREADABLE, as_actor, degraded_by, with_names, write_lines},
 };
 use crate::{CliError, Output, operator::note};
 
-#[derive(Serialize)]
-struct Report {
-    /// The person's id at the issuers.
-    id: String,
-    /// The issuers under which the person was searched.
-    issuers: BTreeSet<String>,
-    services: Vec<ServiceUse>,
-    /// The blocks in the home region, or `None` if they could not be read.
-    blocks: Option<Vec<PersonBlock>>,
-    regions: BTreeMap<RegionId, RegionReport>,
-    /// The blocks in the person's home regions, if this region has stood in for them and can read them.
-    served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
-    /// The person's erasures that some region has not confirmed.
-    open_erasures: Vec<OpenErasure>,
-    /// True if this region knows the person only as a user of another one.
-    is_guest: bool,
-    /// The periods of this region's records of the person as a guest, by home region.
-    guest_periods: BTreeMap<RegionId, RecordPeriods>,
-    /// The members of the federation that were left out: those that have not answered and to which nothing
-    /// points, and for a guest those that only the home region can ask.
-    not_searched: BTreeSet<RegionId>,
-    /// For a guest, it has only what applies to them.
-    processing: Processing,
-    /// The terms on which other regions now keep and pass on records of the home region's users.
-    terms_abroad: BTreeMap<RegionId, Keeping>,
-    /// False if data may be missing in the places that were searched.
-    complete: bool,
-}
-
-/// A name that a service of the home region has, or would get, for the person.
-#[derive(Serialize)]
-struct ServiceUse {
-    service: String,
-    sub: String,
-    /// The number of recorded tokens with this name, also of stand-ins. A service may know the person
-    /// without any, because records expire.
-    records: usize,
-    /// True if the service now gets the person's id at the provider.
-    gets_provider_id: bool,
-}
-
-#[derive(Serialize)]
-struct RegionReport {
-    reason: Reason,
-    #[serde(flatten)]
-    found: SubjectPage,
-    /// False if the search has not ended, or the region has left the federation and was not asked.
-    searched: bool,
-    /// True if it is no member of the federation.
-    has_left: bool,
-    /// The reason why the search has not ended. It is for the operator.
-    #[serde(skip)]
-    fault: Option<String>,
-}
-
-/// The reason why a region may have data of the person.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Reason {
-    Home,
-    Visited,
-    StandIn,
-    /// A border or a stand-in is agreed with it, or was.
-    Agreed,
-    Named,
-    /// It has not confirmed an erasure of the person.
-    OpenErasure,
-    /// Nothing points to it.
-    Member,
-}
-
-/// The data that only the home region reports.
-#[derive(Default)]
-struct Accounts {
-    services: Vec<ServiceAccount>,
-    blocks: Option<Vec<PersonBlock>>,
-    served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
-    erasures: Vec<OpenErasure>,
-}
-
 pub(super) fn run(person: &Person, output: &mut Output<'_>) -> Result<(), CliError> {
-    let (report, scope) = Search::run(person, "the regions search", async |search: &Search| {
-        Ok((gather(search, &person.also).await?, search.scope.clone()))
+    let report = Search::run(person, "the regions search", async |search: &Search| {
+        gather(search, &person.also).await
     })?;
-    output.result(&report, |out| write_lines(out, &text::lines(&report)))?;
-    let removed = "not searched: the issuers of removed providers; `--issuer` searches them";
-    for text in report.notes().into_iter().chain(with_names(removed, &scope.removed)) {
+    output.result(&report, |out| write_lines(out, &report.lines()))?;
+    for text in report.notes() {
         note(&text);
     }
-    let mut faults = report.faults();
-    faults
-        .extend(scope.doubts.iter().map(|doubt| format!("the report may be incomplete: {doubt}")));
-    degraded_by(&faults)
+    degraded_by(&report.faults())
 }
 
-/// Asks this region, and then all others. So a report needs no trace of a visit or of a stand-in.
+/// Asks this region, and then the others.
 async fn gather(search: &Search, also: &[RegionId]) -> Result<Report, CliError> {
-    let processing = &search.processing;
-    let mut home = RegionReport::new(Reason::Home);
-    let accounts = ask(search, &processing.home, &mut home.found).await?;
-    home.searched = true;
-    let transfers = search.send(&ListOnwardTransfers {}).await?;
-    let mut others = reasons(processing, &transfers, &accounts.erasures, also, &home.found.records);
-    if search.guest_of.is_some() {
-        // Other regions answer about a person only to that person's home.
-        others.clear();
-    }
-    let asked = others.into_iter().map(|(region, reason)| ask_host(search, region, reason));
-    let mut regions: BTreeMap<_, _> =
-        stream::iter(asked).buffer_unordered(REGIONS_AT_ONCE).collect().await;
-    regions.insert(processing.home.clone(), home);
-    let id = search.id.expose().to_owned();
-    let mut report = Report::new(id, search.issuers(), accounts, regions, processing.clone());
-    report.apply_terms(transfers);
-    report.complete &= search.scope.doubts.is_empty();
-    Ok(report)
-}
-
-/// Returns all other members, and the former ones that may have data, each with the strongest reason.
-fn reasons(
-    processing: &Processing,
-    transfers: &[OnwardTransfer],
-    erasures: &[OpenErasure],
-    also: &[RegionId],
-    records: &[SubjectRecord],
-) -> BTreeMap<RegionId, Reason> {
-    let mut all = BTreeMap::new();
-    let mut add = |reason: Reason, regions: Vec<RegionId>| {
-        all.extend(regions.into_iter().map(|region| (region, reason)));
+    let mut found = SubjectPage::default();
+    let accounts = ask(search, &search.processing.home, &mut found).await?;
+    let draft = ReportDraft {
+        id: search.id.expose().to_owned(),
+        scope: search.scope.clone(),
+        is_of_guest: search.guest_of.is_some(),
+        also: also.to_vec(),
+        processing: search.processing.clone(),
+        transfers: search.send(&ListOnwardTransfers {}).await?,
+        found,
+        accounts,
     };
-    // A later reason replaces an earlier one, so the weakest comes first.
-    add(Reason::Member, processing.regions.keys().cloned().collect());
-    add(Reason::OpenErasure, erasures.iter().flat_map(|open| &open.regions).cloned().collect());
-    add(Reason::Named, also.to_vec());
-    let own = transfers.iter().filter(|transfer| transfer.home == processing.home);
-    add(Reason::Agreed, own.map(|transfer| transfer.host.clone()).collect());
-    add(Reason::StandIn, processing.stand_ins.iter().cloned().collect());
-    add(Reason::Visited, records.iter().filter_map(SubjectRecord::visited).collect());
-    all.remove(&processing.home);
-    all
+    let asked = draft.hosts().into_iter().map(|region| ask_host(search, region));
+    let answers = stream::iter(asked).buffer_unordered(REGIONS_AT_ONCE).collect().await;
+    Ok(draft.finish(answers))
 }
 
-/// Selects the terms for the users of `home`, by the region that keeps their records.
-fn terms_abroad(transfers: Vec<OnwardTransfer>, home: &RegionId) -> BTreeMap<RegionId, Keeping> {
-    let own = transfers.into_iter().filter(|transfer| transfer.home == *home);
-    own.filter_map(|transfer| Some((transfer.host, transfer.in_force?))).collect()
-}
-
-async fn ask_host(search: &Search, region: RegionId, reason: Reason) -> (RegionId, RegionReport) {
-    let mut report = RegionReport::new(reason);
-    report.has_left = !search.processing.regions.contains_key(&region);
-    if !report.has_left {
-        let asked = ask(search, &region, &mut report.found).await;
-        report.searched = asked.is_ok();
-        report.fault = asked.err().map(|error| error.to_string());
-    }
-    (region, report)
+async fn ask_host(search: &Search, region: RegionId) -> (RegionId, RegionAnswer) {
+    let mut found = SubjectPage::default();
+    let fault = ask(search, &region, &mut found).await.err().map(|error| error.to_string());
+    (region, RegionAnswer { found, fault })
 }
 
 /// Runs all steps in one region. `found` has the results of the steps before a failure.
@@ -201,256 +65,10 @@ async fn ask(
         found.extend(answer.page);
         after = answer.next;
     }
-    found.records.sort_by_key(|record| record.at);
     Ok(Accounts {
         services: first.services,
         blocks: first.blocks,
         served_blocks: first.served_blocks,
         erasures: first.erasures,
     })
-}
-
-/// Joins the names that the configuration gives a person with those in the records. Only the records have
-/// the names at services that were removed or got another sector. `served` are the records of stand-ins.
-fn service_uses(
-    accounts: Vec<ServiceAccount>,
-    records: &[SubjectRecord],
-    served: &[&SubjectRecord],
-) -> Vec<ServiceUse> {
-    let mut counts = BTreeMap::<(String, String), usize>::new();
-    let with_id = accounts.iter().filter(|account| account.gets_provider_id);
-    let with_id: BTreeSet<String> = with_id.map(|account| account.service.clone()).collect();
-    // A stand-in's guest has the services of another region.
-    if records.is_empty() || records.iter().any(|record| record.by_stand_in != Some(true)) {
-        counts.extend(accounts.into_iter().map(|account| ((account.service, account.sub), 0)));
-    }
-    let recorded = records.iter().chain(served.iter().copied());
-    for record in recorded.filter(|record| destination(record).is_none()) {
-        if let Some(sub) = &record.regional_subject {
-            *counts.entry((record.resource.clone(), sub.clone())).or_default() += 1;
-        }
-    }
-    let all = counts.into_iter();
-    all.map(|((service, sub), records)| ServiceUse {
-        gets_provider_id: with_id.contains(&service),
-        service,
-        sub,
-        records,
-    })
-    .collect()
-}
-
-/// Returns the region or outside server to which a token has taken the person.
-fn destination(record: &SubjectRecord) -> Option<&str> {
-    record.border.as_ref()?.to.as_deref()
-}
-
-impl Report {
-    fn new(
-        id: String,
-        issuers: BTreeSet<String>,
-        accounts: Accounts,
-        mut regions: BTreeMap<RegionId, RegionReport>,
-        processing: Processing,
-    ) -> Self {
-        let is_guest = regions.get(&processing.home).is_some_and(|here| {
-            let records = &here.found.records;
-            !records.is_empty() && records.iter().all(|record| record.home.is_some())
-        });
-        regions.retain(|_, region| {
-            let is_unrelated = region.reason == Reason::Member && processing.knows_former_hosts;
-            let is_needless = is_guest || (is_unrelated && !region.searched);
-            region.reason == Reason::Home || !region.found.is_empty() || !is_needless
-        });
-        let home = regions.get(&processing.home);
-        let records = home.map(|home| home.found.records.as_slice()).unwrap_or_default();
-        let left_out = processing.regions.keys().filter(|region| !regions.contains_key(*region));
-        let not_searched = left_out.cloned().collect();
-        let hosts = regions.values().filter(|region| region.reason != Reason::Home);
-        let served: Vec<_> = hosts
-            .flat_map(|region| &region.found.records)
-            .filter(|record| record.by_stand_in == Some(true))
-            .collect();
-        let services = service_uses(accounts.services, records, &served);
-        let complete = accounts.blocks.is_some()
-            && records.iter().all(|record| record.home.is_none())
-            && regions.values().all(|region| region.obstacles().is_empty());
-        // In another region than their home, the same id may be another person.
-        let mut served_blocks = accounts.served_blocks;
-        served_blocks.retain(|home, _| {
-            records.iter().any(|record| {
-                record.by_stand_in == Some(true) && record.home.as_ref() == Some(home)
-            })
-        });
-        Self {
-            id,
-            issuers,
-            services,
-            blocks: accounts.blocks,
-            regions,
-            served_blocks,
-            open_erasures: accounts.erasures,
-            is_guest,
-            guest_periods: BTreeMap::new(),
-            not_searched,
-            processing,
-            terms_abroad: BTreeMap::new(),
-            complete,
-        }
-    }
-
-    /// Applies the terms that are in force. This region's own settings apply to a guest only as far
-    /// as the guest's home has approved them.
-    fn apply_terms(&mut self, transfers: Vec<OnwardTransfer>) {
-        let here = self.processing.home.clone();
-        // Without terms, as at feature level 1, the settings apply as they are.
-        let terms: BTreeMap<RegionId, Option<&Keeping>> = self
-            .guest_homes()
-            .into_iter()
-            .map(|home| {
-                let row = transfers.iter().find(|row| row.host == here && row.home == *home);
-                (home.clone(), row.and_then(|row| row.in_force.as_ref()))
-            })
-            .collect();
-        let own = self.processing.periods;
-        for (home, approved) in &terms {
-            let periods = approved.map_or(own, |approved| approved.limit(own));
-            self.guest_periods.insert(home.clone(), periods);
-        }
-        if self.is_guest {
-            let approved: Option<Vec<&Keeping>> = terms.into_values().collect();
-            let widest = approved.into_iter().flatten().cloned().reduce(|all, one| all.union(&one));
-            self.narrow_to_guest(widest.as_ref());
-        }
-        self.terms_abroad = terms_abroad(transfers, &here);
-    }
-
-    /// Removes from `processing` what applies only to this region's own users.
-    fn narrow_to_guest(&mut self, terms: Option<&Keeping>) {
-        let Some(here) = self.regions.get_mut(&self.processing.home) else { return };
-        let processing = &mut self.processing;
-        processing.transfers.clear();
-        processing.stand_ins.clear();
-        // A stand-in issues tokens for the services of the home region.
-        if here.found.records.iter().all(|record| record.by_stand_in == Some(true)) {
-            processing.services.clear();
-        }
-        let Some(terms) = terms else { return };
-        processing.periods = terms.limit(processing.periods);
-        here.found.periods = Some(processing.periods);
-        processing
-            .archives
-            .retain(|own| terms.archives.iter().any(|archive| archive.name == own.name));
-        processing.streams.retain(|own| terms.streams.iter().any(|stream| stream.name == *own));
-    }
-
-    /// Returns the regions as whose user this region has records of the person.
-    fn guest_homes(&self) -> BTreeSet<&RegionId> {
-        self.home_records().iter().filter_map(|record| record.home.as_ref()).collect()
-    }
-
-    /// Returns the regions that have not confirmed an erasure of the person.
-    fn erasing(&self) -> BTreeSet<&RegionId> {
-        self.open_erasures.iter().flat_map(|erasure| &erasure.regions).collect()
-    }
-
-    fn home_records(&self) -> &[SubjectRecord] {
-        let home = self.regions.get(&self.processing.home);
-        home.map(|home| home.found.records.as_slice()).unwrap_or_default()
-    }
-
-    /// Returns notes on where else the operator may have to search.
-    fn notes(&self) -> Vec<String> {
-        let others = self.processing.regions.keys().filter(|name| **name != self.processing.home);
-        let records = self.regions.values().flat_map(|region| &region.found.records);
-        let acted = records.filter(|record| record.role == PersonRole::Actor).count();
-        let notes = [
-            as_actor(acted as u64),
-            with_names(
-                "not searched: regions that have not answered, and with which no agreement is known since \
-                 feature level 2; if one had an earlier agreement, repeat the command when it answers",
-                self.not_searched.iter().filter(|_| !self.is_guest),
-            ),
-            with_names(
-                "not searched: regions that have left the federation; ask their operators",
-                self.regions.iter().filter(|(_, region)| region.has_left).map(|(name, _)| name),
-            ),
-            with_names(
-                "an erasure of the person is open, as `exequatur status` shows, in",
-                self.erasing(),
-            ),
-            with_names(
-                "not searched: former home regions; run the command there, if the person's home has \
-                 been one of",
-                others,
-            ),
-        ];
-        notes.into_iter().flatten().collect()
-    }
-
-    /// Returns the reasons why the operator should not hand out the report as it is.
-    fn faults(&self) -> Vec<String> {
-        let mut faults = Vec::new();
-        for (name, region) in &self.regions {
-            let obstacles = region.obstacles().into_iter();
-            faults
-                .extend(obstacles.map(|why| format!("the report is incomplete in {name}: {why}")));
-        }
-        if self.blocks.is_none() {
-            faults.push(
-                "the report has no blocks, because the node's view of revocations is stale: see \
-                 `exequatur status`, and repeat the command"
-                    .to_owned(),
-            );
-        }
-        let homes = |is_visitor: bool| {
-            let records = self.home_records().iter();
-            records
-                .filter(move |record| (record.by_stand_in == Some(false)) == is_visitor)
-                .filter_map(|record| record.home.as_ref())
-        };
-        faults.extend(with_names(
-            "this region has stood in for the person's home: with the report's id and --upstream, run \
-             the command also in",
-            homes(false),
-        ));
-        faults.extend(with_names(
-            "the person is a visitor here: with the report's id and --pseudonym, run the command also in",
-            homes(true),
-        ));
-        let is_empty = self.regions.values().all(|region| region.found.is_empty())
-            && self.blocks.as_ref().is_some_and(Vec::is_empty);
-        if is_empty && faults.is_empty() {
-            faults.push(
-                "nothing was found in the regions that were searched: the id is wrong, the person has \
-                 another home region, or all was erased before"
-                    .to_owned(),
-            );
-        }
-        faults
-    }
-}
-
-impl RegionReport {
-    fn new(reason: Reason) -> Self {
-        let found = SubjectPage::default();
-        Self { reason, found, searched: false, has_left: false, fault: None }
-    }
-
-    /// Returns whether the search has ended, and could read everything.
-    const fn is_whole(&self) -> bool {
-        self.searched && self.found.unreadable == 0
-    }
-
-    /// Returns the reasons why the region's part is incomplete, for the operator.
-    fn obstacles(&self) -> Vec<String> {
-        let untold = "it has not told the values of all stored claims, as a node of 0.2.0 does not: \
-                      repeat the command after its update, or when those tokens have expired";
-        let reasons = [
-            self.fault.clone(),
-            (self.found.unreadable > 0).then(|| UNREADABLE.to_owned()),
-            (self.found.entries_without_claims() > 0).then(|| untold.to_owned()),
-        ];
-        reasons.into_iter().flatten().collect()
-    }
 }

@@ -1,13 +1,13 @@
 //! What a report and an erasure share: who the person is, where to search, and the connection.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use exequatur_admin_api::{AdminClient, AdminRequest, PersonalText};
 use exequatur_core::region::RegionId;
 use exequatur_policy::revision::SearchScope;
+use exequatur_privacy::{Processing, SubjectCursor, SubjectStep};
 use exequatur_server::admin::subjects::{
-    GetProcessing, Identification, IdentifySubject, ListProviders, Processing, SubjectCursor,
-    SubjectStep,
+    GetProcessing, Identification, IdentifySubject, ListProviders,
 };
 use indicatif::{ProgressBar, ProgressFinish};
 use tokio::time::sleep;
@@ -99,11 +99,6 @@ impl Search {
             region: (*region != self.processing.home).then(|| region.clone()),
             after,
         }
-    }
-
-    /// Returns the issuers under which the person is searched.
-    pub(super) fn issuers(&self) -> BTreeSet<String> {
-        self.scope.issuers.iter().map(|searched| searched.issuer.clone()).collect()
     }
 }
 

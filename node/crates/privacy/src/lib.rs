@@ -5,6 +5,7 @@
 //! [`exequatur_audit::Retention`] has the rules, and [`exequatur_store::RetentionStore`] changes the
 //! rows. Deletions, holds and requests about persons are recorded before they take effect.
 
+mod accounts;
 mod caches;
 mod census;
 mod erase;
@@ -12,35 +13,62 @@ mod erasures;
 mod guests;
 mod holds;
 mod index;
+mod indexer;
 mod linked_part;
+mod mapping;
 mod persons;
+mod processing;
 mod prune;
+mod pseudonyms;
+mod receipt;
+mod report;
 mod search;
+mod service;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod wording;
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_admin_api::{AdminError, Cause};
 use exequatur_archiver::UnreadArchive;
 use exequatur_audit::{AuditRecord, Event, Retention};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::{AuditLog, RecordError};
-use exequatur_platform::clock::Clock;
-use exequatur_policy::config::Audit;
+use exequatur_platform::{clock::Clock, error_chain::with_causes};
+use exequatur_policy::{config::Audit, region_policy::RegionPolicy};
 use exequatur_store::{LogId, Store, StoreError, TrustedHeads};
 
 pub use self::{
+    accounts::{PersonBlock, ServiceAccount},
     caches::{ANNOUNCEMENT_INTERVAL, announced_erasure},
-    erasures::{Eraser, EraserParts, ErasureLedger, ProposalFuture, UnsentOrders},
+    erasures::{
+        Eraser, EraserParts, FormerErasures,
+        progress::{ErasureStage, ErasureState, OpenErasure, RegionErasure},
+    },
     holds::LegalHoldError,
     index::IndexPass,
+    indexer::{index_own_log, measure_index, review_index},
+    mapping::{MappedSubjects, PseudonymBasis, SubjectMapping},
     persons::PersonalReader,
+    processing::{PermittedTransfer, Processing, RecordArchive},
+    pseudonyms::{LinkedPerson, PseudonymSearch, RecordLink, read_link},
+    receipt::{Receipt, RegionReceipt},
+    report::{Accounts, RegionAnswer, Report, ReportDraft},
     search::{Findings, FoundEntry, FoundRecord},
+    service::{SubjectCursor, SubjectService, SubjectStep},
 };
 
 /// The longest interval between two searches for what is due.
 const INTERVAL_MAX: u32 = 3_600;
+
+/// Returns a [`Custodian`] with the revision that is in force now. It fails while the node lacks that
+/// revision, or has not read the agreements with other regions.
+pub type CustodianSource = Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>;
+
+/// Returns the region's policy that is in force now.
+pub type PolicySource = Arc<dyn Fn() -> Arc<RegionPolicy> + Send + Sync>;
 
 /// The parts of a node that retention uses, with the settings of one moment.
 pub struct Custodian {
@@ -78,6 +106,20 @@ pub enum RetentionError {
     Record(#[from] RecordError),
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// Converts an error of retention to an error of the admin API.
+#[must_use]
+pub fn retention_error(error: RetentionError) -> AdminError {
+    match error {
+        RetentionError::Hold(error) => AdminError::refused(error),
+        RetentionError::Record(_) => AdminError::new(Cause::AuditUnavailable, with_causes(&error)),
+        RetentionError::Archive(_)
+        | RetentionError::Clock
+        | RetentionError::Mismatch(_)
+        | RetentionError::NotFinal
+        | RetentionError::Store(_) => AdminError::local(with_causes(&error)),
+    }
 }
 
 /// Returns the interval at which a node looks for what is due: a tenth of the shortest period, and at

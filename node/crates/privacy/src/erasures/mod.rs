@@ -14,6 +14,7 @@
 mod notes;
 mod pass;
 pub(crate) mod plan;
+pub(crate) mod progress;
 mod proposing;
 mod working;
 
@@ -21,27 +22,30 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     error::Error,
-    pin::Pin,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use exequatur_admin_api::{AdminError, RecordedAction, Recorder};
 use exequatur_audit::{PersonDigest, PersonName};
+use exequatur_consensus::consensus::{Consensus, SharedLedger};
 use exequatur_core::{
     fixed::FixedBytes,
-    region::{RegionId, RegionNumber},
+    region::RegionNumber,
     time::{Ttl, UnixTime},
 };
+use exequatur_exchange::guest;
 use exequatur_issuance::audit::AuditLog;
-use exequatur_ledger::{Command, Erasure, ErasureId, Ledger};
+use exequatur_ledger::{Erasure, ErasureId, Feature, Ledger};
 use exequatur_platform::{
+    blocking::{self, BlockingExecutor},
     clock::Clock,
     entropy::{Entropy, draw},
     error_chain::with_causes,
     sync::lock,
     telemetry::health::Health,
 };
+use exequatur_policy::subject::{PairwiseKey, Subject};
 use exequatur_store::{ErasureOrder, ErasureOrders, Store};
 use tokio::sync::watch;
 
@@ -49,7 +53,7 @@ use self::{
     notes::Notes,
     plan::{Revisit, is_ripe},
 };
-use crate::{Custodian, RetentionError};
+use crate::{CustodianSource, PolicySource, RetentionError};
 
 /// The interval at which the notes are read, for what other machines have done.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -61,27 +65,12 @@ const ORDERS_MAX: usize = 4_096;
 /// The number of attempts to save an order while other requests change the note.
 const ATTEMPTS_MAX: usize = 16;
 
-/// The pending answer to a proposal. An error is the reason, as text for operators.
-pub type ProposalFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
-
-/// The federation, as far as erasures need it.
-pub trait ErasureLedger: Send + Sync {
-    /// Returns the state that this node has applied.
-    fn ledger(&self) -> Ledger;
-
-    /// Returns the regions of the federation document.
-    fn regions(&self) -> BTreeMap<RegionId, RegionNumber>;
-
-    /// Proposes a command, and waits until this node has applied it.
-    fn propose(&self, command: Command) -> ProposalFuture<'_>;
-}
+/// Reads this region's erasures from the earlier ledgers on the machine's disk. It also returns the
+/// reasons why some may be missing.
+pub type FormerErasures = Box<dyn FnOnce() -> (Vec<Erasure>, Vec<String>) + Send>;
 
 /// What an [`Eraser`] needs of a node.
 pub struct EraserParts {
-    /// The node's region.
-    pub region: RegionNumber,
-    /// The node's id.
-    pub node: String,
     /// The database, whose notes are authenticated.
     pub store: Arc<dyn Store>,
     /// The node's log, whose writer says what it has saved again.
@@ -93,22 +82,24 @@ pub struct EraserParts {
     /// The source of ids.
     pub entropy: Arc<dyn Entropy>,
     /// Returns the keys and periods of the revision in force.
-    pub custodian: Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>,
-    /// The federation.
-    pub federation: Arc<dyn ErasureLedger>,
+    pub custodian: CustodianSource,
+    /// Has the ledger, and takes proposals for it.
+    pub consensus: Arc<Consensus>,
+    /// Names the regions of the federation.
+    pub policy: PolicySource,
     /// Gets the health check `erasures` while passes fail.
     pub health: Arc<Health>,
 }
 
 /// The orders that the ledger lacks, as this machine has last read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UnsentOrders {
+struct UnsentOrders {
     /// Their number.
-    pub count: u64,
+    count: u64,
     /// The time of the oldest one.
-    pub since: Option<UnixTime>,
+    since: Option<UnixTime>,
     /// The reason why the last proposal has failed.
-    pub fault: Option<String>,
+    fault: Option<String>,
 }
 
 /// Takes the orders of this region, and carries out the erasures of all regions.
@@ -149,7 +140,7 @@ impl Eraser {
     }
 
     /// Proposes, carries out and confirms erasures as long as the node runs.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(self: Arc<Self>) -> Infallible {
         // A proposal waits long without a quorum, which must not delay an erasure.
         tokio::select! {
             biased;
@@ -158,22 +149,62 @@ impl Eraser {
         }
     }
 
-    /// Makes the eraser look for work at once. Call it when the ledger has a new erasure or feature level.
-    pub fn wake(&self) {
+    /// Wakes the eraser for each new erasure, and not for the many other entries of the ledger.
+    pub async fn follow_ledger(self: Arc<Self>) -> Infallible {
+        let consensus = &self.parts.consensus;
+        let mut published = consensus.published();
+        let mut known = (0, false);
+        loop {
+            let view = consensus.view();
+            let present = (view.ledger.last_erasure(), view.ledger.has_feature(Feature::Erasures));
+            drop(view);
+            if std::mem::replace(&mut known, present) != present {
+                self.wake();
+            }
+            SharedLedger::follow(&mut published).await;
+        }
+    }
+
+    /// Orders the erasures of this machine's earlier ledgers again, once after each start.
+    pub async fn adopt_former(
+        self: Arc<Self>,
+        executor: Arc<dyn BlockingExecutor>,
+        read: FormerErasures,
+    ) -> Infallible {
+        // Until the node has received the current ledger, every erasure would seem to be missing from
+        // it.
+        let mut published = self.parts.consensus.published();
+        while self.parts.consensus.ledger().id().is_none() {
+            SharedLedger::follow(&mut published).await;
+        }
+        let (erasures, faults) = blocking::run(executor, read)
+            .await
+            .unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]));
+        for fault in faults {
+            tracing::warn!(fault, "cannot read all erasures of an earlier ledger of this machine");
+        }
+        if !erasures.is_empty() {
+            self.adopt(erasures);
+        }
+        std::future::pending().await
+    }
+
+    /// Makes the eraser look for work at once.
+    fn wake(&self) {
         self.wakes.send_replace(());
     }
 
-    /// Saves the order to erase the data of a user of this region up to now. `guests` has the
-    /// user's name in every other region that keeps records. The node neither proposes nor carries
-    /// out the order until it is [released](Self::release), or is a minute old.
+    /// Saves the order to erase the data of a user of this region up to now. `key` makes the user's
+    /// pseudonyms in other regions. The node neither proposes nor carries out the order until it is
+    /// [released](Self::release_and_wait), or is a minute old.
     ///
     /// # Errors
     /// The node's clock is not confirmed, the database fails, or too many orders wait for the ledger.
     pub async fn order(
         &self,
         _: &RecordedAction,
-        name: &PersonName,
-        guests: BTreeMap<RegionNumber, FixedBytes<32>>,
+        key: &PairwiseKey,
+        user: &Subject<'_>,
     ) -> Result<ErasureId, AdminError> {
         let EraserParts { store, clock, entropy, custodian, .. } = &self.parts;
         let custodian = custodian()?;
@@ -183,7 +214,9 @@ impl Eraser {
         let at = clock.now();
         // Until then, a restored backup can have personal parts that are not due.
         let expires_at = at.plus(KEPT_MIN).max(at.plus(custodian.settings.keep));
-        let own = FixedBytes(custodian.persons.digest(name).0);
+        let name = PersonName::at_provider(user.issuer, user.value);
+        let own = FixedBytes(custodian.persons.digest(&name).0);
+        let guests = self.guest_names(key, user);
         let order = ErasureOrder::from(Erasure { id, at, expires_at, own, guests });
         for _ in 0..ATTEMPTS_MAX {
             let notes = Notes::read(store.as_ref()).await.map_err(failed)?;
@@ -200,16 +233,34 @@ impl Eraser {
         Err(AdminError::local("other requests keep changing the orders of erasures: try again"))
     }
 
+    /// Returns the user's name in every other region that keeps records. An order has all of them, so
+    /// that the ledger does not show which regions the user has visited.
+    fn guest_names(
+        &self,
+        key: &PairwiseKey,
+        user: &Subject<'_>,
+    ) -> BTreeMap<RegionNumber, FixedBytes<32>> {
+        let policy = (self.parts.policy)();
+        let hosts = policy.region_numbers.iter().filter(|(host, number)| {
+            **host != policy.region && !self.parts.consensus.is_tiebreaker(**number)
+        });
+        let names = hosts.map(|(host, number)| {
+            let pseudonym = guest::pseudonym(key, host, user);
+            (*number, FixedBytes(PersonName::of_guest(&policy.region, &pseudonym).0))
+        });
+        names.collect()
+    }
+
     /// Orders erasures of an earlier ledger of this region again, unless they have expired or the present
     /// ledger has them.
-    pub fn adopt(&self, erasures: Vec<Erasure>) {
-        let former = to_recovered(erasures, self.parts.region, self.parts.clock.now());
+    fn adopt(&self, erasures: Vec<Erasure>) {
+        let former = to_recovered(erasures, self.region(), self.parts.clock.now());
         {
             // The task that proposes orders adds to the note whatever this list has and the ledger
             // lacks.
             let mut state = lock(&self.orders);
             let mut orders = ErasureOrders(std::mem::take(&mut state.unsent));
-            let ledger = self.parts.federation.ledger();
+            let ledger = self.parts.consensus.ledger();
             orders.merge(former.into_iter().filter(|order| !self.is_in(&ledger, order)));
             state.unsent = orders.0;
         }
@@ -221,7 +272,7 @@ impl Eraser {
     ///
     /// # Errors
     /// The database fails.
-    pub async fn release(&self, id: ErasureId) -> Result<Option<UnixTime>, AdminError> {
+    async fn release(&self, id: ErasureId) -> Result<Option<UnixTime>, AdminError> {
         let notes = Notes::read(self.parts.store.as_ref()).await.map_err(failed)?;
         let Some(order) = notes.orders.0.iter().find(|order| order.id() == id) else {
             return Ok(None);
@@ -233,22 +284,19 @@ impl Eraser {
 
     /// Returns whether something is held back of an order that the ledger lacks, or `None` if this machine
     /// has not carried it out.
-    #[must_use]
-    pub fn holds_back(&self, id: ErasureId) -> Option<bool> {
+    fn holds_back(&self, id: ErasureId) -> Option<bool> {
         let revisit = lock(&self.orders).done.get(&id).copied()?;
         Some(revisit.is_some_and(|revisit| revisit.is_held_back))
     }
 
     /// Returns the number of those orders of which something is held back.
-    #[must_use]
-    pub fn orders_held_back(&self) -> u64 {
+    fn orders_held_back(&self) -> u64 {
         let state = lock(&self.orders);
         state.done.values().flatten().filter(|revisit| revisit.is_held_back).count() as u64
     }
 
     /// Returns the orders that the ledger lacks.
-    #[must_use]
-    pub fn unsent(&self) -> UnsentOrders {
+    fn unsent(&self) -> UnsentOrders {
         let state = lock(&self.orders);
         UnsentOrders {
             count: state.unsent.len() as u64,
@@ -258,8 +306,7 @@ impl Eraser {
     }
 
     /// Returns the times of this region's erasures of one person, in the ledger or on their way to it.
-    #[must_use]
-    pub fn erasures_of(&self, person: &PersonDigest) -> BTreeMap<ErasureId, UnixTime> {
+    fn erasures_of(&self, person: &PersonDigest) -> BTreeMap<ErasureId, UnixTime> {
         let own = FixedBytes(person.0);
         // An order leaves this list only after the ledger has it, so the list is read first.
         let mut found: BTreeMap<_, _> = lock(&self.orders)
@@ -268,15 +315,23 @@ impl Eraser {
             .filter(|order| order.is_for(&own))
             .map(|order| (order.id(), order.at()))
             .collect();
-        let ledger = self.parts.federation.ledger();
+        let ledger = self.parts.consensus.ledger();
         let rows = ledger.erasures_after(0);
-        let rows = rows.filter(|row| row.home == self.parts.region && row.erasure.own == own);
+        let rows = rows.filter(|row| row.home == self.region() && row.erasure.own == own);
         found.extend(rows.map(|row| (row.erasure.id, row.erasure.at)));
         found
     }
 
+    fn region(&self) -> RegionNumber {
+        self.parts.consensus.own().region
+    }
+
+    fn node(&self) -> String {
+        self.parts.consensus.own().node.to_string()
+    }
+
     fn is_in(&self, ledger: &Ledger, order: &ErasureOrder) -> bool {
-        ledger.erasure(self.parts.region, &order.id()).is_some()
+        ledger.erasure(self.region(), &order.id()).is_some()
     }
 }
 

@@ -34,7 +34,7 @@ impl Eraser {
     async fn propose(&self) -> Result<(), StoreError> {
         let store = self.parts.store.as_ref();
         let notes = Notes::read(store).await?;
-        let ledger = self.parts.federation.ledger();
+        let ledger = self.parts.consensus.ledger();
         let now = self.parts.clock.now();
         let (orders, released) = {
             let mut state = lock(&self.orders);
@@ -45,7 +45,7 @@ impl Eraser {
             state.done.retain(|id, _| ids.contains(id));
             state.failures.retain(|id, _| ids.contains(id));
             // An id that these notes lack may be that of a later order.
-            let home = self.parts.region;
+            let home = self.region();
             state.released.retain(|id| ledger.erasure(home, id).is_none() || ids.contains(id));
             let released = state.unsent.iter().filter(|order| state.is_released(order, now));
             (orders, released.cloned().collect::<Vec<_>>())
@@ -67,8 +67,8 @@ impl Eraser {
         let chosen = in_turn(orders, &lock(&self.orders).failures);
         for order in chosen {
             let command = Command::Erase(order.to_erasure());
-            if let Err(reason) = self.parts.federation.propose(command).await {
-                fault = Some(reason);
+            if let Err(reason) = self.parts.consensus.decide(command).await {
+                fault = Some(reason.to_string());
                 failures += 1;
                 *lock(&self.orders).failures.entry(order.id()).or_default() += 1;
                 // One order that is refused must not hold up the others, but a missing quorum fails all.
@@ -90,14 +90,13 @@ impl Eraser {
         let progress = Mark::read(notes.mark.as_deref(), (id.cluster, id.epoch)).progress();
         // A machine whose ledger is behind the mark leaves the confirmation to the others.
         if progress.through > ledger.last_erasure()
-            || progress == ledger.erasure_progress(self.parts.region)
+            || progress == ledger.erasure_progress(self.region())
         {
             return;
         }
-        if let Err(reason) = self.parts.federation.propose(Command::ConfirmErasures(progress)).await
-        {
+        if let Err(reason) = self.parts.consensus.decide(Command::ConfirmErasures(progress)).await {
             // `status` shows the erasures as not confirmed meanwhile.
-            tracing::debug!(reason, "cannot confirm erasures: the node tries again");
+            tracing::debug!(%reason, "cannot confirm erasures: the node tries again");
         }
     }
 }

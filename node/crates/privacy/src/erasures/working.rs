@@ -103,7 +103,7 @@ impl Eraser {
     fn report(&self, error: Option<&AdminError>) {
         // Other health checks report a database that fails in a region without erasures.
         let error = error.filter(|_| {
-            self.parts.federation.ledger().last_erasure() > 0 || self.unsent().count > 0
+            self.parts.consensus.ledger().last_erasure() > 0 || self.unsent().count > 0
         });
         let health_check = self.parts.health.optional_check("erasures", error.is_some());
         if let (Some(error), Some(health_check)) = (error, health_check) {
@@ -114,7 +114,7 @@ impl Eraser {
     /// Makes at most one pass for orders, and one for the ledger. Returns whether it has done something.
     async fn step(&self, memory: &mut Memory) -> Result<bool, AdminError> {
         let notes = Notes::read(self.parts.store.as_ref()).await.map_err(failed)?;
-        let ledger = self.parts.federation.ledger();
+        let ledger = self.parts.consensus.ledger();
         let unsent: Vec<&ErasureOrder> =
             notes.orders.0.iter().filter(|order| !self.is_in(&ledger, order)).collect();
         if std::mem::take(&mut memory.repeats_orders) {
@@ -182,7 +182,7 @@ impl Eraser {
         let Some(id) = ledger.id() else { return Ok(false) };
         let now = self.parts.clock.now();
         let last = ledger.last_erasure();
-        let regions = self.parts.federation.regions();
+        let regions = (self.parts.policy)().region_numbers.clone();
         let job = |row: &ErasureRow| self.job(custodian, &regions, row);
         let mut writer = MarkWriter {
             store: Arc::clone(&self.parts.store),
@@ -210,7 +210,7 @@ impl Eraser {
         if memory.seen.0 != notes.mark_revision {
             memory.seen = (notes.mark_revision, Instant::now());
         }
-        let is_taken = writer.mark.worker.as_ref().is_some_and(|node| *node != self.parts.node);
+        let is_taken = writer.mark.worker.as_ref().is_some_and(|node| *node != self.node());
         if is_taken && memory.seen.1.elapsed() < LEASE {
             return Ok(false);
         }
@@ -251,7 +251,7 @@ impl Eraser {
 
         let mut outcomes = Vec::new();
         if !jobs.is_empty() {
-            writer.mark.worker = Some(self.parts.node.clone());
+            writer.mark.worker = Some(self.node());
             match writer.save().await {
                 Err(PassError::Overtaken) => return Ok(false),
                 saved => saved.map_err(failed)?,
@@ -322,10 +322,10 @@ impl Eraser {
         regions: &BTreeMap<RegionId, RegionNumber>,
         row: &ErasureRow,
     ) -> Option<Job> {
-        if row.home == self.parts.region {
+        if row.home == self.region() {
             return Some(self.own_job(&row.erasure));
         }
-        let name = PersonName(row.erasure.guests.get(&self.parts.region)?.0);
+        let name = PersonName(row.erasure.guests.get(&self.region())?.0);
         let home = match regions.iter().find(|(_, number)| **number == row.home) {
             Some((home, _)) => Home::Other(home.clone()),
             None => Home::NoneOf(regions.keys().cloned().collect()),

@@ -13,6 +13,7 @@ use exequatur_exchange::revocation::{self, RevocationTarget};
 use exequatur_ledger::{Mode, REVOCATION_LIFETIME_MAX, Revoke, revocation::BlockInForce};
 use exequatur_platform::clock::within;
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
+use exequatur_privacy::{CustodianSource, PersonBlock};
 use exequatur_store::{
     DatabaseLogs, LogReader as _, OutboxKey, OutboxQuery, PAGE_RECORDS_MAX, Store, StoreError,
     read_records,
@@ -22,8 +23,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    parts::{AdminParts, CustodianSource},
-    persons::PersonBlock,
+    parts::AdminParts,
     pseudonyms::LinkedPseudonym,
     revocations::{BlockedSubject, Revoker},
 };

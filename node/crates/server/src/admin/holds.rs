@@ -7,11 +7,12 @@ use exequatur_admin_api::{
 };
 use exequatur_audit::{Action, LegalHold};
 use exequatur_policy::{client::ClientId, operator::Permission};
+use exequatur_privacy::{CustodianSource, retention_error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::parts::{AdminParts, CustodianSource, retention_error};
+use super::parts::AdminParts;
 use crate::facade::ActiveFacade;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {

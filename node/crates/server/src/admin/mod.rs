@@ -16,7 +16,6 @@ pub mod lost_records;
 mod node_view;
 pub mod nodes;
 mod parts;
-pub mod persons;
 pub mod pseudonyms;
 pub mod regions;
 pub mod revisions;
@@ -37,8 +36,7 @@ pub(crate) use self::{
     audit::AuditLogs,
     keys::KeyStoreAccess,
     node_view::NodeView,
-    parts::{AdminParts, CustodianSource, OverviewSource},
-    subjects::SubjectService,
+    parts::{AdminParts, OverviewSource},
 };
 
 /// Returns all routes.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_admin_api::{AdminError, Cause, model::Overview};
+use exequatur_admin_api::model::Overview;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::{
@@ -10,19 +10,13 @@ use exequatur_issuance::{
     drills::Drills,
 };
 use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
-use exequatur_platform::{error_chain::with_causes, telemetry::health::Health};
-use exequatur_privacy::{Custodian, RetentionError};
+use exequatur_platform::telemetry::health::Health;
+use exequatur_privacy::{CustodianSource, Eraser, SubjectService};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::{
-    audit::AuditLogs, erasures::Erasures, keys::KeyStoreAccess, node_view::NodeView,
-    revocations::Revoker, subjects::SubjectService,
-};
+use super::{audit::AuditLogs, keys::KeyStoreAccess, node_view::NodeView, revocations::Revoker};
 use crate::facade::ActiveFacade;
-
-/// Returns the part that keeps and erases records, with the revision that is in force now.
-pub(crate) type CustodianSource = Arc<dyn Fn() -> Result<Custodian, AdminError> + Send + Sync>;
 
 /// Asks every node, and returns what works.
 pub(crate) type OverviewSource = Arc<dyn Fn() -> BoxFuture<'static, Overview> + Send + Sync>;
@@ -36,7 +30,7 @@ pub(crate) struct AdminParts {
     pub(crate) control: RegionControl,
     pub(crate) custodian: CustodianSource,
     pub(crate) drills: Arc<Drills>,
-    pub(crate) erasures: Erasures,
+    pub(crate) eraser: Arc<Eraser>,
     pub(crate) facade: ActiveFacade,
     pub(crate) failover: Arc<Failover>,
     pub(crate) health: Arc<Health>,
@@ -50,17 +44,4 @@ pub(crate) struct AdminParts {
     pub(crate) revoker: Revoker,
     pub(crate) subjects: Arc<SubjectService>,
     pub(crate) view: Arc<NodeView>,
-}
-
-/// Converts an error of retention to an error of the admin API.
-pub(super) fn retention_error(error: RetentionError) -> AdminError {
-    match error {
-        RetentionError::Hold(error) => AdminError::refused(error),
-        RetentionError::Record(_) => AdminError::new(Cause::AuditUnavailable, with_causes(&error)),
-        RetentionError::Archive(_)
-        | RetentionError::Clock
-        | RetentionError::Mismatch(_)
-        | RetentionError::NotFinal
-        | RetentionError::Store(_) => AdminError::local(with_causes(&error)),
-    }
 }

@@ -12,13 +12,13 @@ use exequatur_admin_api::{
 use exequatur_audit::{Action, Guest};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
-use exequatur_policy::{operator::Permission, region_policy::RegionPolicy, trust::Upstream};
+use exequatur_policy::operator::Permission;
+use exequatur_privacy::{CustodianSource, LinkedPerson, PseudonymSearch, RecordLink, read_link};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    parts::{AdminParts, CustodianSource},
-    persons::{LinkedPerson, PseudonymSearch, RecordLink, read_link},
+    parts::AdminParts,
     revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, Revoker, measure},
 };
 use crate::facade::{ActiveFacade, Facade};
@@ -107,7 +107,7 @@ async fn find_pseudonym(
         let pseudonym = PersonalText::try_from(referral).map_err(AdminError::local)?;
         return Ok(PseudonymAnswer::Returned { home: home.clone(), pseudonym });
     }
-    let Some(guest) = visitor(&person) else { return Ok(answer) };
+    let Some(guest) = person.visitor() else { return Ok(answer) };
     let pseudonym = PersonalText::try_from(guest.subject.clone()).map_err(AdminError::local)?;
     Ok(PseudonymAnswer::Visitor { home: guest.home.clone(), pseudonym })
 }
@@ -120,11 +120,6 @@ fn referred(facade: &Facade, text: &str) -> Option<LinkedPerson> {
             Some(LinkedPerson { served_for: Some(served.policy().region.clone()), ..person })
         })
     })
-}
-
-/// Returns the guest that a person is, if they have crossed a border.
-fn visitor(person: &LinkedPerson) -> Option<&Guest> {
-    person.guest.as_ref().filter(|_| person.served_for.is_none())
 }
 
 /// The `sub` of a token, and the record that `/v1/pseudonyms/find` has found for it.
@@ -163,7 +158,7 @@ impl LinkedPseudonym {
             referred(&facade.load(), sub)
                 .ok_or_else(|| AdminError::new(Cause::NotRevocable, text))?
         };
-        if let Some(Guest { home, .. }) = visitor(&person) {
+        if let Some(Guest { home, .. }) = person.visitor() {
             let text = format_args!(
                 "the person's home region is `{home}`: ask there, with the pseudonym that the search \
                  returns here"
@@ -181,7 +176,7 @@ impl LinkedPseudonym {
             );
             AdminError::new(Cause::NotRevocable, text)
         })?;
-        let upstream = upstream_of(served.policy(), &person)?;
+        let upstream = person.upstream(served.policy())?;
         let subject = BlockedSubject {
             upstream: upstream.name.clone(),
             tenant: upstream.tenant.clone(),
@@ -191,28 +186,6 @@ impl LinkedPseudonym {
         };
         Ok(ResolvedSubject { subject, home, has_same_issuer: upstream.issuer == person.issuer })
     }
-}
-
-/// Returns the upstream that accepts the tokens of a person now. The issuer decides, and not the name in
-/// the record: that name may belong to another provider by now, at which the id is another person's.
-fn upstream_of<'p>(
-    policy: &'p RegionPolicy,
-    person: &LinkedPerson,
-) -> Result<&'p Upstream, AdminError> {
-    let with_issuer = |issuer: &str| {
-        let mut upstreams = policy.upstreams.values();
-        upstreams.find(|upstream| upstream.issuer == issuer && upstream.tenant == person.tenant)
-    };
-    let by_alias = || with_issuer(policy.issuer_of_subjects(&person.issuer));
-    with_issuer(&person.issuer).or_else(by_alias).ok_or_else(|| {
-        let text = format_args!(
-            "the `sub` belongs to {}, but no `[[upstream]]` has that issuer and tenant any more, so the \
-             region accepts no token of it. If the person has an account at another provider, name that \
-             one with --upstream",
-            person.describe()
-        );
-        AdminError::new(Cause::NotRevocable, text)
-    })
 }
 
 /// Revokes the logins and tokens of the user or service behind a pseudonym, at all services and in all
@@ -339,33 +312,4 @@ async fn lift_pseudonym_block(
     let revocation =
         RequestedRevocation { target, measure: RevocationMode::Lift, home: home.as_deref() };
     revoker.revoke(request.action(), &revocation, request.reason()).await
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::{super::persons::tests::linked, *};
-    use crate::facade::tests::lab::policy;
-
-    #[test]
-    fn a_person_belongs_to_the_upstream_with_the_issuer_and_tenant_of_the_record() {
-        const FORMER: &str = "https://former.example";
-        let mut policy = policy();
-        let current = policy.upstreams.values().next().unwrap().clone();
-        let record = json!({"upstream": current.name, "tenant": current.tenant});
-        let person = linked(&record, &current.issuer, "marker");
-        assert_eq!(upstream_of(&policy, &person).unwrap().name, current.name);
-
-        let of_other_tenant = linked(&json!({"tenant": "other"}), &current.issuer, "marker");
-        let of_former_issuer = linked(&record, FORMER, "marker");
-        for person in [&of_other_tenant, &of_former_issuer] {
-            let message = upstream_of(&policy, person).unwrap_err().message;
-            assert!(message.contains(&person.issuer) && !message.contains("marker"), "{message}");
-        }
-
-        // The former issuer has become an alias.
-        policy.upstreams.insert(FORMER.to_owned(), current.clone());
-        assert_eq!(upstream_of(&policy, &of_former_issuer).unwrap().issuer, current.issuer);
-    }
 }

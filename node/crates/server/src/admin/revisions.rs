@@ -20,11 +20,12 @@ use exequatur_policy::{
     operator::Permission,
     revision::Fingerprint,
 };
+use exequatur_privacy::{CustodianSource, retention_error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
-use super::parts::{AdminParts, CustodianSource, retention_error};
+use super::parts::AdminParts;
 use crate::facade::ActiveFacade;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {

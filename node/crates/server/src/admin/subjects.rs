@@ -1,90 +1,38 @@
-//! Requests about one person: those of this region's operators, and those of the person's home region.
+//! Requests about one person. [`exequatur_privacy`] carries them out.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use exequatur_admin_api::{
-    AdminError, AdminRequest, Api, Authorized, Intent, PersonalText, Recorded, RecordedAction,
-    RecordedRequest, Recorder, Route,
+    AdminError, AdminRequest, Api, Authorized, PersonalText, Recorded, RecordedRequest, Route,
 };
-use exequatur_audit::{
-    Action, ErasureCounts, PersonName, RecordPeriods, SearchCursor, SubjectPage, SubjectQuery,
-};
-use exequatur_consensus::consensus::{
-    Consensus, SubjectResponder,
-    control::{ActionFuture, ControlError},
-};
+use exequatur_audit::{Action, ErasureCounts, SubjectPage};
 use exequatur_control::RegionControl;
-use exequatur_core::{
-    region::{Jurisdiction, RegionId, RegionNumber},
-    remote_text::sanitise,
-};
-use exequatur_exchange::guest;
-use exequatur_ledger::Feature;
+use exequatur_core::region::RegionId;
 use exequatur_policy::{
-    config::ArchiveContent,
-    operator::{Operator, Permission},
+    operator::Permission,
     revision::{Provider, ProviderHistory, ProviderPeriod, SearchedIssuer},
-    subject::Subject,
 };
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use exequatur_privacy::{
+    CustodianSource, Eraser, OpenErasure, PersonBlock, Processing, PseudonymSearch, ServiceAccount,
+    SubjectCursor, SubjectService, SubjectStep, retention_error,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use tokio::{sync::Mutex, time::Instant};
 
-use super::{
-    erasures::{Erasures, OpenErasure},
-    parts::{AdminParts, CustodianSource, retention_error},
-    persons::{PersonBlock, PseudonymSearch, blocks_of},
-};
+use super::parts::AdminParts;
 use crate::facade::{ActiveFacade, Facade};
 
-/// The time after which a request begins no further search. Each request has two audit records, so
-/// one request does as much as fits in a short wait.
-const STEP: Duration = Duration::from_secs(1);
-/// The number of records after which a request begins no further search.
-const RECORDS_MAX: usize = 4_096;
-/// The number of distinct sets of stored claims after which a request begins no further search.
-/// Each set may have some kilobytes.
-const CLAIM_SETS_MAX: usize = 256;
-
 pub(super) fn routes(api: &mut Api<AdminParts>) {
-    api.with(|parts| (Arc::clone(&parts.subjects), parts.erasures.clone())).record(report_subject);
-    api.with(|parts| Arc::clone(&parts.subjects))
-        .record(erase_subject)
+    api.with(|parts| {
+        (Arc::clone(&parts.subjects), Arc::clone(&parts.eraser), parts.facade.clone())
+    })
+    .record(report_subject);
+    api.with(|parts| (Arc::clone(&parts.subjects), parts.facade.clone())).record(erase_subject);
+    api.with(|parts| (Arc::clone(&parts.custodian), parts.facade.clone()))
         .record(identify_subject)
         .read(get_processing);
-    api.with(|parts| (Arc::clone(&parts.subjects), parts.control.clone())).read(list_providers);
-}
-
-/// One step of a search for a user's data in one region. A step takes at most a few seconds, so that no
-/// request lasts long, however large the logs are.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SubjectStep {
-    /// The issuers that the user belongs or belonged to. They need not be in force.
-    pub issuers: Vec<SearchedIssuer>,
-    /// The user's id at the provider. It is neither logged nor recorded, and stays in the region.
-    pub value: PersonalText,
-    /// The other region to search, which finds the user only as a guest. Without it, the node's own.
-    pub region: Option<RegionId>,
-    /// `next` of the step before.
-    pub after: Option<SubjectCursor>,
-}
-
-/// The place at which a search continues.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SubjectCursor {
-    /// The number of issuers whose search has ended.
-    pub issuers: u16,
-    /// The place in the search under the next one.
-    pub row: Option<SearchCursor>,
+    api.with(|parts| (Arc::clone(&parts.custodian), parts.facade.clone(), parts.control.clone()))
+        .read(list_providers);
 }
 
 /// Returns what one region has of a user of this region. Repeat it until `next` is `null`.
@@ -103,24 +51,11 @@ pub struct SubjectAnswer {
     pub blocks: Option<Vec<PersonBlock>>,
     /// The blocks of this id in each region that this one can stand in for, likewise. A region is missing
     /// if they cannot be read.
-    #[serde(default)]
     pub served_blocks: BTreeMap<RegionId, Vec<PersonBlock>>,
     /// The user's open erasures, likewise.
-    #[serde(default)]
     pub erasures: Vec<OpenErasure>,
     /// The place at which the search continues, unless it has ended.
     pub next: Option<SubjectCursor>,
-}
-
-/// The name by which a service knows a user, or would know them.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub struct ServiceAccount {
-    /// The id of the `[[resource]]`.
-    pub service: String,
-    /// `sub` of its tokens.
-    pub sub: String,
-    /// True if its tokens have the user's id at the provider, as `sub` or `provider_sub`.
-    pub gets_provider_id: bool,
 }
 
 impl AdminRequest for ReportSubject {
@@ -137,11 +72,12 @@ impl RecordedRequest for ReportSubject {
 }
 
 async fn report_subject(
-    (subjects, erasures): (Arc<SubjectService>, Erasures),
+    (subjects, eraser, facade): (Arc<SubjectService>, Arc<Eraser>, ActiveFacade),
     request: Recorded<ReportSubject>,
 ) -> Result<SubjectAnswer, AdminError> {
     let (ReportSubject(step), action) = request.into_parts();
-    let (page, next) = subjects.serve(&action, &step, false).await?;
+    let facade = facade.load();
+    let (page, next) = subjects.report(&action, facade.pairwise(), &step).await?;
     let mut answer = SubjectAnswer {
         page,
         services: Vec::new(),
@@ -153,32 +89,27 @@ async fn report_subject(
     if step.region.is_some() || step.after.is_some() {
         return Ok(answer);
     }
-    let facade = subjects.facade.load();
-    let custodian = (subjects.custodian)()?;
-    let now = custodian.clock.now();
     // Blocks that cannot be read are no error, because the rest of the report is still useful.
-    answer.blocks = step.blocks(&facade);
+    answer.blocks = blocks(&facade, &step);
     let policy = facade.policy();
     for home in policy.region_numbers.keys().filter(|home| **home != policy.region) {
         let served = facade.for_home(Some(home.as_str())).ok();
-        if let Some(blocks) = served.and_then(|served| step.blocks(served)) {
+        if let Some(blocks) = served.and_then(|served| blocks(served, &step)) {
             answer.served_blocks.insert(home.clone(), blocks);
         }
     }
-    for issuer in &step.issuers {
-        let user = step.user(issuer);
-        let name = PersonName::at_provider(user.issuer, user.value);
-        answer.erasures.extend(erasures.open_of(&custodian.persons.digest(&name)));
-        let resources = facade.policy().resources.values();
-        let open = resources
-            .filter(|resource| resource.tenant.is_none() || resource.tenant == issuer.tenant);
-        answer.services.extend(open.map(|resource| ServiceAccount {
-            service: resource.id.clone(),
-            sub: resource.subject_of(facade.pairwise(), &user),
-            gets_provider_id: resource.gets_provider_id(&user, now),
-        }));
-    }
+    answer.erasures = eraser.open_of(step.users())?;
+    answer.services = subjects.accounts(policy, facade.pairwise(), &step)?;
     Ok(answer)
+}
+
+/// Returns the user's blocks in the region of `facade`, unless its view of revocations is stale.
+fn blocks(facade: &Facade, step: &SubjectStep) -> Option<Vec<PersonBlock>> {
+    let mut blocks = Vec::new();
+    for user in step.users() {
+        blocks.extend(facade.blocks(&user, false).ok()?.iter().map(PersonBlock::from));
+    }
+    Some(blocks)
 }
 
 /// Erases what one region has of a user of this region, and counts it. Repeat it until `next` is `null`.
@@ -208,13 +139,13 @@ impl RecordedRequest for EraseSubject {
 }
 
 async fn erase_subject(
-    subjects: Arc<SubjectService>,
+    (subjects, facade): (Arc<SubjectService>, ActiveFacade),
     request: Recorded<EraseSubject>,
 ) -> Result<ErasedSubject, AdminError> {
     let (EraseSubject(step), action) = request.into_parts();
-    // A region of 0.2.0 answers with the whole records. The operator gets only their counts.
-    let (page, next) = subjects.serve(&action, &step, true).await?;
-    Ok(ErasedSubject { counts: ErasureCounts::of_page(&page), next })
+    let facade = facade.load();
+    let (counts, next) = subjects.erase(&action, facade.pairwise(), &step).await?;
+    Ok(ErasedSubject { counts, next })
 }
 
 /// Returns the person behind the `sub` of a token, as long as a record links the two. Repeat it while the
@@ -266,11 +197,11 @@ impl RecordedRequest for IdentifySubject {
 }
 
 async fn identify_subject(
-    subjects: Arc<SubjectService>,
+    (custodian, facade): (CustodianSource, ActiveFacade),
     request: Recorded<IdentifySubject>,
 ) -> Result<Identification, AdminError> {
-    let facade = subjects.facade.load();
-    let custodian = (subjects.custodian)()?;
+    let facade = facade.load();
+    let custodian = custodian()?;
     let mut search = request.search.unwrap_or_default();
     let found = search.advance(&custodian, facade.policy(), request.pseudonym.expose()).await?;
     let Some((_, person)) = found else { return Ok(Identification::Searching(search)) };
@@ -288,55 +219,6 @@ async fn identify_subject(
 #[serde(deny_unknown_fields)]
 pub struct GetProcessing {}
 
-/// How a region processes the data of its users.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Processing {
-    /// The node's region.
-    pub home: RegionId,
-    /// All regions but tiebreakers, with their jurisdictions.
-    pub regions: BTreeMap<RegionId, Option<Jurisdiction>>,
-    /// The periods of its records.
-    pub periods: RecordPeriods,
-    /// Its services, with the names of the claims that each may get.
-    pub services: BTreeMap<String, Vec<String>>,
-    /// Its `[[transfer]]` rules.
-    pub transfers: Vec<PermittedTransfer>,
-    /// The regions that may stand in for it.
-    pub stand_ins: BTreeSet<RegionId>,
-    /// Its archives that get the public parts of records.
-    pub archives: Vec<RecordArchive>,
-    /// The names of its audit streams.
-    pub streams: Vec<String>,
-    /// True if its onward transfers also list the regions whose agreement has ended. That needs feature
-    /// level 2.
-    #[serde(default)]
-    pub knows_former_hosts: bool,
-}
-
-/// A transfer that a region permits.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PermittedTransfer {
-    /// The region, or the issuer of a server outside the federation.
-    pub to: String,
-    /// The purposes.
-    pub purposes: Vec<String>,
-    /// The code of the legal basis.
-    pub legal_basis: String,
-    /// The names of the claims.
-    pub claims: Vec<String>,
-}
-
-/// An archive that gets the public parts of records.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RecordArchive {
-    /// Its name.
-    pub name: String,
-    /// The jurisdiction of its place.
-    pub jurisdiction: Jurisdiction,
-    /// The code of the legal basis, if that is not the region's jurisdiction.
-    pub legal_basis: Option<String>,
-}
-
 impl AdminRequest for GetProcessing {
     type Reply = Processing;
     const ROUTE: Route = Route::get("/v1/processing");
@@ -344,55 +226,13 @@ impl AdminRequest for GetProcessing {
 }
 
 async fn get_processing(
-    subjects: Arc<SubjectService>,
+    (custodian, facade): (CustodianSource, ActiveFacade),
     _: Authorized<GetProcessing>,
 ) -> Result<Processing, AdminError> {
-    let facade = subjects.facade.load();
+    let facade = facade.load();
     let policy = facade.policy();
-    let custodian = (subjects.custodian)()?;
-    let regions = policy
-        .region_issuers
-        .keys()
-        .map(|region| (region.clone(), policy.region_jurisdictions.get(region).cloned()));
-    let services =
-        policy.resources.values().map(|resource| (resource.id.clone(), resource.claims.clone()));
-    let transfers = policy.transfers.values().map(|rule| PermittedTransfer {
-        to: rule.to.as_str().to_owned(),
-        purposes: rule.purposes.clone(),
-        legal_basis: rule.legal_basis.code.as_str().to_owned(),
-        claims: rule.claims.clone(),
-    });
-    let archives = custodian.settings.archives.iter();
-    let archives = archives.filter(|archive| archive.content == ArchiveContent::Records);
-    let archives = archives.map(|archive| RecordArchive {
-        name: archive.name.clone(),
-        jurisdiction: archive.jurisdiction.clone(),
-        legal_basis: archive.legal_basis.map(|code| code.as_str().to_owned()),
-    });
-    Ok(Processing {
-        home: policy.region.clone(),
-        regions: regions.collect(),
-        periods: custodian.periods(),
-        services: services.collect(),
-        transfers: transfers.collect(),
-        stand_ins: policy.stand_ins.clone(),
-        archives: archives.collect(),
-        streams: custodian.settings.streams.iter().map(|stream| stream.name.clone()).collect(),
-        knows_former_hosts: subjects.consensus.ledger().has_feature(Feature::OnwardTransfers),
-    })
-}
-
-impl SubjectStep {
-    /// Returns the user's blocks in the region of `facade`, unless they cannot be read.
-    fn blocks(&self, facade: &Facade) -> Option<Vec<PersonBlock>> {
-        let blocks: Result<Vec<_>, _> =
-            self.issuers.iter().map(|issuer| blocks_of(facade, &self.user(issuer))).collect();
-        blocks.ok().map(|blocks| blocks.concat())
-    }
-
-    fn user<'a>(&'a self, at: &'a SearchedIssuer) -> Subject<'a> {
-        Subject { issuer: &at.issuer, tenant: at.tenant.as_deref(), value: self.value.expose() }
-    }
+    let custodian = custodian()?;
+    Ok(Processing::new(policy, &custodian))
 }
 
 /// Returns the identity providers of all revisions. A user's records outlast an `[[upstream]]`.
@@ -407,206 +247,18 @@ impl AdminRequest for ListProviders {
 }
 
 async fn list_providers(
-    (subjects, control): (Arc<SubjectService>, RegionControl),
+    (custodian, facade, control): (CustodianSource, ActiveFacade, RegionControl),
     _: Authorized<ListProviders>,
 ) -> Result<ProviderHistory, AdminError> {
-    let custodian = (subjects.custodian)()?;
+    let custodian = custodian()?;
     let periods = match control.revisions() {
         Ok(revisions) => revisions.provider_periods().await?,
         // A node without revisions has only ever had one configuration.
         Err(_) => {
-            let providers = Some(Provider::of_policy(subjects.facade.load().policy()));
+            let providers = Some(Provider::of_policy(facade.load().policy()));
             vec![ProviderPeriod { revision: 1, until: None, providers }]
         }
     };
     let erased_before = custodian.erased_before().await.map_err(retention_error)?;
     Ok(ProviderHistory { periods, erased_before })
-}
-
-/// Searches this region's database, or lets another region search its own.
-pub(crate) struct SubjectService {
-    facade: ActiveFacade,
-    custodian: CustodianSource,
-    consensus: Arc<Consensus>,
-    recorder: Recorder,
-    /// Lets other regions use one search at a time.
-    turn: Mutex<()>,
-}
-
-/// What the home region sends. It names no operator.
-#[derive(Serialize, Deserialize)]
-struct GuestRequest {
-    pseudonym: String,
-    query: SubjectQuery,
-}
-
-impl SubjectService {
-    /// Creates the service, which answers other regions as long as it exists.
-    pub(crate) fn new(
-        facade: ActiveFacade,
-        custodian: CustodianSource,
-        consensus: Arc<Consensus>,
-        recorder: Recorder,
-    ) -> Arc<Self> {
-        let service =
-            Arc::new(Self { facade, custodian, consensus, recorder, turn: Mutex::new(()) });
-        service.consensus.answer_subjects_with(Arc::<Self>::downgrade(&service));
-        service
-    }
-
-    /// Carries out one step for an operator, and returns where the next one begins.
-    async fn serve(
-        &self,
-        action: &RecordedAction,
-        step: &SubjectStep,
-        erases: bool,
-    ) -> Result<(SubjectPage, Option<SubjectCursor>), AdminError> {
-        let facade = self.facade.load();
-        let custodian = (self.custodian)()?;
-        let host = match &step.region {
-            None => None,
-            Some(host) => Some((host, self.host_number(action, host)?)),
-        };
-        let mut issuers: Vec<&SearchedIssuer> = step.issuers.iter().collect();
-        if host.is_none() {
-            // An issuer may have had a tenant in one revision and none in another. That changes the
-            // pseudonyms at other regions, but not the name here.
-            let mut seen = BTreeSet::new();
-            issuers.retain(|searched| seen.insert(searched.issuer.clone()));
-        }
-        let first = step.after.unwrap_or_default();
-        if usize::from(first.issuers) >= issuers.len() {
-            return Err(AdminError::refused("`issuers` has no issuer that is left to search"));
-        }
-        let began = Instant::now();
-        let mut cursor = first;
-        let mut found = SubjectPage::default();
-        while let Some(&issuer) = issuers.get(usize::from(cursor.issuers)) {
-            let is_full =
-                found.records.len() >= RECORDS_MAX || found.stored.len() >= CLAIM_SETS_MAX;
-            // Each request makes at least one step, so that the search always advances.
-            if cursor != first && (is_full || began.elapsed() >= STEP) {
-                return Ok((found, Some(cursor)));
-            }
-            let user = step.user(issuer);
-            let query = SubjectQuery {
-                after: cursor.row,
-                erases,
-                wants_claims: !erases,
-                ..SubjectQuery::default()
-            };
-            let page = match host {
-                None => {
-                    let name = PersonName::at_provider(user.issuer, user.value);
-                    custodian.serve_subject(action, &name, &query).await.map_err(retention_error)
-                }
-                Some((host, number)) => {
-                    let pseudonym = guest::pseudonym(facade.pairwise(), host, &user);
-                    let request = GuestRequest { pseudonym, query };
-                    self.ask(number, &request).await.map_err(AdminError::from)
-                }
-            };
-            match page {
-                Ok(page) => found.extend(page),
-                Err(error) if cursor == first => return Err(error),
-                // What is erased already must be counted. The next request meets the fault again.
-                Err(_) => return Ok((found, Some(cursor))),
-            }
-            cursor.row = found.next.take();
-            if cursor.row.is_none() {
-                cursor.issuers = cursor.issuers.saturating_add(1);
-            }
-            // Another region may answer with the same cursor again and again.
-            if cursor == first {
-                return Err(AdminError::local("the region's search does not advance"));
-            }
-        }
-        Ok((found, None))
-    }
-
-    /// Returns the number of another region that can have records of this region's users.
-    fn host_number(
-        &self,
-        action: &RecordedAction,
-        host: &RegionId,
-    ) -> Result<RegionNumber, AdminError> {
-        if *host == self.facade.load().policy().region {
-            let text = "`region` names this node's own region: leave it out to search here";
-            return Err(AdminError::refused(text));
-        }
-        // Only the second record names the region. A value that names no region could be a person's
-        // id.
-        let number = self.consensus.region_number(host)?;
-        action.set_target(format!("in {host}"));
-        if self.consensus.is_tiebreaker(number) {
-            let text = format!("`{host}` is a tiebreaker, which has no records of users");
-            return Err(AdminError::refused(text));
-        }
-        Ok(number)
-    }
-
-    /// Sends the request to the nodes of a region, in the order in which they answer a probe, until
-    /// one succeeds.
-    async fn ask(
-        &self,
-        host: RegionNumber,
-        request: &GuestRequest,
-    ) -> Result<SubjectPage, ControlError> {
-        let nodes = self.consensus.region_nodes(host).into_iter();
-        let probe = async |node| self.consensus.ask_summary(node, false).await.map(|_| node);
-        let mut running: FuturesUnordered<_> = nodes.map(probe).collect();
-        let mut fault = "none of its nodes answers".to_owned();
-        while let Some(node) = running.next().await {
-            let Some(node) = node else { continue };
-            match self.consensus.ask_subject(node, json!(request).to_string().into()).await {
-                Ok(answer) => return serde_json::from_slice(&answer).map_err(|_| other_release()),
-                Err(error) => fault = sanitise(&error.to_string()),
-            }
-        }
-        Err(ControlError::Local(fault))
-    }
-}
-
-impl SubjectResponder for SubjectService {
-    fn answer(&self, from: RegionNumber, request: Bytes) -> ActionFuture<'_, Bytes> {
-        Box::pin(async move {
-            let GuestRequest { pseudonym, query } =
-                serde_json::from_slice(&request).map_err(|_| other_release())?;
-            let _turn = self.turn.lock().await;
-            let facade = self.facade.load();
-            let home = facade.policy().region_numbers.iter().find(|(_, number)| **number == from);
-            let unknown =
-                || ControlError::Local("it does not know the region that asks".to_owned());
-            let (home, _) = home.ok_or_else(unknown)?;
-            // `home` comes from the authenticated sender and not from the request, so a region can
-            // search only for its own users.
-            let name = PersonName::of_guest(home, &pseudonym);
-            let query = SubjectQuery { is_guest: true, ..query };
-            let action = if query.erases { EraseSubject::ACTION } else { ReportSubject::ACTION };
-            let query = &query;
-            let search = |action| async move {
-                let custodian = (self.custodian)()?;
-                let mut page = custodian
-                    .serve_subject(&action, &name, query)
-                    .await
-                    .map_err(retention_error)?;
-                if let Some(terms) = custodian.settings.guests.get(home.as_str()) {
-                    page.periods = page.periods.map(|own| terms.limit(own));
-                }
-                Ok::<_, AdminError>(page)
-            };
-            let operator = Operator::node(&format!("region:{home}"));
-            let page = self.recorder.act(&operator, Intent::new(action, None), search).await;
-            let page = page.map_err(|error| ControlError::Local(error.message))?;
-            Ok(json!(page.for_home(query)).to_string().into())
-        })
-    }
-}
-
-/// Returns the error for a message that cannot be parsed. It omits the parser's error, which could
-/// quote personal data.
-fn other_release() -> ControlError {
-    ControlError::Local(
-        "the regions do not understand each other: compare their releases".to_owned(),
-    )
 }

@@ -19,6 +19,7 @@ use exequatur_platform::{
     net::authority,
     telemetry::{metrics::Endpoint, spans::note_route},
 };
+use exequatur_privacy::PolicySource;
 use http::{
     Uri,
     uri::{Authority, Scheme},
@@ -89,6 +90,12 @@ impl ActiveFacade {
             .route("/jwks/status-lists", get(keys(KeySet::StatusLists)))
             .route("/jwks/border-grants", get(keys(KeySet::BorderGrants)))
             .with_state(self.clone())
+    }
+
+    /// Returns a function that follows the policy in force, for parts that need nothing else of the state.
+    pub(crate) fn policy_source(&self) -> PolicySource {
+        let active = self.clone();
+        Arc::new(move || active.load().shared_policy())
     }
 }
 

@@ -10,21 +10,19 @@ use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
 use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
-use exequatur_privacy::Eraser;
+use exequatur_privacy::{Eraser, SubjectService};
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
     background_tasks::TaskParts,
     backup_watch::BackupWatch,
-    erasures,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
     tasks::Tasks,
 };
 use crate::admin::{
-    self, AdminParts, AuditLogs, CustodianSource, KeyStoreAccess, NodeView, OverviewSource,
-    SubjectService, erasures::Erasures, revocations::Revoker,
+    self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, revocations::Revoker,
 };
 
 fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
@@ -50,10 +48,7 @@ pub(super) fn connect(
     eraser: Arc<Eraser>,
 ) -> AdminParts {
     let TaskParts { active, state, health, drills, .. } = serving;
-    let custodian: CustodianSource = Arc::new({
-        let serving = serving.clone();
-        move || serving.custodian()
-    });
+    let custodian = serving.custodian_source();
     let overview: OverviewSource = Arc::new({
         let sources = Arc::new((
             serving.clone(),
@@ -89,12 +84,7 @@ pub(super) fn connect(
         consensus: Arc::clone(consensus),
         control,
         drills: Arc::clone(drills),
-        erasures: Erasures {
-            eraser,
-            facade: active.facade.clone(),
-            consensus: Arc::clone(consensus),
-            clock: Arc::clone(&state.clock),
-        },
+        eraser,
         facade: active.facade.clone(),
         failover,
         health: Arc::clone(health),
@@ -131,7 +121,7 @@ pub(super) fn connect(
             store: Arc::clone(&serving.store),
         },
         subjects: SubjectService::new(
-            active.facade.clone(),
+            active.facade.policy_source(),
             Arc::clone(&custodian),
             Arc::clone(consensus),
             serving.recorder(),
@@ -175,7 +165,7 @@ async fn overview(
         last_drill: drills.last_outcome(),
         backup: backups.overview(),
         archives: archives(serving),
-        erasures: erasures::overview(serving, eraser),
+        erasures: eraser.overview(),
     }
 }
 

@@ -16,13 +16,13 @@ use exequatur_platform::{
     telemetry::health::{Health, HealthCheck},
 };
 use exequatur_policy::{config::AuditStream, machine::MachineName, trust::Upstream};
+use exequatur_privacy::{index_own_log, measure_index, review_index};
 use exequatur_revocation::ViewReport;
 use exequatur_store::{Store, TrustedHeads};
 
 use super::{
     active::ActiveRevision,
     maintenance::{HealthChecks, Maintenance, RevisionView},
-    person_index::{index_own_log, measure_index, review_index},
     retention::apply_periods,
     tasks::Tasks,
 };
@@ -79,9 +79,9 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
     let endpoints = active.facade.clone();
     parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
     parts.forever(apply_periods(serving.clone()));
-    parts.forever(index_own_log(serving.clone()));
-    parts.forever(review_index(serving.clone()));
-    parts.forever(measure_index(serving.clone()));
+    parts.forever(index_own_log(store.log(), state.audit.clone(), serving.custodian_source()));
+    parts.forever(review_index(Arc::clone(&serving.seams.clock), serving.custodian_source()));
+    parts.forever(measure_index(Arc::clone(store), Arc::clone(&state.metrics)));
     if store.is_shared() {
         parts.forever(Arc::clone(&state.view_age).watch_pauses());
     }

@@ -26,7 +26,6 @@ mod named_files;
 mod offline_record;
 mod overview;
 mod patient_start;
-mod person_index;
 mod readiness;
 mod recovery;
 mod reports;

@@ -7,7 +7,7 @@ use exequatur_archiver::Archiver;
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_platform::{clock::every, error_chain::with_causes};
 use exequatur_policy::config::Audit;
-use exequatur_privacy::{Custodian, PersonalReader, RetentionError, interval};
+use exequatur_privacy::{Custodian, CustodianSource, PersonalReader, RetentionError, interval};
 use exequatur_store::StoreError;
 
 use super::background_tasks::TaskParts;
@@ -43,6 +43,11 @@ impl TaskParts {
             settings,
             past: self.state.revocations.deletable_before(self.seams.clock.now()),
         })
+    }
+
+    pub(super) fn custodian_source(&self) -> CustodianSource {
+        let serving = self.clone();
+        Arc::new(move || serving.custodian())
     }
 
     /// Returns the part that copies the logs to the archives of the revision in force.

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_admin_api::status::text::count_with_noun;
 use exequatur_audit::{PersonRole, StoredClaims, StoredKind};
 use exequatur_core::time::UnixTime;
 use exequatur_platform::clock::rfc3339;
 use serde_json::Value;
-
-use crate::output::count_with_noun;
 
 /// The claims whose value is a Unix time (RFC 7519, and OpenID Connect Core 1.0).
 const TIMES: [&str; 5] = ["auth_time", "exp", "iat", "nbf", "updated_at"];

@@ -1,4 +1,4 @@
-//! Finds the person behind the `sub` of a token, and what blocks a person.
+//! Finds the person behind the `sub` of a token.
 //!
 //! A pseudonym is an HMAC, so only the personal part of a token's record leads back from it. The person's
 //! id stays in the node: between the steps of a search, a client holds only the number of such a record.
@@ -7,21 +7,15 @@ use std::time::Duration;
 
 use exequatur_admin_api::{AdminError, Cause};
 use exequatur_audit::{Guest, PersonName, PersonalData, SearchCursor};
-use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_ledger::{Target, revocation::BlockInForce};
-use exequatur_policy::{
-    region_policy::RegionPolicy,
-    subject::{PairwiseKey, Subject},
-};
-use exequatur_privacy::Custodian;
+use exequatur_core::region::RegionId;
+use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey, trust::Upstream};
 use exequatur_store::{LogNumber, RecordId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::parts::retention_error;
-use crate::facade::Facade;
+use crate::{Custodian, retention_error};
 
 /// The time after which a request begins no further step of a search. Each request leaves two records, so
 /// it should do more than one short step.
@@ -30,9 +24,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(1);
 const REFERRAL_BLOCK_BYTES: usize = 128;
 
 /// The person or service that a record names. It has no `Debug`, because it is personal data.
-pub(crate) struct LinkedPerson {
+pub struct LinkedPerson {
     /// The provider's issuer at the time of the record. For a visitor it is that of the home region.
     pub issuer: String,
+    /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// The id at the issuer. For a visitor it is the `sub` of the border grant.
     pub value: Zeroizing<String>,
@@ -75,22 +70,9 @@ pub struct PseudonymSearch {
     unreadable: u64,
 }
 
-/// A block of a person or service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PersonBlock {
-    /// `operator`, or `provider` if an event of the identity provider has caused the block.
-    pub source: String,
-    /// The time of the operator's request, or of the provider's event. Of several, it is the latest.
-    pub since: UnixTime,
-    /// The time at which the block ends, unless it is lifted before.
-    pub until: UnixTime,
-    /// False if the ledger does not have the block yet, so that it is in force in this region only.
-    pub agreed: bool,
-}
-
 impl LinkedPerson {
     /// Returns `None` if the public part is not that of a token.
-    pub(super) fn new(record: &[u8], personal: PersonalData) -> Option<Self> {
+    fn new(record: &[u8], personal: PersonalData) -> Option<Self> {
         let TokenMembers { home, tenant, service } = serde_json::from_slice(record).ok()?;
         Some(Self {
             issuer: personal.issuer,
@@ -103,7 +85,7 @@ impl LinkedPerson {
     }
 
     /// Returns a text by which the home region finds the person without a record. `key` is that region's.
-    pub(super) fn referral(&self, key: &PairwiseKey) -> Option<String> {
+    pub fn referral(&self, key: &PairwiseKey) -> Option<String> {
         let name = (&self.issuer, &self.tenant, self.value.as_str(), self.is_service);
         let mut json = Zeroizing::new(serde_json::to_vec(&name).ok()?);
         let padded = json.len().next_multiple_of(REFERRAL_BLOCK_BYTES);
@@ -113,11 +95,39 @@ impl LinkedPerson {
     }
 
     /// Returns the person of a [referral](Self::referral), or `None` if the text is none under this key.
-    pub(super) fn from_referral(key: &PairwiseKey, text: &str) -> Option<Self> {
+    pub fn from_referral(key: &PairwiseKey, text: &str) -> Option<Self> {
         let (issuer, tenant, value, is_service): (String, Option<String>, String, bool) =
             serde_json::from_slice(&key.open_referral(text)?).ok()?;
         let value = Zeroizing::new(value);
         Some(Self { issuer, tenant, value, guest: None, is_service, served_for: None })
+    }
+
+    /// Returns the guest that the person is, if they have crossed a border.
+    #[must_use]
+    pub fn visitor(&self) -> Option<&Guest> {
+        self.guest.as_ref().filter(|_| self.served_for.is_none())
+    }
+
+    /// Returns the upstream that accepts the tokens of the person now. The issuer decides, and not the name in
+    /// the record: that name may belong to another provider by now, at which the id is another person's.
+    ///
+    /// # Errors
+    /// No `[[upstream]]` has the issuer and the tenant.
+    pub fn upstream<'p>(&self, policy: &'p RegionPolicy) -> Result<&'p Upstream, AdminError> {
+        let with_issuer = |issuer: &str| {
+            let mut upstreams = policy.upstreams.values();
+            upstreams.find(|upstream| upstream.issuer == issuer && upstream.tenant == self.tenant)
+        };
+        let by_alias = || with_issuer(policy.issuer_of_subjects(&self.issuer));
+        with_issuer(&self.issuer).or_else(by_alias).ok_or_else(|| {
+            let text = format_args!(
+                "the `sub` belongs to {}, but no `[[upstream]]` has that issuer and tenant any more, so the \
+                 region accepts no token of it. If the person has an account at another provider, name that \
+                 one with --upstream",
+                self.describe()
+            );
+            AdminError::new(Cause::NotRevocable, text)
+        })
     }
 
     /// Checks that another record with the same `sub` names the same person. Two persons can share a
@@ -141,7 +151,7 @@ impl LinkedPerson {
 
     /// Describes the person by issuer, tenant and home region. The id is left out, because the text
     /// appears in errors.
-    pub(super) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let kind = if self.is_service { "service" } else { "user" };
         let tenant = self.tenant.as_ref().map(|tenant| format!(", tenant `{tenant}`"));
         let home = self.served_for.as_ref().map(|home| format!(", at home in `{home}`"));
@@ -152,8 +162,11 @@ impl LinkedPerson {
 
 impl PseudonymSearch {
     /// Searches for about a second. Returns the person and a record that links them once all records are
-    /// searched, and `None` before. The error says why no record links them, and what to do.
-    pub(super) async fn advance(
+    /// searched, and `None` before.
+    ///
+    /// # Errors
+    /// The database fails, or the records link the `sub` to no person or to several.
+    pub async fn advance(
         &mut self,
         custodian: &Custodian,
         policy: &RegionPolicy,
@@ -208,7 +221,10 @@ impl PseudonymSearch {
 
 /// Returns the person of a record, if it is that of a token with this `sub`. So a link that a client has
 /// made up leads to no person whose pseudonym the client does not have.
-pub(super) async fn read_link(
+///
+/// # Errors
+/// The database fails, or the record does not link this `sub`.
+pub async fn read_link(
     custodian: &Custodian,
     link: RecordLink,
     sub: &str,
@@ -253,37 +269,15 @@ fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
     )
 }
 
-/// Returns what blocks this person now, by any version of the digest key.
-///
-/// # Errors
-/// The node's view of revocations is stale.
-pub(crate) fn blocks_of(
-    facade: &Facade,
-    user: &Subject<'_>,
-) -> Result<Vec<PersonBlock>, AdminError> {
-    Ok(facade.blocks(user, false)?.iter().map(PersonBlock::from).collect())
-}
-
-impl From<&BlockInForce> for PersonBlock {
-    fn from(block: &BlockInForce) -> Self {
-        let is_of_provider = matches!(block.target, Target::Account(_));
-        Self {
-            source: if is_of_provider { "provider" } else { "operator" }.to_owned(),
-            since: block.since(),
-            until: block.until,
-            agreed: block.is_agreed,
-        }
-    }
-}
-
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
+    use exequatur_fixtures::region::RegionFiles;
     use serde_json::{Value, json};
 
     use super::*;
 
     /// Returns the person of a record with these public members.
-    pub(in crate::admin) fn linked(record: &Value, issuer: &str, id: &str) -> LinkedPerson {
+    fn linked(record: &Value, issuer: &str, id: &str) -> LinkedPerson {
         let personal = PersonalData {
             issuer: issuer.to_owned(),
             subject: id.to_owned(),
@@ -322,5 +316,26 @@ pub(super) mod tests {
             let message = first.check_same(&other).unwrap_err().message;
             assert!(message.contains(named) && !message.contains("marker"), "{message}");
         }
+    }
+
+    #[test]
+    fn a_person_belongs_to_the_upstream_with_the_issuer_and_tenant_of_the_record() {
+        const FORMER: &str = "https://former.example";
+        let mut policy = RegionFiles::example("eu-central").policy();
+        let current = policy.upstreams.values().next().unwrap().clone();
+        let record = json!({"upstream": current.name, "tenant": current.tenant});
+        let person = linked(&record, &current.issuer, "marker");
+        assert_eq!(person.upstream(&policy).unwrap().name, current.name);
+
+        let of_other_tenant = linked(&json!({"tenant": "other"}), &current.issuer, "marker");
+        let of_former_issuer = linked(&record, FORMER, "marker");
+        for person in [&of_other_tenant, &of_former_issuer] {
+            let message = person.upstream(&policy).unwrap_err().message;
+            assert!(message.contains(&person.issuer) && !message.contains("marker"), "{message}");
+        }
+
+        // The former issuer has become an alias.
+        policy.upstreams.insert(FORMER.to_owned(), current.clone());
+        assert_eq!(of_former_issuer.upstream(&policy).unwrap().issuer, current.issuer);
     }
 }

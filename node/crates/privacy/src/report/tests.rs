@@ -33,7 +33,6 @@ fn processing() -> Processing {
         "periods": { "personal": 2_000 * DAY, "public": 2_000 * DAY, "minimum": 2_000 * DAY },
         "services": { "own": [] }, "transfers": [], "stand_ins": ["us"],
         "archives": [{ "name": "far", "jurisdiction": "BR", "legal_basis": null }], "streams": ["siem"],
-        "knows_former_hosts": true,
     }));
     processing.unwrap()
 }
@@ -58,9 +57,7 @@ fn report_with(home: RegionReport, us: RegionReport, accounts: Accounts) -> Repo
 }
 
 fn written(report: &Report) -> String {
-    let mut out = Vec::new();
-    write_lines(&mut out, &text::lines(report)).unwrap();
-    String::from_utf8(out).unwrap()
+    report.lines().join("\n")
 }
 
 #[test]
@@ -103,15 +100,6 @@ fn nothing_is_found_only_where_the_search_has_ended_and_abroad_only_as_a_guest()
     let partial = report(home(), away);
     assert!(!written(&partial).contains("as a guest"));
     assert_eq!(partial.faults(), ["the report is incomplete in us: away"]);
-}
-
-#[test]
-fn what_others_wrote_begins_no_line_and_controls_no_terminal() {
-    let forged = [record("x\nYour rights\u{1b}[2J", None, &Value::Null)];
-    let report = report(answered(Reason::Home, &[], 0), answered(Reason::Visited, &forged, 0));
-    let text = written(&report);
-    assert_eq!(text.matches("\nYour rights").count(), 1);
-    assert!(!text.contains('\u{1b}'));
 }
 
 #[test]
@@ -254,12 +242,6 @@ fn a_report_needs_the_answer_of_a_region_unless_it_is_known_to_be_unrelated() {
     assert!(written(&unrelated).contains("These regions were not searched: ap, us"));
     assert!(unrelated.notes().concat().contains("have not answered"));
     assert_eq!(report(home(), away(Reason::Agreed)).faults().len(), 1);
-
-    let regions = [(region("eu"), home()), (region("us"), away(Reason::Member))].into();
-    let at_level_1 = Processing { knows_former_hosts: false, ..processing() };
-    let report =
-        Report::new(String::new(), BTreeSet::new(), Accounts::default(), regions, at_level_1);
-    assert!(report.faults().concat().contains("incomplete in us"));
 }
 
 #[test]

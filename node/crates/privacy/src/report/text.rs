@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_admin_api::status::text::{count_with_noun, format_duration};
 use exequatur_audit::{PersonRole, RecordPeriods, Retained, SubjectPage, SubjectRecord};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
 use exequatur_platform::clock::rfc3339;
-use exequatur_server::admin::persons::PersonBlock;
 
 use super::{Reason, RegionReport, Report, destination, stored};
 use crate::{
-    output::{count_with_noun, format_duration},
-    subject::wording::{amounts, list, with_names},
+    accounts::PersonBlock,
+    wording::{amounts, list, with_names},
 };
 
 /// The number of tokens of one kind, and the times of the first and the last.

@@ -1,0 +1,95 @@
+//! What the configuration says about the data of all users: who may get it, why, and for how long (GDPR
+//! Article 15(1)).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_audit::RecordPeriods;
+use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_policy::{config::ArchiveContent, region_policy::RegionPolicy};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Custodian;
+
+/// How a region processes the data of its users.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Processing {
+    /// The node's region.
+    pub home: RegionId,
+    /// All regions but tiebreakers, with their jurisdictions.
+    pub regions: BTreeMap<RegionId, Option<Jurisdiction>>,
+    /// The periods of its records.
+    pub periods: RecordPeriods,
+    /// Its services, with the names of the claims that each may get.
+    pub services: BTreeMap<String, Vec<String>>,
+    /// Its `[[transfer]]` rules.
+    pub transfers: Vec<PermittedTransfer>,
+    /// The regions that may stand in for it.
+    pub stand_ins: BTreeSet<RegionId>,
+    /// Its archives that get the public parts of records.
+    pub archives: Vec<RecordArchive>,
+    /// The names of its audit streams.
+    pub streams: Vec<String>,
+}
+
+/// A transfer that a region permits.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PermittedTransfer {
+    /// The region, or the issuer of a server outside the federation.
+    pub to: String,
+    /// The purposes.
+    pub purposes: Vec<String>,
+    /// The code of the legal basis.
+    pub legal_basis: String,
+    /// The names of the claims.
+    pub claims: Vec<String>,
+}
+
+/// An archive that gets the public parts of records.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RecordArchive {
+    /// Its name.
+    pub name: String,
+    /// The jurisdiction of its place.
+    pub jurisdiction: Jurisdiction,
+    /// The code of the legal basis, if that is not the region's jurisdiction.
+    pub legal_basis: Option<String>,
+}
+
+impl Processing {
+    /// Describes the region of `policy`, with the periods, archives and streams of `custodian`.
+    #[must_use]
+    pub fn new(policy: &RegionPolicy, custodian: &Custodian) -> Self {
+        let regions = policy
+            .region_issuers
+            .keys()
+            .map(|region| (region.clone(), policy.region_jurisdictions.get(region).cloned()));
+        let services = policy
+            .resources
+            .values()
+            .map(|resource| (resource.id.clone(), resource.claims.clone()));
+        let transfers = policy.transfers.values().map(|rule| PermittedTransfer {
+            to: rule.to.as_str().to_owned(),
+            purposes: rule.purposes.clone(),
+            legal_basis: rule.legal_basis.code.as_str().to_owned(),
+            claims: rule.claims.clone(),
+        });
+        let archives = custodian.settings.archives.iter();
+        let archives = archives.filter(|archive| archive.content == ArchiveContent::Records);
+        let archives = archives.map(|archive| RecordArchive {
+            name: archive.name.clone(),
+            jurisdiction: archive.jurisdiction.clone(),
+            legal_basis: archive.legal_basis.map(|code| code.as_str().to_owned()),
+        });
+        Self {
+            home: policy.region.clone(),
+            regions: regions.collect(),
+            periods: custodian.periods(),
+            services: services.collect(),
+            transfers: transfers.collect(),
+            stand_ins: policy.stand_ins.clone(),
+            archives: archives.collect(),
+            streams: custodian.settings.streams.iter().map(|stream| stream.name.clone()).collect(),
+        }
+    }
+}
