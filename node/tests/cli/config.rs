@@ -254,7 +254,7 @@ fn a_key_is_explained() {
 fn without_a_key_every_key_is_listed() {
     let text = exequatur(["config", "explain"]).done();
     assert!(text.starts_with("region "), "{text}");
-    for key in ["\nclient[].auth.post ", "\nupstream[].home_region.services "] {
+    for key in ["\nclient[].auth.subject ", "\nupstream[].home_region.services "] {
         assert!(text.contains(key), "{key}\n{text}");
     }
 }

@@ -32,7 +32,7 @@ const REVERSIBLE: &str = "
     claim.upstream claim.when claim.when.at claim.when.equals client.acts_as client.auth
     client.auth.algorithms client.auth.assertion_audience client.auth.attester
     client.auth.certificate client.auth.certificate_authority client.auth.dns_name
-    client.auth.post client.auth.private_key_jwt client.auth.required_claims
+    client.auth.private_key_jwt client.auth.required_claims
     client.auth.required_claims.at client.auth.required_claims.ends_with
     client.auth.required_claims.equals client.auth.required_claims.one_of
     client.auth.required_claims.present client.auth.required_claims.same_as

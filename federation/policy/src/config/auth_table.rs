@@ -46,11 +46,6 @@ pub(super) struct AuthTable {
     /// Requirements on other claims of its tokens from `upstream`. All must be met, in addition to
     /// those of the `[[upstream]]`.
     pub(super) required_claims: Key<List<MarkerTable>>,
-    /// Has no effect: every client may send its secret in the body (`client_secret_post`). Nodes of
-    /// version 0.2.0 accept that only with `true`.
-    // The key and its default stay, because the digests of stored revisions include them.
-    #[schemars(extend("default" = false))]
-    pub(super) post: Key<bool>,
     /// Accepted `aud` values of its assertions. "issuer-or-token-endpoint" is for libraries that
     /// still send the token endpoint.
     #[schemars(extend("default" = "issuer"))]

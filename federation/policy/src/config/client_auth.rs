@@ -69,7 +69,6 @@ fn check_method(table: &At<AuthTable>, report: &mut Report<'_>) -> Option<()> {
         subject,
         subject_prefix,
         required_claims,
-        post,
         assertion_audience,
         algorithms,
     } = &table.value;
@@ -88,11 +87,10 @@ fn check_method(table: &At<AuthTable>, report: &mut Report<'_>) -> Option<()> {
         report.error(&table.location, message, Some(hint));
         return None;
     };
-    let details: [(&KeyState, bool); 8] = [
+    let details: [(&KeyState, bool); 7] = [
         (algorithms, attester.is_set || private_key_jwt.is_set),
         (assertion_audience, private_key_jwt.is_set || upstream.is_set),
         (dns_name, certificate_authority.is_set),
-        (post, secret_hash_file.is_set || secret_sha256.is_set),
         (required_claims, upstream.is_set),
         (subject, upstream.is_set),
         (subject_prefix, upstream.is_set),
@@ -250,10 +248,6 @@ fn secret(
                 report.error(&text.location, error.to_string(), Some(hint.to_owned()));
             }
         }
-    }
-    if table.post.is_set && !table.post.is_true() {
-        let message = "`post = false` has no effect: every client may send its secret in the body";
-        report.warning(&table.post.location, message, Some("remove `post`".to_owned()));
     }
     (hashes.len() == texts.len()).then_some(ClientAuth::Secret { hashes })
 }

@@ -112,17 +112,6 @@ fn complaints(tables: &str) -> Vec<String> {
 }
 
 #[test]
-fn forbidding_the_secret_in_the_body_is_a_warning() {
-    for (key, is_warned) in [("", false), (", post = true", false), (", post = false", true)] {
-        let found = complaints(&format!(
-            "[[client]]\nid = 'a'\ngrants = []\nauth = {{ secret_hash_file = 'hashes'{key} }}\n"
-        ));
-        let warning = found.iter().find(|message| message.contains("`post = false` has no effect"));
-        assert_eq!(warning.is_some(), is_warned, "{key}: {found:?}");
-    }
-}
-
-#[test]
 fn reference_to_an_invalid_table_adds_no_error() {
     let found = complaints(
         r#"
@@ -418,7 +407,7 @@ fn a_client_reads_its_secret_rate_and_names() {
         id = "urn:example:a"
         [[client]]
         id        = "batch"
-        auth      = { secret_hash_file = "hashes", post = true }
+        auth      = { secret_hash_file = "hashes" }
         grants    = ["token-exchange"]
         resources = ["urn:example:a"]
         acts_as   = "subject"
@@ -604,7 +593,7 @@ fn a_token_of_a_provider_authenticates_one_client() {
         (cluster, client("a", orders) + &client("b", &pod("one")), "authenticate `a` and `b`"),
         (cluster, client("a", "upstream = \"global\""), "`upstream` needs `subject`"),
         (cluster, client("a", &orders.replace("global", "glob")), "`glob` is not an upstream"),
-        (cluster, client("a", &format!("{orders}, post = true")), "`post` cannot be used"),
+        (cluster, client("a", &format!("{orders}, uri_name = 'a'")), "`uri_name` cannot be used"),
         (cluster, client("a", "private_key_jwt = \"k\", subject = \"x\""), "`subject` cannot be"),
         (
             "issuer = \"https://id.example/{tenant}\"\ntenants = [\"one\"]",
@@ -860,8 +849,8 @@ fn clients_with_certificates_need_a_listener_that_asks_for_them() {
         (tls, authority, "`certificate_authority` needs exactly one of `dns_name` and `uri_name`"),
         (
             tls,
-            "certificate = \"certificate\", post = true",
-            "`post` cannot be used with `certificate`",
+            "certificate = \"certificate\", uri_name = \"a\"",
+            "`uri_name` cannot be used with `certificate`",
         ),
         (
             tls,
@@ -1086,8 +1075,11 @@ fn every_key_can_be_explained_and_a_misspelt_one_is_suggested() {
     for doc in keys() {
         assert!(explain(&doc.path).is_ok_and(|found| found.contains(&doc)), "{}", doc.path);
     }
-    let post = &explain("client.auth.post").unwrap()[0];
-    assert_eq!((post.path.as_str(), post.absent.as_deref()), ("client[].auth.post", Some("false")));
+    let post = &explain("upstream.introspection.post").unwrap()[0];
+    assert_eq!(
+        (post.path.as_str(), post.absent.as_deref()),
+        ("upstream[].introspection.post", Some("false"))
+    );
     assert!(explain("client").unwrap().len() > 10);
     assert_eq!(explain("listen.pubilc"), Err(Some("listen.public".to_owned())));
     assert_eq!(explain("zzzzzzzzzzzz"), Err(None));

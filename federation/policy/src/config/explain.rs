@@ -8,7 +8,7 @@ use crate::naming::nearest;
 /// The documentation of a configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyDoc {
-    /// The path of the key, such as `listen.public` or `client[].auth.post`.
+    /// The path of the key, such as `listen.public` or `client[].auth.subject`.
     pub path: String,
     /// The type in words.
     pub kind: String,

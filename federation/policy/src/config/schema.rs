@@ -244,7 +244,7 @@ impl Kind {
     }
 }
 
-/// Returns every key with its path, such as `client[].auth.post`. A table precedes its keys.
+/// Returns every key with its path, such as `client[].auth.subject`. A table precedes its keys.
 pub(super) fn paths<'f>(fields: &'f [Field], prefix: &str) -> Vec<(String, &'f Field)> {
     let mut all = Vec::new();
     for field in fields {
