@@ -58,7 +58,7 @@ Examples:
 #[command(mut_group("BucketAccess", |options| options.requires("path")))]
 pub(crate) struct Verify {
     /// A bundle, an archive (a folder or `s3://BUCKET/PREFIX`) or a signed statement, which is verified instead of the database.
-    #[arg(value_name = "FILE", conflicts_with = "anchored")]
+    #[arg(value_name = "FILE")]
     path: Option<PathBuf>,
     #[command(flatten)]
     trust: Trust,
@@ -67,9 +67,6 @@ pub(crate) struct Verify {
     file: Option<PathBuf>,
     #[command(flatten)]
     log: Log,
-    /// Has no effect. Scripts for 0.2.0 have it.
-    #[arg(long = "anchored", id = "anchored", hide = true)]
-    _anchored: bool,
     /// An earlier checkpoint that you trust, which its log must continue. Repeat the option for each
     /// log. Its signatures are not verified.
     #[arg(long, value_name = "FILE")]

@@ -208,7 +208,7 @@ fn an_auditor_reads_exports_and_verifies_the_log() {
         (answer.code == Some(0)).then_some(answer.out)
     });
     fs::write(scene.path("checkpoint"), note).unwrap();
-    for line in ["audit verify --anchored", "audit verify --checkpoint checkpoint"] {
+    for line in ["audit verify", "audit verify --checkpoint checkpoint"] {
         let verified = scene.json("auditor", line);
         assert!(verified["anchored"].as_u64().unwrap() > 600, "{verified}");
         assert_eq!(verified["personal_checked_by"], "node");
