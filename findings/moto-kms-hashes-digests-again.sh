@@ -5,7 +5,7 @@
 # Expected: with `MessageType` `DIGEST`, `Sign` skips the hashing step, so the signature verifies for the message whose
 #           digest was sent (AWS KMS API Reference, `Sign`).
 # Seen:     `Sign` accepts the parameter and ignores it. The signature verifies only if the digest is taken as the message.
-# Remedy:   send whole messages, of 4096 bytes at most. A node does so when a configured endpoint behaves in this way.
+# Remedy:   test against another emulator, such as MiniStack. A node refuses a key whose signature does not verify.
 #
 # Needs python3 with venv. Exits with 0 while the behaviour is as described.
 set -euo pipefail

@@ -107,8 +107,6 @@ class Account(Component):
     account = ""
     # The `host:port` of the emulator of each service.
     backends = {}
-    # Other lines of `[keys.aws_kms]` that the emulator needs.
-    settings = ""
 
     def version(self):
         return self.pypi[0].split("==")[1]
@@ -220,7 +218,7 @@ class Account(Component):
     def keys(self, name, lines=FROM_FILE):
         """Returns the lines of `[keys]` for a new prefix, and gives the nodes the policy for it."""
         self.policy.prefix = f"exequatur/{name}"
-        return KEYS.format(region=REGION, prefix=self.policy.prefix, lines=f"{self.settings}\n{lines}")
+        return KEYS.format(region=REGION, prefix=self.policy.prefix, lines=lines)
 
     def prepare(self, name, lines=FROM_FILE, **tables):
         """Returns a region that has no keys yet. `lines` follow those of `[keys.aws_kms]`."""

@@ -270,7 +270,7 @@ class Front:
         self.interfere(call)
         if sent["WebIdentityToken"] != self.workload_token:
             raise Refusal(400, "InvalidIdentityToken", "The web identity token is not the present one")
-        # moto finds the action only in the body, where botocore puts it.
+        # An emulator may find the action only in the body, where botocore puts it.
         status, headers, document = self.forward("sts", "POST", "/", expected["headers"], urllib.parse.urlencode(form))
         if status != 200:
             return status, headers, document

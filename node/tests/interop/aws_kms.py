@@ -48,8 +48,6 @@ class Kms(Account):
     debian = [*Account.debian, "postgresql"]
     # For each algorithm that the emulator lacks: what the node must say, and why.
     lacks = {}
-    # What the emulator gets to sign, unless the algorithm is EdDSA.
-    message_type = "DIGEST"
 
     def aliases(self):
         """Returns the ids of the present region's keys, by their aliases without the prefix."""
@@ -81,7 +79,7 @@ class Kms(Account):
         start = len(self.front.calls)
         tokens = [region.token() for _ in range(count)]
         keys, signed = self.signing_keys(), self.front.since(start, "kms", "Sign")
-        message_type = "RAW" if algorithm == "EdDSA" else self.message_type
+        message_type = "RAW" if algorithm == "EdDSA" else "DIGEST"
         for token in tokens:
             message = token.rpartition(".")[0].encode()
             message = message if message_type == "RAW" else hashlib.sha256(message).digest()
@@ -103,7 +101,7 @@ class Kms(Account):
         region = self.prepare("eu-central")
         guide = self.guide(region)
         table = re.search(r"```toml\n\[keys]\n(.*?)```", guide.sections["Set it up"], re.DOTALL)[1]
-        region.write(keys=table + self.settings)
+        region.write(keys=table)
         said = "".join(guide.run(commands) for _, commands in guide.blocks("Set it up"))
         self.write(region.directory / "guide.log", said)
         (file,) = region.directory.glob("state/*.ceremony-*.json")
@@ -130,8 +128,6 @@ class Kms(Account):
         require(verified_key(region.token()) == verified_key(token), "the same key signs after a restart")
         require(region.is_active(token) and region.pseudonym() == pseudonym, "tokens and pseudonyms stay")
         require(self.aliases() == aliases, "a restart makes no key")
-        if self.message_type == "RAW":
-            return "works only with `endpoint`: it hashes a digest again, so it gets whole tokens"
 
     def require_algorithm(self, algorithm):
         region = self.prepare(algorithm.lower(), f'{FROM_FILE}\n[keys.access_token]\nalgorithm = "{algorithm}"')

@@ -135,14 +135,19 @@ fn ed25519_is_used_only_where_messages_fit() {
 }
 
 #[test]
-fn kms_gets_digests_unless_it_hashes_them_again() {
-    for (hashes_digests, expected) in [(false, "DIGEST"), (true, "RAW")] {
-        let account = Account::new();
-        account.kms.state().hashes_digests = hashes_digests;
-        let store = account.open();
-        signs(&*create(&store).unwrap(), b"claims");
-        assert_eq!(account.kms.state().calls.last().unwrap().1["MessageType"], expected);
-    }
+fn kms_gets_digests() {
+    let account = Account::new();
+    let store = account.open();
+    signs(&*create(&store).unwrap(), b"claims");
+    assert_eq!(account.kms.state().calls.last().unwrap().1["MessageType"], "DIGEST");
+}
+
+#[test]
+fn a_key_is_refused_if_the_server_hashes_digests_again() {
+    let account = Account::new();
+    let store = account.open();
+    account.kms.state().hashes_digests = true;
+    assert!(refusal(create(&store)).contains("does not verify its signature"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_platform::sync::lock;
-use exequatur_verify::jose::{Algorithm, sha256};
+use exequatur_verify::jose::Algorithm;
 
 use super::{
     KmsError, KmsKeyStore, KnownKey,
@@ -216,21 +216,12 @@ impl KmsKeyStore {
         let public = public_key_from_der(algorithm, &self.api.public_key(arn, age)?);
         let public = public.ok_or_else(unreadable)?;
         let key = KeyReference::new(arn, &public, algorithm).ok_or_else(unreadable)?;
-        let sign = |input: Input| self.api.patiently(age, || self.api.sign(arn, algorithm, &input));
-        let mut proof = sign(Input::new(algorithm, PROOF))?;
-        // Some servers of this protocol ignore `MessageType`, and hash a digest again. They need whole
-        // messages, which contain claims. So only an endpoint that the operator has named gets them.
-        let needs_messages =
-            self.config.endpoint.is_some() && public.verify(algorithm, &sha256(PROOF), &proof);
-        if needs_messages {
-            tracing::warn!(key = alias, "this server signs no digests, so it gets whole tokens");
-            proof = sign(Input::Message(PROOF.to_vec()))?;
-        }
+        let input = Input::new(algorithm, PROOF);
+        let proof = self.api.patiently(age, || self.api.sign(arn, algorithm, &input))?;
         if !public.verify(algorithm, PROOF, &proof) {
             return Err(invalid("its public key does not verify its signature"));
         }
-        let signer = RemoteSigner::new(key, public, Arc::clone(&self.signing));
-        Ok(Arc::new(signer.sending_messages(needs_messages)))
+        Ok(Arc::new(RemoteSigner::new(key, public, Arc::clone(&self.signing))))
     }
 }
 

@@ -82,7 +82,6 @@ pub(crate) struct RemoteSigner {
     breaker: Breaker,
     exposure: OnceLock<&'static str>,
     was_rejected: AtomicBool,
-    sends_messages: bool,
     wrong_signatures: Arc<WrongSignatures>,
     machinery: Arc<SignerState>,
 }
@@ -101,7 +100,6 @@ impl RemoteSigner {
             breaker: Breaker::default(),
             exposure: OnceLock::new(),
             was_rejected: AtomicBool::new(false),
-            sends_messages: false,
             wrong_signatures: Arc::default(),
             machinery,
         }
@@ -110,11 +108,6 @@ impl RemoteSigner {
     /// Returns a signer that tells its device whether its signatures verify.
     pub(crate) fn reporting_to(self, wrong_signatures: Arc<WrongSignatures>) -> Self {
         Self { wrong_signatures, ..self }
-    }
-
-    /// Returns a signer that gives its device whole messages if `sends_messages`, and never digests.
-    pub(crate) fn sending_messages(self, sends_messages: bool) -> Self {
-        Self { sends_messages, ..self }
     }
 
     /// Returns the label, id and algorithm of the key.
@@ -149,11 +142,7 @@ impl RemoteSigner {
         if !self.breaker.admits(clock.monotonic()) {
             return Err(SignError::Unavailable(Outage::BreakerOpen));
         }
-        let input = if self.sends_messages {
-            Input::Message(message.to_vec())
-        } else {
-            Input::new(self.key.algorithm, message)
-        };
+        let input = Input::new(self.key.algorithm, message);
         let outcome = match pool.sign(Arc::clone(&self.key), input).await {
             Ok(signature) => {
                 made.fetch_add(1, Ordering::Relaxed);
