@@ -9,7 +9,7 @@ A case is a list of steps in the order in which they happen, at `at` (by default
 
 - `keys`: this JWK set of the issuer is fetched. If it has no usable key, the library keeps the previous one.
   With `list_keys`, that set is fetched with it from `status_list_jwks_uri`, and only its keys verify lists. If either
-  set has no usable key, the library keeps both previous ones. Without `list_keys`, the first set verifies lists too.
+  set has no usable key, the library keeps both previous ones. Without `list_keys`, both addresses have the first set.
 - `list`: this status list is fetched. If it is not acceptable, the library keeps the previous one.
 - `event`: the feed of the first issuer sends this.
 - `in_service`: the issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
@@ -1004,8 +1004,8 @@ def key_sets():
         separate | {"at": NOW + 300},
         ask("valid", long, at=NOW + 300),
     )
-    separated("a node with one set answers next", {"keys": "region"}, {"list": "of a token key"}, valid)
-    separated("the set for lists ends with a renewal without it", {"keys": "of tokens"}, listed, away)
+    separated("both addresses have the same set", {"keys": "region"}, {"list": "of a token key"}, valid)
+    separated("a key for lists ends with a renewal without it", {"keys": "of tokens"}, listed, away)
     both = {"keys": "region", "list_keys": "of lists"}
     case("the first set still has the list keys", {"list": "of a token key"}, away, listed, valid, known=(both,))
     case("a region separates its sets", ask("valid", token(LISTS)), separate, unknown(LISTS), valid)

@@ -21,8 +21,6 @@ const (
 	learnedStandInsMax = 16
 )
 
-var errNotFound = errors.New("the status 404")
-
 // A renewal is the last attempt to fetch a document.
 type renewal struct {
 	done chan struct{}
@@ -86,16 +84,9 @@ func (v *Verifier) fetchKeys(ctx context.Context, from *issuer) error {
 	if err != nil {
 		return err
 	}
-	// A node of 0.2.0 has one set for both purposes. In a rolling update, it can answer after a newer node has named
-	// the second address.
-	ofLists := ofTokens
-	if metadata.has("status_list_jwks_uri") {
-		switch separate, err := v.getNamed(ctx, from, metadata, "status_list_jwks_uri"); {
-		case err == nil:
-			ofLists = separate
-		case !errors.Is(err, errNotFound):
-			return err
-		}
+	ofLists, err := v.getNamed(ctx, from, metadata, "status_list_jwks_uri")
+	if err != nil {
+		return err
 	}
 	return from.takeKeys(ofTokens, ofLists, requested)
 }
@@ -209,8 +200,6 @@ func (v *Verifier) get(ctx context.Context, url string, bytesMax int64) ([]byte,
 	switch {
 	case err != nil:
 		return nil, err
-	case response.Status == http.StatusNotFound:
-		return nil, fmt.Errorf("%s answers with %w, not 200", url, errNotFound)
 	case response.Status != http.StatusOK:
 		return nil, fmt.Errorf("%s answers with the status %d, not 200", url, response.Status)
 	}

@@ -133,12 +133,11 @@ func TestWhatARegionAnswers(t *testing.T) {
 		{"no second set in the metadata", func(home, _ *region) {
 			oneSet(home)
 			home.publish(map[string]any{"status_list_jwks_uri": nil})
-			home.handle(listKeysPath, answerWith(500))
-		}, accepted, ""},
+		}, ReasonUnavailable, "status_list_jwks_uri"},
 		{"404 for the second set", func(home, _ *region) {
 			oneSet(home)
 			home.handle(listKeysPath, nil)
-		}, accepted, ""},
+		}, ReasonUnavailable, "status 404"},
 		{"500 for the second set", func(home, _ *region) {
 			oneSet(home)
 			home.handle(listKeysPath, answerWith(500))

@@ -62,8 +62,8 @@ pub(crate) struct Issuer {
 struct PublishedDocuments {
     keys: JwkSet,
     /// Only these verify lists, so that the thief of a key for access tokens cannot undo
-    /// revocations. `None` for a node of 0.2.0, which has one set for both.
-    list_keys: Option<JwkSet>,
+    /// revocations.
+    list_keys: JwkSet,
     keys_fetched: UnixTime,
     lists: HashMap<ListId, Arc<StatusList>>,
     /// The last version of each list that had `as_of`. A node that has just started omits it.
@@ -141,8 +141,7 @@ impl Issuer {
 
     /// Returns the key for status lists with a `kid`, and its algorithm.
     fn list_key(&self, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> {
-        let published = self.read();
-        select(published.list_keys.as_ref().unwrap_or(&published.keys), kid)
+        select(&self.read().list_keys, kid)
     }
 
     /// Returns whether the issuer still publishes a key.
@@ -151,18 +150,18 @@ impl Issuer {
     }
 
     /// Replaces the keys by those of the JWK sets for tokens and for lists that were requested at
-    /// `now`. Without a set for lists, the first one serves both purposes.
+    /// `now`.
     ///
     /// # Errors
     /// A text is not a JWK set, or has no usable key. The issuer keeps both of its sets.
     pub(crate) fn take_keys(
         &self,
         text: &[u8],
-        list_text: Option<&[u8]>,
+        list_text: &[u8],
         now: UnixTime,
     ) -> Result<(), JwkSetError> {
         let keys = JwkSet::parse(text)?;
-        let list_keys = list_text.map(JwkSet::parse).transpose()?;
+        let list_keys = JwkSet::parse(list_text)?;
         let mut published = self.write();
         published.keys = keys;
         published.list_keys = list_keys;

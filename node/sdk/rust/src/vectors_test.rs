@@ -55,8 +55,8 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
     let issuer = &service.issuers[position];
     if let Some(name) = step["keys"].as_str() {
         let set = |name: &str| vectors["keys"][name].to_string().into_bytes();
-        let list_keys = step["list_keys"].as_str().map(set);
-        issuer.take_keys(&set(name), list_keys.as_deref(), now).ok();
+        let list_keys = set(step["list_keys"].as_str().unwrap_or(name));
+        issuer.take_keys(&set(name), &list_keys, now).ok();
     } else if let Some(name) = step["list"].as_str() {
         let list = &vectors["lists"][name];
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);
@@ -215,7 +215,8 @@ fn a_list_that_was_requested_before_a_reset_is_not_taken() {
     let vectors = vectors();
     let now = UnixTime::from_seconds(vectors["now"].as_u64().unwrap());
     let issuer = Issuer::new(vectors["config"]["issuer"].as_str().unwrap());
-    issuer.take_keys(vectors["keys"]["region"].to_string().as_bytes(), None, now).unwrap();
+    let keys = vectors["keys"]["region"].to_string();
+    issuer.take_keys(keys.as_bytes(), keys.as_bytes(), now).unwrap();
     let list = &vectors["lists"]["list"];
     let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex).unwrap();
     let signed = list["text"].as_str().unwrap();

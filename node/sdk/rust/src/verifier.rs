@@ -8,13 +8,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use bytes::Bytes;
 use exequatur_core::time::UnixTime;
 use exequatur_verify::{
     jose::{JwkSetError, parse_object},
     status_list::ListId,
 };
-use http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, Method, Uri, header};
 use serde_json::{Map, Value};
 use tokio::{
     sync::watch,
@@ -270,27 +269,10 @@ impl VerifierState {
         let requested = now();
         let url = address(issuer, &metadata, "jwks_uri")?;
         let keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
-        let list_keys = self.fetch_list_keys(issuer, &metadata).await?;
-        issuer.take_keys(&keys, list_keys.as_deref(), requested)?;
+        let url = address(issuer, &metadata, LIST_KEYS)?;
+        let list_keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
+        issuer.take_keys(&keys, &list_keys, requested)?;
         Ok(())
-    }
-
-    /// Returns the JWK set for lists, or `None` for a node of 0.2.0, which has one set for tokens
-    /// and lists.
-    async fn fetch_list_keys(
-        &self,
-        issuer: &Issuer,
-        metadata: &Map<String, Value>,
-    ) -> Result<Option<Bytes>, RenewError> {
-        if !metadata.contains_key(LIST_KEYS) {
-            return Ok(None);
-        }
-        let url = address(issuer, metadata, LIST_KEYS)?;
-        match self.fetcher.get(url, DOCUMENT_BYTES_MAX).await {
-            // During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
-            Err(FetchError::Status(StatusCode::NOT_FOUND)) => Ok(None),
-            fetched => Ok(Some(fetched?)),
-        }
     }
 
     async fn fetch_list(&self, issuer: &Issuer, list: ListId) -> Result<(), RenewError> {

@@ -129,22 +129,26 @@ async fn any_number_of_unknown_key_ids_fetches_the_keys_once() {
 }
 
 #[tokio::test]
-async fn only_a_node_without_a_set_for_lists_has_its_lists_verified_with_the_keys_of_tokens() {
+async fn lists_are_never_verified_with_the_keys_of_tokens() {
     const LIST_KEYS: &str = "/jwks/status-lists";
     let region = Region::start().await;
     let key = |path| region.document(path).pointer("/keys/0").cloned().unwrap();
     region.answer("/jwks", Ok(json!({ "keys": [key("/jwks"), key(LIST_KEYS)] }).to_string()));
     let verifier = || Verifier::new(&Config::new(&region.issuer, AUDIENCE)).unwrap();
     let token = region.token("");
-    region.answer(LIST_KEYS, Err(StatusCode::NOT_FOUND));
     assert_eq!(refused(&verifier(), &token).await, None);
-    for answer in [Err(StatusCode::FORBIDDEN), Err(StatusCode::BAD_GATEWAY), Ok(String::new())] {
+    for answer in [
+        Err(StatusCode::NOT_FOUND),
+        Err(StatusCode::FORBIDDEN),
+        Err(StatusCode::BAD_GATEWAY),
+        Ok(String::new()),
+    ] {
         region.answer(LIST_KEYS, answer);
         assert_eq!(current_refusal(&verifier(), &token).await, Some(Reason::Unavailable));
     }
-    let earlier = json!({ "issuer": region.issuer, "jwks_uri": format!("{}/jwks", region.issuer) });
-    region.answer("/.well-known/openid-configuration", Ok(earlier.to_string()));
-    assert_eq!(refused(&verifier(), &token).await, None);
+    let one_set = json!({ "issuer": region.issuer, "jwks_uri": format!("{}/jwks", region.issuer) });
+    region.answer("/.well-known/openid-configuration", Ok(one_set.to_string()));
+    assert_eq!(current_refusal(&verifier(), &token).await, Some(Reason::Unavailable));
 }
 
 #[tokio::test]

@@ -129,14 +129,13 @@ class Issuer:
         """Returns whether the keys should be fetched again."""
         return not 0 <= now - self.keys_fetched < KEYS_RENEWED_SECONDS
 
-    def take_keys(self, text: bytes, list_text: bytes | None, now: int) -> None:
+    def take_keys(self, text: bytes, list_text: bytes, now: int) -> None:
         """Replaces the keys by those of the JWK sets for tokens and for lists that were requested at `now`.
 
-        Without a set for lists, the first one serves both purposes. Raises ValueError, and replaces neither set, if
-        one has no usable key.
+        Raises ValueError, and replaces neither set, if one has no usable key.
         """
         keys = _usable_keys(text, self.keys, "a token")
-        list_keys = keys if list_text is None else _usable_keys(list_text, self.list_keys, "a status list")
+        list_keys = _usable_keys(list_text, self.list_keys, "a status list")
         self.keys, self.list_keys, self.keys_fetched = keys, list_keys, now
 
     def take_list(self, uri: str, text: str, resets: int, now: int) -> bool:

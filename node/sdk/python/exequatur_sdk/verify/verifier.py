@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any
-from urllib.error import HTTPError
 
 from .._http import check_issuer
 from .answers import Access, Refusal
@@ -163,18 +162,10 @@ class Verifier:
         renewal.done.set()
 
     def _fetch_keys(self, issuer: Issuer) -> None:
-        """Fetches the keys for tokens and those for lists. A node of 0.2.0 has one set for both."""
+        """Fetches the keys for tokens and those for lists."""
         metadata, requested = self._metadata(issuer), int(time.time())
         keys = self._http.get(_address(metadata, "jwks_uri"))
-        list_keys = None
-        if "status_list_jwks_uri" in metadata:
-            try:
-                list_keys = self._http.get(_address(metadata, "status_list_jwks_uri"))
-            except HTTPError as error:
-                # During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
-                if error.code != 404:
-                    raise
-                error.close()
+        list_keys = self._http.get(_address(metadata, "status_list_jwks_uri"))
         issuer.take_keys(keys, list_keys, requested)
 
     def _fetch_list(self, issuer: Issuer, uri: str) -> None:
@@ -223,7 +214,7 @@ class Verifier:
 
 def _address(metadata: dict[str, Any], endpoint: str) -> str:
     """Returns an address from the metadata of an issuer. It must begin with the issuer."""
-    url = metadata[endpoint]
+    url = metadata.get(endpoint)
     if not isinstance(url, str) or not url.startswith(f"{metadata['issuer']}/"):
         raise ValueError(f"`{endpoint}` of its metadata does not begin with the issuer")
     return url

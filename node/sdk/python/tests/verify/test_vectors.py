@@ -53,7 +53,7 @@ def key_set(name):
 
 def take(issuer, step, now):
     if "keys" in step:
-        list_keys = key_set(step["list_keys"]) if "list_keys" in step else None
+        list_keys = key_set(step.get("list_keys", step["keys"]))
         issuer.take_keys(key_set(step["keys"]), list_keys, now)
     else:
         fetched = VECTORS["lists"][step["list"]]

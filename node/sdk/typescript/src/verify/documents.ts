@@ -152,12 +152,11 @@ export class Issuer {
   /**
    * Replaces the keys by those of the JWK sets for tokens and for lists that were requested at `now`.
    *
-   * If `listSet` is undefined, the first set serves both purposes. Throws Unreadable, and replaces neither set, if one
-   * has no usable key.
+   * Throws Unreadable, and replaces neither set, if one has no usable key.
    */
   async takeKeys(set: unknown, listSet: unknown, now: number): Promise<void> {
     const keys = await usableKeys(set, this.keys, 'a token');
-    this.#listKeys = listSet === undefined ? keys : await usableKeys(listSet, this.#listKeys, 'a status list');
+    this.#listKeys = await usableKeys(listSet, this.#listKeys, 'a status list');
     this.keys = keys;
     this.keysFetched = now;
   }

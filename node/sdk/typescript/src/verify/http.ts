@@ -11,9 +11,6 @@ const IN_SERVICE_TIMEOUT_MS = 1_000;
 const SILENCE_MS = 15_000;
 const EVENT_CHARACTERS_MAX = 4096;
 
-/** An answer has the status 404. */
-export class NotFound extends Error {}
-
 /** Returns a document, past any cache on the way. */
 export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_MAX): Promise<string> {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
@@ -46,7 +43,6 @@ async function* receive(
 ): AsyncGenerator<Uint8Array> {
   // A redirect could lead to any host.
   const response = await fetch(url, { headers, redirect: 'error', signal });
-  if (response.status === 404) throw new NotFound(`${url} answers with status 404`);
   if (response.status !== 200 || !response.body) throw new Error(`${url} answers with status ${response.status}`);
   yield* readParts(response.body, signal);
 }

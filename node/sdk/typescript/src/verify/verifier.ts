@@ -4,7 +4,7 @@ import type { Claims } from '../claims.js';
 import { type Fetch, checkIssuer } from '../http.js';
 import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
-import { type Credentials, NotFound, events, get, isInService } from './http.js';
+import { type Credentials, events, get, isInService } from './http.js';
 import { type Due, type Options, type Request, Service, type Status, isAmong, isQuestion } from './service.js';
 
 // However many tokens name an unknown key, the keys are fetched once in this time.
@@ -142,19 +142,8 @@ export class Verifier {
     const metadata = await this.#metadata(issuer);
     const requested = now();
     const keys = JSON.parse(await get(this.#fetch, address(metadata, 'jwks_uri')));
-    await issuer.takeKeys(keys, await this.#fetchListKeys(metadata), requested);
-  }
-
-  /** Returns the JWK set for lists, or undefined for a node of 0.2.0, which has one set for tokens and lists. */
-  async #fetchListKeys(metadata: Claims): Promise<unknown> {
-    if (metadata.status_list_jwks_uri === undefined) return undefined;
-    try {
-      return JSON.parse(await get(this.#fetch, address(metadata, 'status_list_jwks_uri')));
-    } catch (error) {
-      // During an update, a node of 0.2.0 may answer for the node that has sent the metadata.
-      if (error instanceof NotFound) return undefined;
-      throw error;
-    }
+    const listKeys = JSON.parse(await get(this.#fetch, address(metadata, 'status_list_jwks_uri')));
+    await issuer.takeKeys(keys, listKeys, requested);
   }
 
   async #fetchList(issuer: Issuer, list: string): Promise<void> {

@@ -60,7 +60,9 @@ async function take(service, step, now) {
   if ('in_service' in step) return issuer.inService.takeAnswer(step.in_service, now);
   if (step.event) return issuer.takeEvent(step.event, step.data, now);
   // The next request shows whether a document is used.
-  if (step.keys) return issuer.takeKeys(vectors.keys[step.keys], vectors.keys[step.list_keys], now).catch(() => {});
+  if (step.keys) {
+    return issuer.takeKeys(vectors.keys[step.keys], vectors.keys[step.list_keys ?? step.keys], now).catch(() => {});
+  }
   const { uri, text } = vectors.lists[step.list];
   return issuer.takeList(uri, text, issuer.resets, now).catch(() => {});
 }

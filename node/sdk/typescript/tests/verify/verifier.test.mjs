@@ -161,7 +161,7 @@ test('a URL that a server has joined from `Host` does not choose the path of a p
   const verify = async (host, path) => {
     const service = new Service(vectors.config.issuer, vectors.config.audience);
     const issuer = service.issuers.get(vectors.config.issuer);
-    await issuer.takeKeys(vectors.keys.region, undefined, vectors.now);
+    await issuer.takeKeys(vectors.keys.region, vectors.keys.region, vectors.now);
     await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, issuer.resets, vectors.now);
     const request = new Request(`http://${host}${path}`, { headers: { authorization, dpop: proof, host } });
     return service.verify(request, [], vectors.now);
@@ -290,18 +290,18 @@ test('addresses outside of the issuer are never fetched', async () => {
   assert.deepEqual(asked, [`${region.issuer}/.well-known/openid-configuration`]);
 });
 
-test('only a node without a set for lists has its lists verified with the keys of tokens', async () => {
+test('lists are never verified with the keys of tokens', async () => {
   const region = new TestRegion();
   const [metadata, tokenKeys, listKeys] = DOCUMENTS.map((path) => region.issuer + path);
   const read = async (url) => (await region.fetch(url)).json();
   const keys = [...(await read(tokenKeys)).keys, ...(await read(listKeys)).keys];
-  for (const [named, status, expected] of [
-    [undefined, 503, 'valid'],
-    [listKeys, 404, 'valid'],
-    [listKeys, 403, 'unavailable'],
-    [listKeys, 503, 'unavailable'],
-    [listKeys, 200, 'unavailable'],
-    ['https://evil.test/jwks', 404, 'unavailable'],
+  for (const [named, status] of [
+    [undefined, 503],
+    [listKeys, 404],
+    [listKeys, 403],
+    [listKeys, 503],
+    [listKeys, 200],
+    ['https://evil.test/jwks', 404],
   ]) {
     const fetch = async (url) => {
       if (url === metadata) return Response.json({ ...(await read(url)), status_list_jwks_uri: named });
@@ -310,7 +310,7 @@ test('only a node without a set for lists has its lists verified with the keys o
     };
     const verifying = region.verifier({ fetch, onFailure: () => {} });
     const answer = await verifying.verify(bearer(region.token())).catch((refused) => refused);
-    assert.equal(answer.reason ?? 'valid', expected, `${named} ${status}`);
+    assert.equal(answer.reason, 'unavailable', `${named} ${status}`);
   }
 });
 

@@ -154,15 +154,7 @@ final class Fetcher implements AutoCloseable {
     }
     long requested = now();
     byte[] tokenSet = get(address(issuer, metadata, "jwks_uri"), DOCUMENT_BYTES_MAX);
-    byte[] listSet = null;
-    if (metadata.containsKey("status_list_jwks_uri")) {
-      // During an update, a node of 0.2.0 may answer. It has no such address, and one set for both
-      // purposes.
-      listSet =
-          transport
-              .get(address(issuer, metadata, "status_list_jwks_uri"), DOCUMENT_BYTES_MAX)
-              .orElse(null);
-    }
+    byte[] listSet = get(address(issuer, metadata, "status_list_jwks_uri"), DOCUMENT_BYTES_MAX);
     issuer.takeKeys(tokenSet, listSet, requested);
   }
 

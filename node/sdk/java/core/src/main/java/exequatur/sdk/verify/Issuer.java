@@ -154,13 +154,11 @@ final class Issuer {
   /**
    * Replaces the keys by the JWK sets that were requested at {@code now}.
    *
-   * @param listSet null if the first set serves both purposes
    * @throws IllegalArgumentException if a set has no usable key; then neither is replaced
    */
   synchronized void takeKeys(byte[] tokenSet, byte[] listSet, long now) {
     Map<String, PublishedKey> ofTokens = PublishedKey.readSet(tokenSet, keys.ofTokens, "a token");
-    Map<String, PublishedKey> ofLists =
-        listSet == null ? ofTokens : PublishedKey.readSet(listSet, keys.ofLists, "a status list");
+    Map<String, PublishedKey> ofLists = PublishedKey.readSet(listSet, keys.ofLists, "a status list");
     keys = new Keys(ofTokens, ofLists, now);
   }
 

@@ -113,7 +113,7 @@ class VectorsTest {
       if (step.containsKey("keys")) {
         issuer.takeKeys(
             keySet(step.get("keys")),
-            step.containsKey("list_keys") ? keySet(step.get("list_keys")) : null,
+            keySet(step.get(step.containsKey("list_keys") ? "list_keys" : "keys")),
             now);
       } else {
         Map<String, Object> list = named("lists", step.get("list"));

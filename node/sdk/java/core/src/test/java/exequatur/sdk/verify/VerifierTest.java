@@ -75,6 +75,8 @@ class VerifierTest {
             home.issuer(),
             "jwks_uri",
             home.issuer() + "/jwks",
+            "status_list_jwks_uri",
+            home.issuer() + "/jwks/status-lists",
             "revocation_feed_endpoint",
             home.issuer() + "/feed"));
     handlers.put("/eu" + METADATA, exchange -> answer(exchange, 200, Json.write(metadata)));
@@ -84,7 +86,14 @@ class VerifierTest {
             answer(
                 exchange,
                 200,
-                Json.write(Map.of("issuer", standIn, "jwks_uri", standIn + "/jwks"))));
+                Json.write(
+                    Map.of(
+                        "issuer",
+                        standIn,
+                        "jwks_uri",
+                        standIn + "/jwks",
+                        "status_list_jwks_uri",
+                        standIn + "/jwks/status-lists"))));
     setStatus("/eu/in-service", 204);
     server.createContext(
         "/",
@@ -123,7 +132,7 @@ class VerifierTest {
     for (CompletableFuture<Access> answer : answers) {
       assertEquals("alice", answer.get().subject());
     }
-    assertEquals(3, requests.size(), requests::toString);
+    assertEquals(4, requests.size(), requests::toString);
     assertTrue(verifier.asOf().isPresent());
   }
 
@@ -202,7 +211,7 @@ class VerifierTest {
   }
 
   @Test
-  void listsNeedTheirOwnKeysUnlessTheNodeHasNone() throws IOException {
+  void listsNeedTheirOwnKeys() throws IOException {
     metadata.put("status_list_jwks_uri", home.issuer() + "/list-keys");
     String foreignKeys = document(other, "/us/jwks");
     handlers.put("/eu/list-keys", exchange -> answer(exchange, 200, foreignKeys));
@@ -210,6 +219,12 @@ class VerifierTest {
     assertEquals("unavailable", outcome(home.token("")));
     setStatus("/eu/list-keys", 404);
     secondsPassed.set(10);
+    assertEquals("unavailable", outcome(home.token("")));
+    metadata.remove("status_list_jwks_uri");
+    secondsPassed.set(20);
+    assertEquals("unavailable", outcome(home.token("")));
+    metadata.put("status_list_jwks_uri", home.issuer() + "/jwks/status-lists");
+    secondsPassed.set(30);
     assertEquals("valid", outcome(home.token("")));
   }
 
@@ -489,7 +504,8 @@ class VerifierTest {
     String list = document(home, uri.substring(base.length()));
     long now = Instant.now().getEpochSecond();
     Issuer issuer = Issuer.region(home.issuer());
-    issuer.takeKeys(document(home, "/eu/jwks").getBytes(UTF_8), null, now);
+    byte[] keys = document(home, "/eu/jwks").getBytes(UTF_8);
+    issuer.takeKeys(keys, keys, now);
     issuer.takeEvent("reset", Map.of(), now);
     assertFalse(issuer.takeList(uri, list, 0, now));
     assertEquals(Map.of(), issuer.revocations().lists());

@@ -584,6 +584,8 @@ class ServiceTest {
                         issuer,
                         "jwks_uri",
                         issuer + "/jwks",
+                        "status_list_jwks_uri",
+                        issuer + "/jwks/status-lists",
                         "revocation_feed_endpoint",
                         issuer + "/revocations",
                         "stand_in_issuers",

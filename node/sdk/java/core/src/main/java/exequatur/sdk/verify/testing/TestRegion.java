@@ -235,7 +235,7 @@ public final class TestRegion {
       String document = null;
       if (url.equals(list)) {
         document = statusList();
-      } else if (url.equals(issuer + "/jwks")) {
+      } else if (url.equals(issuer + "/jwks") || url.equals(issuer + "/jwks/status-lists")) {
         document = Json.write(Map.of("keys", List.of(jwk)));
       } else if (url.equals(issuer + "/.well-known/openid-configuration")) {
         document =
@@ -245,6 +245,8 @@ public final class TestRegion {
                     issuer,
                     "jwks_uri",
                     issuer + "/jwks",
+                    "status_list_jwks_uri",
+                    issuer + "/jwks/status-lists",
                     "revocation_feed_endpoint",
                     issuer + "/revocations"));
       }
