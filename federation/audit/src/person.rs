@@ -31,7 +31,7 @@ pub struct PersonalData {
     pub guest: Option<Guest>,
     /// The earliest time, by the clock of the person's home region, at which the exchange can have been
     /// from which the token derives. An erasure covers the record by this time, however late the token
-    /// is. `None` for that exchange itself at home, and in records of 0.2.0.
+    /// is. `None` for that exchange itself at home.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub began: Option<UnixTime>,
 }
@@ -83,14 +83,8 @@ pub enum PersonRole {
 pub struct SubjectQuery {
     /// The end of the last step.
     pub after: Option<SearchCursor>,
-    /// True if what is found is erased.
+    /// True if what is found is erased and counted. Otherwise the answer has a copy of it.
     pub erases: bool,
-    /// Always empty, and ignored. A region of 0.2.0 refuses a query without it.
-    pub unfinished: BTreeSet<RegionId>,
-    /// True if the answer is to have the values of stored claims, and the `sub` of each token. A region of
-    /// 0.2.0 has no use for them, so it does not get them.
-    #[serde(default)]
-    pub wants_claims: bool,
     /// True if the name is that [of a guest](PersonName::of_guest). The region that searches sets it.
     #[serde(skip)]
     pub is_guest: bool,
@@ -118,15 +112,18 @@ pub struct SubjectPage {
     pub refresh_tokens: u64,
     /// The number of other entries with claims: opaque and wrapped tokens, and chains of calls.
     pub stored_claims: u64,
-    /// The content of the refresh tokens' entries and of the other ones. A region of 0.2.0 does not tell it.
+    /// The content of the refresh tokens' entries and of the other ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored: Vec<StoredClaims>,
-    /// The region's periods. A region of 0.2.0 does not tell them.
+    /// The region's periods. The answer to an erasure has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub periods: Option<RecordPeriods>,
     /// The number of rows and personal parts that could not be read, once for each issuer that was
     /// searched. They may be the person's.
     pub unreadable: u64,
+    /// What an erasure has done. Its page has only this and `next`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erased: Option<ErasureCounts>,
     /// The place at which the search continues, unless it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<SearchCursor>,
@@ -207,7 +204,7 @@ pub struct SubjectRecord {
     pub home: Option<RegionId>,
     /// The role of the person.
     pub role: PersonRole,
-    /// The person's `sub` in the token. The home region learns it only for a report.
+    /// The person's `sub` in the token. It is `None` for an actor.
     pub regional_subject: Option<String>,
     /// The reason why a request does not erase the personal part.
     pub retained: Option<Retained>,
@@ -225,10 +222,9 @@ pub struct SubjectRecord {
     pub claims: Vec<String>,
     /// The border that it crosses or has crossed.
     pub border: Option<Crossing>,
-    /// True if a stand-in has issued it. A region of 0.2.0 does not tell that.
-    #[serde(default)]
-    pub by_stand_in: Option<bool>,
-    /// True if another party has acted for the person. A region of 0.2.0 does not tell that.
+    /// True if a stand-in has issued it.
+    pub by_stand_in: bool,
+    /// True if another party has acted for the person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_actor: bool,
 }
@@ -297,9 +293,9 @@ impl SearchCursor {
 impl SubjectPage {
     /// Adds the next step of the search.
     pub fn extend(&mut self, later: Self) {
-        // A search that moves between machines of two releases may begin again.
-        let known: BTreeSet<_> = self.records.iter().filter_map(SubjectRecord::id).collect();
-        let is_new = |record: &SubjectRecord| record.id().is_none_or(|id| !known.contains(&id));
+        // A record counts once, even if two steps have found it.
+        let known: BTreeSet<_> = self.records.iter().map(SubjectRecord::id).collect();
+        let is_new = |record: &SubjectRecord| !known.contains(&record.id());
         let records: Vec<_> = later.records.into_iter().filter(is_new).collect();
         self.records.extend(records);
         for stored in later.stored {
@@ -309,6 +305,9 @@ impl SubjectPage {
         self.refresh_tokens = self.refresh_tokens.saturating_add(later.refresh_tokens);
         self.stored_claims = self.stored_claims.saturating_add(later.stored_claims);
         self.unreadable = self.unreadable.saturating_add(later.unreadable);
+        if let Some(erased) = later.erased {
+            self.erased.get_or_insert_default().extend(erased);
+        }
         self.next = later.next;
     }
 
@@ -339,69 +338,30 @@ impl SubjectPage {
         self.records.is_empty() && self.refresh_tokens == 0 && self.stored_claims == 0
     }
 
-    /// Removes what the person's home region does not learn by this query.
+    /// Removes the names of legal holds, which the person's home region does not learn.
     ///
     /// The names at this region's services are the person's data, so a copy has them. They give home no
     /// new power: it can already get a token in the name of each of its users.
     #[must_use]
-    pub fn for_home(mut self, query: &SubjectQuery) -> Self {
-        let is_copy = query.wants_claims && !query.erases;
+    pub fn for_home(mut self) -> Self {
         for record in &mut self.records {
-            if !is_copy {
-                record.regional_subject = None;
-            }
             if let Some(Retained::Hold(name)) = &mut record.retained {
                 *name = None;
             }
         }
-        if !is_copy {
-            self.stored.clear();
-        }
         self
     }
 
-    /// Reduces the page to what [`ErasureCounts`] has. A home region of 0.2.0 counts the items of
-    /// `records`, so each record leaves a blank one. `minimum_ends` is a time at which the minimum period
-    /// of all records has ended: that of a single record would tell its time.
+    /// Reduces the page to its counts, so that nothing in it leads to an erased record.
     #[must_use]
-    pub fn for_erasure(self, minimum_ends: UnixTime) -> Self {
-        let blank = |record: SubjectRecord| SubjectRecord {
-            log: String::new(),
-            seq: 0,
-            home: record.home,
-            role: record.role,
-            regional_subject: None,
-            retained: record.retained.map(|retained| match retained {
-                Retained::Hold(_) | Retained::Crossing => Retained::Hold(None),
-                Retained::Minimum(_) => Retained::Minimum(minimum_ends),
-            }),
-            at: UnixTime::from_seconds(0),
-            token_id: String::new(),
-            client: String::new(),
-            resource: record.resource,
-            scope: String::new(),
-            claims: Vec::new(),
-            border: record.border.and_then(|crossing| crossing.to).map(|to| Crossing {
-                to: Some(to),
-                purpose: String::new(),
-                legal_basis: String::new(),
-            }),
-            by_stand_in: None,
-            has_actor: false,
-        };
-        let mut records: Vec<_> = self.records.into_iter().map(blank).collect();
-        // The order of the log would be a pattern to search for.
-        records.sort_by_cached_key(|record| {
-            (record.resource.clone(), record.retained.clone(), record.role)
-        });
-        Self { records, stored: Vec::new(), periods: None, ..self }
+    pub fn for_erasure(&self) -> Self {
+        Self { erased: Some(ErasureCounts::of_page(self)), next: self.next, ..Self::default() }
     }
 }
 
 impl SubjectRecord {
-    /// Returns the log and the number, unless the record is [blank](SubjectPage::for_erasure).
-    fn id(&self) -> Option<(&str, u64)> {
-        (!self.log.is_empty()).then_some((self.log.as_str(), self.seq))
+    fn id(&self) -> (&str, u64) {
+        (&self.log, self.seq)
     }
 
     /// Returns the region to which the person went with this token, if it is a border grant.
@@ -413,8 +373,7 @@ impl SubjectRecord {
 
 impl ErasureCounts {
     /// Counts what a step of an erasure has found.
-    #[must_use]
-    pub fn of_page(page: &SubjectPage) -> Self {
+    fn of_page(page: &SubjectPage) -> Self {
         let mut counts = Self {
             refresh_tokens: page.refresh_tokens,
             stored_claims: page.stored_claims,

@@ -49,7 +49,7 @@ pub struct FoundEntry {
 /// What one step of a search has found.
 #[derive(Default)]
 pub struct Findings {
-    /// The records, by log and number. One may come again after a step on a node of 0.2.0.
+    /// The records, by log and number.
     pub records: Vec<FoundRecord>,
     /// The stored data of tokens and logins.
     pub stored: Vec<FoundEntry>,

@@ -133,7 +133,7 @@ impl SubjectService {
         step: &SubjectStep,
     ) -> Result<(ErasureCounts, Option<SubjectCursor>), AdminError> {
         let (page, next) = self.serve(action, key, step, true).await?;
-        Ok((ErasureCounts::of_page(&page), next))
+        Ok((page.erased.ok_or_else(other_release)?, next))
     }
 
     /// Returns the user's `sub` at each service that is open to them, under each issuer of the step.
@@ -184,12 +184,7 @@ impl SubjectService {
                 return Ok((found, Some(cursor)));
             }
             let user = step.user(issuer);
-            let query = SubjectQuery {
-                after: cursor.row,
-                erases,
-                wants_claims: !erases,
-                ..SubjectQuery::default()
-            };
+            let query = SubjectQuery { after: cursor.row, erases, ..SubjectQuery::default() };
             let page = match host {
                 None => {
                     let name = PersonName::at_provider(user.issuer, user.value);
@@ -293,7 +288,7 @@ impl SubjectResponder for SubjectService {
             let operator = Operator::node(&format!("region:{home}"));
             let page = self.recorder.act(&operator, Intent::new(action, None), search).await;
             let page = page.map_err(|error| ControlError::Local(error.message))?;
-            Ok(json!(page.for_home(query)).to_string().into())
+            Ok(json!(page.for_home()).to_string().into())
         })
     }
 }

@@ -37,7 +37,7 @@ struct Members {
 
 impl Custodian {
     /// Carries out one step of a report or an erasure. The page of an erasure has only
-    /// [blank records](SubjectPage::for_erasure).
+    /// [counts](SubjectPage::for_erasure).
     ///
     /// The action's records get no count, not even those of a report: a reader of the database could
     /// match it with the records that lack their personal part.
@@ -72,13 +72,10 @@ impl Custodian {
         }
         if query.erases {
             self.erase_found(&found, &rules).await?;
-            let minimum = rules.minimum.unwrap_or_default();
-            return Ok(page.for_erasure(self.clock.now().plus(minimum)));
+            return Ok(page.for_erasure());
         }
-        if query.wants_claims {
-            for entries in found.stored.chunks(ENTRIES_AT_ONCE) {
-                self.copy_claims(name, query.is_guest, entries, &mut page).await?;
-            }
+        for entries in found.stored.chunks(ENTRIES_AT_ONCE) {
+            self.copy_claims(name, query.is_guest, entries, &mut page).await?;
         }
         Ok(page)
     }
@@ -162,7 +159,7 @@ fn describe(found: &FoundRecord, rules: &Retention) -> Option<SubjectRecord> {
         scope,
         claims: if is_subject { claims } else { Vec::new() },
         border: border.filter(|_| is_subject),
-        by_stand_in: Some(home.is_some()),
+        by_stand_in: home.is_some(),
         has_actor: is_subject && personal.actor.is_some(),
     })
 }

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Mutex};
 use exequatur_admin_api::{AdminError, Intent, RecordedAction, Recorder};
 use exequatur_archiver::Archiver;
 use exequatur_audit::{
-    Action, AuthorizedToken, ErasureCounts, Guest, LegalHold, PersonName, PersonRole,
-    PersonalActor, PersonalData, Pruning, Retained, SubjectPage, SubjectQuery, SubjectRecord,
+    Action, AuthorizedToken, Guest, LegalHold, PersonName, PersonRole, PersonalActor, PersonalData,
+    Pruning, Retained, SubjectPage, SubjectQuery,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
@@ -379,21 +379,13 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
             && actor.claims.is_empty()
     );
     let erased = lab.serve(name, true).await.unwrap();
-    let counts = ErasureCounts::of_page(&erased);
+    let counts = erased.erased.clone().unwrap();
     assert_eq!((counts.records, counts.kept_by_hold, counts.kept_by_minimum), (5, 1, 1));
     assert_eq!(counts.as_actor, 1);
     assert_eq!(Vec::from_iter(counts.services), ["orders"]);
-    // Only the role tells one erased record from another, and nothing leads to it.
-    let blank = serde_json::json!({
-        "log": "", "seq": 0, "home": null, "role": "subject", "regional_subject": null,
-        "retained": null, "at": 0, "token_id": "", "client": "", "resource": "orders", "scope": "",
-        "claims": [], "border": null, "by_stand_in": null,
-    });
-    for record in erased.records {
-        assert_ne!(record.retained, Some(Retained::Minimum(at(657).plus(DAY))));
-        let record = SubjectRecord { retained: None, role: PersonRole::Subject, ..record };
-        assert_eq!(serde_json::json!(record), blank);
-    }
+    // Nothing leads to an erased record.
+    let rest = SubjectPage { erased: None, ..erased };
+    assert_eq!(serde_json::json!(rest), serde_json::json!(SubjectPage::default()));
     let left = lab.serve(name, false).await.unwrap();
     let why = |page: SubjectPage| {
         Vec::from_iter(
@@ -405,10 +397,7 @@ async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
         why(left.clone()),
         [(107, Retained::Hold(Some("case".to_owned()))), minimum.clone()]
     );
-    assert_eq!(
-        why(left.for_home(&SubjectQuery::default())),
-        [(107, Retained::Hold(None)), minimum]
-    );
+    assert_eq!(why(left.for_home()), [(107, Retained::Hold(None)), minimum]);
     let custodian = &lab.0;
     let query = SubjectQuery { erases: true, ..SubjectQuery::default() };
     let erase = |action| async move {
@@ -441,13 +430,9 @@ async fn a_region_finds_only_its_own_guests() {
 async fn home_learns_the_name_of_a_guest_at_a_service_only_for_a_copy_of_the_data() {
     let lab = Lab::new().await;
     let name = PersonName::of_guest(&RegionId::new("us").unwrap(), "visitor");
-    let page = lab.serve(name, false).await.unwrap();
-    for (wants_claims, erases, is_told) in
-        [(true, false, true), (false, false, false), (true, true, false)]
-    {
-        let query = SubjectQuery { wants_claims, erases, ..SubjectQuery::default() };
-        let told = page.clone().for_home(&query);
-        assert_eq!(told.records[0].regional_subject.is_some(), is_told, "{query:?}");
+    for erases in [false, true] {
+        let told = serde_json::json!(lab.serve(name, erases).await.unwrap().for_home()).to_string();
+        assert_eq!(told.contains("pseudonym-9"), !erases, "{told}");
     }
 }
 

@@ -227,7 +227,7 @@ fn service_uses(
     let with_id = accounts.iter().filter(|account| account.gets_provider_id);
     let with_id: BTreeSet<String> = with_id.map(|account| account.service.clone()).collect();
     // A stand-in's guest has the services of another region.
-    if records.is_empty() || records.iter().any(|record| record.by_stand_in != Some(true)) {
+    if records.is_empty() || records.iter().any(|record| !record.by_stand_in) {
         counts.extend(accounts.into_iter().map(|account| ((account.service, account.sub), 0)));
     }
     let recorded = records.iter().chain(served.iter().copied());
@@ -275,7 +275,7 @@ impl Report {
         let hosts = regions.values().filter(|region| region.reason != Reason::Home);
         let served: Vec<_> = hosts
             .flat_map(|region| &region.found.records)
-            .filter(|record| record.by_stand_in == Some(true))
+            .filter(|record| record.by_stand_in)
             .collect();
         let services = service_uses(accounts.services, records, &served);
         let complete = accounts.blocks.is_some()
@@ -284,9 +284,7 @@ impl Report {
         // In another region than their home, the same id may be another person.
         let mut served_blocks = accounts.served_blocks;
         served_blocks.retain(|home, _| {
-            records.iter().any(|record| {
-                record.by_stand_in == Some(true) && record.home.as_ref() == Some(home)
-            })
+            records.iter().any(|record| record.by_stand_in && record.home.as_ref() == Some(home))
         });
         Self {
             id,
@@ -340,7 +338,7 @@ impl Report {
         processing.transfers.clear();
         processing.stand_ins.clear();
         // A stand-in issues tokens for the services of the home region.
-        if here.found.records.iter().all(|record| record.by_stand_in == Some(true)) {
+        if here.found.records.iter().all(|record| record.by_stand_in) {
             processing.services.clear();
         }
         let Some(terms) = terms else { return };
@@ -426,7 +424,7 @@ impl Report {
         let homes = |is_visitor: bool| {
             let records = self.home_records().iter();
             records
-                .filter(move |record| (record.by_stand_in == Some(false)) == is_visitor)
+                .filter(move |record| record.by_stand_in != is_visitor)
                 .filter_map(|record| record.home.as_ref())
         };
         faults.extend(with_names(
@@ -473,8 +471,8 @@ impl RegionReport {
 
     /// Returns the reasons why the region's part is incomplete, for the operator.
     fn obstacles(&self) -> Vec<String> {
-        let untold = "it has not told the values of all stored claims, as a node of 0.2.0 does not: \
-                      repeat the command after its update, or when those tokens have expired";
+        let untold = "it has not told the values of all stored claims, as happens when a token is \
+                      deleted during the search: repeat the command";
         let reasons = [
             self.fault.clone(),
             (self.found.unreadable > 0).then(|| UNREADABLE.to_owned()),

@@ -10,12 +10,11 @@ fn region(name: &str) -> RegionId {
     RegionId::new(name).unwrap()
 }
 
-/// Returns a record with the members that 0.2.0 sends.
 fn record(resource: &str, sub: Option<&str>, border: &Value) -> Value {
     json!({
         "log": "1", "seq": 1, "home": null, "role": "subject", "regional_subject": sub, "retained": null,
         "at": 60, "token_id": "t", "client": "gateway", "resource": resource, "scope": "read",
-        "claims": ["roles"], "border": border,
+        "claims": ["roles"], "border": border, "by_stand_in": false,
     })
 }
 
@@ -61,7 +60,7 @@ fn written(report: &Report) -> String {
 }
 
 #[test]
-fn a_report_says_what_a_region_of_the_previous_release_cannot_tell() {
+fn a_report_says_what_a_region_has_not_told() {
     let crossing = json!({ "to": "us", "purpose": "support", "legal_basis": "standard-clauses" });
     let at_home = [
         record("orders", Some("at-orders"), &Value::Null),
@@ -77,7 +76,6 @@ fn a_report_says_what_a_region_of_the_previous_release_cannot_tell() {
         "To us (US), 1 time at 1970-01-01T00:01:00Z:\n    purpose: support; legal basis: standard contractual",
         "your name there: at-us\n    claims: roles",
         "This region has not told your name at orders.",
-        "us (US) may have stood in for your home region",
         "has not told the values of the stored claims of 1 token",
         "These regions were not searched: ap",
     ] {

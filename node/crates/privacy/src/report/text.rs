@@ -93,12 +93,10 @@ fn services(report: &Report) -> Vec<String> {
         format!("{}: {} ({used}){id}", service.service, service.sub)
     });
     let mut lines = or_else(lines.collect(), "No service of this region is open to you.");
-    let uncounted = report.regions.iter().filter(|(_, region)| {
-        let is_untold =
-            |record: &SubjectRecord| record.by_stand_in.is_none() && record.border.is_none();
-        region.reason != Reason::Home
-            && (!region.is_whole() || region.found.records.iter().any(is_untold))
-    });
+    let uncounted = report
+        .regions
+        .iter()
+        .filter(|(_, region)| region.reason != Reason::Home && !region.is_whole());
     lines.extend(with_names(
         "The numbers may lack tokens that these regions gave you as a stand-in",
         uncounted.map(|(name, _)| name),
@@ -282,15 +280,9 @@ fn stays(report: &Report, name: &RegionId, region: &RegionReport) -> Vec<String>
     let place = place(report, name);
     let records = region.found.records.iter().filter(|record| !is_here || record.home.is_some());
     let mut lines = Vec::new();
-    // A region of 0.2.0 does not say which tokens it has issued as a stand-in. Those that have crossed
-    // a border are not among them.
-    let kinds = records.clone().filter_map(|record| match record.by_stand_in {
-        Some(true) => Some((record.at, "stood in")),
-        None if record.border.is_none() => Some((record.at, "may have stood in")),
-        Some(false) | None => None,
-    });
-    for (verb, tally) in tally(kinds) {
-        lines.push(format!("{place} {verb} for your home region, {}:", tally.how_often()));
+    let served = records.clone().filter(|record| record.by_stand_in);
+    for tally in tally(served.map(|record| (record.at, ()))).into_values() {
+        lines.push(format!("{place} stood in for your home region, {}:", tally.how_often()));
         lines.push(
             "  a stand-in gets the whole token of your identity provider, with your id and all its claims"
                 .to_owned(),
@@ -341,7 +333,7 @@ fn purposes(report: &Report) -> Vec<String> {
         "Your data comes from your identity provider. It is used to give you access to services, and to".to_owned(),
         "prove later who got access. Fixed rules decide automatically whether you get a token.".to_owned(),
     ];
-    let served = report.home_records().iter().filter(|record| record.by_stand_in == Some(true));
+    let served = report.home_records().iter().filter(|record| record.by_stand_in);
     lines.extend(with_names(
         "As a stand-in, this region has given you tokens for",
         served.map(|record| destination(record).unwrap_or(record.resource.as_str())),
