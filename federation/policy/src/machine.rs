@@ -82,8 +82,6 @@ impl fmt::Display for MachineName {
 pub enum FigureGap {
     /// The machine did not answer.
     Silent,
-    /// The machine runs a release that gives its figures to no other machine.
-    OlderRelease,
     /// The machine has started since the counting began, and has lost what it had counted before.
     Restarted,
     /// The machine has not loaded the candidate that is being tried.
@@ -96,7 +94,6 @@ impl FigureGap {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Silent => "did not answer",
-            Self::OlderRelease => "runs an older release",
             Self::Restarted => "counts only since its last start",
             Self::NotLoaded => "has not loaded the candidate",
         }

@@ -135,8 +135,6 @@ fn status_json(
         "nodes": status.nodes.iter().map(|node| shown_node(node, &names)).collect::<Value>(),
         "tables": status.tables.iter().map(shown_table).collect::<Value>(),
         "quorum_without_any_region": status.survives_region(),
-        // The name of 0.2.0 for the same value, which programs may still read.
-        "survives_any_region": status.survives_region(),
         "failover": Outlook::of_all(overview)
             .map(|(home, outlook)| (home.region.clone(), json!(outlook)))
             .collect::<Value>(),

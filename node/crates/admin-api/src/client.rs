@@ -160,22 +160,12 @@ impl AdminClient {
         let (head, body) = response.map_err(|error| broken(&error))?.into_parts();
         let body = Limited::new(body, REPLY_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(error.as_ref()))?.to_bytes();
-        match head.status {
-            StatusCode::OK => {
-                Ok(Receipt { reply: body, repeated: head.headers.contains_key(REPLAYED) })
-            }
-            // A node of 0.2 answers so to everything but gRPC.
-            StatusCode::UNSUPPORTED_MEDIA_TYPE => Err(AdminError::refused(
-                "nothing was done, because the node runs release 0.2, which this command cannot \
-                 address: restart the node with this release, or use the command of 0.2",
-            )
-            .into()),
-            _ => {
-                let ErrorBody { cause, message } =
-                    serde_json::from_slice(&body).map_err(|error| other_release(&error))?;
-                Err(AdminError { cause, message }.into())
-            }
+        if head.status == StatusCode::OK {
+            return Ok(Receipt { reply: body, repeated: head.headers.contains_key(REPLAYED) });
         }
+        let ErrorBody { cause, message } =
+            serde_json::from_slice(&body).map_err(|error| other_release(&error))?;
+        Err(AdminError { cause, message }.into())
     }
 }
 

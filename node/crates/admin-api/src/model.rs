@@ -64,10 +64,8 @@ pub struct OpenAgreement {
     /// The reason why it does not go on.
     pub fault: Option<String>,
     /// The regions whose users would get no more tokens, because it ends the stand-in that serves them.
-    #[serde(default)]
     pub ends_service_of: BTreeSet<RegionId>,
     /// True if `awaited` is only about what this region does with records of the other one's users.
-    #[serde(default)]
     pub awaits_only_keeping: bool,
 }
 
@@ -151,13 +149,10 @@ pub struct Plan {
     pub needs_restart: Vec<ChangedValue>,
     /// The keys of the machine settings that differ on the region's other running machines, by node id.
     /// The node's own region file is not compared with them.
-    #[serde(default)]
     pub other_machines: BTreeMap<String, Vec<String>>,
     /// The words by which `exequatur status` names these machines, by node id.
-    #[serde(default)]
     pub machine_labels: BTreeMap<String, String>,
     /// True if the source is the region file that the node reads at its start.
-    #[serde(default)]
     pub is_own_file: bool,
     /// The address at which the node begins to accept other nodes.
     pub opens_peer_port: Option<SocketAddr>,
@@ -169,21 +164,16 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes_lost: Option<LostRevisions>,
     /// The changes that a rollback would not undo.
-    #[serde(default)]
     pub irreversible: Vec<IrreversibleChange>,
     /// The audit periods in force that a rollback keeps, because the earlier revision has shorter ones.
-    #[serde(default)]
     pub kept_periods: Vec<String>,
     /// True if a rollback keeps the roles in force, because the earlier revision has others.
-    #[serde(default)]
     pub keeps_roles: bool,
     /// The changed keys that only an operator with the role `admin` may change.
-    #[serde(default)]
     pub needs_admin: Vec<String>,
     /// The revisions that were made from other files since these ones last matched.
     pub overwrites: Vec<u64>,
     /// The rollback that has withdrawn these very files.
-    #[serde(default)]
     pub undoes_rollback: Option<u64>,
     /// All that would go to each region to which more goes than now, in the words that its operators see.
     pub proposes: Vec<String>,
@@ -311,7 +301,6 @@ pub struct RevisionList {
     /// The headers whose signature the node has verified, the oldest first.
     pub revisions: Vec<RevisionHeader>,
     /// The candidates that are or were tried, the oldest first.
-    #[serde(default)]
     pub candidates: Vec<TriedCandidate>,
     /// The reason why earlier revisions or candidates are missing, if they are.
     pub gap: Option<String>,
@@ -385,27 +374,22 @@ pub struct Overview {
     pub configuration: Option<ConfigurationOverview>,
     /// The transmitters of security events to that node's region.
     pub transmitters: Vec<TransmitterOverview>,
-    /// The clients whose logout tokens that node's region accepts. A node of 0.2.0 names none.
-    #[serde(default)]
+    /// The clients whose logout tokens that node's region accepts.
     pub logout_clients: Vec<LogoutClientOverview>,
     /// The transfer rules from and to that node's region. It does not know those between others.
     pub borders: Vec<BorderOverview>,
     /// The resources of that node's region that have `provider_subject_until`, each with the time from
-    /// which its new tokens lack the provider's id. A node of 0.2.0 names none.
-    #[serde(default)]
+    /// which its new tokens lack the provider's id.
     pub provider_subjects_until: BTreeMap<String, UnixTime>,
     /// The keys that sign in that node's region.
     pub signing_keys: Vec<KeyOverview>,
     /// The last drill that has ended in that node's region.
     pub last_drill: Option<DrillOutcome>,
     /// The backups of that node's region, unless the node does not know of them.
-    #[serde(default)]
     pub backup: Option<BackupOverview>,
-    /// The audit archives of that node's region. A node of 0.2.0 names none.
-    #[serde(default)]
+    /// The audit archives of that node's region.
     pub archives: Vec<ArchiveOverview>,
-    /// The erasures of persons that are not complete. A node of 0.2.0 names none.
-    #[serde(default)]
+    /// The erasures of persons that are not complete.
     pub erasures: ErasureOverview,
 }
 
@@ -493,7 +477,6 @@ pub struct TransmitterOverview {
     /// Its `iss`.
     pub issuer: String,
     /// The region for whose users it is heard, if the node's region hears it as a stand-in.
-    #[serde(default)]
     pub home: Option<String>,
     /// The time at which it signed the latest token that a machine of the region has accepted.
     pub last_heard: Option<UnixTime>,
@@ -507,7 +490,6 @@ pub struct LogoutClientOverview {
     /// The client's id at the provider.
     pub client: String,
     /// The region for whose users it is heard, if the node's region hears it as a stand-in.
-    #[serde(default)]
     pub home: Option<String>,
     /// The time of the latest logout token for it that a machine of the region has accepted.
     pub last_heard: Option<UnixTime>,
@@ -521,46 +503,36 @@ pub struct RegionOverview {
     /// True if the region is in service.
     pub serves: bool,
     /// True if other regions have revoked it. It returns only with a new identity key.
-    #[serde(default)]
     pub is_revoked: bool,
     /// True if the region only votes and witnesses. It has no users, and needs no stand-in.
-    #[serde(default)]
     pub is_tiebreaker: bool,
     /// The region that stands in for it now.
     pub served_by: Option<String>,
     /// The regions that may stand in for it.
     pub stand_ins: Vec<String>,
     /// For each of these, why it would not serve the region's users if the region were lost now, or does
-    /// not serve them. It is ready if its list is empty. A node of 0.2.0 has no lists.
-    #[serde(default)]
+    /// not serve them. It is ready if its list is empty.
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// The revision that it has announced.
     pub revision: Option<u64>,
     /// The time for which it has not answered the node that was asked, in seconds; `None` if it is heard.
     pub silent_seconds: Option<u64>,
     /// Why and for how long it has been lost, by the questions of that node.
-    #[serde(default)]
     pub loss: Option<RegionLoss>,
     /// The requests to evacuate or return it that wait for a second region.
-    #[serde(default)]
     pub requests: Vec<WaitingRequest>,
     /// The `region.failover.after` that it has announced, in seconds. A stand-in must approve it too.
-    #[serde(default)]
     pub failover_after_seconds: Option<u64>,
     /// True if it is evacuated, and no operator has taken part in that.
-    #[serde(default)]
     pub is_evacuated_automatically: bool,
     /// Its nodes by id, each with its answer.
     pub nodes: BTreeMap<String, Option<NodeSummary>>,
-    /// The names of its machines by node id, also of those that do not answer. A node of 0.2.0 has none.
-    #[serde(default)]
+    /// The names of its machines by node id, also of those that do not answer.
     pub names: BTreeMap<String, MachineName>,
-    /// What the silence of each machine means, by node id. It is not known of a node of 0.2.0, nor if no
+    /// What the silence of each machine means, by node id. It is not known if no
     /// machine of the region answers.
-    #[serde(default)]
     pub absences: BTreeMap<String, Absence>,
     /// The drills that run in it.
-    #[serde(default)]
     pub drills: Vec<DrillOverview>,
 }
 
@@ -621,13 +593,11 @@ pub struct DrillOverview {
     pub until: Option<UnixTime>,
     /// The number of requests that have failed for other reasons, in the whole region.
     pub failed: u64,
-    /// The ids of the nodes that tell nothing of drills, because they are silent or of 0.2.0.
+    /// The ids of the nodes that tell nothing of drills, because they are silent.
     pub uncounted: Vec<String>,
     /// True if the region falls silent in this drill, so that other regions must evacuate it.
-    #[serde(default)]
     pub is_silent: bool,
     /// True if the drill should have ended, and its region have returned. It then explains no fault.
-    #[serde(default)]
     pub is_overdue: bool,
 }
 
@@ -640,15 +610,13 @@ pub struct NodeSummary {
     pub revision: Option<u64>,
     /// The health checks that fail, each with the time for which that has lasted, in seconds.
     pub failed: BTreeMap<String, u64>,
-    /// The regions that it is a stand-in for, each with whether it could serve their users.
-    pub stands_in_for: BTreeMap<String, bool>,
-    /// Its copies of those regions' rules, from feature level 2 on.
+    /// Its copies of other regions' rules, from feature level 2 on.
     pub copies: BTreeMap<String, CopyOverview>,
-    /// For each of these regions, the reasons why it could not. A node of 0.2.0 gives none.
+    /// The regions that it is a stand-in for, each with the reasons why it could not serve their users.
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// True if its disk has no space for entries of the ledger.
     pub is_disk_full: bool,
-    /// The regions whose users it serves now. A node of 0.2.0 does not say.
+    /// The regions whose users it serves now.
     pub serves_for: Option<BTreeSet<String>>,
     /// The regions that it takes over from without an operator, each with the time in seconds for which
     /// that region must be lost.
@@ -660,7 +628,7 @@ pub struct NodeSummary {
     /// The number of its audit records that the ledger does not vouch for yet.
     pub unanchored_records: u64,
     /// The number of its audit records that its newest checkpoint covers, or `None` if it knows of no
-    /// checkpoint. A node of 0.2.0 does not say.
+    /// checkpoint.
     pub checkpoint_records: Option<u64>,
     /// The number of that checkpoint's cosignatures.
     pub checkpoint_cosignatures: u64,
@@ -723,19 +691,15 @@ impl NodeSummary {
     /// Returns what the node says about itself as a stand-in for `home`.
     #[must_use]
     pub fn as_stand_in(&self, home: &str) -> StandInMachine {
-        let faults = match (self.stand_in_faults.get(home), self.stands_in_for.get(home)) {
-            (Some(faults), _) => faults.clone(),
-            (None, Some(true)) => BTreeSet::new(),
-            (None, Some(false)) => [StandInFault::Unknown].into(),
-            (None, None) => [StandInFault::NoCopy].into(),
-        };
+        let faults = self.stand_in_faults.get(home).cloned();
+        let faults = faults.unwrap_or_else(|| [StandInFault::NoCopy].into());
         StandInMachine { issues: self.abilities().issues, faults }
     }
 }
 
 impl RegionOverview {
     /// Returns the time in seconds for which the region has been silent, or without its database or key
-    /// store. A node of 0.2.0 knows only of silence.
+    /// store.
     #[must_use]
     pub fn lost_seconds(&self) -> Option<u64> {
         self.loss.map(|loss| loss.seconds).or(self.silent_seconds)
@@ -843,7 +807,7 @@ impl Overview {
         {
             return faults.clone();
         }
-        // A node of 0.2.0 does not judge, so only the reports of the stand-in's machines are known.
+        // The node has not judged this pair, so only the reports of the stand-in's machines are known.
         let answers =
             self.region(stand_in).into_iter().flat_map(|other| other.nodes.values().flatten());
         let faults = answers.map(|node| node.as_stand_in(home).faults);

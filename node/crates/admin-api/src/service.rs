@@ -110,9 +110,6 @@ impl AdminService {
         body: &mut Body,
         clients: Option<&CurrentClients>,
     ) -> Response {
-        if media_type(&head.headers).is_some_and(|media| media.starts_with("application/grpc")) {
-            return refuse_grpc();
-        }
         let admitted =
             refuse_browser(&head.headers).and_then(|()| self.authenticate(head, clients));
         let operator = match admitted {
@@ -205,19 +202,6 @@ fn refuse_browser(headers: &HeaderMap) -> Result<(), AdminError> {
     let text = "the admin API does not serve browsers: send the request without `Origin` and \
                 `Sec-Fetch-Site`, for example with curl";
     Err(AdminError::new(Cause::NoRole, text))
-}
-
-/// Answers the command line of 0.2, which speaks gRPC. That command shows the message of a status
-/// that has a cause.
-fn refuse_grpc() -> Response {
-    const FAILED_PRECONDITION: &str = "9";
-    let headers = [
-        ("content-type", "application/grpc"),
-        ("grpc-status", FAILED_PRECONDITION),
-        ("exequatur-cause", Cause::Refused.as_str()),
-        ("grpc-message", "the node runs a later release than this command: use the node's release"),
-    ];
-    (headers, Body::empty()).into_response()
 }
 
 /// Returns the query of a `GET`, or the body of a `POST`.

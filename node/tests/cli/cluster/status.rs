@@ -92,7 +92,6 @@ fn json_output_has_stable_names() {
         "nodes": nodes,
         "tables": [{ "table": "tokens", "region": "us-east", "rows": 3, "limit": 4 }],
         "quorum_without_any_region": true,
-        "survives_any_region": true,
         "failover": {},
         "stage": "regions",
         "view": { "state": "fresh", "age_ms": 1250, "local_seconds_left": null },

@@ -58,7 +58,7 @@ impl Status {
             policy_version: status["policy_version"].as_u64().unwrap(),
             voters: nodes(true),
             learners: nodes(false),
-            survives_any_region: status["survives_any_region"].as_bool().unwrap(),
+            survives_any_region: status["quorum_without_any_region"].as_bool().unwrap(),
             warnings: warnings.map(|w| w.as_str().unwrap().to_owned()).collect(),
         }
     }

@@ -105,10 +105,10 @@ fn thirty_regions() -> Observation {
     };
     let nodes: Vec<_> = (0..120).map(node).collect();
     let region = |number| {
-        let stands_in_for = [(name(number + 29), true)].into();
+        let stand_in_faults = [(name(number + 29), [].into())].into();
         let revision = Some(7);
         let view_age_ms = Some(40 * number);
-        let summary = NodeSummary { revision, stands_in_for, view_age_ms, ..Default::default() };
+        let summary = NodeSummary { revision, stand_in_faults, view_age_ms, ..Default::default() };
         let own = nodes.iter().filter(|node| node.region == name(number));
         RegionOverview {
             region: name(number),

@@ -501,9 +501,8 @@ impl Advisor<'_> {
     /// Returns the step while a candidate is being tried. Only figures that exist support an apply.
     fn during_trial(&self, trial: &TrialOverview) -> NextStep {
         // Only these machines can show more than they have given.
-        let can_show = |gap| matches!(gap, FigureGap::OlderRelease | FigureGap::NotLoaded);
         if let Some((node, _)) =
-            trial.gaps().find(|(node, gap)| can_show(*gap) && *node != self.own)
+            trial.gaps().find(|(node, gap)| *gap == FigureGap::NotLoaded && *node != self.own)
         {
             return NextStep::new(Action::Status, self.machine(node, &self.status.region))
                 .noting("whose figures of the candidate are missing");

@@ -764,9 +764,7 @@ fn an_apply_is_advised_only_after_all_figures_were_shown() {
     assert!(step(63, None).starts_with("exequatur apply"));
     assert!(step(63, Some(FigureGap::Restarted)).starts_with("exequatur apply"));
     assert!(step(0, None).starts_with("exequatur status  (again"));
-    assert!(
-        step(63, Some(FigureGap::OlderRelease)).starts_with("exequatur status  (on eu-2 in eu,")
-    );
+    assert!(step(63, Some(FigureGap::NotLoaded)).starts_with("exequatur status  (on eu-2 in eu,"));
 }
 
 #[test]

@@ -106,15 +106,6 @@ async fn what_is_no_request_of_the_api_reaches_no_handler() {
 }
 
 #[tokio::test]
-async fn a_command_of_the_previous_release_is_told_what_to_do() {
-    let lab = Lab::local().await;
-    let request = post("/exequatur.admin.v1.Admin/Act").header("content-type", "application/grpc");
-    let response = send(&lab, request, "").await;
-    assert_eq!(response.headers()["exequatur-cause"], "refused");
-    assert!(response.headers()["grpc-message"].to_str().unwrap().contains("a later release"));
-}
-
-#[tokio::test]
 async fn idle_connections_keep_no_operator_out() {
     let lab = Lab::local().await;
     let mut open = Vec::new();

@@ -67,7 +67,6 @@ pub struct Figures {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elected_s: Option<f64>,
     /// The longest time that the federation may have no leader.
-    #[serde(default)]
     pub elected_max_s: f64,
     /// The clients of the region.
     pub clients: Vec<ClientFigures>,
@@ -91,16 +90,15 @@ pub struct Figures {
     /// stand-in.
     pub issued: Vec<[u64; 4]>,
     /// The gateways that asked about tokens that only the stand-in could judge.
-    #[serde(default)]
     pub gateways: Vec<GatewayFigures>,
     /// The calls of the operator's service, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeFigures>,
     /// The machines of the region, and those of the stand-in that did not always answer. It is empty
-    /// after `leader-loss`, and in the figures of 0.2.0, which are those of one machine.
+    /// after `leader-loss`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFigures>,
-    /// The requests that failed for other reasons than the drill, until it ended. 0.2.0 names none.
+    /// The requests that failed for other reasons than the drill, until it ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailureFigures>,
     /// What the other regions did, if the region fell silent.
@@ -248,8 +246,7 @@ pub struct ClientFigures {
     pub tokens: u64,
     /// The number of requests that failed because of the stand-in.
     pub failed: u64,
-    /// The number of token requests that the stand-in answered with a status 4xx. 0.2.0 counts none.
-    #[serde(default)]
+    /// The number of token requests that the stand-in answered with a status 4xx.
     pub rejected: u64,
 }
 

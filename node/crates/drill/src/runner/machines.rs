@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_gap_remains_unless_a_later_answer_has_the_missing_requests() {
-        use FigureGap::{OlderRelease, Restarted, Silent};
+        use FigureGap::{Restarted, Silent};
         let counted = |refused| Ok(refusing(refused));
         let restarted = |refused| {
             Ok(MachineCounters { started_at: UnixTime::from_seconds(9), ..refusing(refused) })
@@ -347,8 +347,7 @@ mod tests {
             ("it ends", [counted(5), counted(8), Err(Silent)], (3, Some(Silent))),
             ("it restarts", [counted(5), counted(8), restarted(2)], (5, Some(Restarted))),
             ("it answers late", [Err(Silent), counted(8), counted(9)], (1, Some(Silent))),
-            ("0.2.0", [OlderRelease; 3].map(Err), (0, Some(OlderRelease))),
-            ("it is updated", [Err(OlderRelease), counted(1), counted(2)], (1, Some(OlderRelease))),
+            ("it never answers", [Silent; 3].map(Err), (0, Some(Silent))),
         ] {
             let [first, later @ ..] = sequence.map(|answer| answers([counted(0), answer]));
             let mut tally = RegionTally::new(node(1), first);

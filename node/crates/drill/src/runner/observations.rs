@@ -185,7 +185,8 @@ impl DrillObservations {
         self.probe.delay = at;
     }
 
-    /// Returns the failures in a row at the stand-in by error id. A stand-in of 0.2.0 names none.
+    /// Returns the failures in a row at the stand-in by error id. Those that it has not named have an
+    /// empty id.
     pub(super) fn named_stand_in_failures(&self) -> FailedRequests {
         let mut named = self.named_there.clone();
         named.add("", self.failed_there.saturating_sub(named.total()));
@@ -453,7 +454,7 @@ mod tests {
             refused: many,
             out_s: Some(1_500.125),
             issued_while_out: many,
-            gap: Some(exequatur_policy::machine::FigureGap::OlderRelease),
+            gap: Some(exequatur_policy::machine::FigureGap::NotLoaded),
         };
         let figures = Figures {
             machines: vec![machine; MACHINES_MAX],

@@ -91,7 +91,6 @@ impl FederationWatch {
         let log = LogName { region: self.consensus.own().region, log: state.audit.history().log.0 };
         let anchored = ledger.log(log).map_or(0, |row| row.anchor.head.size);
         let failed = health.faults().into_iter().filter(|fault| !fault.is_met);
-        let can_serve = |status| matches!(status, StandInStatus::Ready | StandInStatus::Serving);
         let checkpoint = &state.metrics.checkpoints;
         let covered = checkpoint.records.get().unsigned_abs();
         let mut summary = NodeSummary {
@@ -130,7 +129,6 @@ impl FederationWatch {
             serves_for.extend((status == StandInStatus::Serving).then(|| home.clone()));
             let after = other.policy().failover_after;
             summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
-            summary.stands_in_for.insert(home.clone(), can_serve(status));
             summary.copies.extend(other.copy_overview().map(|copy| (home.clone(), copy)));
             summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
@@ -148,7 +146,7 @@ impl FederationWatch {
             summary: self.summary(),
             name: self.serving.name.as_ref().map(ToString::to_string),
             drill,
-            noted: Some(self.revisions.as_ref().map(RevisionsHandle::machines).unwrap_or_default()),
+            noted: self.revisions.as_ref().map(RevisionsHandle::machines).unwrap_or_default(),
             figures: with_figures.then(|| self.figures()),
         }
     }

@@ -23,7 +23,7 @@ use exequatur_policy::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The answer of a node. One of 0.2.0 has only `summary`.
+/// The answer of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Answer {
@@ -34,7 +34,7 @@ pub(super) struct Answer {
     /// The drill that it runs.
     pub(super) drill: Option<OwnDrill>,
     /// What the notes in its database say of the machines of its region, by node id.
-    pub(super) noted: Option<BTreeMap<String, NotedMachine>>,
+    pub(super) noted: BTreeMap<String, NotedMachine>,
     /// Only a node of its own region gets these, and only on request.
     pub(super) figures: Option<MachineFigures>,
 }
@@ -110,7 +110,7 @@ impl RegionAnswers {
     fn silent(&self) -> impl Iterator<Item = (&String, &NotedMachine)> {
         let silent = self.0.iter().filter(|(_, answer)| answer.is_none());
         silent.filter_map(|(node, _)| {
-            Some((node, self.answered().find_map(|(_, answer)| answer.noted.as_ref()?.get(node))?))
+            Some((node, self.answered().find_map(|(_, answer)| answer.noted.get(node))?))
         })
     }
 
@@ -131,16 +131,12 @@ impl RegionAnswers {
         Absence::judge(silent.collect())
     }
 
-    /// Returns the members whose requests no figure has, with the reason. A machine that has been
+    /// Returns the silent members, whose requests no figure has. A machine that has been
     /// replaced gets no requests. If it got some, the late start of the new one shows the gap.
-    fn uncounted(&self) -> Vec<(&String, FigureGap)> {
+    fn uncounted(&self) -> Vec<&String> {
         let absences = self.absences();
-        let gaps = self.0.iter().filter_map(|(node, answer)| match answer {
-            None if absences.get(node) == Some(&Absence::Replaced) => None,
-            None => Some((node, FigureGap::Silent)),
-            Some(answer) => answer.noted.is_none().then_some((node, FigureGap::OlderRelease)),
-        });
-        gaps.collect()
+        let silent = self.0.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| node);
+        silent.filter(|node| absences.get(*node) != Some(&Absence::Replaced)).collect()
     }
 
     /// Returns the drills that run.
@@ -172,8 +168,7 @@ impl RegionAnswers {
                 ));
             }
         }
-        let uncounted: Vec<String> =
-            self.uncounted().into_iter().map(|(node, _)| node.clone()).collect();
+        let uncounted: Vec<String> = self.uncounted().into_iter().cloned().collect();
         let overviews = Drill::ALL.into_iter().filter_map(|drill| {
             let runners = || running.iter().filter(|(_, own)| own.drill == drill.as_str());
             let longest = runners().map(|(_, own)| own.seconds_left).max();
@@ -203,9 +198,8 @@ impl RegionAnswers {
     pub(super) fn counters(&self, node: &str) -> Option<Result<MachineCounters, FigureGap>> {
         match self.0.get(node)? {
             Some(Answer { figures: Some(figures), .. }) => Some(Ok(figures.counters.clone())),
-            Some(_) => Some(Err(FigureGap::OlderRelease)),
             None if self.absences().get(node) == Some(&Absence::Replaced) => None,
-            None => Some(Err(FigureGap::Silent)),
+            Some(_) | None => Some(Err(FigureGap::Silent)),
         }
     }
 
@@ -222,8 +216,10 @@ impl RegionAnswers {
             };
             trial.machines.insert(node.clone(), part);
         }
-        for (node, gap) in self.uncounted() {
-            trial.machines.insert(node.clone(), TrialPart { compared: 0, gap: Some(gap) });
+        for node in self.uncounted() {
+            trial
+                .machines
+                .insert(node.clone(), TrialPart { compared: 0, gap: Some(FigureGap::Silent) });
         }
     }
 }
@@ -242,11 +238,6 @@ mod tests {
         RegionAnswers(('a'..='z').map(String::from).zip(all).collect())
     }
 
-    fn of_0_2_0() -> Value {
-        json!({ "revision": 1, "failed": {}, "stands_in_for": {}, "unanchored_records": 0,
-                "pending_revocations": 0, "view_age_ms": 5 })
-    }
-
     #[test]
     fn names_are_checked_and_only_those_of_the_regions_members_count() {
         let noted =
@@ -255,7 +246,7 @@ mod tests {
             json!({ "name": "eu-1", "noted": noted }),
             json!({ "name": "\u{1b}[2J", "noted": {} }),
             Value::Null,
-            of_0_2_0(),
+            json!({}),
         ]);
         let names: Vec<_> = region.names().map(|(node, name)| format!("{node}={name}")).collect();
         assert_eq!(names, ["a=eu-1", "c=eu-3"]);
@@ -274,7 +265,6 @@ mod tests {
             figures(1, 30, None),
             figures(1, 33, restarted),
             figures(2, 500, None),
-            of_0_2_0(),
             Value::Null,
         ]);
         let mut trial = TrialOverview {
@@ -287,12 +277,8 @@ mod tests {
         };
         region.complete_trial(&mut trial, "a");
         assert_eq!(trial.comparison.compared, 65);
-        let expected = [
-            ("c", FigureGap::Restarted),
-            ("d", FigureGap::NotLoaded),
-            ("e", FigureGap::OlderRelease),
-            ("f", FigureGap::Silent),
-        ];
+        let expected =
+            [("c", FigureGap::Restarted), ("d", FigureGap::NotLoaded), ("e", FigureGap::Silent)];
         assert_eq!(Vec::from_iter(trial.gaps()), expected);
     }
 

@@ -59,7 +59,7 @@ fn a_reader_cannot_confirm_a_guess_of_who_logged_out() {
     lab.stop();
     let files = database_files(&lab);
     let confirmed = cases.iter().map(|(_, guess)| guess).filter(|guess| {
-        // 0.2.0 stored this digest, which needs no key.
+        // This digest needs no key, so it would confirm the guess.
         let id = json!(["eu-central", guess[0], guess[1], guess[2]]).to_string();
         let parts = ["logout", &issuer, &id]
             .map(|part| [(part.len() as u64).to_be_bytes().as_slice(), part.as_bytes()].concat());
