@@ -1,6 +1,6 @@
 {{/*
 The name of the region's objects. Unlike in most charts, it does not contain the chart's name: the volumes are found by
-it, so it must stay what it was in 0.2.0.
+it, so it must not change between releases.
 */}}
 {{- define "exequatur.name" -}}
 {{ .Values.fullnameOverride | default .Release.Name }}

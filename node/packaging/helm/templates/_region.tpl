@@ -77,7 +77,7 @@
     {{- fail (printf "`files` has %s, which the chart writes: choose another name" .) }}
   {{- end }}
 {{- end }}
-{{- /* Values of 0.2.0 may use these names, so they are taken only if the chart writes them. */}}
+{{- /* These names are taken only if the chart writes them. */}}
 {{- range $file, $content := dict "kms-ca.pem" (.Values.awsKms).ca "operators-ca.pem" .Values.admin.clientCa "collector-ca.pem" .Values.tracing.ca }}
   {{- if and $content (hasKey $.Values.files $file) }}
     {{- fail (printf "`files` has %s, which the chart writes: choose another name" $file) }}

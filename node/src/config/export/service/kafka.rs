@@ -110,10 +110,7 @@ pub(super) fn fill_client(draft: &mut Draft<'_>, id: &str) {
     draft.file.comment("Not the failover proxy: the broker refuses the tokens of a stand-in.");
     draft.set_literal("sasl.oauthbearer.token.endpoint.url", &endpoint);
     if !scope.is_empty() {
-        draft.file.comment(
-            "Kafka cannot name the resource, so the region finds it by the scopes. A node of 0.2.0 \
-             does that only for a client with one resource.",
-        );
+        draft.file.comment("Kafka cannot name the resource, so the region finds it by the scopes.");
         draft.set_literal("sasl.oauthbearer.scope", &scope);
     }
     draft.file.comment("The region decodes the id and the secret (RFC 6749 section 2.3.1).");

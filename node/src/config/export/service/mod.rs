@@ -231,8 +231,7 @@ impl<'a> Draft<'a> {
              down, every request fails. To follow a stand-in, export again with --proxy."
         });
         self.file.comment(
-            "Keep `resource`: with it, the region calls the tokens of other services inactive. A node of \
-             0.2.0 refuses this address.",
+            "Keep `resource`: with it, the region calls the tokens of other services inactive.",
         );
         let base = proxy.unwrap_or(self.policy.issuer.as_str());
         let url = format!("{base}/introspect?resource={}", name_in_query(self.resource));
