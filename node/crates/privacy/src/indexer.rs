@@ -8,7 +8,7 @@ use exequatur_platform::{
     error_chain::with_causes,
     telemetry::metrics::Metrics,
 };
-use exequatur_store::{INDEX_STEP_RECORDS, LogId, Store};
+use exequatur_store::{INDEX_STEP_RECORDS, Store};
 
 use crate::{CustodianSource, RetentionError, index::IndexPass, interval};
 
@@ -18,11 +18,17 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Follows the node's own log. That has a task of its own, because a review can last for days.
-pub async fn index_own_log(log: LogId, audit: AuditLog, source: CustodianSource) -> Infallible {
+pub async fn index_own_log(
+    store: Arc<dyn Store>,
+    audit: AuditLog,
+    source: CustodianSource,
+) -> Infallible {
     let mut look = every(LOOK_INTERVAL);
     let mut pass = IndexPass::default();
     loop {
         look.tick().await;
+        // After a loss the node writes a new log.
+        let log = store.log();
         // The size is rounded down, so the database is used only once for each full step.
         let size = audit.head().size / INDEX_STEP_RECORDS * INDEX_STEP_RECORDS;
         if size == 0 || pass.has_finished(log, size) {

@@ -8,7 +8,7 @@ use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_issuance::{issuance_gate::IssuanceGate, keyring::Signers};
 use exequatur_membership::{DocumentFollower, KnownDocument, LoadedConfig, OwnConfiguration};
 use exequatur_platform::telemetry::health::HealthCheck;
-use exequatur_policy::config::{NodeSettings, StatusLists};
+use exequatur_policy::config::{Audit, NodeSettings, StatusLists};
 use exequatur_revocation::RegisteredClients;
 use tokio::{
     sync::{Mutex, watch},
@@ -92,6 +92,19 @@ impl ActiveRevision {
         let facade = ActiveFacade::new(parts.assemble(&revision, None, None));
         let installed = Mutex::new(Installed { revision, trial: None });
         Self { facade, settings, builder, documents, parts, installed }
+    }
+
+    /// Returns the state that the endpoints of all revisions share.
+    pub(super) const fn shared(&self) -> &SharedState {
+        &self.parts.shared
+    }
+
+    /// Returns `[audit]` of the revision in force, as other regions have approved it for the records of
+    /// their users. Returns `None` until the node has read those approvals.
+    pub(super) fn approved_audit(&self) -> Option<Audit> {
+        let approvals = Arc::clone(&self.builder.approvals.borrow());
+        let configured = Arc::clone(&self.settings.configured.borrow());
+        (!approvals.is_unread).then(|| configured.compiled.approved_audit(&approvals.hosted))
     }
 
     /// Returns the revision that is served, as it was built last.

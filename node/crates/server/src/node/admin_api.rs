@@ -2,27 +2,29 @@
 
 use std::sync::Arc;
 
-use exequatur_admin_api::{
-    AdminListener, AdminService, RoleSource, ServiceParts,
-    model::{ArchiveOverview, Overview},
-};
-use exequatur_consensus::consensus::Consensus;
+use exequatur_admin_api::{AdminListener, AdminService, RoleSource, ServiceParts};
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::audit::{CheckpointKeySource, Recheck, RecheckParts};
+use exequatur_issuance::{
+    audit::{CheckpointKeySource, Recheck, RecheckParts},
+    key_rotation::KeyRotator,
+};
 use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
-use exequatur_privacy::{Eraser, SubjectService};
+use exequatur_platform::seams::Seams;
+use exequatur_privacy::SubjectService;
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
-    background_tasks::TaskParts,
-    backup_watch::BackupWatch,
-    inventory::{borders, signing_keys},
     overview::FederationWatch,
+    reporter::Reporter,
+    retention::{custodians, trusted_heads},
     tasks::Tasks,
 };
-use crate::admin::{
-    self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, revocations::Revoker,
+use crate::{
+    admin::{
+        self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, revocations::Revoker,
+    },
+    facade::SharedState,
 };
 
 fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
@@ -39,29 +41,24 @@ fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
 /// Selects what the handlers need. Other regions' requests about a person are answered as long as the
 /// result exists.
 pub(super) fn connect(
-    serving: &TaskParts,
-    consensus: &Arc<Consensus>,
+    reporter: &Arc<Reporter>,
     control: RegionControl,
-    federation: Arc<FederationWatch>,
     failover: Arc<Failover>,
-    backups: Arc<BackupWatch>,
-    eraser: Arc<Eraser>,
+    key_rotator: &Arc<KeyRotator>,
+    seams: &Seams,
 ) -> AdminParts {
-    let TaskParts { active, state, health, drills, .. } = serving;
-    let custodian = serving.custodian_source();
+    let Reporter { active, federation, eraser, .. } = &**reporter;
+    let FederationWatch { consensus, drills, health, .. } = &**federation;
+    let federation = Arc::clone(federation);
+    let eraser = Arc::clone(eraser);
+    let state = active.shared();
+    let heads = trusted_heads(consensus, &state.audit);
+    let custodian = custodians(active, consensus);
     let overview: OverviewSource = Arc::new({
-        let sources = Arc::new((
-            serving.clone(),
-            Arc::clone(&federation),
-            control.clone(),
-            backups,
-            Arc::clone(&eraser),
-        ));
+        let reporter = Arc::clone(reporter);
         move || {
-            let sources = Arc::clone(&sources);
-            Box::pin(async move {
-                overview(&sources.0, &sources.1, &sources.2, &sources.3, &sources.4).await
-            })
+            let reporter = Arc::clone(&reporter);
+            Box::pin(async move { reporter.overview().await })
         }
     });
     let view = NodeView {
@@ -76,7 +73,7 @@ pub(super) fn connect(
         region: active.facade.load().policy().region.clone(),
         consensus: Arc::clone(consensus),
         documents: active.documents.known(),
-        store: Arc::clone(&serving.store),
+        store: Arc::clone(&state.store),
     };
     AdminParts {
         audit: state.audit.clone(),
@@ -89,14 +86,11 @@ pub(super) fn connect(
         failover,
         health: Arc::clone(health),
         key_history: key_history.clone(),
-        key_store: KeyStoreAccess::new(
-            Arc::clone(&serving.key_rotator.store),
-            serving.seams.clone(),
-        ),
+        key_store: KeyStoreAccess::new(Arc::clone(&key_rotator.store), seams.clone()),
         logs: Arc::new(AuditLogs::new(
-            Arc::clone(&serving.store),
+            Arc::clone(&state.store),
             state.audit.clone(),
-            Arc::clone(&serving.heads),
+            Arc::clone(&heads),
             active.facade.clone(),
             Arc::clone(&state.clock),
         )),
@@ -104,96 +98,46 @@ pub(super) fn connect(
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
         recheck: Arc::new(Recheck::new(RecheckParts {
             note: format!("{CHECK_NOTE_PREFIX}{}", consensus.own().node).into_bytes(),
-            store: Arc::clone(&serving.store),
+            store: Arc::clone(&state.store),
             log: state.audit.clone(),
-            heads: Arc::clone(&serving.heads),
+            heads: Arc::clone(&heads),
             keys: checkpoint_keys(key_history),
             clock: Arc::clone(&state.clock),
             directory,
-            blocking: Arc::clone(&serving.seams.blocking),
+            blocking: Arc::clone(&seams.blocking),
             health_check: health.add_check("audit_check"),
             meters: state.metrics.audit_check.clone(),
         })),
         revoker: Revoker {
             facade: active.facade.clone(),
             consensus: Arc::clone(consensus),
-            key_rotator: Arc::clone(&serving.key_rotator),
-            store: Arc::clone(&serving.store),
+            key_rotator: Arc::clone(key_rotator),
+            store: Arc::clone(&state.store),
         },
         subjects: SubjectService::new(
             active.facade.policy_source(),
             Arc::clone(&custodian),
             Arc::clone(consensus),
-            serving.recorder(),
+            state.recorder(),
         ),
         custodian,
         view: Arc::new(view),
     }
 }
 
-/// Asks every node, and returns what works.
-async fn overview(
-    serving: &TaskParts,
-    federation: &FederationWatch,
-    control: &RegionControl,
-    backups: &BackupWatch,
-    eraser: &Eraser,
-) -> Overview {
-    let TaskParts { active, health, drills, state, .. } = serving;
-    let (regions, configuration) = federation.observe().await;
-    let served = active.prepared().await;
-    // An operator who has just tried a channel must not see the verdict of a second ago.
-    state.logout_channels.check(&served.own.policy, state.clock.now());
-    Overview {
-        regions,
-        faults: health.faults(),
-        agreements: control.agreements().open_agreements().await,
-        configuration,
-        transmitters: served
-            .served()
-            .flat_map(|region| state.logout_channels.transmitters(&region.policy))
-            .collect(),
-        logout_clients: served
-            .served()
-            .flat_map(|region| state.logout_channels.logout_clients(&region.policy))
-            .collect(),
-        borders: borders(&served, &state.revocations.current(), state.clock.now()),
-        provider_subjects_until: (served.own.policy.resources.values())
-            .filter_map(|resource| Some((resource.id.clone(), resource.migration_end()?)))
-            .collect(),
-        signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
-        last_drill: drills.last_outcome(),
-        backup: backups.overview(),
-        archives: archives(serving),
-        erasures: eraser.overview(),
-    }
-}
-
-fn archives(serving: &TaskParts) -> Vec<ArchiveOverview> {
-    let configured = Arc::clone(&serving.active.settings.configured.borrow());
-    let archives = configured.compiled.settings.audit.archives.iter();
-    archives
-        .map(|archive| ArchiveOverview {
-            name: archive.name.clone(),
-            is_bucket: archive.to.bucket().is_some(),
-            probe: serving.bucket_probes.of(archive),
-        })
-        .collect()
-}
-
 /// Serves the API until `stopped`. Its tasks do not end before the other tasks of the node.
 pub(super) fn serve(
     tasks: &mut Tasks,
-    serving: &TaskParts,
+    state: &SharedState,
     parts: &AdminParts,
     listeners: Vec<AdminListener>,
     roles: RoleSource,
     stopped: &watch::Receiver<bool>,
 ) {
     let service_parts = ServiceParts {
-        recorder: serving.recorder(),
-        counted: Arc::clone(&serving.state.counted),
-        clock: Arc::clone(&serving.state.clock),
+        recorder: state.recorder(),
+        counted: Arc::clone(&state.counted),
+        clock: Arc::clone(&state.clock),
         roles,
     };
     let (service, worker) = AdminService::new(admin::api(), parts, service_parts);

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use exequatur_admin_api::Recorder;
 use exequatur_archiver::BucketProbes;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
-    drills::Drills,
     key_rotation::KeyRotator,
 };
 use exequatur_membership::{LoadedConfig, resolve};
@@ -15,51 +13,50 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Health, HealthCheck},
 };
-use exequatur_policy::{config::AuditStream, machine::MachineName, trust::Upstream};
+use exequatur_policy::{config::AuditStream, trust::Upstream};
 use exequatur_privacy::{index_own_log, measure_index, review_index};
 use exequatur_revocation::ViewReport;
-use exequatur_store::{Store, TrustedHeads};
 
 use super::{
     active::ActiveRevision,
     maintenance::{HealthChecks, Maintenance, RevisionView},
-    retention::apply_periods,
+    retention::{ArchiverSource, apply_periods, archivers, custodians, trusted_heads},
     tasks::Tasks,
 };
-use crate::facade::{SharedState, forget_personal_data};
-
-/// The parts of a node from which its tasks are created.
-#[derive(Clone)]
-pub(super) struct TaskParts {
-    /// The name of the machine.
-    pub(super) name: Option<MachineName>,
-    pub(super) active: Arc<ActiveRevision>,
-    pub(super) state: SharedState,
-    pub(super) store: Arc<dyn Store>,
-    /// The heads against which rows of the audit logs are proven.
-    pub(super) heads: Arc<dyn TrustedHeads>,
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) key_rotator: Arc<KeyRotator>,
-    pub(super) health: Arc<Health>,
-    pub(super) drills: Arc<Drills>,
-    pub(super) bucket_probes: Arc<BucketProbes>,
-    pub(super) seams: Seams,
-}
-
-impl TaskParts {
-    /// Returns the recorder of operators' actions.
-    pub(super) fn recorder(&self) -> Recorder {
-        let SharedState { audit, clock, entropy, outbox, .. } = &self.state;
-        Recorder::new(audit.clone(), Arc::clone(clock), Arc::clone(entropy), outbox.clone())
-    }
-}
+use crate::facade::forget_personal_data;
 
 /// Creates the tasks that every node runs.
-pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
-    let TaskParts { active, state, store, key_rotator, health, seams, .. } = serving;
+pub(super) fn region_tasks(
+    active: &Arc<ActiveRevision>,
+    consensus: &Arc<Consensus>,
+    key_rotator: &Arc<KeyRotator>,
+    bucket_probes: &Arc<BucketProbes>,
+    health: &Arc<Health>,
+    seams: &Seams,
+) -> Tasks {
+    let state = active.shared();
+    let store = &state.store;
+    let custodians = custodians(active, consensus);
+    let archivers = archivers(active, consensus);
     let configured = Arc::clone(&active.settings.configured.borrow());
     let mut parts = Tasks::default();
-    parts.spawn(follow_revisions(serving.clone(), health.add_check("revocation_view")));
+    let log = StreamParts {
+        store: Arc::clone(store),
+        log: state.audit.clone(),
+        heads: trusted_heads(consensus, &state.audit),
+        region: configured.compiled.policy.region.clone(),
+        clock: Arc::clone(&seams.clock),
+        blocking: Arc::clone(&seams.blocking),
+        metrics: Arc::clone(&state.metrics),
+    };
+    parts.spawn(follow_revisions(
+        Arc::clone(active),
+        Arc::clone(&archivers),
+        Arc::clone(bucket_probes),
+        log,
+        Arc::clone(health),
+        health.add_check("revocation_view"),
+    ));
     let maintenance = Maintenance {
         audit: state.audit.clone(),
         counted: Arc::clone(&state.counted),
@@ -78,9 +75,14 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
     parts.spawn(maintenance.run());
     let endpoints = active.facade.clone();
     parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
-    parts.forever(apply_periods(serving.clone()));
-    parts.forever(index_own_log(store.log(), state.audit.clone(), serving.custodian_source()));
-    parts.forever(review_index(Arc::clone(&serving.seams.clock), serving.custodian_source()));
+    parts.forever(apply_periods(
+        Arc::clone(active),
+        Arc::clone(&custodians),
+        archivers,
+        Arc::clone(health),
+    ));
+    parts.forever(index_own_log(Arc::clone(store), state.audit.clone(), Arc::clone(&custodians)));
+    parts.forever(review_index(Arc::clone(&state.clock), custodians));
     parts.forever(measure_index(Arc::clone(store), Arc::clone(&state.metrics)));
     if store.is_shared() {
         parts.forever(Arc::clone(&state.view_age).watch_pauses());
@@ -95,19 +97,27 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
 
 /// Runs the tasks of the revision in force, and replaces them with those of the next one. Returns
 /// if one of them ends.
-async fn follow_revisions(serving: TaskParts, view: HealthCheck) {
-    let mut revisions = serving.active.settings.configured.subscribe();
+async fn follow_revisions(
+    active: Arc<ActiveRevision>,
+    archivers: ArchiverSource,
+    bucket_probes: Arc<BucketProbes>,
+    log: StreamParts,
+    health: Arc<Health>,
+    view: HealthCheck,
+) {
+    let mut revisions = active.settings.configured.subscribe();
     let mut streams: Vec<AuditStream> = Vec::new();
     let mut copiers = Tasks::default();
     loop {
         let configured = Arc::clone(&revisions.borrow_and_update());
-        let mut tasks = revision_tasks(&serving, &view);
+        let mut tasks = revision_tasks(&active, &health, &view);
+        archive_audit_logs(&mut tasks, &archivers, &bucket_probes, &health);
         // A change of the approvals builds the revision again, and so ends this round too.
-        let approved = serving.approved_audit().map(|audit| audit.streams).unwrap_or_default();
+        let approved = active.approved_audit().map(|audit| audit.streams).unwrap_or_default();
         if streams != approved {
             streams = approved;
             copiers.shutdown().await;
-            copiers = copy_audit_log(&serving, &configured, &streams);
+            copiers = copy_audit_log(&log, &health, &configured, &streams);
         }
         tokio::select! {
             biased;
@@ -118,8 +128,8 @@ async fn follow_revisions(serving: TaskParts, view: HealthCheck) {
     }
 }
 
-fn revision_tasks(serving: &TaskParts, view: &HealthCheck) -> Tasks {
-    let TaskParts { active, state, store, health, .. } = serving;
+fn revision_tasks(active: &ActiveRevision, health: &Health, view: &HealthCheck) -> Tasks {
+    let state = active.shared();
     let facade = active.facade.load();
     let mut parts = Tasks::default();
     for issuer in std::iter::once(&facade).chain(facade.stand_ins()) {
@@ -144,7 +154,7 @@ fn revision_tasks(serving: &TaskParts, view: &HealthCheck) -> Tasks {
     let view_report = ViewReport {
         age: Arc::clone(&state.view_age),
         bounds: facade.policy().freshness,
-        has_database_server: store.is_shared(),
+        has_database_server: state.store.is_shared(),
         health_check: view.clone(),
         meters: state.metrics.view.clone(),
     };
@@ -153,41 +163,40 @@ fn revision_tasks(serving: &TaskParts, view: &HealthCheck) -> Tasks {
     if let Some(health_check) = health.optional_check("stand_ins", has_homes) {
         parts.forever(facade.report_stand_ins(health_check));
     }
-    let archiver = serving.archiver();
+    parts
+}
+
+/// Starts the copies of the audit logs to the archives, and the tests of their buckets.
+fn archive_audit_logs(
+    parts: &mut Tasks,
+    archivers: &ArchiverSource,
+    probes: &Arc<BucketProbes>,
+    health: &Health,
+) {
+    let archiver = archivers();
     let has_buckets = archiver.archives.iter().any(|archive| archive.to.bucket().is_some());
     if let Some(health_check) = health.optional_check("audit_buckets", has_buckets) {
-        let probes = Arc::clone(&serving.bucket_probes);
-        parts.forever(serving.archiver().probe_buckets(probes, health_check));
+        parts.forever(archivers().probe_buckets(Arc::clone(probes), health_check));
     }
     if let Some(health_check) =
         health.optional_check("audit_archives", !archiver.archives.is_empty())
     {
         parts.forever(archiver.run(health_check));
     }
-    parts
 }
 
 /// Starts the copies of the audit log for other systems.
 fn copy_audit_log(
-    serving: &TaskParts,
+    log: &StreamParts,
+    health: &Health,
     configured: &LoadedConfig,
     streams: &[AuditStream],
 ) -> Tasks {
-    let TaskParts { state, store, health, seams, .. } = serving;
     let mut parts = Tasks::default();
     let Some(health_check) = health.optional_check("audit_streams", !streams.is_empty()) else {
         return parts;
     };
-    let log = StreamParts {
-        store: Arc::clone(store),
-        log: state.audit.clone(),
-        heads: Arc::clone(&serving.heads),
-        region: configured.compiled.policy.region.clone(),
-        clock: Arc::clone(&seams.clock),
-        blocking: Arc::clone(&seams.blocking),
-        metrics: Arc::clone(&state.metrics),
-    };
-    let (copiers, report) = audit_streams(streams, &configured.directory, &log);
+    let (copiers, report) = audit_streams(streams, &configured.directory, log);
     for copier in copiers {
         parts.forever(copier.run());
     }

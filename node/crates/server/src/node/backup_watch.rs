@@ -8,29 +8,36 @@ use std::{
 
 use exequatur_admin_api::model::BackupOverview;
 use exequatur_control::recovery::backup::LastBackup;
+use exequatur_keystore::Secrets;
 use exequatur_platform::{
-    clock::{every, within},
+    clock::{Clock, every, within},
     sync::lock,
+    telemetry::{health::Health, metrics::Metrics},
 };
-
-use super::background_tasks::TaskParts;
+use exequatur_store::Store;
 
 /// The interval at which the database is read, and the time limit for that.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the region's backups.
 pub(super) struct BackupWatch {
-    serving: TaskParts,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+    health: Arc<Health>,
     /// The result of the last successful read. The inner `None` means that the region has no
     /// backup.
     last: Mutex<Option<Option<LastBackup>>>,
 }
 
 impl BackupWatch {
-    pub(super) fn new(serving: &TaskParts) -> Arc<Self> {
+    pub(super) fn new(
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+        health: Arc<Health>,
+    ) -> Arc<Self> {
         // The default of 0 would look like a backup that was just made.
-        serving.state.metrics.backup_age.set(-1);
-        Arc::new(Self { serving: serving.clone(), last: Mutex::default() })
+        metrics.backup_age.set(-1);
+        Arc::new(Self { clock, metrics, health, last: Mutex::default() })
     }
 
     /// Returns `None` until the database has answered.
@@ -40,12 +47,15 @@ impl BackupWatch {
     }
 
     /// Keeps the metrics and the health check up to date. Never returns.
-    pub(super) async fn run(self: Arc<Self>) -> Infallible {
-        let TaskParts { active, store, .. } = &self.serving;
+    pub(super) async fn run(
+        self: Arc<Self>,
+        store: Arc<dyn Store>,
+        secrets: Secrets,
+    ) -> Infallible {
         let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
-            let read = LastBackup::read(store.as_ref(), &active.builder.secrets);
+            let read = LastBackup::read(store.as_ref(), &secrets);
             // Other health checks report a database that fails. The last known backup ages meanwhile.
             if let Ok(Ok(last)) = within(LOOK_INTERVAL, read).await {
                 *lock(&self.last) = Some(last);
@@ -55,14 +65,13 @@ impl BackupWatch {
     }
 
     fn report(&self) {
-        let TaskParts { state, health, .. } = &self.serving;
         // A region without any backup may be a trial or a tiebreaker. It gets a hint in `status` instead.
         let Some(last) = lock(&self.last).clone().flatten() else { return };
-        let now = state.clock.now();
+        let now = self.clock.now();
         let lacking = last.lacking_secrets.len();
-        state.metrics.backup_age.set(now.since(last.made_at).try_into().unwrap_or(i64::MAX));
-        state.metrics.backup_lacking_secrets.set(lacking.try_into().unwrap_or(i64::MAX));
-        match (health.optional_check("backup", true), last.fault(now)) {
+        self.metrics.backup_age.set(now.since(last.made_at).try_into().unwrap_or(i64::MAX));
+        self.metrics.backup_lacking_secrets.set(lacking.try_into().unwrap_or(i64::MAX));
+        match (self.health.optional_check("backup", true), last.fault(now)) {
             (Some(health_check), Some(fault)) => health_check.degraded(fault),
             (Some(health_check), None) => health_check.ready(),
             (None, _) => {}

@@ -7,11 +7,14 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_consensus::consensus::Consensus;
+use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::default_quorum;
-use exequatur_platform::clock::{every, within};
+use exequatur_platform::{
+    clock::{every, within},
+    telemetry::{health::Health, metrics::Metrics},
+};
+use exequatur_store::Store;
 use tokio::time::Instant;
-
-use super::background_tasks::TaskParts;
 
 /// The name of the health check.
 const AUDIT_CHECKPOINTS: &str = "audit_checkpoints";
@@ -74,9 +77,14 @@ impl Coverage {
 }
 
 /// Updates the metrics and the health check as long as the node runs.
-pub(super) async fn watch_checkpoints(serving: TaskParts, consensus: Arc<Consensus>) -> Infallible {
-    let TaskParts { state, store, health, .. } = &serving;
-    let meters = &state.metrics.checkpoints;
+pub(super) async fn watch_checkpoints(
+    store: Arc<dyn Store>,
+    audit: AuditLog,
+    consensus: Arc<Consensus>,
+    metrics: Arc<Metrics>,
+    health: Arc<Health>,
+) -> Infallible {
+    let meters = &metrics.checkpoints;
     let mut ticks = every(LOOK_EVERY);
     let mut log = store.log();
     let mut coverage = Coverage::default();
@@ -96,7 +104,7 @@ pub(super) async fn watch_checkpoints(serving: TaskParts, consensus: Arc<Consens
         let now = Instant::now();
         coverage.demanded =
             default_quorum(consensus.view().ledger.witnesses_of(consensus.own().region));
-        coverage.note(state.audit.head().size, now);
+        coverage.note(audit.head().size, now);
         meters.records.set(coverage.records.try_into().unwrap_or(i64::MAX));
         meters.cosignatures.set(coverage.cosignatures.try_into().unwrap_or(i64::MAX));
         meters.lacking_cosignatures.set(coverage.lacking().try_into().unwrap_or(i64::MAX));

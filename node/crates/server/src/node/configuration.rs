@@ -7,12 +7,14 @@ use exequatur_control::{
     AgreementKeeper, AgreementParts, ClusterFederation, Observations, RegionControl, RegionSecrets,
     RevisionParts, Revisions, SavedRevision, SealedStore, SealingKeys, StartingRevision,
 };
+use exequatur_issuance::drills::Drills;
 use exequatur_membership::{ClusterPart, LoadedConfig};
+use exequatur_platform::telemetry::health::Health;
+use exequatur_policy::machine::MachineName;
 
 use super::{
     StartError,
     active::ActiveRevision,
-    background_tasks::TaskParts,
     facade::{PreparedRevision, RevisionBuilder},
     installer::NodeInstaller,
 };
@@ -46,12 +48,16 @@ pub(super) fn prepare_start(
 impl ConfigurationTasks {
     pub(super) fn new(
         starting: StartingRevision,
-        serving: &TaskParts,
+        name: Option<MachineName>,
+        active: &Arc<ActiveRevision>,
         cluster: &ClusterPart,
-        keys: SealingKeys,
-        secrets: Arc<RegionSecrets>,
+        (keys, secrets): (SealingKeys, Arc<RegionSecrets>),
+        drills: &Arc<Drills>,
+        health: &Arc<Health>,
     ) -> Self {
-        let TaskParts { active, state, store, health, drills, seams, .. } = serving;
+        let state = active.shared();
+        let store = &state.store;
+        let seams = &active.builder.seams;
         let sealed = SealedStore::new(Arc::clone(store), Arc::clone(&seams.entropy), keys);
         let federation = Arc::new(ClusterFederation::new(cluster, Arc::clone(store)));
         let agreements = AgreementKeeper::new(AgreementParts {
@@ -60,22 +66,21 @@ impl ConfigurationTasks {
             sealed: sealed.clone(),
             secrets,
             audit: state.audit.clone(),
-            recorder: serving.recorder(),
+            recorder: state.recorder(),
             seams: seams.clone(),
         });
         let installer = Arc::new(NodeInstaller {
             active: Arc::clone(active),
-            state: state.clone(),
             consensus: Arc::clone(&cluster.consensus),
             port: cluster.port.clone(),
         });
         let parts = RevisionParts {
-            name: serving.name.clone(),
+            name,
             installer,
             ledger: federation,
             sealed,
             audit: state.audit.clone(),
-            recorder: serving.recorder(),
+            recorder: state.recorder(),
             observations: Observations {
                 secret_uses: Arc::clone(&state.secret_uses),
                 contacts: state.logout_channels.shared_contacts(),

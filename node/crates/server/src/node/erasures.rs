@@ -2,31 +2,39 @@
 
 use std::sync::Arc;
 
+use exequatur_consensus::consensus::Consensus;
 use exequatur_control::recovery::former_erasures;
+use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_privacy::{Eraser, EraserParts};
 
-use super::{background_tasks::TaskParts, tasks::Tasks};
+use super::{active::ActiveRevision, retention::custodians, tasks::Tasks};
 
 /// Starts the eraser of a node, and returns it.
-pub(super) fn start(tasks: &mut Tasks, serving: &TaskParts) -> Arc<Eraser> {
-    let TaskParts { active, consensus, state, .. } = serving;
+pub(super) fn start(
+    tasks: &mut Tasks,
+    active: &Arc<ActiveRevision>,
+    consensus: &Arc<Consensus>,
+    health: &Arc<Health>,
+    seams: &Seams,
+) -> Arc<Eraser> {
+    let state = active.shared();
     let eraser = Arc::new(Eraser::new(EraserParts {
-        store: Arc::clone(&serving.store),
+        store: Arc::clone(&state.store),
         audit: state.audit.clone(),
-        recorder: serving.recorder(),
+        recorder: state.recorder(),
         clock: Arc::clone(&state.clock),
         entropy: Arc::clone(&state.entropy),
-        custodian: serving.custodian_source(),
+        custodian: custodians(active, consensus),
         consensus: Arc::clone(consensus),
         policy: active.facade.policy_source(),
-        health: Arc::clone(&serving.health),
+        health: Arc::clone(health),
     }));
     let directory = active.settings.configured.borrow().node_directory();
     let home = consensus.own().region;
     let read = Box::new(move || former_erasures(&directory, home));
     tasks.forever(Arc::clone(&eraser).run());
     tasks.forever(Arc::clone(&eraser).follow_ledger());
-    tasks.forever(Arc::clone(&eraser).adopt_former(Arc::clone(&serving.seams.blocking), read));
+    tasks.forever(Arc::clone(&eraser).adopt_former(Arc::clone(&seams.blocking), read));
     tasks.forever(Arc::clone(&eraser).keep_metrics(Arc::clone(&state.metrics)));
     eraser
 }

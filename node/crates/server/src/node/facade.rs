@@ -18,9 +18,7 @@ use exequatur_issuance::{
 use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, read_file, resolve};
-use exequatur_platform::{
-    blocking::BlockingExecutor, clock::Clock, error_chain::with_causes, failpoint,
-};
+use exequatur_platform::{error_chain::with_causes, failpoint, seams::Seams};
 use exequatur_policy::{
     agreement::{Approved, Terms},
     config::{CompiledConfig, KeyLocation, NodeSettings, ServedCopy, UpstreamFetch},
@@ -53,8 +51,7 @@ pub(super) struct RevisionBuilder {
     pub(super) secrets: Secrets,
     fetchers: Box<Fetchers>,
     pub(super) trusted_files: Arc<TrustedFiles>,
-    clock: Arc<dyn Clock>,
-    blocking: Arc<dyn BlockingExecutor>,
+    pub(super) seams: Seams,
     /// What other regions have approved, which limits each revision.
     pub(super) approvals: watch::Sender<Arc<Approvals>>,
 }
@@ -112,16 +109,14 @@ impl RevisionBuilder {
         secrets: Secrets,
         machine: &Arc<M>,
     ) -> Self {
-        let clock = Arc::clone(&machine.seams().clock);
+        let seams = machine.seams().clone();
         let machine = Arc::clone(machine);
-        let blocking = Arc::clone(&machine.seams().blocking);
         Self {
             keys,
             secrets,
             fetchers: Box::new(move |egress| machine.fetcher(egress)),
-            trusted_files: Arc::new(TrustedFiles::new(Arc::clone(&clock))),
-            clock,
-            blocking,
+            trusted_files: Arc::new(TrustedFiles::new(Arc::clone(&seams.clock))),
+            seams,
             approvals: watch::Sender::default(),
         }
     }
@@ -157,7 +152,7 @@ impl RevisionBuilder {
         &self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        run_blocking(&self.blocking, work).await
+        run_blocking(&self.seams.blocking, work).await
     }
 
     /// Prepares a revision. This reads files and the key store, and changes nothing. It takes over
@@ -469,7 +464,7 @@ impl Preparation<'_> {
         // unchanged.
         match earlier.filter(|_| self.keeps_proxy()) {
             Some(earlier) => earlier.successor(sources, ages, is_unchanged),
-            None => KeySets::new(sources, ages, Arc::clone(&self.builder.clock)),
+            None => KeySets::new(sources, ages, Arc::clone(&self.builder.seams.clock)),
         }
     }
 
@@ -499,7 +494,7 @@ impl Preparation<'_> {
                 None => {
                     let fetcher =
                         self.fetcher(providers.fetches.get(issuer).zip(Some(providers)))?;
-                    let clock = Arc::clone(&self.builder.clock);
+                    let clock = Arc::clone(&self.builder.seams.clock);
                     Arc::new(UserApiClient::new(
                         upstream,
                         api,
@@ -537,7 +532,7 @@ impl Preparation<'_> {
         }
         let secret = resolve(&self.configured.directory, &asked.secret_file);
         let fetcher = self.fetcher(Some((fetch, providers)))?;
-        let clock = Arc::clone(&self.builder.clock);
+        let clock = Arc::clone(&self.builder.seams.clock);
         Ok(Some(Arc::new(Introspector::new(&fetch.name, asked, &secret, fetcher, clock)?)))
     }
 }

@@ -8,32 +8,41 @@ use exequatur_control::{Failover, FailoverNode, LedgerReader};
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_issuance::audit::{AuditFault, AuditLog};
 use exequatur_ledger::{Bearer, Command, IssuanceBlock, Ledger, Outage, membership::NodeId};
-use exequatur_platform::telemetry::health::{Capability, Health};
+use exequatur_platform::{
+    clock::Clock,
+    telemetry::health::{Capability, Health},
+};
 use exequatur_store::StoreError;
 use futures_util::future::BoxFuture;
 
-use super::{background_tasks::TaskParts, key_store_watch::KEY_STORE, overview::FederationWatch};
+use super::{key_store_watch::KEY_STORE, overview::FederationWatch};
+use crate::facade::SharedState;
 
 struct ServingNode {
-    serving: TaskParts,
+    audit: AuditLog,
+    clock: Arc<dyn Clock>,
+    health: Arc<Health>,
     consensus: Arc<Consensus>,
     federation: Arc<FederationWatch>,
 }
 
 /// Creates the failover of a node. Its questions fill the contacts of `federation`.
 pub(super) fn connect(
-    serving: &TaskParts,
+    state: &SharedState,
+    health: &Arc<Health>,
     consensus: &Arc<Consensus>,
     federation: &Arc<FederationWatch>,
 ) -> Arc<Failover> {
     let node = ServingNode {
-        serving: serving.clone(),
+        audit: state.audit.clone(),
+        clock: Arc::clone(&state.clock),
+        health: Arc::clone(health),
         consensus: Arc::clone(consensus),
         federation: Arc::clone(federation),
     };
     let contacts = Arc::clone(&federation.contacts);
-    let clock = Arc::clone(&serving.state.clock);
-    Failover::new(Arc::new(node), contacts, serving.recorder(), clock)
+    let clock = Arc::clone(&state.clock);
+    Failover::new(Arc::new(node), contacts, state.recorder(), clock)
 }
 
 /// Returns the part of the region that keeps this node from issuing tokens.
@@ -95,8 +104,8 @@ impl FailoverNode for ServingNode {
     }
 
     fn issuance_obstacle(&self) -> Option<String> {
-        let TaskParts { health, state, .. } = &self.serving;
-        if let Some(fault) = state.audit.fault() {
+        let Self { audit, clock, health, .. } = self;
+        if let Some(fault) = audit.fault() {
             return Some(fault.to_string());
         }
         // The health checks cover the key store, a halt and the revision.
@@ -110,8 +119,7 @@ impl FailoverNode for ServingNode {
         if !shared.agrees_with_database() {
             return Some(IssuanceBlock::DatabaseClock.to_string());
         }
-        (!shared.is_in_step(region, state.clock.now()))
-            .then(|| IssuanceBlock::ClockApart.to_string())
+        (!shared.is_in_step(region, clock.now())).then(|| IssuanceBlock::ClockApart.to_string())
     }
 }
 

@@ -10,7 +10,7 @@ use exequatur_membership::{
 };
 use exequatur_platform::failpoint;
 
-use super::background_tasks::TaskParts;
+use super::active::ActiveRevision;
 
 /// What the writer needs from the start of the node.
 pub(super) struct HeartbeatParts {
@@ -20,8 +20,12 @@ pub(super) struct HeartbeatParts {
 }
 
 impl HeartbeatParts {
-    pub(super) fn connect(self, serving: &TaskParts, keys: KeyHistoryKeeper) -> HeartbeatWriter {
-        let TaskParts { active, state, store, .. } = serving;
+    pub(super) fn connect(
+        self,
+        active: &ActiveRevision,
+        keys: KeyHistoryKeeper,
+    ) -> HeartbeatWriter {
+        let state = active.shared();
         let region = keys.region.clone();
         let ledger = NodeLedger {
             consensus: Arc::clone(&keys.consensus),
@@ -39,7 +43,7 @@ impl HeartbeatParts {
         HeartbeatWriter {
             region,
             ledger: Arc::new(ledger),
-            store: Arc::clone(store),
+            store: Arc::clone(&state.store),
             log: state.audit.clone(),
             clock: Arc::clone(&state.clock),
             interval: Box::new(interval),

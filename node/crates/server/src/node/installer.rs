@@ -25,7 +25,6 @@ use super::{
     facade::PreparedRevision,
     named_files::reserved_file_faults,
 };
-use crate::facade::SharedState;
 
 /// The time that a check waits for the keys of providers.
 const PROVIDERS_MAX: Duration = Duration::from_secs(2);
@@ -33,7 +32,6 @@ const PROVIDERS_MAX: Duration = Duration::from_secs(2);
 /// Prepares and installs revisions in a node.
 pub(super) struct NodeInstaller {
     pub(super) active: Arc<ActiveRevision>,
-    pub(super) state: SharedState,
     pub(super) consensus: Arc<Consensus>,
     pub(super) port: PeerPort,
 }
@@ -101,7 +99,7 @@ impl Installer for NodeInstaller {
             });
             let prepared = Arc::new(prepared.await?);
             let mut warnings = Vec::new();
-            for fault in check_files(&prepared.configured, self.state.clock.now()).await {
+            for fault in check_files(&prepared.configured, self.active.shared().clock.now()).await {
                 let mut files = prepared.configured.compiled.files.iter();
                 let named = files.find(|file| file.path == fault.value && file.key == fault.key);
                 // A revision cannot repair a file of the machine settings, so a fault in one is
@@ -129,7 +127,12 @@ impl Installer for NodeInstaller {
                 None => None,
             };
             self.active.install(Installed { revision: parts_of(revision)?, trial }).await?;
-            self.state.metrics.regions.revision.set(number.try_into().unwrap_or(i64::MAX));
+            self.active
+                .shared()
+                .metrics
+                .regions
+                .revision
+                .set(number.try_into().unwrap_or(i64::MAX));
             Ok(())
         })
     }
@@ -153,7 +156,7 @@ impl Installer for NodeInstaller {
 
     fn set_standing(&self, standing: Option<Standing>) {
         let settings = &self.active.settings;
-        self.state.lacks_revision.store(standing.is_none(), Ordering::Relaxed);
+        self.active.shared().lacks_revision.store(standing.is_none(), Ordering::Relaxed);
         let announcement = standing.as_ref().map(|standing| standing.announcement);
         send_if_changed(&settings.announcement, announcement);
         if let Some(Standing { clients: numbers, read_at: as_of @ Some(_), .. }) = standing {
@@ -162,14 +165,14 @@ impl Installer for NodeInstaller {
     }
 
     fn begin_pointer_read(&self) -> Box<dyn FnOnce() + Send> {
-        Box::new(self.state.view_age.begin_revision_read())
+        Box::new(self.active.shared().view_age.begin_revision_read())
     }
 
     fn open_peer_port<'a>(
         &'a self,
         configured: &'a LoadedConfig,
     ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.port.open(configured, self.state.store.as_ref(), &self.consensus))
+        Box::pin(self.port.open(configured, self.active.shared().store.as_ref(), &self.consensus))
     }
 }
 

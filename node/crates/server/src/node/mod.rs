@@ -24,10 +24,12 @@ mod maintenance;
 mod member;
 mod named_files;
 mod offline_record;
+mod operations;
 mod overview;
 mod patient_start;
 mod readiness;
 mod recovery;
+mod reporter;
 mod reports;
 mod retention;
 mod shutdown;
@@ -45,7 +47,7 @@ use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 use axum::Router;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
-    audit::{AuditWriter, NodeHeads, RecordError, WriterError},
+    audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
     key_rotation::KeyRotator,
     library_watch::watch_library,
@@ -55,7 +57,11 @@ use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, location,
     with_own_identity,
 };
-use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
+use exequatur_platform::{
+    clock::within,
+    seams::Seams,
+    telemetry::{health::Health, metrics::Metrics},
+};
 use exequatur_policy::{config::NodeSettings, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
 use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, StoreError};
@@ -71,10 +77,10 @@ use tokio::{
 
 use self::{
     active::{ActiveRevision, RevisionSettings},
-    background_tasks::TaskParts,
     configuration::{ConfigurationTasks, prepare_start},
     facade::RevisionBuilder,
     member::{Member, gate_of_member},
+    operations::Operations,
     start_record::StartRecords,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
@@ -97,7 +103,10 @@ pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
 pub struct Node<M: Machine = Host> {
-    serving: TaskParts,
+    active: Arc<ActiveRevision>,
+    key_rotator: Arc<KeyRotator>,
+    health: Arc<Health>,
+    seams: Seams,
     endpoints: Routes,
     writer: AuditWriter,
     advisory_lock: Option<AdvisoryLock>,
@@ -105,7 +114,7 @@ pub struct Node<M: Machine = Host> {
     cluster: ClusterPart,
     member: Member,
     publisher: Publisher,
-    tasks: ConfigurationTasks,
+    operations: Operations,
     export: Option<Export>,
 }
 
@@ -193,15 +202,15 @@ impl Node {
         probe: Command,
         retries: watch::Receiver<()>,
     ) -> BoxFuture<'static, ()> {
-        let keys = Arc::clone(&self.serving.key_rotator.store);
-        watch_library(keys, Arc::clone(&self.serving.health), probe, retries)
+        let keys = Arc::clone(&self.key_rotator.store);
+        watch_library(keys, Arc::clone(&self.health), probe, retries)
     }
 
     /// Returns a future that lets the key store try a refused credential at each change of `retries`.
     /// It resolves when their sender is gone.
     #[must_use]
     pub fn retry_logins(&self, mut retries: watch::Receiver<()>) -> BoxFuture<'static, ()> {
-        let keys = Arc::clone(&self.serving.key_rotator.store);
+        let keys = Arc::clone(&self.key_rotator.store);
         Box::pin(async move {
             while retries.changed().await.is_ok() {
                 if let Some(remote) = keys.remote() {
@@ -282,33 +291,39 @@ impl<M: Machine> Node<M> {
         let recovered_at = opened.recovery.ends_tokens_before;
         let heartbeat = heartbeat::HeartbeatParts { signers: signers.clone(), recovered_at };
         let DatabaseParts { writer, sender, anchoring, .. } = opened;
-        let member =
-            Member::new(issuance_gate.clone(), anchoring, heartbeat, sender, admin, &cluster);
+        let member = Member::new(issuance_gate.clone(), anchoring, sender, &cluster);
         let audit = state.audit.clone();
         let database = Arc::clone(&store);
         let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
-        let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
+        let parts = active::FacadeParts { shared: state, signers, issuance_gate };
         let secrets = Arc::clone(&prepared.secrets);
         let documents = Arc::clone(&cluster.documents);
-        let heads = NodeHeads { consensus: Arc::clone(consensus), log: state.audit.clone() };
-        let serving = TaskParts {
-            name: machine_name(settings, machine.as_ref()),
-            active: Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents)),
-            state,
-            store,
-            heads: Arc::new(heads),
-            consensus: Arc::clone(&cluster.consensus),
-            key_rotator: Arc::new(rotator),
-            health: Arc::new(health),
-            drills,
+        let name = machine_name(settings, machine.as_ref());
+        let active = Arc::new(ActiveRevision::new(prepared, live, parts, builder, documents));
+        let health = Arc::new(health);
+        let configuration = ConfigurationTasks::new(
+            starting,
+            name.clone(),
+            &active,
+            &cluster,
+            (early.sealing_keys, secrets),
+            &drills,
+            &health,
+        );
+        let operations = Operations {
+            name,
+            listeners: admin,
+            heartbeat,
+            configuration,
             bucket_probes: Arc::default(),
-            seams,
+            drills,
         };
-        let tasks =
-            ConfigurationTasks::new(starting, &serving, &cluster, early.sealing_keys, secrets);
-        let endpoints = serving.active.facade.routes();
+        let endpoints = active.facade.routes();
         Ok(Self {
-            serving,
+            active,
+            key_rotator: Arc::new(rotator),
+            health,
+            seams,
             endpoints,
             writer,
             advisory_lock,
@@ -316,7 +331,7 @@ impl<M: Machine> Node<M> {
             cluster,
             member,
             publisher,
-            tasks,
+            operations,
             export: None,
         })
     }
@@ -332,10 +347,10 @@ impl<M: Machine> Node<M> {
     #[must_use]
     pub fn with_traces(mut self, traces: Option<Traces>) -> Self {
         let Some(traces) = traces else { return self };
-        let TaskParts { active, name, seams, state, store, .. } = &self.serving;
+        let SharedState { store, metrics, .. } = self.active.shared();
         let node = NodeFacts {
-            region: active.facade.load().policy().region.as_str().to_owned(),
-            machine: name.as_ref().map(|name| name.as_str().to_owned()),
+            region: self.active.facade.load().policy().region.as_str().to_owned(),
+            machine: self.operations.name.as_ref().map(|name| name.as_str().to_owned()),
             // Nodes can share no other database than PostgreSQL.
             database: if store.is_shared() {
                 DatabaseSystem::Postgres
@@ -343,34 +358,34 @@ impl<M: Machine> Node<M> {
                 DatabaseSystem::Sqlite
             },
         };
-        let started = traces.start(&node, seams, state.metrics.spans.clone());
+        let started = traces.start(&node, &self.seams, metrics.spans.clone());
         (self.listeners.tracer, self.export) = started.unzip();
         self
     }
 
     /// Returns a function that returns whether the federation now lets the node issue access tokens.
     pub fn may_issue(&self) -> impl Fn() -> bool + use<M> {
-        let gate = self.serving.active.facade.load().issuance_gate();
+        let gate = self.active.facade.load().issuance_gate();
         move || gate.refusal(KeyPurpose::AccessToken).is_none()
     }
 
     /// Returns a function that returns the age of the node's view of revocations.
     pub fn view_facts(&self) -> impl Fn() -> ViewFacts + Send + Sync + use<M> {
-        let age = Arc::clone(&self.serving.state.view_age);
+        let age = Arc::clone(&self.active.shared().view_age);
         move || age.facts()
     }
 
     /// Makes tokens independent of the position of the ledger: see
     /// [`IssuedAt::make_constant`](exequatur_revocation::IssuedAt::make_constant).
     pub fn make_tokens_repeat(&self) {
-        self.serving.state.issued_at.make_constant();
+        self.active.shared().issued_at.make_constant();
     }
 
     /// Returns the control with which a test issuer imitates the loss of all other regions. It is
     /// for the only node of a ledger.
     #[must_use]
     pub fn isolation(&self) -> Isolation {
-        let SharedState { view_age, feed, .. } = &self.serving.state;
+        let SharedState { view_age, feed, .. } = self.active.shared();
         Isolation::new(Arc::clone(view_age), Arc::clone(feed), &self.publisher)
     }
 
@@ -401,7 +416,7 @@ impl<M: Machine> Node<M> {
     /// Notes that a drill has stopped this node and restarted it after `length`. The node then
     /// records the figures of the drill.
     pub fn survived_drill(&self, length: Duration) {
-        self.serving.drills.survive(length);
+        self.operations.drills.survive(length);
     }
 
     /// Serves requests until `stop` resolves, then waits for running requests and closes the
@@ -432,16 +447,28 @@ impl<M: Machine> Node<M> {
     }
 
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
-        let Self { serving, endpoints, writer, listeners, member, mut tasks, .. } = self;
+        let Self {
+            active,
+            key_rotator,
+            health,
+            seams,
+            endpoints,
+            writer,
+            listeners,
+            member,
+            mut operations,
+            ..
+        } = self;
         let mut advisory_lock = self.advisory_lock;
         let mut cluster = self.cluster;
         let mut publisher = self.publisher;
-        let TaskParts { active, state, key_rotator, drills, .. } = &serving;
+        let drills = Arc::clone(&operations.drills);
+        let state = active.shared();
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
-        let store = Arc::clone(&serving.store);
-        let revision = tasks.begin(&cluster.consensus).await;
-        let mut cascade = build_cascade(&serving);
-        if let Err(error) = read_revocations(key_rotator, &mut cascade).await {
+        let store = Arc::clone(&state.store);
+        let revision = operations.configuration.begin(&cluster.consensus).await;
+        let mut cascade = build_cascade(&active);
+        if let Err(error) = read_revocations(&key_rotator, &mut cascade).await {
             cluster.stop().await;
             store.close().await;
             return Err(NodeFault::Issued(error));
@@ -454,14 +481,23 @@ impl<M: Machine> Node<M> {
         // The writer ends by itself once every handle is dropped, so it is not among the tasks that
         // are cancelled when the node stops.
         let mut writing = JoinSet::from_iter([writer.run()]);
-        let mut parts = background_tasks::region_tasks(&serving);
+        let mut parts = background_tasks::region_tasks(
+            &active,
+            &cluster.consensus,
+            &key_rotator,
+            &operations.bucket_probes,
+            &health,
+            &seams,
+        );
         parts.forever(notifier.run());
         parts.forever(cascade.run());
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let leaving = Arc::clone(&cluster.consensus);
-        let operators_authorities = member.operators_authorities();
-        let operations = member.serve(&mut parts, &serving, &leaving, tasks, &stopped);
+        let operators_authorities = operations.operators_authorities();
+        member.serve(&mut parts, &active, &key_rotator, &drills, &health, &seams);
+        let operations =
+            operations.serve(&mut parts, &active, &leaving, &key_rotator, &health, &stopped);
         let restart = cluster.restart.clone();
         database_lock::compare_clocks(advisory_lock.as_mut(), store.as_ref(), age, &leaving).await;
         let stop = async {
@@ -487,10 +523,10 @@ impl<M: Machine> Node<M> {
                 operators_authorities,
             );
             // The first attempt precedes the listeners, so that `/readyz` never passes without it.
-            records.save(&state.audit, &serving.health).await?;
+            records.save(&state.audit, &health).await?;
             let (recorded, may_serve) = watch::channel(false);
             let recording = async {
-                records.save_rest(&state.audit, &serving.health).await?;
+                records.save_rest(&state.audit, &health).await?;
                 recorded.send_replace(true);
                 std::future::pending::<Result<(), NodeFault>>().await
             };
@@ -516,7 +552,8 @@ impl<M: Machine> Node<M> {
         cluster.stop().await;
         shutdown::queue_last_records(state).await;
         // The writer ends only when every handle of the audit log is dropped.
-        drop(serving);
+        drop(active);
+        drop(key_rotator);
         let ended = within(shutdown::RECORDS_MAX, writing.join_next()).await;
         shutdown::close_database(store.as_ref(), advisory_lock).await;
         let restart = *restart.borrow();
@@ -538,8 +575,8 @@ async fn read_revocations(keys: &KeyRotator, cascade: &mut Cascade) -> Result<()
     }
 }
 
-fn build_cascade(serving: &TaskParts) -> Cascade {
-    let SharedState { store, revocations, view_age, clock, outbox, audit, .. } = &serving.state;
+fn build_cascade(active: &ActiveRevision) -> Cascade {
+    let SharedState { store, revocations, view_age, clock, outbox, audit, .. } = active.shared();
     Cascade::new(
         Arc::clone(store),
         Arc::clone(revocations),
@@ -548,7 +585,7 @@ fn build_cascade(serving: &TaskParts) -> Cascade {
         outbox.clone(),
     )
     .with_log(audit.clone())
-    .with_clients(serving.active.settings.clients.subscribe())
+    .with_clients(active.settings.clients.subscribe())
 }
 
 /// Returns the name in the settings, or else that of the host. Nothing depends on a name, so a host

@@ -15,22 +15,27 @@ use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
+use exequatur_issuance::drills::Drills;
 use exequatur_ledger::{
     ANSWER_MAX, Ledger, LogName, LossCause, drill::RunnerAnswer, membership::NodeId,
 };
+use exequatur_membership::OwnConfiguration;
 use exequatur_platform::{
-    clock::{every, within},
+    clock::{Clock, every, within},
     sync::lock,
+    telemetry::{health::Health, metrics::Metrics},
 };
 use exequatur_policy::machine::{MachineName, MachineNames};
 use futures_util::future::join_all;
+use tokio::sync::watch;
 
 use super::{
-    background_tasks::TaskParts,
+    active::ActiveRevision,
     failover::outage,
     readiness::Readiness,
     summary::{Answer, LedgerDrills, MachineFigures, OwnDrill, RegionAnswers},
 };
+use crate::facade::{ActiveFacade, SharedState};
 
 /// The interval at which the metrics and the health check of other regions are updated.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
@@ -48,8 +53,14 @@ const COUNTERS_MAX: Duration = Duration::from_secs(2);
 
 /// Watches the other regions.
 pub(super) struct FederationWatch {
-    serving: TaskParts,
-    consensus: Arc<Consensus>,
+    /// The name of this machine.
+    name: Option<MachineName>,
+    facade: ActiveFacade,
+    announcement: watch::Receiver<Option<OwnConfiguration>>,
+    pub(super) health: Arc<Health>,
+    pub(super) drills: Arc<Drills>,
+    clock: Arc<dyn Clock>,
+    pub(super) consensus: Arc<Consensus>,
     revisions: Option<RevisionsHandle>,
     started_at: UnixTime,
     pub(super) contacts: Arc<RegionContacts>,
@@ -60,18 +71,27 @@ pub(super) struct FederationWatch {
 impl FederationWatch {
     /// Creates the watch, which answers other nodes from now on.
     pub(super) fn new(
-        serving: &TaskParts,
+        name: Option<MachineName>,
+        active: &ActiveRevision,
+        health: Arc<Health>,
+        drills: Arc<Drills>,
         consensus: Arc<Consensus>,
         revisions: Option<RevisionsHandle>,
     ) -> Arc<Self> {
-        let name = serving.name.as_ref().map_or("", MachineName::as_str);
-        serving.state.metrics.regions.set_machine(name, &consensus.own().node.to_string());
+        let SharedState { clock, metrics, .. } = active.shared();
+        let label = name.as_ref().map_or("", MachineName::as_str);
+        metrics.regions.set_machine(label, &consensus.own().node.to_string());
         let watch = Arc::new(Self {
-            serving: serving.clone(),
+            name,
+            facade: active.facade.clone(),
+            announcement: active.settings.announcement.subscribe(),
+            health,
+            drills,
+            clock: Arc::clone(clock),
             consensus,
             revisions,
-            started_at: serving.state.clock.now(),
-            contacts: RegionContacts::new(Arc::clone(&serving.state.clock)),
+            started_at: clock.now(),
+            contacts: RegionContacts::new(Arc::clone(clock)),
             names: Mutex::default(),
         });
         // Consensus must not keep the parts of a node that stops.
@@ -85,20 +105,16 @@ impl FederationWatch {
 
     /// Returns what this node tells others about itself.
     pub(super) fn summary(&self) -> NodeSummary {
-        let TaskParts { active, state, health, .. } = &self.serving;
-        let facade = active.facade.load();
+        let facade = self.facade.load();
+        let state = &facade.shared;
         let ledger = self.consensus.ledger();
         let log = LogName { region: self.consensus.own().region, log: state.audit.history().log.0 };
         let anchored = ledger.log(log).map_or(0, |row| row.anchor.head.size);
-        let failed = health.faults().into_iter().filter(|fault| !fault.is_met);
+        let failed = self.health.faults().into_iter().filter(|fault| !fault.is_met);
         let checkpoint = &state.metrics.checkpoints;
         let covered = checkpoint.records.get().unsigned_abs();
         let mut summary = NodeSummary {
-            revision: active
-                .settings
-                .announcement
-                .borrow()
-                .and_then(|announcement| announcement.revision),
+            revision: self.announcement.borrow().and_then(|announcement| announcement.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
             is_disk_full: self.consensus.disk_shortage().is_some(),
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
@@ -110,7 +126,7 @@ impl FederationWatch {
                 .facts()
                 .age()
                 .and_then(|age| age.as_millis().try_into().ok()),
-            outage: outage(&state.audit, health),
+            outage: outage(&state.audit, &self.health),
             hears: self
                 .contacts
                 .heard()
@@ -136,15 +152,15 @@ impl FederationWatch {
     }
 
     fn answer(&self, with_figures: bool) -> Answer {
-        let drill = self.serving.drills.status().map(|status| OwnDrill {
+        let drill = self.drills.status().map(|status| OwnDrill {
             drill: status.drill.as_str().to_owned(),
             seconds_left: status.left,
             failed: status.failed,
-            stage: self.serving.drills.stage(),
+            stage: self.drills.stage(),
         });
         Answer {
             summary: self.summary(),
-            name: self.serving.name.as_ref().map(ToString::to_string),
+            name: self.name.as_ref().map(ToString::to_string),
             drill,
             noted: self.revisions.as_ref().map(RevisionsHandle::machines).unwrap_or_default(),
             figures: with_figures.then(|| self.figures()),
@@ -152,17 +168,17 @@ impl FederationWatch {
     }
 
     fn figures(&self) -> MachineFigures {
-        let TaskParts { active, state, drills, .. } = &self.serving;
+        let facade = self.facade.load();
         let serves = self.consensus.ledger().serves(self.consensus.own().region);
-        let clients = active.facade.load().refused_clients();
+        let clients = facade.refused_clients();
         let trial = self.revisions.as_ref().and_then(|revisions| revisions.overview().trial);
         MachineFigures {
             trial: trial.map(Into::into),
             counters: MachineCounters::read(
                 self.started_at,
                 serves,
-                &state.metrics,
-                drills,
+                &facade.shared.metrics,
+                &self.drills,
                 clients,
             ),
         }
@@ -187,7 +203,7 @@ impl FederationWatch {
             serde_json::from_slice::<Answer>(bytes.get(..limit).unwrap_or(&bytes)).ok()
         });
         let abilities = answer.as_ref().map(|answer| answer.summary.abilities());
-        self.serving.state.presence.record(node, abilities);
+        self.facade.load().shared.presence.record(node, abilities);
         answer
     }
 
@@ -213,7 +229,7 @@ impl FederationWatch {
 
     /// Returns the time since a quorum has last confirmed this node's ledger, if that is known.
     pub(super) fn view_age(&self) -> Option<Duration> {
-        self.serving.state.view_age.facts().age()
+        self.facade.load().shared.view_age.facts().age()
     }
 
     /// Returns whether this node counts a region as lost.
@@ -222,10 +238,9 @@ impl FederationWatch {
     }
 
     /// Keeps the metrics and the health check of silent regions up to date. Never returns.
-    pub(super) async fn run(self: Arc<Self>) -> Infallible {
+    pub(super) async fn run(self: Arc<Self>, metrics: Arc<Metrics>) -> Infallible {
         let mut due = every(REPORT_EVERY);
         let own = self.consensus.own().region;
-        let TaskParts { state, health, .. } = &self.serving;
         loop {
             due.tick().await;
             let ledger = self.consensus.ledger();
@@ -239,10 +254,10 @@ impl FederationWatch {
                 // Operators have already dealt with a region that is out of service.
                 let seconds = self.silence(&ledger, *region).filter(|_| ledger.serves(*region));
                 let name = self.consensus.region_name(*region);
-                state.metrics.regions.set_silence(&name, seconds.unwrap_or_default());
+                metrics.regions.set_silence(&name, seconds.unwrap_or_default());
                 silent.extend(seconds.map(|_| format!("{name} is silent")));
             }
-            match health.optional_check("regions", !others.is_empty()) {
+            match self.health.optional_check("regions", !others.is_empty()) {
                 Some(health_check) if silent.is_empty() => health_check.ready(),
                 Some(health_check) => health_check.degraded(silent.join("; ")),
                 None => {}
@@ -297,14 +312,14 @@ impl FederationWatch {
                 revision: ledger.config(region).and_then(|row| row.own).map(|own| own.version),
                 silent_seconds: self.silence(&ledger, region).filter(|_| !has_answered),
                 loss: self.loss(&ledger, region).filter(|_| !can_issue),
-                requests: waiting_requests(&ledger, region, self.serving.state.clock.now(), name),
+                requests: waiting_requests(&ledger, region, self.clock.now(), name),
                 failover_after_seconds: ledger
                     .failover_after(region)
                     .map(|after| after.seconds().into()),
                 is_evacuated_automatically: ledger.is_evacuated_automatically(region),
                 names: self.remember_names(&answers),
                 absences: answers.absences(),
-                drills: answers.drills(&in_ledger, self.serving.state.clock.now()),
+                drills: answers.drills(&in_ledger, self.clock.now()),
                 nodes: (answers.0.into_iter())
                     .map(|(node, answer)| (node, answer.map(|answer| answer.summary)))
                     .collect(),

@@ -7,10 +7,11 @@ use exequatur_control::{LedgerReader, RecoveryFinisher, RecoveryNode};
 use exequatur_core::region::RegionNumber;
 use exequatur_issuance::audit::{AuditFault, AuditLog};
 use exequatur_ledger::{Bearer, Command, Ledger};
+use exequatur_platform::telemetry::health::Health;
 use exequatur_revocation::ViewAge;
 use futures_util::future::BoxFuture;
 
-use super::background_tasks::TaskParts;
+use crate::facade::SharedState;
 
 struct RecoveringNode {
     consensus: Arc<Consensus>,
@@ -19,8 +20,11 @@ struct RecoveringNode {
 }
 
 /// Creates the finisher of a node whose view of revocations is [withheld](ViewAge::withhold).
-pub(super) fn connect(serving: &TaskParts, consensus: &Arc<Consensus>) -> RecoveryFinisher {
-    let TaskParts { state, store, health, .. } = serving;
+pub(super) fn connect(
+    state: &SharedState,
+    health: &Health,
+    consensus: &Arc<Consensus>,
+) -> RecoveryFinisher {
     let node = RecoveringNode {
         consensus: Arc::clone(consensus),
         audit: state.audit.clone(),
@@ -28,7 +32,7 @@ pub(super) fn connect(serving: &TaskParts, consensus: &Arc<Consensus>) -> Recove
     };
     RecoveryFinisher::new(
         Arc::new(node),
-        Arc::clone(store),
+        Arc::clone(&state.store),
         state.audit.clone(),
         Arc::clone(&state.clock),
         health.add_check("recovery"),

@@ -4,70 +4,81 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_admin_api::AdminError;
 use exequatur_archiver::Archiver;
+use exequatur_consensus::consensus::Consensus;
+use exequatur_issuance::audit::{AuditLog, NodeHeads};
 use exequatur_membership::evidence_keys::KeyHistoryKeeper;
-use exequatur_platform::{clock::every, error_chain::with_causes};
-use exequatur_policy::config::Audit;
+use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Health};
 use exequatur_privacy::{Custodian, CustodianSource, PersonalReader, RetentionError, interval};
-use exequatur_store::StoreError;
+use exequatur_store::{StoreError, TrustedHeads};
 
-use super::background_tasks::TaskParts;
+use super::active::ActiveRevision;
 
 /// The interval at which the settings are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
-impl TaskParts {
-    /// Returns `[audit]` of the revision in force, as other regions have approved it for the records of
-    /// their users. Returns `None` until the node has read those approvals.
-    pub(super) fn approved_audit(&self) -> Option<Audit> {
-        let approvals = Arc::clone(&self.active.builder.approvals.borrow());
-        let configured = Arc::clone(&self.active.settings.configured.borrow());
-        (!approvals.is_unread).then(|| configured.compiled.approved_audit(&approvals.hosted))
-    }
+/// Returns the part that copies the logs to the archives of the revision in force.
+pub(super) type ArchiverSource = Arc<dyn Fn() -> Archiver + Send + Sync>;
 
-    /// Returns the part that erases and deletes records, with the revision in force.
-    pub(super) fn custodian(&self) -> Result<Custodian, AdminError> {
-        let facade = self.active.facade.load();
+/// Returns the heads against which rows of the audit logs are proven.
+pub(super) fn trusted_heads(consensus: &Arc<Consensus>, log: &AuditLog) -> Arc<dyn TrustedHeads> {
+    Arc::new(NodeHeads { consensus: Arc::clone(consensus), log: log.clone() })
+}
+
+/// Connects the part that erases and deletes records to the revision in force.
+pub(super) fn custodians(
+    active: &Arc<ActiveRevision>,
+    consensus: &Arc<Consensus>,
+) -> CustodianSource {
+    let heads = trusted_heads(consensus, &active.shared().audit);
+    let active = Arc::clone(active);
+    Arc::new(move || {
+        let state = active.shared();
+        let facade = active.facade.load();
         let lacks = "this node lacks the revision in force: see `exequatur status`";
         facade.check_revision().map_err(|_| AdminError::local(lacks))?;
         let unread =
             "this node has not read the agreements from the database: see `exequatur status`";
-        let settings = self.approved_audit().ok_or_else(|| AdminError::local(unread))?;
+        let settings = active.approved_audit().ok_or_else(|| AdminError::local(unread))?;
         Ok(Custodian {
-            store: Arc::clone(&self.store),
-            audit: self.state.audit.clone(),
-            heads: Arc::clone(&self.heads),
-            clock: Arc::clone(&self.seams.clock),
+            store: Arc::clone(&state.store),
+            audit: state.audit.clone(),
+            heads: Arc::clone(&heads),
+            clock: Arc::clone(&state.clock),
             persons: PersonalReader::new(facade.personal_keys().clone()),
             settings,
-            past: self.state.revocations.deletable_before(self.seams.clock.now()),
+            past: state.revocations.deletable_before(state.clock.now()),
         })
-    }
+    })
+}
 
-    pub(super) fn custodian_source(&self) -> CustodianSource {
-        let serving = self.clone();
-        Arc::new(move || serving.custodian())
-    }
-
-    /// Returns the part that copies the logs to the archives of the revision in force.
-    pub(super) fn archiver(&self) -> Archiver {
-        let configured = Arc::clone(&self.active.settings.configured.borrow());
+/// Connects the part that copies the logs to the archives of the revision in force.
+pub(super) fn archivers(
+    active: &Arc<ActiveRevision>,
+    consensus: &Arc<Consensus>,
+) -> ArchiverSource {
+    let heads = trusted_heads(consensus, &active.shared().audit);
+    let active = Arc::clone(active);
+    let consensus = Arc::clone(consensus);
+    Arc::new(move || {
+        let state = active.shared();
+        let configured = Arc::clone(&active.settings.configured.borrow());
         let keeper = KeyHistoryKeeper {
             region: configured.compiled.policy.region.clone(),
-            consensus: Arc::clone(&self.consensus),
-            documents: self.active.documents.known(),
-            store: Arc::clone(&self.store),
+            consensus: Arc::clone(&consensus),
+            documents: active.documents.known(),
+            store: Arc::clone(&state.store),
         };
         Archiver {
             // Without the approvals there is no custodian either, so no record is deleted meanwhile.
-            archives: self.approved_audit().map(|audit| audit.archives).unwrap_or_default(),
-            store: Arc::clone(&self.store),
+            archives: active.approved_audit().map(|audit| audit.archives).unwrap_or_default(),
+            store: Arc::clone(&state.store),
             region: configured.compiled.policy.region.clone(),
             directory: configured.directory.clone(),
             proxy: configured.compiled.settings.proxy.clone(),
-            clock: Arc::clone(&self.seams.clock),
-            heads: Arc::clone(&self.heads),
+            clock: Arc::clone(&state.clock),
+            heads: Arc::clone(&heads),
             keys: Box::new(move || {
                 let keeper = keeper.clone();
                 Box::pin(async move {
@@ -78,30 +89,34 @@ impl TaskParts {
                 })
             }),
         }
-    }
+    })
 }
 
 /// Applies the periods as long as the node runs. The first run waits too, because the machine's clock may
 /// be wrong after a start.
-pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
+pub(super) async fn apply_periods(
+    active: Arc<ActiveRevision>,
+    custodians: CustodianSource,
+    archivers: ArchiverSource,
+    health: Arc<Health>,
+) -> Infallible {
     let mut look = every(LOOK_INTERVAL);
-    let clock = &serving.seams.clock;
+    let clock = &active.shared().clock;
     let mut ran_at = clock.monotonic();
     let mut pause_max = Duration::MAX;
-    let mut revisions = serving.active.settings.configured.subscribe();
+    let mut revisions = active.settings.configured.subscribe();
     loop {
         look.tick().await;
         revisions.mark_unchanged();
-        let Some(settings) = serving.approved_audit() else { continue };
+        let Some(settings) = active.approved_audit() else { continue };
         let pause = interval(&settings);
         if clock.monotonic() < ran_at + pause.min(pause_max) {
             continue;
         }
-        let Some(custodian) = serving.custodian().ok().filter(|custodian| custodian.past.is_some())
-        else {
+        let Some(custodian) = custodians().ok().filter(|custodian| custodian.past.is_some()) else {
             continue;
         };
-        let archives = serving.archiver();
+        let archives = archivers();
         let outcome = tokio::select! {
             biased;
             // The next revision may have longer periods, or another archive.
@@ -115,7 +130,7 @@ pub(super) async fn apply_periods(serving: TaskParts) -> Infallible {
         }
         ran_at = clock.monotonic();
         pause_max = if outcome.is_ok() { Duration::MAX } else { RETRY_MAX };
-        let health_check = serving.health.optional_check("audit_retention", outcome.is_err());
+        let health_check = health.optional_check("audit_retention", outcome.is_err());
         if let (Err(error), Some(health_check)) = (outcome, health_check) {
             let error = with_causes(&error);
             tracing::warn!(error, "cannot delete old audit data: the node tries again");

@@ -26,6 +26,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use exequatur_admin_api::Recorder;
 use exequatur_control::{SecretUses, Trial};
 use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
@@ -324,6 +325,14 @@ impl Facade {
     pub(crate) fn introspectors(&self) -> Vec<Arc<Introspector>> {
         let others = self.stand_ins.iter().filter_map(|other| other.introspector.as_ref());
         self.introspector.iter().chain(others).cloned().collect()
+    }
+}
+
+impl SharedState {
+    /// Returns the recorder of operators' actions.
+    pub(crate) fn recorder(&self) -> Recorder {
+        let Self { audit, clock, entropy, outbox, .. } = self;
+        Recorder::new(audit.clone(), Arc::clone(clock), Arc::clone(entropy), outbox.clone())
     }
 }
 
