@@ -2,13 +2,11 @@
 //! key, or a reading of personal data.
 
 use exequatur_audit::Action;
+use exequatur_control::{is_node_running, record_offline};
 use exequatur_keystore::Secrets;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::operator::UnnamedOperator;
-use exequatur_server::{
-    admin::{disclosures::RecordKeyHandover, status::GetStatus},
-    node::{is_node_running, record_offline},
-};
+use exequatur_server::admin::{disclosures::RecordKeyHandover, status::GetStatus};
 
 use super::{
     CliError, Exit, Files,

@@ -12,8 +12,7 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_control::SavedRevision;
-pub use exequatur_membership::Sources;
+use exequatur_control::{SavedRevision, setup::check_file_access};
 use exequatur_membership::{
     LoadedConfig, SavedDocumentError, address_in_environment, admin_socket, place_installed,
     read_text, resolve, saved_document,
@@ -23,9 +22,10 @@ use exequatur_policy::{
     config::{Diagnostic, Severity, SourceFile, cluster_settings},
     federation::FederationDocument,
 };
-use exequatur_server::node::check_file_access;
 
 use super::{CliError, Exit, operator::warn, output::count_with_noun};
+
+pub use exequatur_membership::Sources;
 
 /// The region file in the current directory, which commands prefer.
 pub(super) const HERE: &str = "region.toml";

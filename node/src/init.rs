@@ -9,7 +9,10 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_control::recovery::check_no_unfinished_recovery;
+use exequatur_control::{
+    recovery::check_no_unfinished_recovery,
+    setup::{CeremonyRecord, NewPairwise, check_file_access, check_folders, initialise_key_store},
+};
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::JoinAnswer;
 use exequatur_membership::{
@@ -18,9 +21,7 @@ use exequatur_membership::{
 };
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::config::KeyProvider;
-use exequatur_server::node::{
-    CeremonyRecord, Host, NewPairwise, check_file_access, check_folders, initialise_key_store,
-};
+use exequatur_server::node::Host;
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
 

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_admin_api::RecordedRequest as _;
+use exequatur_control::is_node_running;
 use exequatur_issuance::{audit::read_personal_parts, secrets::own_keys};
-use exequatur_server::{admin::audit::ReadPersonalData, node::is_node_running};
+use exequatur_server::admin::audit::ReadPersonalData;
 use exequatur_store::LogId;
 use serde_json::Value;
 

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_control::setup::check_file_access;
 use exequatur_exchange::introspection::resources_sharing;
 use exequatur_membership::LoadedConfig;
-use exequatur_policy::agreement::Terms;
-use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate};
-use exequatur_policy::region_policy::RegionPolicy;
-use exequatur_server::node::{
-    FileFault, FileFaultKind, check_file_access, check_files, check_machine,
+use exequatur_policy::{
+    agreement::Terms,
+    config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate},
+    region_policy::RegionPolicy,
 };
+use exequatur_server::node::{FileFault, FileFaultKind, check_files, check_machine};
 use exequatur_verify::jose::base64url;
 use serde::Serialize;
 

@@ -7,9 +7,9 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_control::setup::{examine_key_store, probe_key_store};
 use exequatur_keystore::doctor::{Advice, Check, Speed};
 use exequatur_membership::StoredSecrets;
-use exequatur_server::node::{examine_key_store, probe_key_store};
 use serde::Serialize;
 
 use crate::{

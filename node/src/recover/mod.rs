@@ -18,6 +18,7 @@ use exequatur_control::{
         DatabaseClaim, Findings, PlanRefusal, RecoveryAction, RecoveryFailure, RecoveryPlan,
         RecoveryRequest, RevisionChoice, act, backup::Backup, decide, gather, reseal,
     },
+    setup::{check_file_access, check_folders},
 };
 use exequatur_membership::{LoadedConfig, Sources, check_peer_certificate, location};
 use exequatur_platform::error_chain::with_causes;
@@ -25,7 +26,7 @@ use exequatur_policy::{
     config::{FileContent, SourceFile},
     operator::UnnamedOperator,
 };
-use exequatur_server::node::{Host, check_file_access, check_folders};
+use exequatur_server::node::Host;
 use exequatur_store::{Location, SqliteImage};
 use serde::Serialize;
 

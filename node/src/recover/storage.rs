@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use exequatur_control::recovery::{FoundSecrets, RecoveryFailure, RegionStorage};
+use exequatur_control::{
+    recovery::{FoundSecrets, RecoveryFailure, RegionStorage},
+    setup::{NewPairwise, initialise_key_store, open_or_create_key_store},
+};
 use exequatur_keystore::{KeyStore, Purpose, Secrets, recovery};
 use exequatur_membership::{
     KeyStoreConfig, LoadedConfig, SecretsError, StoredSecrets, location, open_key_store,
 };
 use exequatur_platform::seams::Seams;
-use exequatur_server::node::{NewPairwise, initialise_key_store, open_or_create_key_store};
 use exequatur_store::{Binding, Installation, Location, OpenError, OpenMode, SqliteImage, Store};
 
 use crate::init::Ceremony;

@@ -17,7 +17,6 @@ use exequatur_membership::{
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{SourceFile, compile};
-use exequatur_server::node::{NewPairwise, initialise_key_store};
 use exequatur_verify::jose::Algorithm;
 
 use super::softhsm::{Lab, softhsm_test};

@@ -14,12 +14,14 @@ mod blocking;
 mod failover;
 mod federation;
 mod installer;
+mod offline_record;
 pub mod recovery;
 mod region;
 mod reserved_files;
 mod revisions;
 mod sealed_store;
 mod secret_uses;
+pub mod setup;
 mod trial;
 
 pub use agreements::{
@@ -30,6 +32,7 @@ pub use blocking::run_blocking;
 pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
+pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
 pub use recovery::{
     FoundRecovery, Inquirer, LostPart, NodeFault, RecoveredRevision, Recovery, RecoveryFinisher,
     RecoveryNode, RecoveryNote, RecoveryNoteError, RegionAnswer, RegionReport, RegionStanding,

@@ -4,8 +4,9 @@ use std::{num::NonZeroU8, path::Path, sync::Arc};
 
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::{
-    DEADLINE_DEFAULT, KeyStore,
+    DEADLINE_DEFAULT, KeyStore, Purpose,
     aws_kms::{self, CredentialSource, KmsConfig, KmsKeyStore},
+    delegated::DelegatingKeyStore,
     pkcs11::{Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
     software::{SoftwareConfig, SoftwareKeyStore},
     transit::{AuthMethod, BATCH_DEFAULT, CONNECTIONS_DEFAULT, TransitConfig, TransitKeyStore},
@@ -108,4 +109,23 @@ pub fn open_key_store(
             Arc::new(TransitKeyStore::open(config, entropy, Arc::clone(&seams.clock))?)
         }
     })
+}
+
+/// Opens the key store for a running node. If the settings delegate signing, access tokens are
+/// signed by a key in memory.
+pub fn open_running_key_store(
+    configured: &LoadedConfig,
+    seams: &Seams,
+) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
+    let store = open_key_store(configured, seams)?;
+    let keys = &configured.compiled.settings.keys;
+    if !keys.delegated {
+        return Ok(store);
+    }
+    tracing::warn!(
+        "access tokens are signed by a key in memory, which a key in the key store certifies"
+    );
+    let store = DelegatingKeyStore::new(store);
+    store.create(Purpose::AccessTokenDelegated, keys.algorithm, seams.clock.now())?;
+    Ok(Arc::new(store))
 }

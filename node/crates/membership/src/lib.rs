@@ -49,7 +49,7 @@ pub use identity::{
     IdentityError, InitialisedIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with, with_own_identity,
 };
-pub use key_store::{KeyStoreConfig, open_key_store};
+pub use key_store::{KeyStoreConfig, open_key_store, open_running_key_store};
 pub use losses::loss_parts;
 pub use machine::{Connected, MemberMachine, PeerLinks};
 pub use new_region::{Joining, NewRegionFault};

@@ -9,6 +9,7 @@ use std::{
 };
 
 use exequatur_consensus::consensus::Consensus;
+use exequatur_control::setup::{NewPairwise, initialise_key_store};
 use exequatur_membership::{
     LoadedConfig, RegionSource, Sources, initialise_node, location, saved_document,
 };
@@ -17,7 +18,7 @@ use exequatur_policy::{
     config::{SourceFile, cluster_settings},
     federation::FederationDocument,
 };
-use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
+use exequatur_server::node::{Host, Node, StartError};
 use exequatur_store::Location;
 use exequatur_traces::Traces;
 use tokio::{runtime::Runtime, sync::oneshot};

@@ -16,14 +16,12 @@ use std::{
     time::Duration,
 };
 
+use exequatur_control::setup::{KeySetupError, NewPairwise, initialise_key_store};
 use exequatur_core::time::UnixTime;
 use exequatur_membership::{InitialiseError, LoadedConfig, initialise_node};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
-use exequatur_policy::config::CompiledConfig;
-use exequatur_policy::revision::RevisionContent;
-use exequatur_server::node::{
-    Host, NewPairwise, Node, NodeFault, StartError, initialise_key_store,
-};
+use exequatur_policy::{config::CompiledConfig, revision::RevisionContent};
+use exequatur_server::node::{Host, Node, NodeFault, StartError};
 use exequatur_verify::jose::Algorithm;
 use rustix::process::getppid;
 use serde::Serialize;
@@ -91,9 +89,17 @@ enum TestIssuerError {
     #[error(transparent)]
     Start(Box<StartError>),
     #[error(transparent)]
+    Keys(Box<KeySetupError>),
+    #[error(transparent)]
     Initialise(#[from] Box<InitialiseError>),
     #[error("the test issuer's own configuration has an error")]
     Template,
+}
+
+impl From<KeySetupError> for TestIssuerError {
+    fn from(error: KeySetupError) -> Self {
+        Self::Keys(Box::new(error))
+    }
 }
 
 impl From<StartError> for TestIssuerError {

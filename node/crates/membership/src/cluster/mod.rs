@@ -313,7 +313,7 @@ impl ClusterPart {
 
 /// Prepares the node to leave its federation: it makes no more proposals, and another node takes
 /// over leadership.
-pub async fn hand_over(consensus: &Consensus) {
+pub(crate) async fn hand_over(consensus: &Consensus) {
     let error = match within(HAND_OVER_MAX, consensus.drain()).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),

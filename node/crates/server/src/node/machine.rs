@@ -22,13 +22,10 @@ use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::membership::NodeId;
 use exequatur_membership::{
     ClusterError, Connected, InitialiseError, LoadedConfig, MemberMachine, PeerLinks, SecretsError,
-    StoredSecrets,
+    StoredSecrets, open_running_key_store,
 };
 use exequatur_platform::{
-    net::{
-        certificate::POLL_INTERVAL,
-        listener::{self},
-    },
+    net::{certificate::POLL_INTERVAL, listener},
     seams::Seams,
     telemetry::metrics::Metrics,
 };
@@ -42,7 +39,7 @@ use tokio::{
     runtime::{Builder, Runtime},
 };
 
-use super::{keystore::open_running_key_store, listen::WaitingListener};
+use super::listen::WaitingListener;
 
 /// The number of threads for consensus. They are separate from those for requests, so that a flood
 /// of requests cannot delay heartbeats. Consensus mostly waits, and slow operations (disk,

@@ -6,24 +6,20 @@ mod admin_api;
 mod anchoring;
 mod background_tasks;
 mod backup_watch;
-mod ceremony;
 mod checkpoint_watch;
 mod configuration;
 mod erasures;
 mod facade;
 mod failover;
-mod file_access;
 mod heartbeat;
 mod installer;
 mod inventory;
 mod key_store_watch;
-mod keystore;
 mod listen;
 mod machine;
 mod maintenance;
 mod member;
 mod named_files;
-mod offline_record;
 mod operations;
 mod overview;
 mod patient_start;
@@ -46,6 +42,7 @@ use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 
 use axum::Router;
 use exequatur_consensus::consensus::Consensus;
+use exequatur_control::setup::{check_file_access, check_mounts};
 use exequatur_issuance::{
     audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
@@ -89,16 +86,10 @@ use crate::facade::{
     stack::{Routes, fixed},
 };
 
-pub use ceremony::CeremonyRecord;
 pub use facade::egress;
-pub use file_access::{check_file_access, check_folders};
-pub use keystore::{
-    NewPairwise, examine_key_store, initialise_key_store, open_or_create_key_store, probe_key_store,
-};
 pub use listen::ListenError;
 pub use machine::{Host, Machine};
 pub use named_files::{FileFault, FileFaultKind, check_files, check_machine};
-pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
 pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
@@ -167,7 +158,7 @@ impl Node {
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
             check_file_access(&configured)?;
-            file_access::check_mounts(&configured)?;
+            check_mounts(&configured)?;
             Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
         })
     }
@@ -195,7 +186,8 @@ impl Node {
     }
 
     /// Returns a future that resolves if only a restart repairs the PKCS#11 library: see
-    /// [`watch_library`]. `probe` runs [`probe_key_store`] in a new process.
+    /// [`watch_library`]. `probe` runs
+    /// [`probe_key_store`](exequatur_control::setup::probe_key_store) in a new process.
     #[must_use]
     pub fn watch_library(
         &self,

@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_control::setup::{check_file_access, check_mounts};
 use exequatur_membership::{LISTS_FILE, LoadedConfig, StoredSecrets};
 use exequatur_platform::{
     error_chain::with_causes,
@@ -11,9 +12,7 @@ use exequatur_platform::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Host, Node, StartError, check_file_access, file_access::check_mounts, listen::WaitingListener,
-};
+use super::{Host, Node, StartError, listen::WaitingListener};
 
 /// The name of the health check that says what the start waits for.
 pub(super) const START: &str = "start";

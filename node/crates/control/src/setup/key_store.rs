@@ -1,5 +1,5 @@
-//! Opens the region's key store for `run`, and fills it for `init`. `run` never creates a key
-//! store.
+//! Fills the region's key store for `init` and for a recovery, and examines it. `run` never creates a
+//! key store.
 
 use std::sync::Arc;
 
@@ -8,8 +8,7 @@ use exequatur_issuance::{
     secrets::SECRETS,
 };
 use exequatur_keystore::{
-    KeyStore, KeyStoreExt as _, Purpose, Secret32,
-    delegated::DelegatingKeyStore,
+    KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, Secret32,
     doctor::{self, Check, DoctorReport, Examination},
     pkcs11::{self, ProbeStep},
     software::SoftwareKeyStore,
@@ -17,34 +16,33 @@ use exequatur_keystore::{
 use exequatur_membership::{
     KeyStoreConfig, LoadedConfig, SecretsError, StoredSecrets, open_key_store,
 };
-use exequatur_platform::{error_chain::with_causes, seams::Seams};
+use exequatur_platform::{
+    entropy::EntropyError, error_chain::with_causes, private_file::ForeignFiles, seams::Seams,
+};
 
-use super::{StartError, check_file_access};
+use super::file_access::check_file_access;
 
-/// Opens the key store for a running node. If the settings delegate signing, access tokens are
-/// signed by a key in memory.
-pub(super) fn open_running_key_store(
-    configured: &LoadedConfig,
-    seams: &Seams,
-) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
-    let store = open_key_store(configured, seams)?;
-    let keys = &configured.compiled.settings.keys;
-    if !keys.delegated {
-        return Ok(store);
-    }
-    tracing::warn!(
-        "access tokens are signed by a key in memory, which a key in the key store certifies"
-    );
-    let store = DelegatingKeyStore::new(store);
-    store.create(Purpose::AccessTokenDelegated, keys.algorithm, seams.clock.now())?;
-    Ok(Arc::new(store))
+/// The reason why the keys and secrets of a region cannot be created.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum KeySetupError {
+    #[error(transparent)]
+    Entropy(#[from] EntropyError),
+    #[error(transparent)]
+    ForeignFiles(#[from] ForeignFiles),
+    #[error(transparent)]
+    Keys(#[from] RegionKeysError),
+    #[error(transparent)]
+    KeyStore(#[from] KeyStoreError),
+    #[error(transparent)]
+    Secrets(#[from] SecretsError),
 }
 
 /// Opens the key store. If the file of a software key store is missing, it is created first.
 pub fn open_or_create_key_store(
     configured: &LoadedConfig,
     seams: &Seams,
-) -> Result<Arc<dyn KeyStore>, StartError> {
+) -> Result<Arc<dyn KeyStore>, KeySetupError> {
     // If the file cannot be accessed, opening it returns the error.
     if let KeyStoreConfig::Software(config) = KeyStoreConfig::from(configured)
         && !config.key_file.try_exists().unwrap_or(true)
@@ -77,7 +75,7 @@ pub async fn initialise_key_store(
     configured: &LoadedConfig,
     new_pairwise: NewPairwise,
     seams: &Seams,
-) -> Result<Vec<String>, StartError> {
+) -> Result<Vec<String>, KeySetupError> {
     check_file_access(configured)?;
     let stored = StoredSecrets::read_or_empty(configured).await?;
     // Sealed secrets without their key file mean that the file is lost. A new file could not
@@ -120,7 +118,7 @@ async fn initialise_secrets(
     store: &dyn KeyStore,
     new_pairwise: NewPairwise,
     seams: &Seams,
-) -> Result<Vec<&'static str>, StartError> {
+) -> Result<Vec<&'static str>, KeySetupError> {
     let may_create = match new_pairwise {
         NewPairwise::RenamesEverySubject => true,
         NewPairwise::WithNewDatabase { database_exists } => {
@@ -171,7 +169,7 @@ pub fn examine_key_store(
     }
     if examination.report().is_healthy() {
         let open =
-            || Ok::<_, StartError>(stored?.open(open_key_store(configured, seams)?.as_ref())?);
+            || Ok::<_, KeySetupError>(stored?.open(open_key_store(configured, seams)?.as_ref())?);
         examination.check("secrets", open().map_err(|error| with_causes(&error)), |secrets| {
             let names: Vec<_> = secrets.iter().map(|(name, _)| name).collect();
             format!("the key store decrypts {}", names.join(", "))

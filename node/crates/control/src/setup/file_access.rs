@@ -3,10 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::private_file::{FolderError, ForeignFiles, RequiredAccess};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
+
+use crate::SavedRevision;
 
 /// The suffixes of the lock files and SQLite files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
@@ -80,7 +81,7 @@ pub fn check_folders(configured: &LoadedConfig) -> Result<(), FolderError> {
 /// Checks that the folders of the ledger and of an SQLite database are not read-only. `exequatur init`
 /// cannot know that, because it runs outside the sandbox of the service. The parts that open the files
 /// report all other faults.
-pub(super) fn check_mounts(configured: &LoadedConfig) -> Result<(), FolderError> {
+pub fn check_mounts(configured: &LoadedConfig) -> Result<(), FolderError> {
     let settings = &configured.compiled.settings;
     let beside = |file: &String| folder(&resolve(&configured.directory, file));
     let mut folders =

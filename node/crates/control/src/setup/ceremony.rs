@@ -10,7 +10,7 @@ use std::{
 
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_issuance::secrets::SECRETS;
-use exequatur_keystore::{Custody, KeyStore, Purpose};
+use exequatur_keystore::{Custody, KeyStore, KeyStoreError, Purpose};
 use exequatur_platform::{
     clock::rfc3339,
     private_file::{PrivateFileError, Replacement},
@@ -19,8 +19,6 @@ use exequatur_policy::operator::Person;
 use exequatur_verify::jose::sha256;
 use serde::Serialize;
 use serde_json::json;
-
-use super::StartError;
 
 /// The contents of the key store after `init` has created the missing keys.
 #[derive(Debug, Serialize)]
@@ -60,7 +58,7 @@ impl CeremonyRecord {
         at: UnixTime,
         operator: Option<&Person>,
         witnesses: &[String],
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, KeyStoreError> {
         let mut keys = Vec::new();
         for purpose in Purpose::ALL {
             keys.extend(store.held(purpose)?.into_iter().map(|key| KeptKey {
