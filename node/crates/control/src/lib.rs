@@ -29,7 +29,10 @@ pub use agreements::{
     RenewalError, ServedRevision, StandInPackage, describe_copy, renew_own_agreements,
 };
 pub use blocking::run_blocking;
-pub use failover::{Failover, FailoverNode, RegionContacts, RegionRequest, waiting_requests};
+pub use failover::{
+    Failover, FailoverNode, RegionContacts, RegionRequest, issuance_obstacle, outage,
+    waiting_requests,
+};
 pub use federation::{ClusterFederation, Federation, LedgerReader};
 pub use installer::{Installer, Prepared, Standing};
 pub use offline_record::{OfflineRecordError, is_node_running, record_offline};

@@ -7,8 +7,9 @@ use std::{sync::Arc, time::Duration};
 use exequatur_consensus::consensus::Consensus;
 use exequatur_ledger::IssuanceBlock;
 use exequatur_platform::clock::Clock;
+use exequatur_policy::config::NodeSettings;
 use exequatur_revocation::ViewAge;
-use exequatur_store::{AdvisoryLock, AdvisoryLockError, Store};
+use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, Store};
 
 /// The interval at which the lock is confirmed. A node that has lost it refuses requests after this
 /// time.
@@ -96,4 +97,11 @@ pub async fn release(advisory_lock: Option<AdvisoryLock>) {
     if let Some(advisory_lock) = advisory_lock {
         advisory_lock.release().await;
     }
+}
+
+/// Returns the nodes that may share the database. A node without connections does not receive the
+/// revocations of others.
+#[must_use]
+pub const fn sharing_mode(settings: &NodeSettings) -> SharingMode {
+    if settings.listen.peer.is_some() { SharingMode::Members } else { SharingMode::Alone }
 }

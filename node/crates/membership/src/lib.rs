@@ -19,6 +19,7 @@ mod identity;
 mod identity_history;
 mod key_store;
 mod known_regions;
+mod leaving;
 mod losses;
 mod machine;
 mod new_region;
@@ -50,6 +51,7 @@ pub use identity::{
     open_identity, open_identity_with, with_own_identity,
 };
 pub use key_store::{KeyStoreConfig, open_key_store, open_running_key_store};
+pub use leaving::leave;
 pub use losses::loss_parts;
 pub use machine::{Connected, MemberMachine, PeerLinks};
 pub use new_region::{Joining, NewRegionFault};

@@ -7,6 +7,7 @@
 
 mod contacts;
 mod operators;
+mod own_faults;
 #[cfg(test)]
 mod tests;
 
@@ -43,6 +44,7 @@ use tokio::{sync::Notify, time::sleep};
 pub use self::contacts::RegionContacts;
 pub use self::operators::RegionRequest;
 use self::operators::WaitingCommand;
+pub use self::own_faults::{issuance_obstacle, outage};
 use crate::LedgerReader;
 
 /// The name in audit records of the steps that a node takes by itself.

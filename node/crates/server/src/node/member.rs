@@ -5,20 +5,18 @@ use std::sync::Arc;
 
 use exequatur_consensus::consensus::Consensus;
 use exequatur_issuance::{
-    drills::Drills, issuance_gate::IssuanceGate, key_rotation::KeyRotator, keyring::KeyRing,
+    drills::Drills,
+    issuance_gate::IssuanceGate,
+    key_rotation::KeyRotator,
+    key_store_watch::{KEY_STORE, KeyStoreWatch},
+    keyring::KeyRing,
 };
 use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{ClusterPart, HealthExchange, Registry, RequiredProposals};
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_revocation::OutboxSender;
 
-use super::{
-    active::ActiveRevision,
-    anchoring::AnchorTask,
-    key_store_watch::{KEY_STORE, KeyStoreWatch},
-    recovery,
-    tasks::Tasks,
-};
+use super::{active::ActiveRevision, anchoring::AnchorTask, recovery, tasks::Tasks};
 
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {
@@ -105,11 +103,14 @@ fn exchange_health(
     seams: &Seams,
 ) {
     let state = active.shared();
+    let facade = active.facade.clone();
     let key_store = KeyStoreWatch {
         keys: Arc::clone(&key_rotator.store),
         rotator: Arc::clone(key_rotator),
         secrets: active.builder.secrets.clone(),
-        facade: active.facade.clone(),
+        // All revisions share one issuer.
+        issuer: facade.load().issuer(),
+        takes_part_in_failover: Box::new(move || facade.load().takes_part_in_failover()),
         blocking: Arc::clone(&seams.blocking),
         health_check: health.add_check(KEY_STORE),
         asked: Arc::default(),

@@ -5,7 +5,6 @@ mod active;
 mod admin_api;
 mod anchoring;
 mod background_tasks;
-mod backup_watch;
 mod checkpoint_watch;
 mod configuration;
 mod erasures;
@@ -14,7 +13,6 @@ mod failover;
 mod heartbeat;
 mod installer;
 mod inventory;
-mod key_store_watch;
 mod listen;
 mod machine;
 mod maintenance;
@@ -30,7 +28,6 @@ mod reports;
 mod retention;
 mod shutdown;
 mod start_error;
-mod start_record;
 mod startup_state;
 mod status_lists;
 mod status_page;
@@ -44,15 +41,16 @@ use axum::Router;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_control::setup::{check_file_access, check_mounts};
 use exequatur_issuance::{
-    audit::{AuditWriter, RecordError, WriterError},
+    audit::{AuditWriter, WriterError},
     drills::Drills,
     key_rotation::KeyRotator,
     library_watch::watch_library,
+    start_record::{StartRecordError, StartRecords},
 };
 use exequatur_ledger::{KeyPurpose, freshness::ViewFacts};
 use exequatur_membership::{
-    ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, location,
-    with_own_identity,
+    ClusterFault, ClusterPart, LoadedConfig, ViewParts, database_lock, follow_epoch, leave,
+    location, with_own_identity,
 };
 use exequatur_platform::{
     clock::within,
@@ -61,7 +59,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{config::NodeSettings, machine::MachineName};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
-use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, StoreError};
+use exequatur_store::{AdvisoryLock, AdvisoryLockError, StoreError};
 use exequatur_traces::{DatabaseSystem, Export, NodeFacts, Traces};
 use futures_util::{
     FutureExt as _,
@@ -78,7 +76,6 @@ use self::{
     facade::RevisionBuilder,
     member::{Member, gate_of_member},
     operations::Operations,
-    start_record::StartRecords,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
 use crate::facade::{
@@ -116,8 +113,8 @@ pub enum NodeFault {
     #[error(transparent)]
     Audit(#[from] WriterError),
     /// The first record could not be written.
-    #[error("cannot record the start of the node in the audit log")]
-    StartRecord(#[from] RecordError),
+    #[error(transparent)]
+    StartRecord(#[from] StartRecordError),
     /// The issued tokens cannot be read, so a status list could show revoked tokens as valid.
     #[error("cannot read the unexpired tokens and the revoked keys from the database")]
     Issued(#[source] StoreError),
@@ -161,20 +158,6 @@ impl Node {
             check_mounts(&configured)?;
             Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
         })
-    }
-
-    /// Does the same as [`Node::start`], but tries again for a minute while the fault is
-    /// [transient](StartError::is_transient). Meanwhile `/livez` passes, and `/readyz` and the log give
-    /// the reason.
-    ///
-    /// # Errors
-    /// See [`StartError`]. After a transient error, the caller should try again in a new process: that
-    /// one reads the files again, and a PKCS#11 library may recover in no other way.
-    pub fn start_patiently(
-        configured: LoadedConfig,
-        seams: Seams,
-    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(patient_start::start(configured, seams))
     }
 
     /// Serves requests on this machine. See [`Node::serve_on`].
@@ -236,7 +219,7 @@ impl<M: Machine> Node<M> {
         let directory = &configured.directory;
         let live = RevisionSettings::new(&prepared);
         let location = location(settings, directory);
-        let sharing = sharing_mode(settings);
+        let sharing = database_lock::sharing_mode(settings);
         let advisory_lock = machine.lock_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
@@ -499,7 +482,7 @@ impl<M: Machine> Node<M> {
             }
             // The node reports that it is not ready and hands over leadership before it refuses any
             // connection.
-            shutdown::leave(&leaving).await;
+            leave(&leaving).await;
             stopping.send_replace(true);
             feed.close();
         };
@@ -591,12 +574,6 @@ fn machine_name(settings: &NodeSettings, machine: &impl Machine) -> Option<Machi
         );
     }
     name
-}
-
-/// Returns the nodes that may share the database. A node without connections does not receive the
-/// revocations of others.
-const fn sharing_mode(settings: &NodeSettings) -> SharingMode {
-    if settings.listen.peer.is_some() { SharingMode::Members } else { SharingMode::Alone }
 }
 
 /// Resolves when the node must be restarted.

@@ -7,7 +7,7 @@ use exequatur_admin_api::{AdminListener, RoleSource};
 use exequatur_archiver::BucketProbes;
 use exequatur_audit::Event;
 use exequatur_consensus::consensus::{Consensus, StandInResponder};
-use exequatur_control::RegionControl;
+use exequatur_control::{RegionControl, recovery::backup::BackupWatch};
 use exequatur_drill::{DrillRunner, DrillWatch};
 use exequatur_issuance::{drills::Drills, key_rotation::KeyRotator};
 use exequatur_platform::telemetry::{health::Health, operations::operations_router};
@@ -15,10 +15,9 @@ use exequatur_policy::machine::MachineName;
 use tokio::sync::watch;
 
 use super::{
-    active::ActiveRevision, admin_api, backup_watch::BackupWatch,
-    checkpoint_watch::watch_checkpoints, configuration::ConfigurationTasks, erasures, failover,
-    heartbeat::HeartbeatParts, overview::FederationWatch, reporter::Reporter, reports,
-    status_page::StatusPage, tasks::Tasks,
+    active::ActiveRevision, admin_api, checkpoint_watch::watch_checkpoints,
+    configuration::ConfigurationTasks, erasures, failover, heartbeat::HeartbeatParts,
+    overview::FederationWatch, reporter::Reporter, reports, status_page::StatusPage, tasks::Tasks,
 };
 use crate::{
     admin::NodeView,

@@ -12,7 +12,7 @@ use std::{
 
 use exequatur_admin_api::model::{ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview};
 use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
-use exequatur_control::{RegionContacts, RevisionsHandle, waiting_requests};
+use exequatur_control::{RegionContacts, RevisionsHandle, outage, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
 use exequatur_issuance::drills::Drills;
@@ -31,7 +31,6 @@ use tokio::sync::watch;
 
 use super::{
     active::ActiveRevision,
-    failover::outage,
     readiness::Readiness,
     summary::{Answer, LedgerDrills, MachineFigures, OwnDrill, RegionAnswers},
 };

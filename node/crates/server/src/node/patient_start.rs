@@ -4,25 +4,37 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_control::setup::{check_file_access, check_mounts};
+use exequatur_issuance::start_record::{RETRY_PAUSE, START, waits_for};
 use exequatur_membership::{LISTS_FILE, LoadedConfig, StoredSecrets};
 use exequatur_platform::{
-    error_chain::with_causes,
     seams::Seams,
     telemetry::{health::Health, metrics::Metrics},
 };
+use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Host, Node, StartError, listen::WaitingListener};
 
-/// The name of the health check that says what the start waits for.
-pub(super) const START: &str = "start";
-/// The pause between two attempts.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The time for which one process tries.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Implements [`Node::start_patiently`].
-pub(super) async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node, StartError> {
+impl Node {
+    /// Does the same as [`Node::start`], but tries again for a minute while the fault is
+    /// [transient](StartError::is_transient). Meanwhile `/livez` passes, and `/readyz` and the log give
+    /// the reason.
+    ///
+    /// # Errors
+    /// See [`StartError`]. After a transient error, the caller should try again in a new process: that
+    /// one reads the files again, and a PKCS#11 library may recover in no other way.
+    pub fn start_patiently(
+        configured: LoadedConfig,
+        seams: Seams,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(start(configured, seams))
+    }
+}
+
+async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node, StartError> {
     check_file_access(&configured)?;
     check_mounts(&configured)?;
     // Every complete start writes this file.
@@ -66,9 +78,4 @@ fn expect_known_slot(error: StartError) -> StartError {
         StartError::Keys(cause) if cause.is_slot_unreached() => StartError::HsmAway(cause),
         other => other,
     }
-}
-
-/// Returns the reason of the health check [`START`].
-pub(super) fn waits_for(error: &(dyn std::error::Error + 'static)) -> String {
-    format!("the node cannot start yet, and tries again: {}", with_causes(error))
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use exequatur_admin_api::model::{ArchiveOverview, Overview};
 use exequatur_archiver::BucketProbes;
-use exequatur_control::AgreementKeeper;
+use exequatur_control::{AgreementKeeper, recovery::backup::BackupWatch};
 use exequatur_privacy::Eraser;
 
 use super::{
     active::ActiveRevision,
-    backup_watch::BackupWatch,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
 };

@@ -3,14 +3,10 @@
 
 use std::time::Duration;
 
-use exequatur_consensus::consensus::Consensus;
-use exequatur_core::region::RegionNumber;
-use exequatur_ledger::{Bearer, membership::NodeId};
-use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock, hand_over};
+use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock};
 use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
 use exequatur_store::{AdvisoryLock, Store};
-use tokio::time::sleep;
 
 use super::maintenance::flush_counts;
 use crate::facade::SharedState;
@@ -19,11 +15,6 @@ use crate::facade::SharedState;
 /// Container runtimes kill a process ten seconds after SIGTERM. The rest of that time is for
 /// threads that are stuck in an HSM's library, and for the end of the process.
 pub(super) const STOP_MAX: Duration = Duration::from_millis(8_500);
-
-/// The time for which a node still accepts connections after `/readyz` has failed, if its region
-/// has other nodes. Load balancers notice it meanwhile. Leadership is transferred at the same time,
-/// so the limits of all steps stay as they are.
-const NOTICED_WITHIN: Duration = HAND_OVER_MAX;
 
 /// The time for which health and metrics are still served after the last request has ended.
 pub(super) const OPERATIONS_MAX: Duration = Duration::from_millis(250);
@@ -48,23 +39,6 @@ const STEPS_MAX: Duration = HAND_OVER_MAX
 
 const _: () = assert!(STEPS_MAX.as_millis() < STOP_MAX.as_millis(), "a stop takes too long");
 
-/// Prepares the node to stop, while it still serves requests: `/readyz` fails, another node takes
-/// over leadership, and load balancers get time to notice.
-pub(super) async fn leave(consensus: &Consensus) {
-    let ledger = consensus.ledger();
-    let members = ledger.members().map(|(node, row)| (node, row.region));
-    if has_neighbour(members, consensus.own()) {
-        tokio::join!(hand_over(consensus), sleep(NOTICED_WITHIN));
-    } else {
-        hand_over(consensus).await;
-    }
-}
-
-/// Returns whether the node's region has another node, which can serve the clients.
-fn has_neighbour(mut members: impl Iterator<Item = (NodeId, RegionNumber)>, own: Bearer) -> bool {
-    members.any(|(node, region)| region == own.region && node != own.node)
-}
-
 /// Queues the records that the node has kept in memory. A record that is queued is saved, even if
 /// nothing waits for it any longer.
 pub(super) async fn queue_last_records(state: &SharedState) {
@@ -87,26 +61,5 @@ pub(super) async fn close_database(store: &dyn Store, advisory_lock: Option<Advi
     };
     if within(DATABASE_MAX, closing).await.is_err() {
         tracing::warn!("the region's database did not close in time");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shutdown_waits_only_for_same_region_peers() {
-        let node = |number| NodeId::new(number).unwrap();
-        let region = |number| RegionNumber::new(number).unwrap();
-        let own = Bearer { region: region(1), node: node(1) };
-        let itself = (node(1), region(1));
-        for (members, expected) in [
-            (vec![], false),
-            (vec![itself], false),
-            (vec![itself, (node(2), region(2)), (node(3), region(3))], false),
-            (vec![itself, (node(2), region(2)), (node(3), region(1))], true),
-        ] {
-            assert_eq!(has_neighbour(members.clone().into_iter(), own), expected, "{members:?}");
-        }
     }
 }

@@ -24,6 +24,7 @@ mod opened;
 mod restore;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub use contents::BackupSummary;
 pub(super) use draft::read_outbox;
@@ -32,3 +33,4 @@ pub use error::BackupError;
 pub use note::{BACKUP_AGE_MAX, LastBackup};
 pub use opened::Backup;
 pub use restore::Restored;
+pub use watch::BackupWatch;

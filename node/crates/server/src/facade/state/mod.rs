@@ -297,6 +297,11 @@ impl Facade {
         &self.policy
     }
 
+    /// Returns whether the region has a stand-in, or is one.
+    pub(crate) fn takes_part_in_failover(&self) -> bool {
+        !self.policy.stand_ins.is_empty() || !self.stand_ins.is_empty()
+    }
+
     /// Returns the region's policy, and then those of the regions that it stands in for.
     pub(crate) fn served_policies(&self) -> impl Iterator<Item = &RegionPolicy> {
         std::iter::once(self.policy()).chain(self.stand_ins.iter().map(|other| other.policy()))

@@ -7,7 +7,6 @@ use std::{
 };
 
 use exequatur_admin_api::model::BackupOverview;
-use exequatur_control::recovery::backup::LastBackup;
 use exequatur_keystore::Secrets;
 use exequatur_platform::{
     clock::{Clock, every, within},
@@ -16,11 +15,13 @@ use exequatur_platform::{
 };
 use exequatur_store::Store;
 
+use super::LastBackup;
+
 /// The interval at which the database is read, and the time limit for that.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the region's backups.
-pub(super) struct BackupWatch {
+pub struct BackupWatch {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     health: Arc<Health>,
@@ -30,28 +31,21 @@ pub(super) struct BackupWatch {
 }
 
 impl BackupWatch {
-    pub(super) fn new(
-        clock: Arc<dyn Clock>,
-        metrics: Arc<Metrics>,
-        health: Arc<Health>,
-    ) -> Arc<Self> {
+    /// Creates a watch that has not read the database yet.
+    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, health: Arc<Health>) -> Arc<Self> {
         // The default of 0 would look like a backup that was just made.
         metrics.backup_age.set(-1);
         Arc::new(Self { clock, metrics, health, last: Mutex::default() })
     }
 
     /// Returns `None` until the database has answered.
-    pub(super) fn overview(&self) -> Option<BackupOverview> {
+    pub fn overview(&self) -> Option<BackupOverview> {
         let last = lock(&self.last);
         last.as_ref().map(|last| BackupOverview { made_at: last.as_ref().map(|last| last.made_at) })
     }
 
     /// Keeps the metrics and the health check up to date. Never returns.
-    pub(super) async fn run(
-        self: Arc<Self>,
-        store: Arc<dyn Store>,
-        secrets: Secrets,
-    ) -> Infallible {
+    pub async fn run(self: Arc<Self>, store: Arc<dyn Store>, secrets: Secrets) -> Infallible {
         let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;

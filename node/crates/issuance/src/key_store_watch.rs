@@ -5,7 +5,6 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_issuance::key_rotation::KeyRotator;
 use exequatur_keystore::{KeyStore, KeyStoreError, KeyStoreExt as _, RemoteStore, Secrets};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor, JobError},
@@ -17,30 +16,39 @@ use exequatur_platform::{
 use futures_util::FutureExt as _;
 use tokio::{sync::Notify, time::sleep};
 
-use crate::facade::ActiveFacade;
+use crate::{issuer::Issuer, key_rotation::KeyRotator};
 
 /// The name of the health check.
-pub(super) const KEY_STORE: &str = "key_store";
+pub const KEY_STORE: &str = "key_store";
 /// The interval at which the health check is updated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which the attributes of the keys are read back while that check fails.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the key store.
-pub(super) struct KeyStoreWatch {
-    pub(super) keys: Arc<dyn KeyStore>,
-    pub(super) rotator: Arc<KeyRotator>,
-    pub(super) secrets: Secrets,
-    pub(super) facade: ActiveFacade,
-    pub(super) blocking: Arc<dyn BlockingExecutor>,
-    pub(super) health_check: HealthCheck,
+pub struct KeyStoreWatch {
+    /// The region's key store.
+    pub keys: Arc<dyn KeyStore>,
+    /// Knows whether new keys can be created.
+    pub rotator: Arc<KeyRotator>,
+    /// The secrets that the key store must still decrypt.
+    pub secrets: Secrets,
+    /// Makes the test signatures.
+    pub issuer: Arc<Issuer>,
+    /// Returns whether the region has a stand-in, or is one. Other regions then rely on the health
+    /// that this node reports.
+    pub takes_part_in_failover: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Runs the calls to the key store.
+    pub blocking: Arc<dyn BlockingExecutor>,
+    /// The health check [`KEY_STORE`].
+    pub health_check: HealthCheck,
     /// Signals that another node of the region relies on this node's health.
-    pub(super) asked: Arc<Notify>,
+    pub asked: Arc<Notify>,
 }
 
 impl KeyStoreWatch {
     /// Keeps the health check up to date. Never returns.
-    pub(super) async fn run(self) -> Infallible {
+    pub async fn run(self) -> Infallible {
         let key_fault = std::sync::Mutex::new(None::<String>);
         // The check runs concurrently, so that an unresponsive device does not delay the report.
         let checking = async {
@@ -60,11 +68,11 @@ impl KeyStoreWatch {
                 if untested >= self.keys.intervals().test {
                     untested = Duration::ZERO;
                 }
-                let is_due = untested.is_zero() && self.takes_part_in_failover();
+                let is_due = untested.is_zero() && (self.takes_part_in_failover)();
                 let failing = self.keys.remote().map(RemoteStore::failing).unwrap_or_default();
                 let is_asked = self.asked.notified().now_or_never().is_some();
                 if is_asked || is_due || signing_fault.is_some() || !failing.is_empty() {
-                    let tested = self.facade.load().issuer().test_keys(failing).await;
+                    let tested = self.issuer.test_keys(failing).await;
                     signing_fault = tested.err().map(|_| "the key store makes no signatures");
                 }
                 let key_fault = lock(&key_fault).clone();
@@ -78,13 +86,6 @@ impl KeyStoreWatch {
             never = checking => never,
             never = reporting => never,
         }
-    }
-
-    /// Returns whether the region has a stand-in, or is one. Other regions then rely on the health
-    /// that this node reports.
-    fn takes_part_in_failover(&self) -> bool {
-        let facade = self.facade.load();
-        !facade.policy().stand_ins.is_empty() || !facade.stand_ins().is_empty()
     }
 
     fn with_cause(&self, fault: &str) -> String {
