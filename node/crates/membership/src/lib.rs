@@ -31,7 +31,7 @@ mod secrets;
 pub use cluster::{
     CONSENSUS_MAX, ClusterPart, FoundNode, HAND_OVER_MAX, NextEpoch, PeerPort, RecoverError,
     Startability, Survivor, ViewParts, check_peer_certificate, examine_node, follow_epoch,
-    hand_over, retire_node, retired_directory,
+    retire_node, retired_directory,
 };
 pub use cluster_error::{ClusterError, ClusterFault};
 pub use configured::{
@@ -55,7 +55,7 @@ pub use leaving::leave;
 pub use losses::loss_parts;
 pub use machine::{Connected, MemberMachine, PeerLinks};
 pub use new_region::{Joining, NewRegionFault};
-pub use node_files::{LISTS_FILE, SavedDocumentError, saved_document};
+pub use node_files::{SavedDocumentError, saved_document};
 pub use proposals::{OwnConfiguration, RequiredProposals};
 pub use registry::{RegisterError, Registry, addresses, own_address, registrations};
 pub use secrets::{SecretsError, StoredSecrets};

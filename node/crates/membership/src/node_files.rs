@@ -10,14 +10,13 @@ use exequatur_policy::{
     config::FILE_BYTES_MAX,
     federation::{DocumentError, FederationDocument},
 };
+use exequatur_revocation::LISTS_FILE;
 use exequatur_store::NoteFiles;
 
 /// The file with the last federation document that the node has applied.
 const DOCUMENT_FILE: &str = "federation.json";
 /// The file with the invite of a region that is not admitted yet.
 pub(crate) const INVITE_FILE: &str = "region.invite";
-/// The file with the last status lists of the node.
-pub const LISTS_FILE: &str = "status-lists";
 /// The file with the sealed secrets with which the node has started.
 pub(crate) const SECRETS_FILE: &str = "sealed-secrets";
 

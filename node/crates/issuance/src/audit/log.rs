@@ -21,7 +21,10 @@ use exequatur_platform::{
     clock::within,
     failpoint,
     sync::lock,
-    telemetry::spans::{DatabaseOperation, Outcome, Span},
+    telemetry::{
+        health::HealthCheck,
+        spans::{DatabaseOperation, Outcome, Span},
+    },
 };
 use exequatur_policy::region_policy::TokenForm;
 use exequatur_store::{AppendItem, Head, LogId, RowMac, StoreError, StreamPosition};
@@ -513,6 +516,15 @@ impl AuditLog {
     /// Waits until the head or the trouble changes. Returns `false` if the writer has ended.
     pub async fn changed(&mut self) -> bool {
         self.state.changed().await.is_ok()
+    }
+
+    /// Shows a halt or a fault of the log in a health check.
+    pub fn report(&self, health_check: &HealthCheck) {
+        match (self.halted(), self.fault()) {
+            (None, None) => health_check.ready(),
+            (Some(halt), _) => health_check.cannot_issue(halt.to_string()),
+            (None, Some(trouble)) => health_check.cannot_issue(trouble.to_string()),
+        }
     }
 }
 

@@ -15,6 +15,7 @@
 //! slowly, and reports a change.
 
 mod anchor;
+mod counts;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
@@ -35,6 +36,7 @@ mod writer;
 mod writer_test;
 
 pub use anchor::sign_anchor;
+pub use counts::flush_counts;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use growth::{GrowthError, GrowthProver};
 pub use head_keeper::{HeadKeeper, restore_last_checkpoint};

@@ -8,7 +8,7 @@ use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
     key_rotation::KeyRotator,
 };
-use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Health, HealthCheck},
@@ -19,7 +19,7 @@ use exequatur_revocation::ViewReport;
 
 use super::{
     active::ActiveRevision,
-    maintenance::{HealthChecks, Maintenance, RevisionView},
+    maintenance,
     retention::{ArchiverSource, apply_periods, archivers, custodians, trusted_heads},
     tasks::Tasks,
 };
@@ -57,22 +57,7 @@ pub(super) fn region_tasks(
         Arc::clone(health),
         health.add_check("revocation_view"),
     ));
-    let maintenance = Maintenance {
-        audit: state.audit.clone(),
-        counted: Arc::clone(&state.counted),
-        revision: Box::new({
-            let active = Arc::clone(active);
-            move || RevisionView::from(&*active)
-        }),
-        conditions: HealthChecks::register(health),
-        revocations: Arc::clone(&state.revocations),
-        indexes: Arc::clone(&state.indexes),
-        metrics: Arc::clone(&state.metrics),
-        store: Arc::clone(store),
-        seams: seams.clone(),
-        directory: resolve(&configured.directory, &configured.compiled.settings.cluster.directory),
-    };
-    parts.spawn(maintenance.run());
+    maintenance::start(&mut parts, active, health, seams);
     let endpoints = active.facade.clone();
     parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
     parts.forever(apply_periods(

@@ -29,7 +29,6 @@ mod retention;
 mod shutdown;
 mod start_error;
 mod startup_state;
-mod status_lists;
 mod status_page;
 mod summary;
 mod tasks;

@@ -5,11 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_control::setup::{check_file_access, check_mounts};
 use exequatur_issuance::start_record::{RETRY_PAUSE, START, waits_for};
-use exequatur_membership::{LISTS_FILE, LoadedConfig, StoredSecrets};
+use exequatur_membership::{LoadedConfig, StoredSecrets};
 use exequatur_platform::{
     seams::Seams,
     telemetry::{health::Health, metrics::Metrics},
 };
+use exequatur_revocation::LISTS_FILE;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use exequatur_issuance::audit::flush_counts;
 use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, database_lock};
 use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
 use exequatur_store::{AdvisoryLock, Store};
 
-use super::maintenance::flush_counts;
 use crate::facade::SharedState;
 
 /// The maximum time from the signal to stop until [`Node::serve`](super::Node::serve) returns.

@@ -9,6 +9,7 @@ use exequatur_platform::{
     private_file::{FolderError, ForeignFiles},
 };
 use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
+use exequatur_revocation::DrawError;
 use exequatur_store::{OpenError, StoreError};
 
 use super::ListenError;
@@ -108,6 +109,15 @@ impl StartError {
 impl From<ClusterError> for StartError {
     fn from(error: ClusterError) -> Self {
         Self::Cluster(Box::new(error))
+    }
+}
+
+impl From<DrawError> for StartError {
+    fn from(error: DrawError) -> Self {
+        match error {
+            DrawError::Entropy(error) => error.into(),
+            DrawError::Store(error) => error.into(),
+        }
     }
 }
 

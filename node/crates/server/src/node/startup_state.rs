@@ -21,8 +21,8 @@ use exequatur_platform::{
     telemetry::{health::Health, metrics::Metrics},
 };
 use exequatur_revocation::{
-    CreatedList, Feed, IssuedAt, Outbox, OutboxParts, OutboxSender, Publisher, PublisherParts,
-    SharedView, StatusIndexes, ViewAge,
+    CreatedList, EarlierLists, Feed, IssuedAt, Outbox, OutboxParts, OutboxSender, Publisher,
+    PublisherParts, SharedView, StatusIndexes, ViewAge, draw_list,
 };
 use exequatur_store::{AuthenticatedStore, NoteFiles, RowKey, Store};
 
@@ -31,7 +31,6 @@ use super::{
     active::RevisionSettings,
     anchoring::AnchorTask,
     facade::{PreparedRevision, RevisionBuilder},
-    status_lists::{EarlierLists, draw_list},
 };
 use crate::facade::SharedState;
 

@@ -9,7 +9,6 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_membership::LISTS_FILE;
 use exequatur_platform::{
     blocking,
     entropy::{EntropyError, draw},
@@ -17,23 +16,34 @@ use exequatur_platform::{
     private_file::{self, PrivateFileError, Replacement},
     seams::Seams,
 };
-use exequatur_revocation::{CreatedList, decoys::DecoySeed};
 use exequatur_store::{RowMac, StatusList, Store, StoreError};
 use exequatur_verify::status_list::ListId;
 
-use super::StartError;
+use crate::{CreatedList, decoys::DecoySeed};
 
+/// The file with the last status lists of the node.
+pub const LISTS_FILE: &str = "status-lists";
 /// The number of lists that are noted.
 const NOTED_MAX: usize = 16;
 /// The number of attempts to draw an unused id of 64 bits. They all fail only if random numbers repeat.
 const DRAWS_MAX: usize = 128;
 
+/// The reason why no status list was created.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum DrawError {
+    #[error(transparent)]
+    Entropy(#[from] EntropyError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 /// The last status lists of this node, oldest first.
-pub(super) struct EarlierLists(Vec<[u8; 8]>);
+pub struct EarlierLists(Vec<[u8; 8]>);
 
 impl EarlierLists {
     /// Reads the file in the node's directory.
-    pub(super) fn read(directory: &Path) -> Result<Self, PrivateFileError> {
+    pub fn read(directory: &Path) -> Result<Self, PrivateFileError> {
         match private_file::read(&directory.join(LISTS_FILE), 0, NOTED_MAX * size_of::<u64>()) {
             Ok(bytes) => Ok(Self(bytes.as_chunks().0.to_vec())),
             Err(PrivateFileError::Missing { .. }) => Ok(Self(Vec::new())),
@@ -42,17 +52,13 @@ impl EarlierLists {
     }
 
     /// Returns whether the node has completed a start with this directory.
-    pub(super) const fn has_run(&self) -> bool {
+    pub const fn has_run(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
     /// Returns true if there were any, now or at an earlier start whose loss is not recorded yet.
-    pub(super) async fn restore(
-        &self,
-        store: &dyn Store,
-        now: UnixTime,
-    ) -> Result<bool, StoreError> {
+    pub async fn restore(&self, store: &dyn Store, now: UnixTime) -> Result<bool, StoreError> {
         let mut was_missing = false;
         for id in &self.0 {
             let list = row(store, u64::from_be_bytes(*id), now);
@@ -80,11 +86,11 @@ impl EarlierLists {
 }
 
 /// Creates a new status list, saves it in the database, and notes it in the node's directory.
-pub(super) async fn draw_list(
+pub async fn draw_list(
     store: &dyn Store,
     directory: PathBuf,
     seams: &Seams,
-) -> Result<CreatedList, StartError> {
+) -> Result<CreatedList, DrawError> {
     for _ in 0..DRAWS_MAX {
         let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
         let seed = draw(seams.entropy.as_ref())?;
@@ -135,7 +141,7 @@ mod tests {
         let store = FaultyStore::new().await;
         let draw = || draw_list(store.as_ref(), directory.path().to_owned(), &seams);
         draw().await.unwrap();
-        assert!(matches!(draw().await, Err(StartError::Entropy(_))));
+        assert!(matches!(draw().await, Err(DrawError::Entropy(_))));
     }
 
     #[tokio::test]

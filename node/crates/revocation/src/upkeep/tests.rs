@@ -3,16 +3,14 @@
 use exequatur_audit::{Salts, seal};
 use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::seal::{ReaderKey, Versions};
-use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_issuance::audit::faulty::FaultyStore;
 use exequatur_ledger::{Command, Tick};
 use exequatur_platform::clock::Clock;
-use exequatur_providers::KeyAges;
 use exequatur_store::{AppendItem, AppendOutcome, ReplayEntry};
 use tempfile::TempDir;
 
 use super::*;
-use crate::node::status_lists::EarlierLists;
+use crate::own_lists::EarlierLists;
 
 const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
 const YEAR_2100: UnixTime = UnixTime::from_seconds(4_102_444_800);
@@ -30,33 +28,19 @@ impl Clock for StoppedClock {
     }
 }
 
-async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, TempDir) {
+async fn upkeep_of(ledger: SharedLedger, wall: UnixTime) -> (Upkeep, TempDir) {
     let seams = Seams::with_clock(Arc::new(StoppedClock(wall)));
     let store: Arc<dyn Store> = FaultyStore::new().await;
-    let personal = Versions::only(ReaderKey::new(&[2; 32]));
-    let (audit, _writer) =
-        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
-    let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
-    let issuer_keys = Arc::new(issuer_keys);
     let directory = tempfile::tempdir().unwrap();
     let list = draw_list(store.as_ref(), directory.path().to_owned(), &seams).await.unwrap();
-    let maintenance = Maintenance {
-        audit,
-        counted: Arc::new(CountedRefusals::default()),
-        revision: Box::new(move || RevisionView {
-            issuer_keys: Arc::clone(&issuer_keys),
-            introspectors: Vec::new(),
-            user_apis: Vec::new(),
-        }),
+    let upkeep = Upkeep {
         revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),
         indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
-        metrics: Arc::new(Metrics::new()),
         store,
         seams,
-        conditions: HealthChecks::register(&Arc::new(Health::new())),
         directory: directory.path().to_owned(),
     };
-    (maintenance, directory)
+    (upkeep, directory)
 }
 
 /// Returns a record with personal data, and a replay entry that expires when it is recorded.
@@ -92,8 +76,8 @@ async fn deletion_waits_for_local_and_common_time() {
         let ledger = SharedLedger::with_times(times).after(RegionNumber::FIRST, NOW, report);
         assert_eq!(ledger.load().ledger.time(), common);
         assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
-        let (maintenance, _directory) = maintenance_of(ledger, wall).await;
-        let database = Arc::clone(&maintenance.store);
+        let (upkeep, _directory) = upkeep_of(ledger, wall).await;
+        let database = Arc::clone(&upkeep.store);
         let store = database.as_ref();
         append(store, vec![item(0, UnixTime::from_seconds(1)), item(1, NOW)]).await;
         let old_item_deleted = async {
@@ -103,7 +87,7 @@ async fn deletion_waits_for_local_and_common_time() {
             is_replayed(store, 1).await
         };
         let kept = tokio::select! {
-            () = Box::pin(maintenance.run()) => panic!("the periodic work has ended"),
+            () = Box::pin(upkeep.purge_store()) => panic!("the periodic work has ended"),
             kept = old_item_deleted => kept,
         };
         assert!(kept, "replicated time {common}, own clock {wall}");
@@ -112,49 +96,15 @@ async fn deletion_waits_for_local_and_common_time() {
 
 #[tokio::test]
 async fn a_later_list_is_restored_after_its_loss() {
-    let (maintenance, directory) = maintenance_of(SharedLedger::with_times([NOW; 4]), NOW).await;
-    maintenance.indexes.retire(|_| true);
-    maintenance.provide_list().await;
-    let used = maintenance.indexes.reserve().unwrap().reference().list;
+    let (upkeep, directory) = upkeep_of(SharedLedger::with_times([NOW; 4]), NOW).await;
+    upkeep.indexes.retire(|_| true);
+    upkeep.provide_list().await;
+    let used = upkeep.indexes.reserve().unwrap().reference().list;
 
     let noted = EarlierLists::read(directory.path()).unwrap();
     let empty = FaultyStore::new().await;
-    assert!(!noted.restore(maintenance.store.as_ref(), NOW).await.unwrap());
+    assert!(!noted.restore(upkeep.store.as_ref(), NOW).await.unwrap());
     assert!(noted.restore(empty.as_ref(), NOW).await.unwrap());
     let restored = empty.status_lists(NOW).await.unwrap();
     assert!(restored.len() == 2 && restored.iter().any(|list| list.list_id == used.bits()));
-}
-
-#[test]
-fn a_provider_without_keys_fails_its_condition_and_the_node_stays_in_rotation() {
-    let error = Some(Arc::new(exequatur_providers::RefreshError::Paused));
-    for (age_seconds, usable, last_error, is_met, has_reason) in [
-        (None, false, None, true, true),
-        (None, false, error.clone(), false, true),
-        (Some(1), true, None, true, false),
-        (Some(700), true, error.clone(), true, true),
-        (Some(90_000), false, error, false, true),
-    ] {
-        let health = Health::new();
-        let issuer = "https://login.example".to_owned();
-        let keys = 1;
-        let fetches = 1;
-        let failures = 0;
-        let sets_refused = 0;
-        let status = IssuerStatus {
-            issuer,
-            keys,
-            age_seconds,
-            usable,
-            fetches,
-            failures,
-            sets_refused,
-            last_error,
-        };
-        report_keys(&health.add_check("issuer_keys"), std::slice::from_ref(&status));
-        let readiness = health.readiness();
-        let shown = &readiness.conditions[0];
-        assert!(readiness.ready, "{status}");
-        assert_eq!((shown.ready, shown.reason.is_some()), (is_met, has_reason), "{status}");
-    }
 }
