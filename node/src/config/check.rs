@@ -11,7 +11,10 @@ use exequatur_policy::{
     config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate},
     region_policy::RegionPolicy,
 };
-use exequatur_server::node::{FileFault, FileFaultKind, check_files, check_machine};
+use exequatur_server::{
+    machine_check::check_machine,
+    revision::{FileFault, FileFaultKind, check_files},
+};
 use exequatur_verify::jose::base64url;
 use serde::Serialize;
 

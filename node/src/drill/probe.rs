@@ -22,7 +22,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
 use exequatur_server::{
     admin::drills::{ProbeReceipt, ReportProbeCall},
-    node::egress,
+    revision::egress,
 };
 use exequatur_verify::jose::parse_object;
 use http::{HeaderValue, StatusCode};

@@ -26,7 +26,8 @@ mod trial;
 
 pub use agreements::{
     AgreementKeeper, AgreementParts, Approvals, Package, RegionObserver, RegionSecrets,
-    RenewalError, ServedRevision, StandInPackage, describe_copy, renew_own_agreements,
+    RenewalError, ServedKeys, ServedRevision, StandInPackage, approved, describe_copy,
+    open_borders, renew_own_agreements, served_copies,
 };
 pub use blocking::run_blocking;
 pub use failover::{

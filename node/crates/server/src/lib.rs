@@ -2,4 +2,6 @@
 
 pub mod admin;
 pub mod facade;
+pub mod machine_check;
 pub mod node;
+pub mod revision;

@@ -8,7 +8,7 @@ use clap::Args;
 use exequatur_core::remote_text::sanitise;
 use exequatur_policy::region_policy::{self, RegionPolicy};
 use exequatur_providers::{DocumentFetcher as _, Egress, FetchRequest, RemoteUrl};
-use exequatur_server::node::egress;
+use exequatur_server::revision::egress;
 use exequatur_verify::jose::parse_object;
 use serde::Serialize;
 use serde_json::{Map, Value, json};

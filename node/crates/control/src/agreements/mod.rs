@@ -9,6 +9,7 @@ mod copies;
 #[cfg(test)]
 mod copies_test;
 mod deposit;
+mod in_force;
 mod joining;
 mod operators;
 mod package;
@@ -54,6 +55,7 @@ use crate::{
 };
 
 pub use copies::describe_copy;
+pub use in_force::{ServedKeys, approved, open_borders, served_copies};
 pub use package::{Package, RegionSecrets, StandInPackage};
 pub use renewal::{RenewalError, renew_own_agreements};
 pub use reports::RegionObserver;

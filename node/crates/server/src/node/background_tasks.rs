@@ -18,12 +18,11 @@ use exequatur_privacy::{index_own_log, measure_index, review_index};
 use exequatur_revocation::ViewReport;
 
 use super::{
-    active::ActiveRevision,
     maintenance,
     retention::{ArchiverSource, apply_periods, archivers, custodians, trusted_heads},
     tasks::Tasks,
 };
-use crate::facade::forget_personal_data;
+use crate::{facade::forget_personal_data, revision::ActiveRevision};
 
 /// Creates the tasks that every node runs.
 pub(super) fn region_tasks(

@@ -5,44 +5,20 @@ use std::sync::Arc;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{
     AgreementKeeper, AgreementParts, ClusterFederation, Observations, RegionControl, RegionSecrets,
-    RevisionParts, Revisions, SavedRevision, SealedStore, SealingKeys, StartingRevision,
+    RevisionParts, Revisions, SealedStore, SealingKeys, StartingRevision,
 };
 use exequatur_issuance::drills::Drills;
-use exequatur_membership::{ClusterPart, LoadedConfig};
+use exequatur_membership::ClusterPart;
 use exequatur_platform::telemetry::health::Health;
 use exequatur_policy::machine::MachineName;
 
-use super::{
-    StartError,
-    active::ActiveRevision,
-    facade::{PreparedRevision, RevisionBuilder},
-    installer::NodeInstaller,
-};
+use crate::revision::{ActiveRevision, NodeInstaller};
 
 /// The tasks that follow what the node serves.
 pub(super) struct ConfigurationTasks {
     /// Follows the revisions of the region, unless the node is part of another program.
     pub(super) revisions: Option<Box<Revisions>>,
     pub(super) control: RegionControl,
-}
-
-/// Prepares the machine's copy of the revision in force, so that files which were never applied
-/// cannot prevent a start. Without a usable copy, it prepares the files.
-pub(super) fn prepare_start(
-    files: LoadedConfig,
-    builder: &RevisionBuilder,
-) -> Result<(Arc<PreparedRevision>, StartingRevision), StartError> {
-    let saved = files.source.as_ref().and_then(|_| SavedRevision::read(&files.state));
-    let copy = saved.as_ref().and_then(|saved| {
-        let prepared = builder.prepare(files.with_revision(&saved.content).ok()?, None).ok()?;
-        Some((prepared, saved.content.clone()))
-    });
-    let (prepared, content) = match copy {
-        Some(copy) => copy,
-        None => (builder.prepare(files.clone(), None)?, files.content.clone()),
-    };
-    let prepared = Arc::new(prepared);
-    Ok((Arc::clone(&prepared), StartingRevision { prepared, content, files, saved }))
 }
 
 impl ConfigurationTasks {

@@ -7,7 +7,8 @@ use exequatur_control::recovery::former_erasures;
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_privacy::{Eraser, EraserParts};
 
-use super::{active::ActiveRevision, retention::custodians, tasks::Tasks};
+use super::{retention::custodians, tasks::Tasks};
+use crate::revision::ActiveRevision;
 
 /// Starts the eraser of a node, and returns it.
 pub(super) fn start(

@@ -10,7 +10,7 @@ use exequatur_membership::{
 };
 use exequatur_platform::failpoint;
 
-use super::active::ActiveRevision;
+use crate::revision::ActiveRevision;
 
 /// What the writer needs from the start of the node.
 pub(super) struct HeartbeatParts {

@@ -1,6 +1,7 @@
 //! The borders and the keys of a region, for an overview.
 
 use exequatur_admin_api::model::{BorderOverview, KeyOverview};
+use exequatur_control::approved;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     KeyPurpose, KeyState, Ledger,
@@ -10,7 +11,7 @@ use exequatur_ledger::{
 use exequatur_policy::{client::id_number, residency::Destination};
 use exequatur_verify::jose::base64url;
 
-use super::facade::{PreparedRevision, approved};
+use crate::revision::PreparedRevision;
 
 /// Returns the region's own transfer rules, and then those of others that it has approved.
 pub(super) fn borders(

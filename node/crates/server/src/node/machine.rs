@@ -40,6 +40,7 @@ use tokio::{
 };
 
 use super::listen::WaitingListener;
+use crate::revision::RevisionBuilder;
 
 /// The number of threads for consensus. They are separate from those for requests, so that a flood
 /// of requests cannot delay heartbeats. Consensus mostly waits, and slow operations (disk,
@@ -61,6 +62,16 @@ pub trait Machine: MemberMachine {
 
     /// Returns the client that fetches from another server, such as the keys of a global issuer.
     fn fetcher(&self, egress: &Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError>;
+}
+
+/// Creates a builder whose revisions reach other servers through a machine.
+pub(crate) fn revision_builder(
+    machine: Arc<impl Machine>,
+    keys: Arc<dyn KeyStore>,
+    secrets: Secrets,
+) -> RevisionBuilder {
+    let seams = machine.seams().clone();
+    RevisionBuilder::new(keys, secrets, Box::new(move |egress| machine.fetcher(egress)), seams)
 }
 
 /// The production implementation: TCP and TLS, files, threads.

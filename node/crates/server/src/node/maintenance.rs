@@ -15,8 +15,11 @@ use exequatur_platform::{
 use exequatur_providers::{ProviderClients, ProviderReport};
 use exequatur_revocation::{PURGE_INTERVAL, Upkeep};
 
-use super::{active::ActiveRevision, tasks::Tasks};
-use crate::facade::{ActiveFacade, SharedState};
+use super::tasks::Tasks;
+use crate::{
+    facade::{ActiveFacade, SharedState},
+    revision::ActiveRevision,
+};
 
 /// The interval at which health checks run.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,7 +16,8 @@ use exequatur_membership::{ClusterPart, HealthExchange, Registry, RequiredPropos
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_revocation::OutboxSender;
 
-use super::{active::ActiveRevision, anchoring::AnchorTask, recovery, tasks::Tasks};
+use super::{anchoring::AnchorTask, recovery, tasks::Tasks};
+use crate::revision::ActiveRevision;
 
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {

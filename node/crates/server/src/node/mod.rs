@@ -1,23 +1,19 @@
 //! The composition root: builds the parts of a node, supervises them, and stops them in order. No
 //! other module connects the parts.
 
-mod active;
 mod admin_api;
 mod anchoring;
 mod background_tasks;
 mod checkpoint_watch;
 mod configuration;
 mod erasures;
-mod facade;
 mod failover;
 mod heartbeat;
-mod installer;
 mod inventory;
 mod listen;
 mod machine;
 mod maintenance;
 mod member;
-mod named_files;
 mod operations;
 mod overview;
 mod patient_start;
@@ -32,7 +28,6 @@ mod startup_state;
 mod status_page;
 mod summary;
 mod tasks;
-mod trusted_files;
 
 use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
 
@@ -70,22 +65,22 @@ use tokio::{
 };
 
 use self::{
-    active::{ActiveRevision, RevisionSettings},
-    configuration::{ConfigurationTasks, prepare_start},
-    facade::RevisionBuilder,
+    configuration::ConfigurationTasks,
     member::{Member, gate_of_member},
     operations::Operations,
     startup_state::{DatabaseParts, EarlyParts, open_region},
 };
-use crate::facade::{
-    SharedState,
-    stack::{Routes, fixed},
+use crate::{
+    facade::{
+        SharedState,
+        stack::{Routes, fixed},
+    },
+    revision::{ActiveRevision, FacadeParts, RevisionSettings, prepare_start},
 };
 
-pub use facade::egress;
 pub use listen::ListenError;
+pub(crate) use machine::revision_builder;
 pub use machine::{Host, Machine};
-pub use named_files::{FileFault, FileFaultKind, check_files, check_machine};
 pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
@@ -210,7 +205,8 @@ impl<M: Machine> Node<M> {
         let metrics = Arc::new(Metrics::new());
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let builder = Box::pin(RevisionBuilder::open(&configured, &keys, &machine)).await?;
+        let secrets = Box::pin(machine.open_secrets(&configured, keys.as_ref())).await?;
+        let builder = Arc::new(revision_builder(Arc::clone(&machine), Arc::clone(&keys), secrets));
         let (prepared, starting) = prepare_start(configured, &builder)?;
         let early = EarlyParts::new(&prepared, &builder, &metrics, &seams)?;
         let configured = Arc::clone(&prepared.configured);
@@ -269,7 +265,7 @@ impl<M: Machine> Node<M> {
         let audit = state.audit.clone();
         let database = Arc::clone(&store);
         let rotator = KeyRotator::new(ring, audit, database, keys, live.node.subscribe(), &seams);
-        let parts = active::FacadeParts { shared: state, signers, issuance_gate };
+        let parts = FacadeParts { shared: state, signers, issuance_gate };
         let secrets = Arc::clone(&prepared.secrets);
         let documents = Arc::clone(&cluster.documents);
         let name = machine_name(settings, machine.as_ref());

@@ -15,13 +15,14 @@ use exequatur_policy::machine::MachineName;
 use tokio::sync::watch;
 
 use super::{
-    active::ActiveRevision, admin_api, checkpoint_watch::watch_checkpoints,
-    configuration::ConfigurationTasks, erasures, failover, heartbeat::HeartbeatParts,
-    overview::FederationWatch, reporter::Reporter, reports, status_page::StatusPage, tasks::Tasks,
+    admin_api, checkpoint_watch::watch_checkpoints, configuration::ConfigurationTasks, erasures,
+    failover, heartbeat::HeartbeatParts, overview::FederationWatch, reporter::Reporter, reports,
+    status_page::StatusPage, tasks::Tasks,
 };
 use crate::{
     admin::NodeView,
     facade::{ActiveFacade, Neighbours},
+    revision::ActiveRevision,
 };
 
 /// What these tasks take over from the start of the node.

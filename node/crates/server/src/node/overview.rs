@@ -30,11 +30,13 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use super::{
-    active::ActiveRevision,
     readiness::Readiness,
     summary::{Answer, LedgerDrills, MachineFigures, OwnDrill, RegionAnswers},
 };
-use crate::facade::{ActiveFacade, SharedState};
+use crate::{
+    facade::{ActiveFacade, SharedState},
+    revision::ActiveRevision,
+};
 
 /// The interval at which the metrics and the health check of other regions are updated.
 const REPORT_EVERY: Duration = Duration::from_secs(3);

@@ -8,10 +8,10 @@ use exequatur_control::{AgreementKeeper, recovery::backup::BackupWatch};
 use exequatur_privacy::Eraser;
 
 use super::{
-    active::ActiveRevision,
     inventory::{borders, signing_keys},
     overview::FederationWatch,
 };
+use crate::revision::ActiveRevision;
 
 /// The parts that contribute to an overview.
 pub(super) struct Reporter {

@@ -11,7 +11,7 @@ use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::heal
 use exequatur_privacy::{Custodian, CustodianSource, PersonalReader, RetentionError, interval};
 use exequatur_store::{StoreError, TrustedHeads};
 
-use super::active::ActiveRevision;
+use crate::revision::ActiveRevision;
 
 /// The interval at which the settings are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,12 +8,11 @@ use exequatur_platform::{
     entropy::EntropyError,
     private_file::{FolderError, ForeignFiles},
 };
-use exequatur_providers::{DuplicateIssuer, EgressError, IntrospectorError, UrlError};
 use exequatur_revocation::DrawError;
 use exequatur_store::{OpenError, StoreError};
 
 use super::ListenError;
-use crate::facade::DocumentsError;
+use crate::revision::PrepareError;
 
 /// The reason why a node does not start. Each message names what is missing and how to get it.
 #[derive(Debug, thiserror::Error)]
@@ -28,11 +27,7 @@ pub enum StartError {
     )]
     OutdatedLedger { latest: u32 },
     #[error(transparent)]
-    ClientAuthority(#[from] crate::facade::AuthorityError),
-    #[error(transparent)]
     Cluster(Box<ClusterError>),
-    #[error(transparent)]
-    Documents(#[from] DocumentsError),
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     #[error(transparent)]
@@ -41,10 +36,6 @@ pub enum StartError {
     ForeignFiles(#[from] ForeignFiles),
     #[error("the HSM is away, or its settings have changed since this node has last run")]
     HsmAway(#[source] RegionKeysError),
-    #[error(transparent)]
-    Introspector(#[from] IntrospectorError),
-    #[error(transparent)]
-    Issuers(#[from] DuplicateIssuer),
     #[error(transparent)]
     Keys(#[from] RegionKeysError),
     #[error(transparent)]
@@ -62,9 +53,7 @@ pub enum StartError {
     #[error("cannot read this node's note of the revision in force, or of the holds")]
     NoteFiles(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]
-    Egress(#[from] EgressError),
-    #[error(transparent)]
-    Url(#[from] UrlError),
+    Revision(PrepareError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -117,6 +106,17 @@ impl From<DrawError> for StartError {
         match error {
             DrawError::Entropy(error) => error.into(),
             DrawError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<PrepareError> for StartError {
+    fn from(error: PrepareError) -> Self {
+        // A key store that is away is no fault of the revision, and the start waits for it.
+        if let PrepareError::Keys(error) = error {
+            Self::Keys(error)
+        } else {
+            Self::Revision(error)
         }
     }
 }

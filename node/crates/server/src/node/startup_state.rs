@@ -26,13 +26,11 @@ use exequatur_revocation::{
 };
 use exequatur_store::{AuthenticatedStore, NoteFiles, RowKey, Store};
 
-use super::{
-    Machine, StartError,
-    active::RevisionSettings,
-    anchoring::AnchorTask,
-    facade::{PreparedRevision, RevisionBuilder},
+use super::{Machine, StartError, anchoring::AnchorTask};
+use crate::{
+    facade::SharedState,
+    revision::{PreparedRevision, RevisionBuilder, RevisionSettings},
 };
-use crate::facade::SharedState;
 
 /// The parts that need no open log. Any fault in them stops the start before the database is taken
 /// over from another running node.

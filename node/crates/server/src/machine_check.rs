@@ -12,8 +12,10 @@ use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::config::{KeyProvider, Listen, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
-use super::{FileFault, FileFaultKind};
-use crate::node::{Host, StartError, facade::RevisionBuilder};
+use crate::{
+    node::{Host, StartError, revision_builder},
+    revision::{FileFault, FileFaultKind, PrepareError},
+};
 
 /// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
 /// faults of the named files. If there are any, keys and secrets are not loaded, because that would
@@ -75,7 +77,8 @@ async fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartE
     let host = Arc::new(Host::new(seams));
     let keys = host.open_keys(configured)?;
     let secrets = StoredSecrets::read(configured).await?.open(keys.as_ref())?;
-    RevisionBuilder::new(keys, secrets, &host).prepare(configured.clone(), None).map(drop)
+    revision_builder(host, keys, secrets).prepare(configured.clone(), None)?;
+    Ok(())
 }
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.
@@ -83,7 +86,9 @@ fn faulty_setting<'c>(configured: &'c LoadedConfig, error: &StartError) -> (&'st
     let secret = configured.compiled.files.iter().find(|file| file.key == "secret_file");
     let is_elsewhere = matches!(error, StartError::Secrets(SecretsError::Undecryptable { .. }));
     match (secret, &configured.compiled.settings.keys.provider) {
-        (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, &file.path),
+        (Some(file), _) if matches!(error, StartError::Revision(PrepareError::Introspector(_))) => {
+            (file.key, &file.path)
+        }
         (_, KeyProvider::AwsKms(kms)) if is_elsewhere => {
             ("alias_prefix", kms.alias_prefix.as_str())
         }

@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 /// Records each new content of a trusted file.
-pub(super) struct TrustedFiles {
+pub(crate) struct TrustedFiles {
     /// The log, which a node opens after it has prepared its first revision.
     log: OnceLock<AuditLog>,
     clock: Arc<dyn Clock>,
@@ -30,20 +30,20 @@ pub(super) struct TrustedFiles {
 }
 
 /// A fetcher that trusts the authorities of a file, and sends nothing before that file is recorded.
-pub(super) struct RecordedAuthorities {
-    pub(super) files: Arc<TrustedFiles>,
-    pub(super) path: PathBuf,
+pub(crate) struct RecordedAuthorities {
+    pub(crate) files: Arc<TrustedFiles>,
+    pub(crate) path: PathBuf,
     /// SHA-256 of the content with which `fetcher` was made.
-    pub(super) digest: [u8; 32],
-    pub(super) fetcher: Arc<dyn DocumentFetcher>,
+    pub(crate) digest: [u8; 32],
+    pub(crate) fetcher: Arc<dyn DocumentFetcher>,
 }
 
 impl TrustedFiles {
-    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { log: OnceLock::new(), clock, recorded: Mutex::default() }
     }
 
-    pub(super) fn record_in(&self, log: &AuditLog) {
+    pub(crate) fn record_in(&self, log: &AuditLog) {
         self.log.get_or_init(|| log.clone());
     }
 

@@ -1,8 +1,6 @@
 //! The files that the configuration names. `exequatur config check` reports the faults in them that
 //! would prevent the node from starting.
 
-mod machine;
-
 use std::{fs::File, io::ErrorKind};
 
 use exequatur_control::reserved_names;
@@ -17,8 +15,6 @@ use exequatur_policy::config::{FileContent, NamedFile, Transport};
 use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read_key_file};
 
 use crate::facade::ClientAuthorities;
-
-pub use machine::check_machine;
 
 /// A fault in a file that the configuration names. The node does not start with it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,53 +15,53 @@ use tokio::{
     time::sleep,
 };
 
-use super::facade::{PreparedRevision, RevisionBuilder};
+use super::builder::{PreparedRevision, RevisionBuilder};
 use crate::facade::{ActiveFacade, Facade, ServedRegion, SharedState};
 
 /// The pause before a revision that could not be built is tried again.
 const BUILD_AGAIN: Duration = Duration::from_secs(2);
 
 /// What the parts of a node need of the revision in force. Each part subscribes to its own.
-pub(super) struct RevisionSettings {
-    pub(super) configured: watch::Sender<Arc<LoadedConfig>>,
-    pub(super) node: watch::Sender<Arc<NodeSettings>>,
-    pub(super) status_lists: watch::Sender<StatusLists>,
+pub(crate) struct RevisionSettings {
+    pub(crate) configured: watch::Sender<Arc<LoadedConfig>>,
+    pub(crate) node: watch::Sender<Arc<NodeSettings>>,
+    pub(crate) status_lists: watch::Sender<StatusLists>,
     /// The shortest age at which the view is stale for any request.
-    pub(super) max_staleness: watch::Sender<Duration>,
+    pub(crate) max_staleness: watch::Sender<Duration>,
     /// The clients whose tokens stay valid.
-    pub(super) clients: watch::Sender<Option<RegisteredClients>>,
+    pub(crate) clients: watch::Sender<Option<RegisteredClients>>,
     /// The configuration that the node announces in the ledger.
-    pub(super) announcement: watch::Sender<Option<OwnConfiguration>>,
+    pub(crate) announcement: watch::Sender<Option<OwnConfiguration>>,
 }
 
 /// The revision that the node serves.
-pub(super) struct ActiveRevision {
-    pub(super) facade: ActiveFacade,
-    pub(super) settings: RevisionSettings,
-    pub(super) builder: Arc<RevisionBuilder>,
-    pub(super) documents: Arc<DocumentFollower>,
+pub(crate) struct ActiveRevision {
+    pub(crate) facade: ActiveFacade,
+    pub(crate) settings: RevisionSettings,
+    pub(crate) builder: Arc<RevisionBuilder>,
+    pub(crate) documents: Arc<DocumentFollower>,
     parts: FacadeParts,
     installed: Mutex<Installed>,
 }
 
 /// A revision, and a candidate that is tried with it.
 #[derive(Clone)]
-pub(super) struct Installed {
-    pub(super) revision: Arc<PreparedRevision>,
-    pub(super) trial: Option<(Arc<PreparedRevision>, Arc<Trial>)>,
+pub(crate) struct Installed {
+    pub(crate) revision: Arc<PreparedRevision>,
+    pub(crate) trial: Option<(Arc<PreparedRevision>, Arc<Trial>)>,
 }
 
 /// The parts of the endpoints' state that no revision changes.
-pub(super) struct FacadeParts {
-    pub(super) shared: SharedState,
-    pub(super) signers: Signers,
-    pub(super) issuance_gate: IssuanceGate,
+pub(crate) struct FacadeParts {
+    pub(crate) shared: SharedState,
+    pub(crate) signers: Signers,
+    pub(crate) issuance_gate: IssuanceGate,
 }
 
 impl RevisionSettings {
     /// Creates the settings with which a node starts. One that follows revisions does not know yet
     /// whether they are in force.
-    pub(super) fn new(revision: &PreparedRevision) -> Self {
+    pub(crate) fn new(revision: &PreparedRevision) -> Self {
         let configured = &revision.configured;
         let policy = &configured.compiled.policy;
         let settings = &configured.compiled.settings;
@@ -82,7 +82,7 @@ impl RevisionSettings {
 }
 
 impl ActiveRevision {
-    pub(super) fn new(
+    pub(crate) fn new(
         revision: Arc<PreparedRevision>,
         settings: RevisionSettings,
         parts: FacadeParts,
@@ -95,20 +95,20 @@ impl ActiveRevision {
     }
 
     /// Returns the state that the endpoints of all revisions share.
-    pub(super) const fn shared(&self) -> &SharedState {
+    pub(crate) const fn shared(&self) -> &SharedState {
         &self.parts.shared
     }
 
     /// Returns `[audit]` of the revision in force, as other regions have approved it for the records of
     /// their users. Returns `None` until the node has read those approvals.
-    pub(super) fn approved_audit(&self) -> Option<Audit> {
+    pub(crate) fn approved_audit(&self) -> Option<Audit> {
         let approvals = Arc::clone(&self.builder.approvals.borrow());
         let configured = Arc::clone(&self.settings.configured.borrow());
         (!approvals.is_unread).then(|| configured.compiled.approved_audit(&approvals.hosted))
     }
 
     /// Returns the revision that is served, as it was built last.
-    pub(super) async fn prepared(&self) -> Arc<PreparedRevision> {
+    pub(crate) async fn prepared(&self) -> Arc<PreparedRevision> {
         Arc::clone(&self.installed.lock().await.revision)
     }
 
@@ -116,21 +116,21 @@ impl ActiveRevision {
     ///
     /// # Errors
     /// The federation has changed since it was prepared, and it cannot be built again.
-    pub(super) async fn install(&self, next: Installed) -> Result<(), String> {
+    pub(crate) async fn install(&self, next: Installed) -> Result<(), String> {
         let mut installed = self.installed.lock().await;
         *installed = self.serve(next).await?;
         Ok(())
     }
 
     /// Builds the revision again, if the document or the approvals have changed.
-    pub(super) async fn rebuild(&self) -> Result<(), String> {
+    pub(crate) async fn rebuild(&self) -> Result<(), String> {
         let mut installed = self.installed.lock().await;
         *installed = self.serve(installed.clone()).await?;
         Ok(())
     }
 
     /// Builds the revision again after each change of the federation. Never returns.
-    pub(super) async fn follow(self: Arc<Self>, health_check: HealthCheck) -> Infallible {
+    pub(crate) async fn follow(self: Arc<Self>, health_check: HealthCheck) -> Infallible {
         let mut documents = self.documents.known();
         let mut approvals = self.builder.approvals.subscribe();
         loop {
@@ -246,7 +246,7 @@ impl FacadeParts {
 }
 
 /// Replaces a value, and wakes its subscribers only if the value has changed.
-pub(super) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     if *sender.borrow() != value {
         sender.send_replace(value);
     }

@@ -21,19 +21,18 @@ use tokio::sync::watch;
 
 use super::{
     active::{ActiveRevision, Installed, send_if_changed},
-    check_files,
-    facade::PreparedRevision,
-    named_files::reserved_file_faults,
+    builder::PreparedRevision,
+    named_files::{check_files, reserved_file_faults},
 };
 
 /// The time that a check waits for the keys of providers.
 const PROVIDERS_MAX: Duration = Duration::from_secs(2);
 
 /// Prepares and installs revisions in a node.
-pub(super) struct NodeInstaller {
-    pub(super) active: Arc<ActiveRevision>,
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) port: PeerPort,
+pub(crate) struct NodeInstaller {
+    pub(crate) active: Arc<ActiveRevision>,
+    pub(crate) consensus: Arc<Consensus>,
+    pub(crate) port: PeerPort,
 }
 
 impl Prepared for PreparedRevision {

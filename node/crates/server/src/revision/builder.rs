@@ -6,68 +6,82 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_control::{Approvals, Package, RegionSecrets, run_blocking};
+use exequatur_control::{
+    Approvals, RegionSecrets, SavedRevision, ServedKeys, StartingRevision, open_borders,
+    run_blocking, served_copies,
+};
 use exequatur_core::region::RegionId;
-use exequatur_exchange::seal::SealKeys;
 use exequatur_issuance::{
     issuance_gate::HomeCopy,
-    key_plan::{RESPONSE_ALGORITHM, held_keys},
+    key_plan::{RESPONSE_ALGORITHM, RegionKeysError, held_keys},
     keyring::HeldKeys,
     secrets::seal_keys,
 };
 use exequatur_keystore::{KeyStore, Secrets};
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, read_file, resolve};
-use exequatur_platform::{error_chain::with_causes, failpoint, seams::Seams};
+use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::{
-    agreement::{Approved, Terms},
-    config::{CompiledConfig, KeyLocation, NodeSettings, ServedCopy, UpstreamFetch},
+    config::{KeyLocation, NodeSettings, ServedCopy, UpstreamFetch},
     region_policy::RegionPolicy,
     revision::RevisionContent,
-    subject::PairwiseKey,
 };
 use exequatur_providers::{
-    DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IssuerSource, KeyAges,
-    KeySets, RootsError, UserApiClient,
+    DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IntrospectorError,
+    IssuerSource, KeyAges, KeySets, RootsError, UrlError, UserApiClient,
 };
 use exequatur_verify::jose::sha256;
 use tokio::sync::watch;
 
-use super::{
-    Machine, StartError,
-    trusted_files::{RecordedAuthorities, TrustedFiles},
-};
-use crate::facade::{ClientAuthorities, Documents, ServedRegion};
+use super::trusted_files::{RecordedAuthorities, TrustedFiles};
+use crate::facade::{AuthorityError, ClientAuthorities, Documents, DocumentsError, ServedRegion};
 
 type Fetchers = dyn Fn(&Egress<'_>) -> Result<Arc<dyn DocumentFetcher>, EgressError> + Send + Sync;
 
-/// The keys for the users of one region.
-type ServedKeys = (PairwiseKey, SealKeys);
+/// The reason why this machine cannot serve a revision.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum PrepareError {
+    #[error(transparent)]
+    ClientAuthority(#[from] AuthorityError),
+    #[error(transparent)]
+    Documents(#[from] DocumentsError),
+    #[error(transparent)]
+    Egress(#[from] EgressError),
+    #[error(transparent)]
+    Introspector(#[from] IntrospectorError),
+    #[error(transparent)]
+    Issuers(#[from] DuplicateIssuer),
+    #[error(transparent)]
+    Keys(#[from] RegionKeysError),
+    #[error(transparent)]
+    Url(#[from] UrlError),
+}
 
 /// Prepares revisions on this machine.
-pub(super) struct RevisionBuilder {
-    pub(super) keys: Arc<dyn KeyStore>,
+pub(crate) struct RevisionBuilder {
+    pub(crate) keys: Arc<dyn KeyStore>,
     /// The secrets of the start. A new version takes effect with a restart.
-    pub(super) secrets: Secrets,
+    pub(crate) secrets: Secrets,
     fetchers: Box<Fetchers>,
-    pub(super) trusted_files: Arc<TrustedFiles>,
-    pub(super) seams: Seams,
+    pub(crate) trusted_files: Arc<TrustedFiles>,
+    pub(crate) seams: Seams,
     /// What other regions have approved, which limits each revision.
-    pub(super) approvals: watch::Sender<Arc<Approvals>>,
+    pub(crate) approvals: watch::Sender<Arc<Approvals>>,
 }
 
 /// The parts of a revision that can be faulty. They need no database, and serve nothing yet.
-pub(super) struct PreparedRevision {
-    pub(super) configured: Arc<LoadedConfig>,
-    pub(super) own: ServedRegion,
+pub(crate) struct PreparedRevision {
+    pub(crate) configured: Arc<LoadedConfig>,
+    pub(crate) own: ServedRegion,
     /// The parts for other regions' users.
-    pub(super) stand_ins: Vec<ServedRegion>,
+    pub(crate) stand_ins: Vec<ServedRegion>,
     /// The copies that these parts were made from, by their home regions.
-    pub(super) copies: BTreeMap<RegionId, HomeCopy>,
-    pub(super) held: HeldKeys,
-    pub(super) secrets: Arc<RegionSecrets>,
+    pub(crate) copies: BTreeMap<RegionId, HomeCopy>,
+    pub(crate) held: HeldKeys,
+    pub(crate) secrets: Arc<RegionSecrets>,
     /// The approvals with which it was prepared.
-    pub(super) approvals: Arc<Approvals>,
+    pub(crate) approvals: Arc<Approvals>,
     /// The providers of each region whose users are served.
     providers: BTreeMap<RegionId, Providers>,
 }
@@ -88,12 +102,12 @@ struct Preparation<'p> {
 
 impl PreparedRevision {
     /// Returns the parts for the users of this region, and then those for other regions' users.
-    pub(super) fn served(&self) -> impl Iterator<Item = &ServedRegion> {
+    pub(crate) fn served(&self) -> impl Iterator<Item = &ServedRegion> {
         std::iter::once(&self.own).chain(&self.stand_ins)
     }
 
     /// Returns why the copy of a region is not served, or parts of it.
-    pub(super) fn copy_faults(&self, home: &RegionId) -> Vec<String> {
+    pub(crate) fn copy_faults(&self, home: &RegionId) -> Vec<String> {
         if let Some(served) = self.stand_ins.iter().find(|served| served.policy.region == *home) {
             return served.faults.clone();
         }
@@ -104,35 +118,19 @@ impl PreparedRevision {
 }
 
 impl RevisionBuilder {
-    pub(super) fn new<M: Machine>(
+    /// Creates a builder. `fetchers` creates the clients for other servers.
+    pub(crate) fn new(
         keys: Arc<dyn KeyStore>,
         secrets: Secrets,
-        machine: &Arc<M>,
+        fetchers: Box<Fetchers>,
+        seams: Seams,
     ) -> Self {
-        let seams = machine.seams().clone();
-        let machine = Arc::clone(machine);
-        Self {
-            keys,
-            secrets,
-            fetchers: Box::new(move |egress| machine.fetcher(egress)),
-            trusted_files: Arc::new(TrustedFiles::new(Arc::clone(&seams.clock))),
-            seams,
-            approvals: watch::Sender::default(),
-        }
-    }
-
-    /// Reads the secrets, and creates the builder of a node that starts.
-    pub(super) async fn open<M: Machine>(
-        configured: &LoadedConfig,
-        keys: &Arc<dyn KeyStore>,
-        machine: &Arc<M>,
-    ) -> Result<Arc<Self>, StartError> {
-        let secrets = machine.open_secrets(configured, keys.as_ref()).await?;
-        Ok(Arc::new(Self::new(Arc::clone(keys), secrets, machine)))
+        let trusted_files = Arc::new(TrustedFiles::new(Arc::clone(&seams.clock)));
+        Self { keys, secrets, fetchers, trusted_files, seams, approvals: watch::Sender::default() }
     }
 
     /// Compiles and prepares a content, with the machine settings and the document of `machine`.
-    pub(super) async fn build(
+    pub(crate) async fn build(
         self: &Arc<Self>,
         machine: Arc<LoadedConfig>,
         content: RevisionContent,
@@ -148,7 +146,7 @@ impl RevisionBuilder {
     }
 
     /// Runs work that uses the key store or files.
-    pub(super) async fn run_blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
@@ -157,11 +155,11 @@ impl RevisionBuilder {
 
     /// Prepares a revision. This reads files and the key store, and changes nothing. It takes over
     /// the cached keys of `earlier`, the revision that the node serves.
-    pub(super) fn prepare(
+    pub(crate) fn prepare(
         &self,
         configured: LoadedConfig,
         earlier: Option<&PreparedRevision>,
-    ) -> Result<PreparedRevision, StartError> {
+    ) -> Result<PreparedRevision, PrepareError> {
         let compiled = &configured.compiled;
         let keys = self.keys.as_ref();
         let held = held_keys(keys, &compiled.settings)?;
@@ -170,7 +168,7 @@ impl RevisionBuilder {
         let approvals = Arc::clone(&self.approvals.borrow());
         let preparation =
             Preparation { builder: self, configured: &configured, earlier, held: &held };
-        let (copies, mut faults) = preparation.copies(&approvals, &seal);
+        let (copies, mut faults) = served_copies(compiled, &approvals, &seal);
         let home_copies = copies
             .iter()
             .map(|(copy, _, identity)| (copy.policy.region.clone(), *identity))
@@ -225,7 +223,7 @@ impl RevisionBuilder {
     }
 
     /// Prepares a revision again, with the present approvals.
-    pub(super) async fn rebuild(
+    pub(crate) async fn rebuild(
         self: &Arc<Self>,
         revision: &Arc<PreparedRevision>,
     ) -> Result<Arc<PreparedRevision>, String> {
@@ -240,113 +238,9 @@ impl RevisionBuilder {
     }
 }
 
-/// Returns what is approved with a region, unless an identity key or a jurisdiction has changed since.
-pub(super) fn approved<'a>(
-    compiled: &CompiledConfig,
-    approvals: &'a Approvals,
-    other: &RegionId,
-) -> Option<(&'a Approved, Option<&'a Package>)> {
-    let (approved, package) = approvals.get(other)?;
-    (compiled.binding(other) == Some(approved.binding)).then_some((approved, package.as_deref()))
-}
-
-/// Returns the region's policy without what either end of a border has not approved, and adds the keys of
-/// its borders to `seal`.
-fn open_borders(
-    compiled: &CompiledConfig,
-    approvals: &Approvals,
-    secrets: &RegionSecrets,
-    seal: &mut SealKeys,
-) -> RegionPolicy {
-    let mut policy = compiled.policy.clone();
-    failpoint!("border-not-approved", {
-        let key = |(other, number): (_, &_)| {
-            Some((*number, secrets.border_keys(compiled.binding(other)?, 1)?))
-        };
-        seal.to.extend(compiled.policy.region_numbers.iter().filter_map(key));
-        compiled.policy.clone()
-    });
-    for other in Terms::receivers(&compiled.policy) {
-        let sends =
-            approved(compiled, approvals, other).map(|(approved, _)| approved.sends.clone());
-        sends.unwrap_or_default().restrict(&mut policy, other);
-    }
-    for home in compiled.policy.imports.keys() {
-        let receives = approved(compiled, approvals, home).map(|(approved, _)| &approved.receives);
-        receives.unwrap_or(&Terms::default()).restrict_import(&mut policy, home);
-    }
-    for (other, number) in &compiled.policy.region_numbers {
-        let Some((approved, package)) = approved(compiled, approvals, other) else { continue };
-        let to = approved.key.and_then(|newest| secrets.border_keys(approved.binding, newest));
-        let receives = approved.receives.consented(compiled, other).has_border();
-        let from = package.filter(|_| receives).and_then(Package::border_keys);
-        seal.to.extend(to.map(|keys| (*number, keys)));
-        seal.from.extend(from.map(|keys| (*number, keys)));
-    }
-    policy
-}
-
 impl Preparation<'_> {
     fn earlier_for(&self, policy: &RegionPolicy) -> Option<&ServedRegion> {
         self.earlier?.served().find(|served| served.policy.region == policy.region)
-    }
-
-    /// Compiles the copies of the regions that this one stands in for. Returns each with its keys, and
-    /// why the others are not served. Pseudonyms and digests use the home region's keys, and encryption
-    /// uses this region's.
-    fn copies(
-        &self,
-        approvals: &Approvals,
-        seal: &SealKeys,
-    ) -> (Vec<(ServedCopy, ServedKeys, HomeCopy)>, Vec<String>) {
-        let compiled = &self.configured.compiled;
-        let mut copies = Vec::<(ServedCopy, _, _)>::new();
-        let mut faults = Vec::new();
-        for home in compiled.homes.keys() {
-            // The region was removed, or has not joined yet. No approval is possible in either case.
-            if !compiled.federation.regions.contains_key(home) {
-                faults.push(format!(
-                    "`{home}` is not a region of the federation: unless it is about to join, remove its \
-                     `[[stand_in]]`, and run `exequatur apply`"
-                ));
-                continue;
-            }
-            let serve = || {
-                let held = approvals.copies.get(home);
-                let held = held.filter(|(held, _)| held.is_permitted(compiled, home));
-                let (terms, package) = match (held, approved(compiled, approvals, home)) {
-                    (Some((held, package)), _) => (Some(&held.terms), Some(&**package)),
-                    (None, Some((approved, package))) => {
-                        (approved.receives.stand_in.as_ref(), package)
-                    }
-                    (None, None) => (None, None),
-                };
-                let terms = terms
-                    .ok_or("both regions must approve the stand-in: see `exequatur approve`")?;
-                let package = package.and_then(|package| package.stand_in.as_ref());
-                let latest = approved(compiled, approvals, home)
-                    .and_then(|(_, package)| package?.stand_in.as_ref());
-                let (package, (pairwise, digest)) = package
-                    .and_then(|package| Some((package, package.keys(latest)?)))
-                    .ok_or("its copy has not arrived")?;
-                let earlier: Vec<_> = copies.iter().map(|(copy, ..)| &copy.policy).collect();
-                let mut copy = compiled.serve_copy(home, &package.copy, terms, &earlier)?;
-                copy.policy.own_digest = package.configuration.0;
-                let identity = HomeCopy {
-                    home: copy.policy.region_number,
-                    version: package.version(),
-                    label: package.label,
-                    accepted_minimum: held
-                        .and_then(|(held, _)| Some(held.acceptance?.minimum_revision)),
-                };
-                Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() }), identity))
-            };
-            match serve() {
-                Ok(copy) => copies.push(copy),
-                Err(fault) => faults.push(format!("`{home}`: {fault}")),
-            }
-        }
-        (copies, faults)
     }
 
     /// Prepares the parts for the users of a region: this one, or one that it stands in for.
@@ -356,7 +250,7 @@ impl Preparation<'_> {
         providers: &Providers,
         (pairwise, seal): ServedKeys,
         client_keys: &Arc<KeySets>,
-    ) -> Result<ServedRegion, StartError> {
+    ) -> Result<ServedRegion, PrepareError> {
         let shared = Arc::new(policy);
         let policy = &*shared;
         let NodeSettings { keys, status_list, .. } = &self.configured.compiled.settings;
@@ -416,7 +310,7 @@ impl Preparation<'_> {
         &self,
         policy: &RegionPolicy,
         providers: &Providers,
-    ) -> Result<KeySets, StartError> {
+    ) -> Result<KeySets, PrepareError> {
         let mut sources = Vec::new();
         let signing = providers.fetches.iter().filter(|(_, fetch)| fetch.needs_keys);
         for (issuer, fetch) in signing {
@@ -439,7 +333,7 @@ impl Preparation<'_> {
     fn client_keys<'a>(
         &'a self,
         stand_ins: impl Iterator<Item = &'a RegionPolicy>,
-    ) -> Result<KeySets, StartError> {
+    ) -> Result<KeySets, PrepareError> {
         let published = std::iter::once(&self.configured.compiled.policy)
             .chain(stand_ins)
             .flat_map(|policy| policy.clients.keys().filter_map(|id| policy.published_keys(id)));
@@ -479,7 +373,7 @@ impl Preparation<'_> {
         &self,
         policy: &RegionPolicy,
         providers: &Providers,
-    ) -> Result<BTreeMap<String, Arc<UserApiClient>>, StartError> {
+    ) -> Result<BTreeMap<String, Arc<UserApiClient>>, PrepareError> {
         let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
         let mut clients = BTreeMap::new();
         for (issuer, upstream) in
@@ -516,7 +410,7 @@ impl Preparation<'_> {
         &self,
         policy: &RegionPolicy,
         providers: &Providers,
-    ) -> Result<Option<Arc<Introspector>>, StartError> {
+    ) -> Result<Option<Arc<Introspector>>, PrepareError> {
         let mut fetches = providers.fetches.iter();
         let found = fetches.find_map(|(_, fetch)| Some((fetch, fetch.introspection.as_ref()?)));
         let Some((fetch, asked)) = found else { return Ok(None) };
@@ -547,6 +441,25 @@ impl Providers {
     fn source(&self, issuer: &str) -> Option<(&UpstreamFetch, Option<&str>)> {
         self.fetches.get(issuer).map(|fetch| (fetch, self.authorities(fetch)))
     }
+}
+
+/// Prepares the machine's copy of the revision in force, so that files which were never applied
+/// cannot prevent a start. Without a usable copy, it prepares the files.
+pub(crate) fn prepare_start(
+    files: LoadedConfig,
+    builder: &RevisionBuilder,
+) -> Result<(Arc<PreparedRevision>, StartingRevision), PrepareError> {
+    let saved = files.source.as_ref().and_then(|_| SavedRevision::read(&files.state));
+    let copy = saved.as_ref().and_then(|saved| {
+        let prepared = builder.prepare(files.with_revision(&saved.content).ok()?, None).ok()?;
+        Some((prepared, saved.content.clone()))
+    });
+    let (prepared, content) = match copy {
+        Some(copy) => copy,
+        None => (builder.prepare(files.clone(), None)?, files.content.clone()),
+    };
+    let prepared = Arc::new(prepared);
+    Ok((Arc::clone(&prepared), StartingRevision { prepared, content, files, saved }))
 }
 
 /// Returns the settings for requests to a server that has none of its own.
