@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use exequatur_admin_api::{AdminListener, AdminService, RoleSource, ServiceParts};
+use exequatur_admin_api::{
+    AdminEndpoint, AdminListenError, AdminListener, AdminService, RoleSource, ServiceParts,
+};
 use exequatur_control::{Failover, RegionControl};
 use exequatur_issuance::{
     audit::{CheckpointKeySource, Recheck, RecheckParts},
     key_rotation::KeyRotator,
 };
-use exequatur_membership::{evidence_keys::KeyHistoryKeeper, resolve};
-use exequatur_platform::seams::Seams;
+use exequatur_membership::{LoadedConfig, admin_socket, evidence_keys::KeyHistoryKeeper, resolve};
+use exequatur_platform::{net::certificate::PairFiles, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_privacy::SubjectService;
 use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
-    overview::FederationWatch,
-    reporter::Reporter,
+    machine::Machine,
     retention::{custodians, trusted_heads},
     tasks::Tasks,
 };
@@ -25,6 +26,7 @@ use crate::{
         self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, revocations::Revoker,
     },
     facade::SharedState,
+    status::{FederationWatch, Reporter},
 };
 
 fn checkpoint_keys(keeper: KeyHistoryKeeper) -> CheckpointKeySource {
@@ -161,4 +163,31 @@ pub(super) fn serve(
             std::future::pending::<()>().await;
         });
     }
+}
+
+/// Opens the listeners of the admin API: the socket in the state directory, and the address
+/// for other machines if there is one.
+pub(super) async fn listen<M: Machine>(
+    configured: &LoadedConfig,
+    machine: &M,
+    metrics: &Arc<Metrics>,
+) -> Result<Vec<AdminListener>, AdminListenError> {
+    let settings = &configured.compiled.settings;
+    let directory = &configured.directory;
+    let remote = settings.listen.admin.zip(settings.admin.as_ref());
+    let remote = remote.map(|(address, admin)| AdminEndpoint::Tcp {
+        address,
+        certificate: PairFiles {
+            certificates: resolve(directory, &admin.tls.certificate),
+            key: resolve(directory, &admin.tls.private_key),
+        },
+        client_ca: resolve(directory, &admin.client_ca),
+    });
+    let mut listeners = Vec::new();
+    for endpoint in
+        std::iter::once(AdminEndpoint::Unix(admin_socket(&configured.state))).chain(remote)
+    {
+        listeners.push(machine.listen_for_operators(endpoint, metrics).await?);
+    }
+    Ok(listeners)
 }

@@ -11,8 +11,7 @@ use exequatur_ledger::{Bearer, Command, Ledger, membership::NodeId};
 use exequatur_platform::{clock::Clock, telemetry::health::Health};
 use futures_util::future::BoxFuture;
 
-use super::overview::FederationWatch;
-use crate::facade::SharedState;
+use crate::{facade::SharedState, status::FederationWatch};
 
 struct ServingNode {
     audit: AuditLog,

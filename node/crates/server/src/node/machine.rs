@@ -39,8 +39,7 @@ use tokio::{
     runtime::{Builder, Runtime},
 };
 
-use super::listen::WaitingListener;
-use crate::revision::RevisionBuilder;
+use crate::{listeners::WaitingListener, revision::RevisionBuilder};
 
 /// The number of threads for consensus. They are separate from those for requests, so that a flood
 /// of requests cannot delay heartbeats. Consensus mostly waits, and slow operations (disk,

@@ -9,24 +9,16 @@ mod configuration;
 mod erasures;
 mod failover;
 mod heartbeat;
-mod inventory;
-mod listen;
 mod machine;
 mod maintenance;
 mod member;
 mod operations;
-mod overview;
 mod patient_start;
-mod readiness;
 mod recovery;
-mod reporter;
-mod reports;
 mod retention;
 mod shutdown;
 mod start_error;
 mod startup_state;
-mod status_page;
-mod summary;
 mod tasks;
 
 use std::{net::SocketAddr, process::Command, sync::Arc, time::Duration};
@@ -75,10 +67,10 @@ use crate::{
         SharedState,
         stack::{Routes, fixed},
     },
+    listeners::{self, Listeners},
     revision::{ActiveRevision, FacadeParts, RevisionSettings, prepare_start},
 };
 
-pub use listen::ListenError;
 pub(crate) use machine::revision_builder;
 pub use machine::{Host, Machine};
 pub use start_error::StartError;
@@ -92,7 +84,7 @@ pub struct Node<M: Machine = Host> {
     endpoints: Routes,
     writer: AuditWriter,
     advisory_lock: Option<AdvisoryLock>,
-    listeners: listen::Listeners<M::Listener>,
+    listeners: Listeners<M::Listener>,
     cluster: ClusterPart,
     member: Member,
     publisher: Publisher,
@@ -217,7 +209,7 @@ impl<M: Machine> Node<M> {
         let sharing = database_lock::sharing_mode(settings);
         let advisory_lock = machine.lock_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
-        let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
+        let listeners = listeners::bind(settings, directory, machine.as_ref(), &metrics).await?;
         let view_age = match settings.listen.peer {
             Some(_) => Arc::new(ViewAge::for_member(Arc::clone(&seams.clock))),
             None => database_lock::view_age(advisory_lock.as_ref(), &seams.clock),
@@ -236,7 +228,7 @@ impl<M: Machine> Node<M> {
         let consensus = &cluster.consensus;
         let signers = early.signers(consensus, &seams);
         let opening = async {
-            let admin = listen::admin(&configured, machine.as_ref(), &metrics).await?;
+            let admin = admin_api::listen(&configured, machine.as_ref(), &metrics).await?;
             Ok((admin, open_region(&live, &cluster, &early, &signers, &metrics, &machine).await?))
         };
         let (admin, (store, health, opened)) = match Box::pin(opening).await {

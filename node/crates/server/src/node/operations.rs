@@ -16,13 +16,13 @@ use tokio::sync::watch;
 
 use super::{
     admin_api, checkpoint_watch::watch_checkpoints, configuration::ConfigurationTasks, erasures,
-    failover, heartbeat::HeartbeatParts, overview::FederationWatch, reporter::Reporter, reports,
-    status_page::StatusPage, tasks::Tasks,
+    failover, heartbeat::HeartbeatParts, tasks::Tasks,
 };
 use crate::{
     admin::NodeView,
     facade::{ActiveFacade, Neighbours},
     revision::ActiveRevision,
+    status::{FederationWatch, Reporter, StatusPage, answer_inquiries},
 };
 
 /// What these tasks take over from the start of the node.
@@ -73,7 +73,7 @@ impl Operations {
             Arc::clone(&federation),
         );
         let agreements = Arc::clone(control.agreements());
-        reports::connect(consensus, &agreements, &federation);
+        answer_inquiries(consensus, &agreements, &federation);
         let roles = role_source(active, &control);
         let failover = failover::connect(state, health, consensus, &federation);
         parts.forever(Arc::clone(&failover).run());

@@ -14,7 +14,8 @@ use exequatur_revocation::LISTS_FILE;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
-use super::{Host, Node, StartError, listen::WaitingListener};
+use super::{Host, Node, StartError};
+use crate::listeners::WaitingListener;
 
 /// The time for which one process tries.
 const PATIENCE: Duration = Duration::from_secs(60);

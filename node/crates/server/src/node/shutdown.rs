@@ -9,15 +9,12 @@ use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
 use exequatur_store::{AdvisoryLock, Store};
 
-use crate::facade::SharedState;
+use crate::{facade::SharedState, listeners::OPERATIONS_MAX};
 
 /// The maximum time from the signal to stop until [`Node::serve`](super::Node::serve) returns.
 /// Container runtimes kill a process ten seconds after SIGTERM. The rest of that time is for
 /// threads that are stuck in an HSM's library, and for the end of the process.
 pub(super) const STOP_MAX: Duration = Duration::from_millis(8_500);
-
-/// The time for which health and metrics are still served after the last request has ended.
-pub(super) const OPERATIONS_MAX: Duration = Duration::from_millis(250);
 
 /// The time limit to queue the records with the last counts, and those that wait in memory.
 const COUNTS_MAX: Duration = Duration::from_millis(250);

@@ -11,8 +11,7 @@ use exequatur_platform::{
 use exequatur_revocation::DrawError;
 use exequatur_store::{OpenError, StoreError};
 
-use super::ListenError;
-use crate::revision::PrepareError;
+use crate::{listeners::ListenError, revision::PrepareError};
 
 /// The reason why a node does not start. Each message names what is missing and how to get it.
 #[derive(Debug, thiserror::Error)]

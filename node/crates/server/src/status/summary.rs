@@ -26,41 +26,41 @@ use serde::{Deserialize, Serialize};
 /// The answer of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     #[serde(flatten)]
-    pub(super) summary: NodeSummary,
+    pub(crate) summary: NodeSummary,
     /// The name of its machine.
-    pub(super) name: Option<String>,
+    pub(crate) name: Option<String>,
     /// The drill that it runs.
-    pub(super) drill: Option<OwnDrill>,
+    pub(crate) drill: Option<OwnDrill>,
     /// What the notes in its database say of the machines of its region, by node id.
-    pub(super) noted: BTreeMap<String, NotedMachine>,
+    pub(crate) noted: BTreeMap<String, NotedMachine>,
     /// Only a node of its own region gets these, and only on request.
-    pub(super) figures: Option<MachineFigures>,
+    pub(crate) figures: Option<MachineFigures>,
 }
 
 /// A drill as the node that runs it describes it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct OwnDrill {
-    pub(super) drill: String,
-    pub(super) seconds_left: u64,
+pub(crate) struct OwnDrill {
+    pub(crate) drill: String,
+    pub(crate) seconds_left: u64,
     /// The number of requests that have failed in the whole region.
-    pub(super) failed: u64,
+    pub(crate) failed: u64,
     /// How far the region has fallen silent. Only the loss of a region has it.
-    pub(super) stage: Option<SilenceStage>,
+    pub(crate) stage: Option<SilenceStage>,
 }
 
 /// What the ledger has of a region's drills. For a silent region, this is the only source.
 #[derive(Debug, Default)]
-pub(super) struct LedgerDrills {
+pub(crate) struct LedgerDrills {
     /// True if the region has left service for a drill.
     has_left: bool,
     announced: Vec<AnnounceDrill>,
 }
 
 impl LedgerDrills {
-    pub(super) fn of(ledger: &Ledger, region: RegionNumber) -> Self {
+    pub(crate) fn of(ledger: &Ledger, region: RegionNumber) -> Self {
         Self {
             has_left: ledger.drill(region).is_some(),
             announced: ledger.announced_drills(region).collect(),
@@ -78,14 +78,14 @@ impl LedgerDrills {
 /// What a machine has counted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct MachineFigures {
-    pub(super) trial: Option<TrialFigures>,
-    pub(super) counters: MachineCounters,
+pub(crate) struct MachineFigures {
+    pub(crate) trial: Option<TrialFigures>,
+    pub(crate) counters: MachineCounters,
 }
 
 /// The requests to a machine that a candidate has decided too.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct TrialFigures {
+pub(crate) struct TrialFigures {
     candidate: Fingerprint,
     comparison: Comparison,
     gap: Option<FigureGap>,
@@ -99,7 +99,7 @@ impl From<TrialOverview> for TrialFigures {
 }
 
 /// The answers of a region's members, by node id. That of a silent one is `None`.
-pub(super) struct RegionAnswers(pub(super) BTreeMap<String, Option<Answer>>);
+pub(crate) struct RegionAnswers(pub(crate) BTreeMap<String, Option<Answer>>);
 
 impl RegionAnswers {
     fn answered(&self) -> impl Iterator<Item = (&String, &Answer)> {
@@ -116,13 +116,13 @@ impl RegionAnswers {
 
     /// Returns the valid names: the reported name of each machine that answers, and the noted name
     /// of each silent one.
-    pub(super) fn names(&self) -> impl Iterator<Item = (String, MachineName)> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = (String, MachineName)> {
         let own = self.answered().map(|(node, answer)| (node, &answer.name));
         let all = own.chain(self.silent().map(|(node, noted)| (node, &noted.name)));
         all.filter_map(|(node, name)| Some((node.clone(), MachineName::new(name.as_ref()?).ok()?)))
     }
 
-    pub(super) fn absences(&self) -> BTreeMap<String, Absence> {
+    pub(crate) fn absences(&self) -> BTreeMap<String, Absence> {
         let silent = self.silent().filter_map(|(node, noted)| {
             let newcomers = noted.newcomers.as_ref()?.iter();
             let members = newcomers.filter(|newcomer| self.0.contains_key(*newcomer));
@@ -140,7 +140,7 @@ impl RegionAnswers {
     }
 
     /// Returns the drills that run.
-    pub(super) fn drills(&self, in_ledger: &LedgerDrills, now: UnixTime) -> Vec<DrillOverview> {
+    pub(crate) fn drills(&self, in_ledger: &LedgerDrills, now: UnixTime) -> Vec<DrillOverview> {
         let stopped = self.silent().filter_map(|(node, noted)| {
             let seconds_left = noted.stopped_until.filter(|until| *until > now)?.since(now);
             let drill = Drill::LeaderLoss.as_str().to_owned();
@@ -195,7 +195,7 @@ impl RegionAnswers {
     }
 
     /// Returns the counters of a member, or why they are missing. One that has been replaced has neither.
-    pub(super) fn counters(&self, node: &str) -> Option<Result<MachineCounters, FigureGap>> {
+    pub(crate) fn counters(&self, node: &str) -> Option<Result<MachineCounters, FigureGap>> {
         match self.0.get(node)? {
             Some(Answer { figures: Some(figures), .. }) => Some(Ok(figures.counters.clone())),
             None if self.absences().get(node) == Some(&Absence::Replaced) => None,
@@ -204,7 +204,7 @@ impl RegionAnswers {
     }
 
     /// Adds the other machines to a trial that has the figures of this one.
-    pub(super) fn complete_trial(&self, trial: &mut TrialOverview, own: &str) {
+    pub(crate) fn complete_trial(&self, trial: &mut TrialOverview, own: &str) {
         for (node, answer) in self.answered().filter(|(node, _)| *node != own) {
             let figures = answer.figures.as_ref().and_then(|figures| figures.trial.as_ref());
             let part = match figures.filter(|figures| figures.candidate == trial.candidate) {

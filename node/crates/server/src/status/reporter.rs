@@ -8,24 +8,24 @@ use exequatur_control::{AgreementKeeper, recovery::backup::BackupWatch};
 use exequatur_privacy::Eraser;
 
 use super::{
+    federation::FederationWatch,
     inventory::{borders, signing_keys},
-    overview::FederationWatch,
 };
 use crate::revision::ActiveRevision;
 
 /// The parts that contribute to an overview.
-pub(super) struct Reporter {
-    pub(super) active: Arc<ActiveRevision>,
-    pub(super) federation: Arc<FederationWatch>,
-    pub(super) agreements: Arc<AgreementKeeper>,
-    pub(super) backups: Arc<BackupWatch>,
-    pub(super) bucket_probes: Arc<BucketProbes>,
-    pub(super) eraser: Arc<Eraser>,
+pub(crate) struct Reporter {
+    pub(crate) active: Arc<ActiveRevision>,
+    pub(crate) federation: Arc<FederationWatch>,
+    pub(crate) agreements: Arc<AgreementKeeper>,
+    pub(crate) backups: Arc<BackupWatch>,
+    pub(crate) bucket_probes: Arc<BucketProbes>,
+    pub(crate) eraser: Arc<Eraser>,
 }
 
 impl Reporter {
     /// Asks every node, and returns what works.
-    pub(super) async fn overview(&self) -> Overview {
+    pub(crate) async fn overview(&self) -> Overview {
         let Self { active, federation, backups, eraser, .. } = self;
         let state = active.shared();
         let (regions, configuration) = federation.observe().await;

@@ -1,41 +1,38 @@
 //! The node's listeners: public endpoints, and health and metrics.
 
-use std::{net::SocketAddr, path::Path, sync::Arc};
+mod operations;
 
-use axum::{
-    extract::{Request, State},
-    middleware::{self, Next},
-    response::{IntoResponse as _, Response},
-};
-use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener};
-use exequatur_membership::{LoadedConfig, admin_socket, resolve};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+
+use axum::middleware;
+use exequatur_membership::{MemberMachine, resolve};
 use exequatur_platform::{
     entropy::Entropy,
     net::{
         certificate::{CertificateWatch, POLL_INTERVAL, PairError, PairFiles},
         limits::Limits,
-        listener::{self, Listener},
+        listener::Listener,
         serve::Server,
-        target::authority,
         tls::{Tls, any_client_certificate, no_client_certificates},
     },
-    telemetry::{health::Health, metrics::Metrics, operations::operations_router},
+    telemetry::metrics::Metrics,
 };
 use exequatur_policy::config::{NodeSettings, OperationsHosts, Transport};
 use exequatur_traces::{Traced, Tracer};
 use futures_util::FutureExt as _;
-use http::{StatusCode, header, request::Parts};
-use tokio::{
-    sync::{Mutex, watch},
-    task::JoinSet,
-};
+use tokio::sync::watch;
 
-use super::{Machine, shutdown::OPERATIONS_MAX};
+use self::operations::check_host;
 use crate::facade::{
     ActiveFacade,
     stack::{Routes, StackLimits, StackParts, stack},
     stack_refusal_response,
 };
+
+pub(crate) use operations::WaitingListener;
+
+/// The time for which health and metrics are still served after the last request has ended.
+pub(crate) const OPERATIONS_MAX: Duration = Duration::from_millis(250);
 
 /// The maximum size of a request's head at the OAuth endpoints. A gateway forwards a token of up to 16
 /// KiB with a proof, the URL and the cookies of its caller.
@@ -54,12 +51,12 @@ pub enum ListenError {
 }
 
 /// Bound listeners.
-pub(super) struct Listeners<L> {
+pub(crate) struct Listeners<L> {
     /// A tiebreaker may have none.
     public: Option<L>,
-    pub(super) public_address: Option<SocketAddr>,
+    pub(crate) public_address: Option<SocketAddr>,
     operations: L,
-    pub(super) operations_address: SocketAddr,
+    pub(crate) operations_address: SocketAddr,
     operations_hosts: Arc<OperationsHosts>,
     tls: Tls,
     /// The listener for clients with certificates.
@@ -68,7 +65,7 @@ pub(super) struct Listeners<L> {
     limits: Limits,
     stack: StackLimits,
     /// `None` while traces are off.
-    pub(super) tracer: Option<Tracer>,
+    pub(crate) tracer: Option<Tracer>,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
 }
@@ -80,45 +77,8 @@ struct MutualTlsListener<L> {
     tls: Tls,
 }
 
-/// Serves health and metrics while the node waits for its database or its key store. Dropping the
-/// value closes the listener.
-#[derive(Default)]
-pub(super) struct WaitingListener(Mutex<JoinSet<()>>);
-
-impl WaitingListener {
-    /// Listens at `listen.operations`, unless it does already.
-    pub(super) async fn open(
-        &self,
-        settings: &NodeSettings,
-        health: &Arc<Health>,
-        metrics: &Arc<Metrics>,
-    ) {
-        let mut task = self.0.lock().await;
-        if !task.is_empty() {
-            return;
-        }
-        // The node that this one replaces may still have the address. If the address stays taken, the
-        // start reports that when it opens the node's own listener.
-        let Ok(socket) = listener::bind(settings.listen.operations) else { return };
-        let hosts = Arc::new(settings.listen.operations_hosts.clone());
-        let routes = operations_router(Arc::clone(health), Arc::clone(metrics));
-        let server = Server {
-            service: routes.layer(middleware::from_fn_with_state(hosts, check_host)),
-            tls: Tls::Plain,
-            limits: Limits::public(),
-            meters: metrics.connections("operations"),
-        };
-        task.spawn(server.serve(socket, std::future::pending()).map(drop));
-    }
-
-    /// Closes the listener, and waits until its address is free.
-    pub(super) async fn close(&self) {
-        self.0.lock().await.shutdown().await;
-    }
-}
-
 /// Opens the listeners in the settings.
-pub(super) async fn bind<M: Machine>(
+pub(crate) async fn bind<M: MemberMachine>(
     settings: &NodeSettings,
     directory: &Path,
     machine: &M,
@@ -180,35 +140,8 @@ pub(super) async fn bind<M: Machine>(
     })
 }
 
-/// Opens the listeners of the admin API: the socket in the state directory, and the address
-/// for other machines if there is one.
-pub(super) async fn admin<M: Machine>(
-    configured: &LoadedConfig,
-    machine: &M,
-    metrics: &Arc<Metrics>,
-) -> Result<Vec<AdminListener>, AdminListenError> {
-    let settings = &configured.compiled.settings;
-    let directory = &configured.directory;
-    let remote = settings.listen.admin.zip(settings.admin.as_ref());
-    let remote = remote.map(|(address, admin)| AdminEndpoint::Tcp {
-        address,
-        certificate: PairFiles {
-            certificates: resolve(directory, &admin.tls.certificate),
-            key: resolve(directory, &admin.tls.private_key),
-        },
-        client_ca: resolve(directory, &admin.client_ca),
-    });
-    let mut listeners = Vec::new();
-    for endpoint in
-        std::iter::once(AdminEndpoint::Unix(admin_socket(&configured.state))).chain(remote)
-    {
-        listeners.push(machine.listen_for_operators(endpoint, metrics).await?);
-    }
-    Ok(listeners)
-}
-
 /// Opens a listener on the address of a setting.
-async fn bound<M: Machine>(
+async fn bound<M: MemberMachine>(
     machine: &M,
     key: &'static str,
     address: SocketAddr,
@@ -216,42 +149,15 @@ async fn bound<M: Machine>(
     machine.listen(address).await.map_err(|source| ListenError::Bind { key, address, source })
 }
 
-/// Refuses a request to the operations listener for a host that is not one of its own. Only HTTP/1.0 can
-/// name none, as the checks of balancers do and browsers never do.
-async fn check_host(
-    State(hosts): State<Arc<OperationsHosts>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let (parts, body) = request.into_parts();
-    if authority(&parts).is_none_or(|named| hosts.admit(named.host(), may_be_browser(&parts))) {
-        return next.run(Request::from_parts(parts, body)).await;
-    }
-    let text = "This listener does not answer for that host. Use its IP address or `localhost`, or add the \
-                name to `listen.operations_hosts` and restart the node.\n";
-    (StatusCode::MISDIRECTED_REQUEST, text).into_response()
-}
-
-/// Returns whether a request is for the status page, or has a header that browsers add and that probes
-/// and collectors do not.
-fn may_be_browser(parts: &Parts) -> bool {
-    let agent = parts.headers.get(header::USER_AGENT);
-    parts.uri.path() == "/"
-        || [header::ACCEPT_LANGUAGE, header::ORIGIN, header::REFERER]
-            .iter()
-            .any(|name| parts.headers.contains_key(name))
-        || agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
-}
-
 impl<L: Listener> Listeners<L> {
-    pub(super) fn certified_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn certified_address(&self) -> Option<SocketAddr> {
         self.certified.as_ref().map(|certified| certified.address)
     }
 
     /// Serves requests until `stop` resolves and running requests have ended. `endpoints` are the
     /// routes of the public listeners. Once `draining` is true, clients are asked to close their
     /// connections. Only health and metrics are served until `may_serve` is true.
-    pub(super) async fn serve(
+    pub(crate) async fn serve(
         self,
         endpoints: Routes,
         facade: &ActiveFacade,

@@ -53,25 +53,25 @@ const FIGURES_BYTES_MAX: usize = 2 * 1024 * 1024;
 const COUNTERS_MAX: Duration = Duration::from_secs(2);
 
 /// Watches the other regions.
-pub(super) struct FederationWatch {
+pub(crate) struct FederationWatch {
     /// The name of this machine.
     name: Option<MachineName>,
     facade: ActiveFacade,
     announcement: watch::Receiver<Option<OwnConfiguration>>,
-    pub(super) health: Arc<Health>,
-    pub(super) drills: Arc<Drills>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) drills: Arc<Drills>,
     clock: Arc<dyn Clock>,
-    pub(super) consensus: Arc<Consensus>,
+    pub(crate) consensus: Arc<Consensus>,
     revisions: Option<RevisionsHandle>,
     started_at: UnixTime,
-    pub(super) contacts: Arc<RegionContacts>,
+    pub(crate) contacts: Arc<RegionContacts>,
     /// The last name of each member's machine, by node id. A lost region reports no names.
     names: Mutex<BTreeMap<String, MachineName>>,
 }
 
 impl FederationWatch {
     /// Creates the watch, which answers other nodes from now on.
-    pub(super) fn new(
+    pub(crate) fn new(
         name: Option<MachineName>,
         active: &ActiveRevision,
         health: Arc<Health>,
@@ -105,7 +105,7 @@ impl FederationWatch {
     }
 
     /// Returns what this node tells others about itself.
-    pub(super) fn summary(&self) -> NodeSummary {
+    pub(crate) fn summary(&self) -> NodeSummary {
         let facade = self.facade.load();
         let state = &facade.shared;
         let ledger = self.consensus.ledger();
@@ -186,7 +186,7 @@ impl FederationWatch {
     }
 
     /// Asks a node for its summary. Only one of this region is asked for figures.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &self,
         region: RegionNumber,
         node: NodeId,
@@ -224,22 +224,22 @@ impl FederationWatch {
     }
 
     /// Returns the last name that a member's machine has reported.
-    pub(super) fn known_name(&self, node: NodeId) -> Option<MachineName> {
+    pub(crate) fn known_name(&self, node: NodeId) -> Option<MachineName> {
         lock(&self.names).get(&node.to_string()).cloned()
     }
 
     /// Returns the time since a quorum has last confirmed this node's ledger, if that is known.
-    pub(super) fn view_age(&self) -> Option<Duration> {
+    pub(crate) fn view_age(&self) -> Option<Duration> {
         self.facade.load().shared.view_age.facts().age()
     }
 
     /// Returns whether this node counts a region as lost.
-    pub(super) fn is_lost(&self, region: RegionNumber) -> bool {
+    pub(crate) fn is_lost(&self, region: RegionNumber) -> bool {
         self.loss(&self.consensus.ledger(), region).is_some()
     }
 
     /// Keeps the metrics and the health check of silent regions up to date. Never returns.
-    pub(super) async fn run(self: Arc<Self>, metrics: Arc<Metrics>) -> Infallible {
+    pub(crate) async fn run(self: Arc<Self>, metrics: Arc<Metrics>) -> Infallible {
         let mut due = every(REPORT_EVERY);
         let own = self.consensus.own().region;
         loop {
@@ -268,7 +268,7 @@ impl FederationWatch {
 
     /// Asks every node now. Returns all regions, and this region's configuration with the figures of all
     /// its machines.
-    pub(super) async fn observe(&self) -> (Vec<RegionOverview>, Option<ConfigurationOverview>) {
+    pub(crate) async fn observe(&self) -> (Vec<RegionOverview>, Option<ConfigurationOverview>) {
         let mut configuration = self.revisions.as_ref().map(RevisionsHandle::overview);
         let mut trial = configuration.as_mut().and_then(|loaded| loaded.trial.as_mut());
         let has_trial = trial.is_some();

@@ -9,14 +9,14 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_policy::machine::MachineName;
 use futures_util::future::BoxFuture;
 
-use super::overview::FederationWatch;
+use super::federation::FederationWatch;
 
 /// The age up to which the node's ledger counts as fresh. The node probes the leader at least every two
 /// seconds, so one lost probe does not matter.
 const FRESH_MAX: Duration = Duration::from_secs(5);
 
 /// Answers inquiries from now on.
-pub(super) fn connect(
+pub(crate) fn answer_inquiries(
     consensus: &Consensus,
     agreements: &Arc<AgreementKeeper>,
     federation: &Arc<FederationWatch>,

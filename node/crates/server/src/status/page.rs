@@ -32,23 +32,23 @@ const CONTENT_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
 
 /// The last observation of the federation.
-pub(super) struct StatusPage {
+pub(crate) struct StatusPage {
     last: ArcSwapOption<Observation>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 }
 
 impl StatusPage {
-    pub(super) fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Arc<Self> {
+    pub(crate) fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(Self { last: ArcSwapOption::empty(), clock, metrics })
     }
 
-    pub(super) fn router(self: Arc<Self>) -> Router {
+    pub(crate) fn router(self: Arc<Self>) -> Router {
         Router::new().route("/", get(answer)).with_state(self)
     }
 
     /// Renews the observation and the metrics that follow from it. Never returns.
-    pub(super) async fn observe(
+    pub(crate) async fn observe(
         self: Arc<Self>,
         view: Arc<NodeView>,
         overview: OverviewSource,
