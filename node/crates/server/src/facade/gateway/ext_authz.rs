@@ -20,7 +20,7 @@ use self::wire::{
     check_response::HttpResponse as Outcome,
 };
 use super::{
-    FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI,
+    forwarded::{FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI},
     request::{AskedByPath, FORWARDED_CERTIFICATE},
 };
 use crate::facade::{call::PROOF, message::credentials::OF_GATEWAY, pipeline, state::Facade};

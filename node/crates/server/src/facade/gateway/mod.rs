@@ -2,6 +2,7 @@
 //! it. With `swap=true`, a global token is exchanged for a regional one in the gateway's name.
 
 pub(super) mod ext_authz;
+mod forwarded;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,7 @@ use exequatur_verify::jose::{ProofRequest, base64url, sha256};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION, request::Parts};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-pub(super) use self::request::{credentials, is_asked_by_path, read_path, url_parameters};
+use self::forwarded::{FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI};
 use super::{
     call::{Call, PROOF},
     introspect::TokenLookup,
@@ -39,14 +40,7 @@ use super::{
     token::{exchange_for_gateway, proofs},
 };
 
-/// The method of the request that the gateway asks about.
-pub(super) const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
-/// The scheme of its URL.
-pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// Its host, with the port.
-pub(super) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-/// Its path and query.
-pub(super) const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+pub(super) use self::request::{credentials, is_asked_by_path, read_path, url_parameters};
 
 const SUBJECT: HeaderName = HeaderName::from_static("exequatur-subject");
 const CLIENT: HeaderName = HeaderName::from_static("exequatur-client");

@@ -14,7 +14,7 @@ use exequatur_platform::net::listener::RemotePeer;
 use exequatur_policy::{client::ClientId, gateway::GatewayRequirements};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, request::Parts, uri::PathAndQuery};
 
-use super::FORWARDED_HOST;
+use super::forwarded::FORWARDED_HOST;
 use crate::facade::{
     call::Call,
     message::{certificates::read_leaf, credentials::from_gateway_headers, form::Form},

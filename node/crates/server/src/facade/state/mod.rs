@@ -10,6 +10,7 @@ mod outages;
 mod presence;
 pub(super) mod refusal_log;
 mod seen_logins;
+mod served_clients;
 mod stand_in;
 pub(super) mod swapped_tokens;
 pub(super) mod used_proofs;
@@ -68,7 +69,7 @@ use self::{
     outages::Outages,
     refusal_log::RefusalLog,
     seen_logins::SeenLogins,
-    stand_in::ServedClients,
+    served_clients::ServedClients,
     swapped_tokens::SwappedTokens,
     used_proofs::UsedProofs,
 };

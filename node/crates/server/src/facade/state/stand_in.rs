@@ -4,17 +4,10 @@
 //! differ is what the region needs of others: the keys of providers and clients, and clients'
 //! certificates.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_admin_api::model::{CopyOverview, CopyState};
-use exequatur_consensus::consensus::{
-    GatewayVerdicts, ServedClient, StandInAnswer, control::StandInStatus,
-};
+use exequatur_consensus::consensus::{ServedClient, StandInAnswer, control::StandInStatus};
 use exequatur_control::describe_copy;
 use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
@@ -38,7 +31,7 @@ use exequatur_policy::{
 };
 use exequatur_verify::jose::UnverifiedJws;
 
-use super::Facade;
+use super::{Facade, served_clients::milliseconds};
 
 /// The interval at which the region checks itself. It is short, because no node can issue tokens in
 /// the first moments after its start.
@@ -98,66 +91,6 @@ fn interruption(asked: &RequestedGrant<'_>, assertion: Option<&str>) -> Option<I
         RequestedGrant::Call(_) => Some(Interruption::Calls),
         RequestedGrant::Exchange(_) | RequestedGrant::Own(_) => None,
     }
-}
-
-/// What clients got here since the last drill of their region began. The region itself counts only
-/// the requests that it refuses because it is out of service.
-#[derive(Debug, Default)]
-pub(crate) struct ServedClients {
-    clients: Mutex<BTreeMap<ClientId, ClientOutcome>>,
-    /// The error ids of the token requests that have failed at the stand-in.
-    failures: Mutex<FailedRequests>,
-}
-
-/// What a client got.
-#[derive(Clone, Copy, Debug, Default)]
-struct ClientOutcome {
-    /// The time of its first token on the monotonic clock.
-    first: Option<Duration>,
-    /// The time of its first request that failed.
-    first_failed: Option<Duration>,
-    tokens: u64,
-    failed: u64,
-    /// The number of its token requests that got a status 4xx.
-    rejected: u64,
-    verdicts: GatewayVerdicts,
-}
-
-impl ServedClients {
-    fn issued(&self, client: &ClientId, now: Duration) {
-        let mut clients = lock(&self.clients);
-        let served = clients.entry(client.clone()).or_default();
-        served.first.get_or_insert(now);
-        served.tokens += 1;
-    }
-
-    fn failed(&self, client: &ClientId, now: Duration) {
-        let mut clients = lock(&self.clients);
-        let served = clients.entry(client.clone()).or_default();
-        served.first_failed.get_or_insert(now);
-        served.failed += 1;
-    }
-
-    /// Returns the figures of each client at `now`.
-    fn figures(&self, now: Duration) -> Vec<ServedClient> {
-        let figures = |(client, served): (&ClientId, &ClientOutcome)| {
-            let ago = |at: Option<Duration>| at.map(|at| milliseconds(now.saturating_sub(at)));
-            ServedClient {
-                client: client.as_str().to_owned(),
-                first_ms_ago: ago(served.first),
-                failed_ms_ago: ago(served.first_failed),
-                tokens: served.tokens,
-                failed: served.failed,
-                rejected: served.rejected,
-                verdicts: served.verdicts,
-            }
-        };
-        lock(&self.clients).iter().map(figures).collect()
-    }
-}
-
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Facade {
@@ -435,26 +368,6 @@ mod tests {
     use exequatur_testkit::region::RegionFiles;
 
     use super::*;
-
-    #[test]
-    fn client_times_start_at_first_token_and_failure() {
-        let served = ServedClients::default();
-        let client = ClientId::new("orders-gateway");
-        served.failed(&client, Duration::from_secs(1));
-        assert_eq!(served.figures(Duration::from_secs(1))[0].first_ms_ago, None);
-        for seconds in [2, 5] {
-            served.issued(&client, Duration::from_secs(seconds));
-        }
-        let expected = ServedClient {
-            client: "orders-gateway".to_owned(),
-            first_ms_ago: Some(4_000),
-            failed_ms_ago: Some(5_000),
-            tokens: 2,
-            failed: 1,
-            ..ServedClient::default()
-        };
-        assert_eq!(served.figures(Duration::from_secs(6)), [expected]);
-    }
 
     #[test]
     fn one_usable_provider_is_enough_to_serve_some_users() {
