@@ -23,9 +23,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    parts::AdminParts,
-    pseudonyms::LinkedPseudonym,
-    revocations::{BlockedSubject, Revoker},
+    parts::AdminParts, pseudonyms::LinkedPseudonym, revocations::BlockedSubject, revoker::Revoker,
 };
 use crate::facade::{Facade, RevokeError};
 

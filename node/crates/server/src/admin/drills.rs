@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
-    audit::AuditLogs, disclosures::check_not_halted, node_view::NodeView, parts::AdminParts,
+    audit::logs::AuditLogs, disclosures::check_not_halted, node_view::NodeView, parts::AdminParts,
 };
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {

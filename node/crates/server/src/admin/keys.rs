@@ -15,30 +15,23 @@ use exequatur_issuance::{
     key_plan::key_plan,
     key_rotation::{KeyRotator, TurnError},
     refetch,
-    secrets::{DIGEST, TRAILER, VERSIONS_MAX, next_version},
+    secrets::{DIGEST, TRAILER, next_version},
 };
-use exequatur_keystore::{KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, Secret32};
+use exequatur_keystore::{KeyStore, KeyStoreExt as _, Purpose, Secret32};
 use exequatur_ledger::{Feature, KeyPurpose, KeyState, KeyThumbprint};
-use exequatur_membership::{LoadedConfig, SecretsError, StoredSecrets};
-use exequatur_platform::{
-    blocking,
-    clock::rfc3339,
-    entropy::{Entropy, EntropyError},
-    error_chain::with_causes,
-    seams::Seams,
-};
+use exequatur_membership::{LoadedConfig, StoredSecrets};
+use exequatur_platform::{clock::rfc3339, entropy::Entropy, seams::Seams};
 use exequatur_policy::{config::NodeSettings, operator::Permission, region_policy::TokenForm};
 use exequatur_verify::jose::base64url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::{
-    runtime::Handle,
-    sync::{Mutex, watch},
-};
+use tokio::{runtime::Handle, sync::watch};
 
-use super::parts::AdminParts;
+use super::{key_store::KeyStoreAccess, parts::AdminParts};
 use crate::facade::{ActiveFacade, KeySet};
+
+pub use super::key_store::KeyError;
 
 /// The time for which a rotation waits until the ledger has a key. That takes about a second.
 const PUBLICATION_MAX: Duration = Duration::from_secs(4);
@@ -59,67 +52,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| (parts.key_store.clone(), parts.configured.clone())).record(rotate_secret);
 }
 
-/// The key store of a node. Its calls block, so they run on another thread, one at a time: a device that
-/// hangs then costs one thread, however often an operator asks.
-#[derive(Clone)]
-pub(crate) struct KeyStoreAccess {
-    store: Arc<dyn KeyStore>,
-    seams: Seams,
-    turn: Arc<Mutex<()>>,
-}
-
 type Configured = watch::Receiver<Arc<LoadedConfig>>;
-
-/// The reason why a key was not found, or a key or secret was not created.
-#[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum KeyError {
-    #[error(transparent)]
-    Entropy(#[from] EntropyError),
-    #[error(transparent)]
-    KeyStore(#[from] KeyStoreError),
-    #[error("the region has no key for `{purpose}`: {why}")]
-    NotUsed { purpose: &'static str, why: &'static str },
-    #[error(transparent)]
-    Secrets(#[from] SecretsError),
-    #[error("`{name}` has {VERSIONS_MAX} versions, and can have no more")]
-    TooManyVersions { name: &'static str },
-    #[error("the key store has no key {kid}: `exequatur keys list` shows those that exist")]
-    Unknown { kid: String },
-}
-
-impl KeyStoreAccess {
-    pub(crate) fn new(store: Arc<dyn KeyStore>, seams: Seams) -> Self {
-        Self { store, seams, turn: Arc::default() }
-    }
-
-    /// Returns a handle with a separate lock, so that viewers cannot delay a rotation.
-    fn for_readers(&self) -> Self {
-        Self { turn: Arc::default(), ..self.clone() }
-    }
-
-    async fn run<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn KeyStore) -> Result<T, KeyError> + Send + 'static,
-    ) -> Result<T, AdminError> {
-        // The guard moves into the blocking job. A cancelled request then releases the lock only
-        // when the device has answered.
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        let store = Arc::clone(&self.store);
-        let done = blocking::run(Arc::clone(&self.seams.blocking), move || {
-            let _turn = turn;
-            work(store.as_ref())
-        });
-        done.await.map_err(AdminError::local)?.map_err(|error| match error {
-            KeyError::NotUsed { .. }
-            | KeyError::TooManyVersions { .. }
-            | KeyError::Unknown { .. } => AdminError::refused(error),
-            KeyError::Entropy(_) | KeyError::KeyStore(_) | KeyError::Secrets(_) => {
-                AdminError::local(with_causes(&error))
-            }
-        })
-    }
-}
 
 /// Returns the keys of the JWK sets that this node publishes (RFC 7517, section 5).
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -11,6 +11,7 @@ pub mod drills;
 pub mod erasures;
 pub mod failover;
 pub mod holds;
+mod key_store;
 pub mod keys;
 pub mod lost_records;
 mod node_view;
@@ -20,6 +21,7 @@ pub mod pseudonyms;
 pub mod regions;
 pub mod revisions;
 pub mod revocations;
+mod revoker;
 pub mod status;
 pub mod subject_map;
 pub mod subjects;
@@ -33,10 +35,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub(crate) use self::{
-    audit::AuditLogs,
-    keys::KeyStoreAccess,
+    audit::logs::AuditLogs,
+    key_store::KeyStoreAccess,
     node_view::NodeView,
     parts::{AdminParts, OverviewSource},
+    revoker::Revoker,
 };
 
 /// Returns all routes.

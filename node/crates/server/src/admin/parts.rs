@@ -15,7 +15,9 @@ use exequatur_privacy::{CustodianSource, Eraser, SubjectService};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::{audit::AuditLogs, keys::KeyStoreAccess, node_view::NodeView, revocations::Revoker};
+use super::{
+    audit::logs::AuditLogs, key_store::KeyStoreAccess, node_view::NodeView, revoker::Revoker,
+};
 use crate::facade::ActiveFacade;
 
 /// Asks every node, and returns what works.

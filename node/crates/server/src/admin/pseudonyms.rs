@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     parts::AdminParts,
-    revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, Revoker, measure},
+    revocations::{BlockedSubject, RequestedRevocation, RevocationReceipt, measure},
+    revoker::Revoker,
 };
 use crate::facade::{ActiveFacade, Facade};
 

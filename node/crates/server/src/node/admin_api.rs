@@ -22,9 +22,7 @@ use super::{
     tasks::Tasks,
 };
 use crate::{
-    admin::{
-        self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, revocations::Revoker,
-    },
+    admin::{self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, Revoker},
     facade::SharedState,
     status::{FederationWatch, Reporter},
 };

@@ -6,6 +6,7 @@
 
 mod encoding;
 mod keys;
+pub(super) mod logs;
 mod resumable;
 mod rows;
 
@@ -16,36 +17,29 @@ use exequatur_admin_api::{
 };
 use exequatur_audit::Action;
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_drill::{DrillRecords, DrillRecordsError, REPORT_AGE_MAX, drill_records};
 use exequatur_issuance::{
-    audit::{AuditLog, PersonalReadError, read_personal_parts},
-    statement::{IncidentError, IncidentReport},
+    audit::{PersonalReadError, read_personal_parts},
+    statement::IncidentError,
 };
-use exequatur_ledger::KeyThumbprint;
-use exequatur_platform::{clock::Clock, error_chain::with_causes};
+use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::operator::Permission;
-use exequatur_store::{
-    DatabaseLogs, LogId, LogNumber, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads,
-    VerifyError,
-};
-use exequatur_verify::jose::{KeyId, base64url};
+use exequatur_store::{LogId, LogNumber, LogReader, StoreError, VerifyError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::{sync::Mutex, task::JoinSet, time::timeout};
+use tokio::time::timeout;
+
+use self::logs::{AuditLogs, PAGE_BYTES_MAX, PendingIncident};
+use super::parts::AdminParts;
 
 pub use self::encoding::{
     Base64, EncodedCheckpoint, EncodedEntry, EncodedLog, EncodedPlace, EncodedRecord, EncodedTile,
     EncodedTileContent, LogAnswer, PageEntry, PersonalPartState, Tree,
 };
 pub use self::keys::GetKeyHistory;
-use self::resumable::Resumable;
+pub use self::logs::SignIncidentReport;
 pub use self::rows::{AuditRows, FindAuditLogs, FoundAuditLogs, GetAuditRows};
-use super::parts::AdminParts;
-use crate::facade::ActiveFacade;
 
-/// The size of the records after which a page ends early, so that it fits into a reply.
-const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The maximum number of records whose personal parts one request reads.
 const PERSONAL_RECORDS_MAX: usize = 10_000;
 /// The time for which one request waits for the search for a period.
@@ -67,84 +61,6 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .read(sign_incident_report)
         .record(read_personal_data);
     api.with(|parts| parts.key_history.clone()).read(keys::get_key_history);
-}
-
-/// The region's audit logs, as operators read them.
-pub(crate) struct AuditLogs {
-    store: Arc<dyn Store>,
-    audit: AuditLog,
-    heads: Arc<dyn TrustedHeads>,
-    /// What the searches for drills have learnt about deleted records.
-    deletions: Mutex<RecordedDeletions>,
-    facade: ActiveFacade,
-    pub(super) clock: Arc<dyn Clock>,
-    /// The lock that a request holds while it reads. Operators read one at a time, so that they
-    /// cannot occupy the connections that token requests need.
-    turn: Mutex<()>,
-    /// The one incident report that the node is making.
-    incident: Mutex<Option<PendingIncident>>,
-    /// The one search for a period. It reads all rows of a log, so it does not hold `turn`.
-    period: PeriodSearch,
-}
-
-type PeriodSearch = Resumable<(LogId, Range<UnixTime>), Result<Range<u64>, StoreError>>;
-
-struct PendingIncident {
-    request: SignIncidentReport,
-    /// The monotonic time of the last request for it.
-    asked_at: Duration,
-    /// Reads the log. Dropping it stops the reading.
-    task: JoinSet<Result<IncidentReport, IncidentError>>,
-}
-
-impl AuditLogs {
-    pub(crate) fn new(
-        store: Arc<dyn Store>,
-        audit: AuditLog,
-        heads: Arc<dyn TrustedHeads>,
-        facade: ActiveFacade,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self {
-            store,
-            audit,
-            heads,
-            deletions: Mutex::default(),
-            facade,
-            clock,
-            turn: Mutex::default(),
-            incident: Mutex::default(),
-            period: Resumable::default(),
-        }
-    }
-
-    /// Carries out one step of the search for drills in this node's log.
-    pub(super) async fn drill_records(
-        &self,
-        before: Option<u64>,
-    ) -> Result<DrillRecords, DrillRecordsError> {
-        let since = self.clock.now().minus(REPORT_AGE_MAX);
-        let mut deletions = self.deletions.lock().await;
-        let heads = self.heads.as_ref();
-        let search =
-            drill_records(self.store.as_ref(), &self.audit, heads, &mut deletions, before, since);
-        self.in_turn(search).await
-    }
-
-    /// Returns the number of the log that this node writes.
-    pub(super) fn own_log(&self) -> LogId {
-        self.store.log()
-    }
-
-    /// Returns the reader of the logs. Pass its futures to [`Self::in_turn`].
-    pub(super) fn reader(&self) -> DatabaseLogs<'_> {
-        DatabaseLogs(self.store.as_ref())
-    }
-
-    pub(super) async fn in_turn<T>(&self, reading: impl Future<Output = T>) -> T {
-        let _turn = self.turn.lock().await;
-        reading.await
-    }
 }
 
 /// Returns the audit logs of the region: one for each node, past and present, and those that have replaced
@@ -328,18 +244,6 @@ async fn get_checkpoint(
     Ok(head.map_err(AdminError::local)?.map(Into::into))
 }
 
-/// Returns a signed report of the tokens that a log has of one key. The node verifies and counts the whole
-/// log itself, because it must not sign figures that an operator has sent. That may take minutes: repeat
-/// the request until the reply has a statement. The node makes one report at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SignIncidentReport {
-    /// The log.
-    pub log: LogNumber,
-    /// The key's thumbprint (RFC 7638).
-    pub kid: KeyThumbprint,
-}
-
 impl AdminRequest for SignIncidentReport {
     type Reply = IncidentStatement;
     const ROUTE: Route = Route::post("/v1/audit/incident");
@@ -391,22 +295,6 @@ async fn sign_incident_report(
     let signed = issuer.sign_incident(&report).await;
     let signed = signed.map_err(|error| AdminError::local(with_causes(&error)))?;
     Ok(IncidentStatement { statement: Some(signed.as_str().to_owned()) })
-}
-
-impl PendingIncident {
-    fn begin(logs: &AuditLogs, request: SignIncidentReport) -> Self {
-        let store = Arc::clone(&logs.store);
-        let heads = Arc::clone(&logs.heads);
-        let kid = KeyId::new(&base64url(request.kid.bytes()));
-        let issuer = logs.facade.load().policy().issuer.clone();
-        let now = logs.clock.now();
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            let log = request.log.into();
-            IncidentReport::prove(store.as_ref(), heads.as_ref(), log, kid, issuer, now).await
-        });
-        Self { request, asked_at: logs.clock.monotonic(), task }
-    }
 }
 
 /// Decrypts the personal parts of records.

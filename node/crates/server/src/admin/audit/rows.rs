@@ -14,7 +14,10 @@ use exequatur_store::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AuditLogs, Base64, PAGE_BYTES_MAX, PageEntry, Tree};
+use super::{
+    Base64, PageEntry, Tree,
+    logs::{AuditLogs, PAGE_BYTES_MAX},
+};
 
 /// Returns every log of which any table of the database has a row, also a damaged one.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
