@@ -18,6 +18,8 @@ import time
 
 TOP = pathlib.Path(__file__).resolve().parents[1]
 RATIO_MAX = 1.25
+# The commit of the previous release, 0.3.0.
+PREVIOUS = "1061e5cc"
 # A newcomer has no cache of a compiler, no other settings for the build, and no make around this one.
 FOREIGN = re.compile(
     "MAKE(FLAGS|LEVEL|OVERRIDES)|MFLAGS|ARGS|RUSTFLAGS|RUSTC_.*WRAPPER|CARGO_(TARGET_DIR|INCREMENTAL|(BUILD|PROFILE)_.*)"
@@ -54,8 +56,7 @@ def main():
     parser.add_argument("--base", default="", help="the other commit; the default is the previous release")
     parser.add_argument("--rounds", type=int, default=1, choices=range(1, 10), help="the order changes in each round")
     arguments = parser.parse_args()
-    previous = re.search(r"\bCOMMIT=(\w+)", (TOP / ".ci/previous-release.sh").read_text())[1]
-    commits = {"base": resolve(arguments.base or previous), "demo": resolve("HEAD")}
+    commits = {"base": resolve(arguments.base or PREVIOUS), "demo": resolve("HEAD")}
     times = {name: [] for name in commits}
     for number in range(arguments.rounds):
         for name in sorted(commits, reverse=number % 2 == 1):

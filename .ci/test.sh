@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 profile=default packages=(packages)
 [[ ${CI:-} != true ]] || profile=ci
 if [[ ${1:-} == --long ]]; then
-    profile=long packages=(long-packages schemathesis previous-release)
+    profile=long packages=(long-packages schemathesis)
     # Other cases than in `make test`; a failure names its seed.
     export PROPTEST_RNG_SEED=$RANDOM
     shift

@@ -363,7 +363,6 @@ paths:
     get:
       operationId: getKeys
       summary: Get the keys of access tokens, signed introspection responses and identity assertions
-      description: Without `keys.separate_sets`, the set also has the keys of status lists and border grants.
       responses: &keys
         "200":
           description: The JWK set (RFC 7517 section 5). On the public listener, any origin may read it.

@@ -14,7 +14,6 @@ use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::{
     change::{ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary},
     config::{FileContent, KeyDoc, explain},
-    revision::setting_of,
 };
 use exequatur_server::admin::revisions::GetFederationDocument;
 use serde::Serialize;
@@ -287,7 +286,7 @@ impl FilesPlan {
     /// Describes the differences that `apply` cannot put in force, with the next step.
     pub(super) fn beyond_apply(&self) -> Option<String> {
         let NodePlan { needs_restart, other_machines, is_own_file, difference, .. } = &self.plan;
-        let own = needs_restart.iter().map(|changed| setting_of(&changed.key));
+        let own = needs_restart.iter().map(|changed| changed.key.as_str());
         let keys: BTreeSet<&str> =
             own.chain(other_machines.values().flatten().map(String::as_str)).collect();
         let keys = Vec::from_iter(keys).join(", ");

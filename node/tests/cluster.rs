@@ -63,7 +63,6 @@ mod cluster {
         mod onward;
         mod partitions;
         mod paused;
-        mod previous_release;
         mod recover;
         mod replaced;
         mod residency;
@@ -73,7 +72,7 @@ mod cluster {
         mod stale;
         mod subjects;
         mod two_regions;
-        mod update_from_previous_release;
+        mod update_under_load;
         mod updates;
     }
 }

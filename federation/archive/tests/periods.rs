@@ -182,7 +182,7 @@ fn a_period_needs_a_heartbeat_from_the_margin_after_it() {
         heartbeat["known_at"] = json!(known_at);
         assert_eq!(Scene::of(&[heartbeat, token(3_000)]).reasons(), ["no_roster"]);
     }
-    // 0.2.0 has written no heartbeats. One of a later release proves its periods.
+    // A much later heartbeat proves a period too.
     assert_eq!(Scene::of(&busy(&[])).reasons(), ["no_roster"]);
     let updated = busy(&[beat(8_000, &[A])]);
     assert!(

@@ -307,7 +307,7 @@ catalogue! {
         "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
     LOGOUT_NOT_FORWARDED = "logout_not_forwarded", 503 TemporarilyUnavailable,
         "The logout or security event is in force in this region, but another region has not accepted it yet.",
-        "Send it again. The node's log says which region did not answer, and how it answered. At feature level 1, a stand-in also answers so while the region for which it stands in is silent and not evacuated: `exequatur node raise-level 2` ends that.";
+        "Send it again. The node's log says which region did not answer, and how it answered.";
     EVENT_ISSUER = "event_issuer", 400 InvalidRequest,
         "The security event is from an unknown transmitter.",
         "Write its exact `iss` as `security_events.issuer` of the `[[upstream]]`. It often differs from that of the provider's other tokens, if only by a slash.";

@@ -184,13 +184,8 @@ impl StoredSubject {
             .and_then(Value::as_array)
             .map(|methods| methods.iter().filter_map(Value::as_str).map(str::to_owned).collect());
         let actors = Actors::from_stored(stored.get("actors")?)?;
-        let acting = match stored.get("acting") {
-            Some(all) => {
-                all.as_array()?.iter().map(ActingParty::from_stored).collect::<Option<_>>()?
-            }
-            // 0.2.0 stored only the names of the actors.
-            None => actors.parties().cloned().map(ActingParty::without_login).collect(),
-        };
+        let acting = stored.get("acting")?.as_array()?;
+        let acting = acting.iter().map(ActingParty::from_stored).collect::<Option<_>>()?;
         Some(Self {
             party: KnownParty::from_stored(stored.get("party")?)?,
             session: text("session"),

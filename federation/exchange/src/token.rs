@@ -416,7 +416,7 @@ impl RegionalToken {
     }
 
     /// Returns the time from which regions no longer accept the token. That is before
-    /// [`Self::expires`] for a longer token that a stand-in of 0.2.0 has issued. A revocation must
+    /// [`Self::expires`] if a stand-in has issued a longer token than it may. A revocation must
     /// still last until the expiry, because other verifiers know only `exp`.
     pub(crate) fn accepted_until(&self) -> UnixTime {
         if !self.payload.contains_key(HOME_CLAIM) {

@@ -306,11 +306,9 @@ replicable! {
         /// The federation document, with the regions that it names.
         Federation(List<RegionEntry, REGIONS_MAX>),
         /// The stand-ins that the policy in force gives the region, and that the region no longer
-        /// accepts. It replaces the region's earlier list, and is in force at once. It needs
-        /// [`Feature::StandInWithdrawal`](crate::Feature::StandInWithdrawal).
+        /// accepts. It replaces the region's earlier list, and is in force at once.
         WithdrawnStandIns(List<RegionNumber, STAND_INS_MAX>),
-        /// The region's own file, as with [`Self::Region`], and what it says about a failover. It
-        /// needs [`Feature::MinimumRevision`](crate::Feature::MinimumRevision).
+        /// The region's own file, as with [`Self::Region`], and what it says about a failover.
         Failover(FailoverRules),
     }
 }
@@ -444,8 +442,7 @@ replicable! {
 
 replicable! {
     /// Tells all regions that the proposing region begins or ends a drill, so that they show it and
-    /// page no one. It is no part of an evacuation. It needs
-    /// [`Feature::DrillNotices`](crate::Feature::DrillNotices).
+    /// page no one. It is no part of an evacuation.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     pub struct AnnounceDrill {
         /// What the other regions see of the drill.

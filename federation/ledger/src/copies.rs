@@ -4,12 +4,12 @@
 //! that has withdrawn something, such as a client. Every copy from that revision on may be served, so a
 //! change that only adds something never stops a stand-in.
 //!
-//! At feature level 1 neither number exists. A stand-in then serves only the copy whose digest the home
-//! region has announced last.
+//! A node with a fixed configuration has no revisions, so its copies have no number. A stand-in then
+//! serves only the copy whose digest the home region has announced last.
 
 use exequatur_core::{fixed::Digest, region::RegionNumber, time::Ttl};
 
-use super::{AnnounceConfig, ConfigScope, FailoverRules, Feature, Ledger, PolicyVersion};
+use super::{AnnounceConfig, ConfigScope, FailoverRules, Ledger, PolicyVersion};
 
 /// The reason why a region does not serve the users of another region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,13 +27,13 @@ pub enum NoStandIn {
 pub struct CopyVersion {
     /// The digest that the region announces for this configuration.
     pub digest: Digest,
-    /// The number of its revision; `None` if it was sent at feature level 1.
+    /// The number of its revision; `None` for a fixed configuration.
     pub revision: Option<u64>,
 }
 
 impl Ledger {
-    /// Returns the oldest revision of `home` whose copy a stand-in may serve. It is `None` at feature
-    /// level 1, and for a region that has never had a stand-in.
+    /// Returns the oldest revision of `home` whose copy a stand-in may serve. It is `None` for a region
+    /// that has never had a stand-in.
     #[must_use]
     pub fn minimum_revision(&self, home: RegionNumber) -> Option<u64> {
         self.state.failovers.get(&home).map(|row| row.rules.minimum_revision)
@@ -144,7 +144,7 @@ impl Ledger {
             Some(row) => row.revision < revision.version,
             None => self.stand_ins(home).next().is_some(),
         };
-        (self.has_feature(Feature::MinimumRevision) && is_latest && is_missing)
+        (is_latest && is_missing)
             .then_some(AnnounceConfig { policy: revision, scope: ConfigScope::Failover(rules) })
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! A database can go back to a time before an erasure, by a failover or a restore. So the ledger keeps
 //! keyed digests of the person, from which every region repeats the erasure. The ledger does not know
-//! which records there were, or whether there were any. All of this needs
-//! [`Feature::Erasures`](crate::Feature::Erasures).
+//! which records there were, or whether there were any.
 
 use std::{collections::BTreeMap, fmt};
 

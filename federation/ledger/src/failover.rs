@@ -16,8 +16,8 @@ use exequatur_core::{
 };
 
 use super::{
-    Bearer, Command, Contacts, Feature, Ledger, Loss, PENDING_WAIT, RegionState, RequestPart,
-    RequestRegionState, SetRegionState,
+    Bearer, Command, Contacts, Ledger, Loss, PENDING_WAIT, RegionState, RequestPart,
+    SetRegionState,
     drill::ending::{DRILL_MAX, ReturnDelay},
     membership::NodeId,
     state::{PendingAction, PendingRow},
@@ -42,8 +42,8 @@ pub struct WaitingChange {
     pub change: SetRegionState,
     /// The region that asks.
     pub by: RegionNumber,
-    /// The node that has asked. It is `None` at feature level 1, where a request cannot be withdrawn.
-    pub node: Option<NodeId>,
+    /// The node that has asked.
+    pub node: NodeId,
     /// True if no operator has asked.
     pub is_automatic: bool,
     /// The end of the request.
@@ -152,40 +152,14 @@ impl Ledger {
     /// ended.
     #[must_use]
     pub fn requests(&self, region: RegionNumber) -> Vec<WaitingChange> {
-        if self.has_feature(Feature::AutomaticFailover) {
-            let requests = self.state.requests(region).map(|(request, row)| WaitingChange {
-                change: request.change,
-                by: row.by,
-                node: Some(request.node),
-                is_automatic: request.is_automatic,
-                until: request.until,
-            });
-            return requests.collect();
-        }
-        let Some(target) = self.region(region) else { return Vec::new() };
-        let waiting = |(action, row): (&PendingAction, &PendingRow)| {
-            let PendingAction::SetRegionState(change) = *action else { return None };
-            let is_open = (target.state, target.stand_in) != (change.state, change.stand_in);
-            let is_of_drill = change == back(region) && self.drill(region).is_some();
-            (change.region == region && is_open && !is_of_drill).then_some(WaitingChange {
-                change,
-                by: row.by,
-                node: None,
-                is_automatic: false,
-                until: row.at.plus(PENDING_WAIT),
-            })
-        };
-        self.state.pending.iter().filter_map(waiting).collect()
-    }
-
-    /// Returns the command for a region's part at the feature level in force.
-    #[must_use]
-    pub fn part_command(&self, change: SetRegionState, part: RequestPart) -> Command {
-        if self.has_feature(Feature::AutomaticFailover) {
-            Command::RequestRegionState(RequestRegionState { change, part })
-        } else {
-            Command::SetRegionState(change)
-        }
+        let requests = self.state.requests(region).map(|(request, row)| WaitingChange {
+            change: request.change,
+            by: row.by,
+            node: request.node,
+            is_automatic: request.is_automatic,
+            until: request.until,
+        });
+        requests.collect()
     }
 
     /// Returns the parts that a node must take now, at most one for each region.
@@ -220,13 +194,10 @@ impl Ledger {
     ) -> Option<FailoverStep> {
         let own = facts.own.region;
         let change = back(own);
-        let row = self.region(own).filter(|row| !row.revoked && self.drill(own).is_none())?;
-        // At feature level 1 the agreement to the end of a drill looks like a request. It must not bring
-        // back a region whose operator has ended the drill by an evacuation without a stand-in.
-        let is_meant = |request: &WaitingChange| request.node.is_some() || row.stand_in.is_some();
-        let is_asked = requests.iter().any(|request| {
-            request.change == change && is_meant(request) && self.is_confirmable(facts, request)
-        });
+        self.region(own).filter(|row| !row.revoked && self.drill(own).is_none())?;
+        let is_asked = requests
+            .iter()
+            .any(|request| request.change == change && self.is_confirmable(facts, request));
         let step = FailoverStep { change, part: RequestPart::Confirmation, loss: None };
         // A return ends the stand-in's service, so it waits until the region can issue tokens
         // itself.
@@ -289,7 +260,7 @@ impl Ledger {
     ) -> Option<FailoverStep> {
         let node = facts.own.node;
         let WaitingChange { change, is_automatic, until, .. } =
-            *requests.iter().find(|request| request.node == Some(node))?;
+            *requests.iter().find(|request| request.node == node)?;
         let has_reason = if is_automatic {
             change
                 .stand_in

@@ -135,18 +135,16 @@ impl KeyPurpose {
         }
     }
 
-    /// Returns whether the JWK set at `jwks_uri` has the keys of this purpose. `separate_sets` is the
-    /// region's `keys.separate_sets`.
+    /// Returns whether the JWK set at `jwks_uri` has the keys of this purpose.
     #[must_use]
-    pub const fn is_at_jwks_uri(self, separate_sets: bool) -> bool {
+    pub const fn is_at_jwks_uri(self) -> bool {
         match self {
             Self::AccessToken
             | Self::AccessTokenDelegated
             | Self::AccessTokenPs256
             | Self::AccessTokenRs256
             | Self::Response => true,
-            Self::BorderGrant | Self::StatusList => !separate_sets,
-            Self::Audit | Self::Witness => false,
+            Self::Audit | Self::BorderGrant | Self::StatusList | Self::Witness => false,
         }
     }
 

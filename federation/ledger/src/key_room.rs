@@ -2,17 +2,21 @@
 //!
 //! A region whose key is revoked issues nothing until the ledger accepts another one. So the last rows
 //! of the table are a reserve for such keys, and rotation stops before it reaches them. The region's own
-//! nodes keep this reserve, and not the rules of the ledger: it then exists at every feature level, and a
-//! region that ignores it harms only itself.
+//! nodes keep this reserve, and not the rules of the ledger: a region that ignores it harms only itself.
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::JWK_SET_KEYS_MAX;
 
-use crate::{Feature, KeyPurpose, Ledger, rules::keys_max};
+use crate::{KeyPurpose, Ledger, rules::keys_max};
 
-/// One in this number of rows is reserved. At feature level 1 these are 16 rows, enough to replace
-/// the keys of all eight purposes and the three spares at once.
+/// One in this number of rows is reserved. These are 64 rows, enough to replace the keys of all eight
+/// purposes and the three spares five times.
 const RESERVED_ONE_IN: usize = 16;
+
+/// What an operator can do for more room.
+pub(crate) const KEYS_REMEDY: &str = "the last 64 rows are only for keys that replace revoked ones. Use \
+    `exequatur keys rotate` less often, because a replaced key for audit logs keeps its row for 400 \
+    days, and revoke only keys that may be stolen, because they keep it for good";
 
 /// The size of the JWK set from which on an operator cannot add a key. The rest is for the keys that
 /// the nodes create by themselves.
@@ -30,8 +34,6 @@ pub struct KeyRoom {
     pub rows: usize,
     /// The number of rows from which on the ledger refuses a key.
     pub limit: usize,
-    /// What an operator can do for more room.
-    pub remedy: &'static str,
 }
 
 /// The reason why an operator cannot add a key.
@@ -39,10 +41,9 @@ pub struct KeyRoom {
 pub enum NoRoomForKey {
     /// The table of keys is full, or only its reserve is left.
     #[error(
-        "no key was created, because the ledger has {} of at most {} keys of the region: {}",
+        "no key was created, because the ledger has {} of at most {} keys of the region: {KEYS_REMEDY}",
         .0.rows,
-        .0.limit,
-        .0.remedy
+        .0.limit
     )]
     Ledger(KeyRoom),
     /// The JWK set has this number of keys, and would soon be too large for verifiers.
@@ -69,15 +70,7 @@ impl Ledger {
         let counted = self.keys().filter(|(of, _, row)| {
             *of == region && row.purpose != KeyPurpose::AccessTokenDelegated
         });
-        let remedy = if self.has_feature(Feature::LargerKeyTable) {
-            "the last 64 rows are only for keys that replace revoked ones. Use `exequatur keys \
-             rotate` less often, because a replaced key for audit logs keeps its row for 400 days, and \
-             revoke only keys that may be stolen, because they keep it for good"
-        } else {
-            "the last 16 rows are only for keys that replace revoked ones. Update all nodes, and run \
-             `exequatur node raise-level 2`, which makes the table four times as large"
-        };
-        KeyRoom { rows: counted.count(), limit: keys_max(self.level()), remedy }
+        KeyRoom { rows: counted.count(), limit: keys_max(self.level()) }
     }
 
     /// Returns the time of the last revocation in a region's JWK set at `jwks_uri`, if there is room for
@@ -86,14 +79,10 @@ impl Ledger {
     /// A token with any unknown `kid` has the same effect. So that rotation takes neither the reserve
     /// of rows nor the second half of the JWK set. A revoked key itself is always replaced.
     #[must_use]
-    pub fn revocation_to_follow(
-        &self,
-        region: RegionNumber,
-        separate_sets: bool,
-    ) -> Option<UnixTime> {
-        let revoked_at = self.key_revoked_at(region, separate_sets)?;
+    pub fn revocation_to_follow(&self, region: RegionNumber) -> Option<UnixTime> {
+        let revoked_at = self.key_revoked_at(region)?;
         let verifying = self.verifying_keys(region, self.time());
-        let published = verifying.filter(|(_, row)| row.purpose.is_at_jwks_uri(separate_sets));
+        let published = verifying.filter(|(_, row)| row.purpose.is_at_jwks_uri());
         let has_room = published.count() < FOLLOWED_MAX && self.key_room(region).allows_rotation();
         has_room.then_some(revoked_at)
     }

@@ -297,10 +297,9 @@ impl Ledger {
 
     /// Returns the time at which a key of a region's JWK set at `jwks_uri` was last revoked.
     #[must_use]
-    pub fn key_revoked_at(&self, region: RegionNumber, separate_sets: bool) -> Option<UnixTime> {
+    pub fn key_revoked_at(&self, region: RegionNumber) -> Option<UnixTime> {
         let rows = self.revoked_keys(region).filter_map(|kid| self.key(region, kid));
-        let states =
-            rows.filter(|row| row.purpose.is_at_jwks_uri(separate_sets)).map(|row| row.state);
+        let states = rows.filter(|row| row.purpose.is_at_jwks_uri()).map(|row| row.state);
         states
             .filter_map(|state| if let KeyState::Revoked(at) = state { Some(at) } else { None })
             .max()

@@ -8,8 +8,8 @@
 use exequatur_core::region::RegionNumber;
 
 use super::{
-    BlockId, CutRow, Feature, LOGOUTS_PER_REGION_MAX, Ledger, Mode, Owner, ROWS_PER_SHARD_MAX,
-    Revoke, Target,
+    BlockId, CutRow, LOGOUTS_PER_REGION_MAX, Ledger, Mode, Owner, ROWS_PER_SHARD_MAX, Revoke,
+    Target,
 };
 
 /// The ended logins of a region in service up to which its stand-ins may add more. The rest is the
@@ -27,9 +27,6 @@ pub enum LogoutDuty {
     None,
     /// It applies the logout.
     Apply,
-    /// The ledger accepts the logout only from the home region, because the feature level is 1 and
-    /// that region is in service.
-    LeaveToHome,
 }
 
 impl Ledger {
@@ -37,12 +34,10 @@ impl Ledger {
     /// does not matter: an old copy gives no access, it only names the users.
     #[must_use]
     pub fn logout_duty(&self, here: RegionNumber, home: RegionNumber) -> LogoutDuty {
-        if !self.stand_ins(home).any(|stand_in| stand_in == here) {
-            LogoutDuty::None
-        } else if self.has_feature(Feature::StandInLogouts) || !self.serves(home) {
+        if self.stand_ins(home).any(|stand_in| stand_in == here) {
             LogoutDuty::Apply
         } else {
-            LogoutDuty::LeaveToHome
+            LogoutDuty::None
         }
     }
 }
@@ -71,8 +66,7 @@ impl Owner {
 }
 
 /// Events about accounts are dated in whole milliseconds, so the last three digits of their ids are
-/// free. They order what has the same time: 0 is a lift, 1 a block, and 2 a provisional block. The mark
-/// is in the id because a row of level 1 has no other place for it.
+/// free. They order what has the same time: 0 is a lift, 1 a block, and 2 a provisional block.
 impl BlockId {
     /// Returns the time of the event about an account, in milliseconds since 1970.
     #[must_use]

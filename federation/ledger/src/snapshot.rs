@@ -5,7 +5,7 @@
 //! - one [`Kind::SnapshotMetadata`] with the metadata, the pinned genesis digest and the running digest;
 //! - one [`Kind::SnapshotTable`] for each table, with its number in two bytes and its rows in the
 //!   order of their keys. Revocations have one table for each region that owns some, and erasures
-//!   have one for each page. A table that feature level 1 does not know is left out while it is empty;
+//!   have one for each page;
 //! - one [`Kind::SnapshotEnd`] with the SHA-256 of all bytes before it.
 //!
 //! A reader encodes each decoded table again and compares the bytes, so it accepts only what this
@@ -24,7 +24,7 @@ use super::{
     proposal::{read, write},
     state::{ErasurePage, ErasureSummary, Erasures, Owner, State},
 };
-use crate::membership::LEVELS;
+use crate::membership::{LEVELS, has_rules};
 
 /// The maximum size of a table in bytes, which is that of every frame. The largest table is that of
 /// the logs. It has 1.7 GB if 64 regions have the maximum number of logs and every head is cosigned
@@ -126,12 +126,8 @@ pub(super) fn seal<E>(
     put(table(Number::Configs, &state.configs))?;
     put(table(Number::Pending, &state.pending))?;
     put(table(Number::Epochs, &state.epochs))?;
-    if !state.failovers.is_empty() {
-        put(table(Number::Failovers, &state.failovers))?;
-    }
-    if state.erasures.head != ErasureSummary::default() {
-        put(table(Number::ErasureSummary, &state.erasures.head))?;
-    }
+    put(table(Number::Failovers, &state.failovers))?;
+    put(table(Number::ErasureSummary, &state.erasures.head))?;
     for page in state.erasures.pages() {
         put(table(Number::Erasures, page))?;
     }
@@ -166,7 +162,7 @@ pub(super) fn open<E: From<SnapshotError>>(
         configs: frames.table(Number::Configs)?,
         pending: frames.table(Number::Pending)?,
         epochs: frames.table(Number::Epochs)?,
-        failovers: frames.optional_table(Number::Failovers)?,
+        failovers: frames.table(Number::Failovers)?,
         erasures: frames.erasures()?,
         revocations: frames.owners()?,
     };
@@ -174,7 +170,7 @@ pub(super) fn open<E: From<SnapshotError>>(
         return Err(SnapshotError::Digest.into());
     }
     if let Some(federation) = &state.federation
-        && !LEVELS.contains(federation.level)
+        && !has_rules(federation.level)
     {
         return Err(SnapshotError::Level { got: federation.level }.into());
     }
@@ -197,7 +193,7 @@ pub fn erasures_in_snapshot<E: From<SnapshotError>>(
     // The first frame is no table, whatever its first bytes are.
     frames.frame()?;
     while frames.at < frames.end {
-        let page: ErasurePage = frames.optional_table(Number::Erasures)?;
+        let page = frames.erasure_page()?;
         let own = page.values().filter(|row| row.home == home);
         found.extend(own.map(|row| row.erasure.clone()));
         if page.is_empty() {
@@ -274,31 +270,29 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
         read_table(&frame, number).map_err(E::from)
     }
 
-    /// Reads a table that is left out while it is empty.
-    fn optional_table<T>(&mut self, number: Number) -> Result<T, E>
-    where
-        T: Serialize + DeserializeOwned + Default + PartialEq,
-    {
+    /// Reads the next page of erasures. Returns an empty page if another table or the end follows.
+    fn erasure_page(&mut self) -> Result<ErasurePage, E> {
+        let number = Number::Erasures;
         if self.at == self.end {
-            return Ok(T::default());
+            return Ok(ErasurePage::default());
         }
         let start = self.peek(envelope::FRAME_BYTES + 2)?;
         if start.get(envelope::HEAD_BYTES..envelope::HEAD_BYTES + 2)
             != Some((number as u16).to_be_bytes().as_slice())
         {
-            return Ok(T::default());
+            return Ok(ErasurePage::default());
         }
-        let rows: T = self.table(number)?;
-        // An empty table is left out, so a present but empty one would be a second encoding of the
+        let rows: ErasurePage = self.table(number)?;
+        // An empty page is left out, so a present but empty one would be a second encoding of the
         // same ledger.
-        if rows == T::default() { Err(SnapshotError::Form.into()) } else { Ok(rows) }
+        if rows.is_empty() { Err(SnapshotError::Form.into()) } else { Ok(rows) }
     }
 
     fn erasures(&mut self) -> Result<Erasures, E> {
-        let head: ErasureSummary = self.optional_table(Number::ErasureSummary)?;
+        let head: ErasureSummary = self.table(Number::ErasureSummary)?;
         let mut pages = Vec::new();
         loop {
-            let page: ErasurePage = self.optional_table(Number::Erasures)?;
+            let page = self.erasure_page()?;
             if page.is_empty() {
                 return Erasures::from_pages(head, pages).ok_or_else(|| SnapshotError::Form.into());
             }

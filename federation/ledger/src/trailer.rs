@@ -207,7 +207,7 @@ pub struct Ancestor {
 impl Trailer {
     /// Returns a trailer for each actor, with the actor in place of the subject. The database stores
     /// them under the token's index, so a node finds the token when an actor is revoked just as it
-    /// does for the subject. That also holds for a node of 0.2.0, which knows nothing of actors.
+    /// does for the subject.
     pub fn of_actors(&self) -> impl Iterator<Item = Self> {
         self.actors.iter().map(|actor| Self {
             subject: Some(actor.subject),

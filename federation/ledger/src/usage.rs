@@ -3,7 +3,9 @@
 
 use exequatur_core::region::RegionNumber;
 
-use super::{Feature, Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, rules, state::Owner};
+use super::{
+    Ledger, NODES_MAX, ROWS_PER_SHARD_MAX, SHARDS, key_room::KEYS_REMEDY, rules, state::Owner,
+};
 
 /// The usage of a table, in percent, at which operators are warned. A sharded table refuses rows as
 /// soon as one shard is full, which is somewhat before the whole table is.
@@ -94,26 +96,25 @@ impl Ledger {
                 of("accounts", owner.accounts.len(), parts),
                 of("clients", owner.clients.len(), rules::CLIENTS_PER_REGION_MAX),
                 of("transfer rules", owner.rules.len(), rules::RULES_PER_REGION_MAX),
-                TableUsage { remedy: keys.remedy, ..of("keys", keys.rows, keys.limit) },
+                TableUsage { remedy: KEYS_REMEDY, ..of("keys", keys.rows, keys.limit) },
                 TableUsage {
                     remedy: "no log is ever removed. Keep the state directory when a machine is \
                              replaced, because a node without it begins another log",
                     ..of("audit logs", logs, rules::LOGS_PER_REGION_MAX)
                 },
             ]);
-            if self.has_feature(Feature::Erasures) {
-                let digests = self.state.regions.len() as u64;
-                let (rows, room) = self.state.erasures.rows_and_room(region, digests);
-                tables.push(TableUsage {
-                    table: "erasures",
-                    region: Some(region),
-                    rows,
-                    limit: rows + room,
-                    remedy: "a row is removed when it has expired, after 400 days or more, and every \
-                             region has carried it out and holds nothing back. `exequatur status` \
-                             shows which has not",
-                });
-            }
+
+            let digests = self.state.regions.len() as u64;
+            let (rows, room) = self.state.erasures.rows_and_room(region, digests);
+            tables.push(TableUsage {
+                table: "erasures",
+                region: Some(region),
+                rows,
+                limit: rows + room,
+                remedy: "a row is removed when it has expired, after 400 days or more, and every \
+                         region has carried it out and holds nothing back. `exequatur status` \
+                         shows which has not",
+            });
         }
         tables
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::Ipv6Addr};
 
-use crate::{client::Client, region_policy::RegionPolicy};
+use crate::client::Client;
 
 /// The maximum length of a DNS name in bytes (RFC 1035 section 2.3.4).
 const NAME_BYTES_MAX: usize = 253;
@@ -83,18 +83,6 @@ impl Client {
             self.hosts.iter().find(|host| host.name.has_name_of(asked) && host.name.port == port)
         };
         with_port(asked.port).or_else(|| with_port(None))
-    }
-}
-
-impl RegionPolicy {
-    /// Returns the first key for gateways that nodes of 0.2.0 cannot read, as messages name it.
-    #[must_use]
-    pub fn gateway_setting(&self) -> Option<&'static str> {
-        self.clients.values().find_map(|client| {
-            let hosts = (!client.hosts.is_empty()).then_some("`[[client.host]]`");
-            let is_forwarded = !client.certificate_forwarded_by.is_empty();
-            hosts.or(is_forwarded.then_some("`client.certificate_forwarded_by`"))
-        })
     }
 }
 

@@ -37,8 +37,6 @@ pub enum Role {
     /// May export and verify the audit log, without its personal parts.
     Auditor,
     /// May do everything, also approve and change roles.
-    // 0.2.0 calls it `operator`.
-    #[serde(alias = "operator")]
     Admin,
 }
 

@@ -143,17 +143,6 @@ impl Resource {
 }
 
 impl RegionPolicy {
-    /// Returns the first key that gives a service the provider's ids, as messages name it. Nodes of
-    /// 0.2.0 cannot read these keys.
-    #[must_use]
-    pub fn provider_id_setting(&self) -> Option<&'static str> {
-        let ids = self.resources.values().find_map(|resource| resource.provider_ids.as_ref())?;
-        Some(match ids.until {
-            Some(_) => "`provider_subject_until`",
-            None => "`subject = \"provider\"`",
-        })
-    }
-
     /// Returns the resources that get the provider's ids by this policy, and did not by `old`.
     pub fn new_readers_of_ids<'p>(&'p self, old: &'p Self) -> impl Iterator<Item = &'p Resource> {
         let readers = self.resources.values().filter(|resource| resource.provider_ids.is_some());

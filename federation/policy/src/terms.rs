@@ -46,8 +46,7 @@ pub struct TransferTerms {
     pub legal_basis: String,
     /// The context classes of the logins that may cross, or `None` for any login. They are `limits.acr`
     /// and those that the home region ranks above it. Only that region knows the ranks, but with a set
-    /// both ends can tell whether a change is narrower. 0.2 refuses terms with this member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// both ends can tell whether a change is narrower.
     pub acr: Option<BTreeSet<String>>,
 }
 
@@ -63,14 +62,12 @@ pub struct StandInTerms {
     pub classes: BTreeSet<String>,
     /// The RSA algorithms of tokens.
     pub algorithms: BTreeSet<String>,
-    /// The resources whose tokens have the provider's ids of users. 0.2 refuses terms with this member.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    /// The resources whose tokens have the provider's ids of users.
     pub provider_ids: BTreeSet<String>,
     /// True if clients authenticate with certificates.
     pub certificate_clients: bool,
     /// The time in seconds for which the home region must be lost before the stand-in takes over without
-    /// an operator, or `None` if it never does. 0.2 refuses terms with this member.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// an operator, or `None` if it never does.
     pub failover_after: Option<u32>,
 }
 

@@ -81,8 +81,6 @@ pub struct Upstream {
     pub audience_optional: bool,
     /// What to change at the provider after a refusal.
     pub remedies: Remedies,
-    /// The first of its settings that nodes of 0.2.0 cannot read, as messages name it.
-    pub level_2_setting: Option<&'static str>,
 }
 
 /// The sender of security events (OpenID Shared Signals Framework 1.0) and of requests for Global

@@ -1,8 +1,6 @@
 # One release is one region. node/docs/kubernetes.md describes the installation.
 
 # Required: the region file without [listen], [store], [cluster] and the key store. Use `--set-file rules=rules.toml`.
-# In a new region, give them a table `[keys]` with `separate_sets = true`. The chart does not add it, because
-# services with libraries of 0.2 would fail after an upgrade.
 rules: ""
 # Public files that the rules name, by file name: `--set-file 'files.provider-ca\.pem=ca.pem'`.
 files: {}

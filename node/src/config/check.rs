@@ -25,12 +25,6 @@ use super::super::{
     run::{runtime, system_seams},
 };
 
-/// A plan warns of this too, but a region's first file has no plan. It is no warning here, because
-/// nothing in the file can say that the services are updated.
-const STAND_IN_WITH_SEPARATE_SETS: &str = "note: `keys.separate_sets` also applies where this region \
-    stands in. Services of those regions that have a library of 0.2 would refuse every token in a \
-    failover: update them, or remove the setting";
-
 #[derive(Debug, Args)]
 pub(in super::super) struct Check {
     #[command(flatten)]
@@ -99,9 +93,6 @@ impl Check {
                 let files = checked.missing_files.join("`, `");
                 writeln!(out, "these files cannot be read here and were not checked: `{files}`")?;
                 writeln!(out, "on the machine of the node, use `exequatur plan`\n")?;
-            }
-            if usable.as_ref().is_some_and(stands_in_with_separate_sets) {
-                writeln!(out, "{STAND_IN_WITH_SEPARATE_SETS}\n")?;
             }
             match &usable {
                 Some(compiled) if sources.federation.is_none() && names_regions(compiled) => {
@@ -245,10 +236,6 @@ fn finding(diagnostic: &Diagnostic) -> Finding<'_> {
         message: &diagnostic.message,
         hint: diagnostic.hint.as_deref(),
     }
-}
-
-fn stands_in_with_separate_sets(compiled: &CompiledConfig) -> bool {
-    compiled.settings.keys.separate_sets && !compiled.homes.is_empty()
 }
 
 fn names_regions(CompiledConfig { policy, homes, .. }: &CompiledConfig) -> bool {

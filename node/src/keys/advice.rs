@@ -47,14 +47,6 @@ pub(super) fn write(advice: &KeyAdvice, out: &mut dyn Write) -> io::Result<()> {
             purpose.as_str()
         )?;
     }
-    if advice.has_older_release {
-        writeln!(
-            out,
-            "warning: a machine of this region runs release 0.2.0, which lets a new key sign 310 s after a \
-             revocation. Verifiers such as jwx may then refuse new tokens for 12 minutes: restart them \
-             when `exequatur keys list` shows the new key"
-        )?;
-    }
     if advice.refetch_tokens.is_empty() {
         return writeln!(out, "no resource gets tokens that a service could verify offline");
     }

@@ -24,7 +24,7 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const ASKED_MAX: u32 = 20;
 /// The path of the node's JWK set for tokens.
 const KEYS: &str = "/jwks";
-/// The paths of the keys that `keys.separate_sets` removes from that set.
+/// The paths of its other JWK sets.
 const OTHER_KEYS: [&str; 2] = ["/jwks/status-lists", "/jwks/border-grants"];
 
 /// A change of a key, with its id.
@@ -106,10 +106,6 @@ impl<'a> KeySetSource<'a> {
         let mut kids = Vec::new();
         for path in std::iter::once(KEYS).chain(OTHER_KEYS) {
             let Some(response) = get(address, path)? else { return Ok(Answer::Refused) };
-            // A node of 0.2.0 has all keys in the first set.
-            if path != KEYS && response.status == StatusCode::NOT_FOUND {
-                continue;
-            }
             match read(&response) {
                 Answer::Keys(found) => kids.extend(found),
                 failed @ (Answer::Refused | Answer::Unusable(_)) => return Ok(failed),

@@ -32,7 +32,7 @@ key before the region signs with it. Files that are up to date are not written a
 With the region file, the command asks the node on this machine at `listen.operations`. On another
 machine, fetch the JWK set and name it with --jwks, or use --address.
 
-With `keys.separate_sets`, that set has no keys of status lists. To write those, name the set of
+That set has no keys of status lists. To write those, name the set of
 `status_list_jwks_uri` with --jwks, and another directory.
 
 Without --prune, files of revoked keys remain, and a service that reads them continues to accept

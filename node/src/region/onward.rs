@@ -19,10 +19,7 @@ pub(super) fn write_onward(
         return writeln!(out, "Unknown: only a running node has the approvals.");
     };
     if transfers.is_empty() {
-        return writeln!(
-            out,
-            "No terms are agreed. They begin with a border or a stand-in, from feature level 2 on."
-        );
+        return writeln!(out, "No terms are agreed. They begin with a border or a stand-in.");
     }
     let label = |region: &RegionId| match compiled.policy.region_jurisdictions.get(region) {
         Some(jurisdiction) => format!("{region} ({jurisdiction})"),

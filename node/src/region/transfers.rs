@@ -75,7 +75,7 @@ struct StandInEntry<'a> {
     home_jurisdiction: &'a str,
     stand_in: &'a str,
     stand_in_jurisdiction: &'a str,
-    /// The time for which the stand-in keeps personal data. At feature level 1, only its own file has it.
+    /// The time for which the stand-in keeps personal data. Without a running node, only its own file has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     keeps_seconds: Option<u32>,
 }

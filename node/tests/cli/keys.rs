@@ -68,15 +68,11 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
     );
     let advice = region.run(&["keys", "advice", "--output", "json"]).json();
     assert_eq!(advice["revoked_keys"], json!([kid]));
-    assert_eq!(advice["has_older_release"], false);
 }
 
 #[test]
-fn with_separate_sets_a_new_list_key_is_noticed_and_not_exported() {
-    let listens = format!("operations = \"{}\"", free_port().unwrap());
-    let text = REGION.replace("operations = \"127.0.0.1:0\"", &listens);
-    let region = Region::with(&text.replace("[keys]\n", "[keys]\nseparate_sets = true\n"));
-    region.run(&["init"]).done();
+fn a_new_list_key_is_noticed_and_not_exported() {
+    let region = region(free_port().unwrap());
     let _node = region.serve();
     region.run(&["plan"]).done();
     let message = region.run(&["keys", "rotate", "status_list"]).done();
@@ -101,11 +97,10 @@ fn without_a_running_node_no_key_is_listed_or_revoked() {
     assert!(export.failed(2).starts_with("error: no node runs at `127.0.0.1:"), "{}", export.err);
 }
 
-/// The names of the files for the region's keys, in their order. The JWK set has no keys for audit
-/// logs.
+/// The names of the files for the keys at `/jwks`, in their order.
 fn key_files(region: &Region, ending: &str) -> Vec<String> {
     let listed = region.run(&["keys", "list", "--output", "json"]).json();
-    let is_shown = |key: &&Value| key["purpose"] != "audit" && key["purpose"] != "witness";
+    let is_shown = |key: &&Value| key["purpose"] == "access_token" || key["purpose"] == "response";
     let kid = |key: &Value| format!("{}{ending}", key["kid"].as_str().unwrap());
     let mut names: Vec<String> =
         listed.as_array().unwrap().iter().filter(is_shown).map(kid).collect();
@@ -126,7 +121,7 @@ fn export_writes_one_file_per_key_and_removes_stale_ones() {
     };
     let _node = region.serve();
     let names = key_files(&region, ".pem");
-    assert_eq!(names.len(), 5, "also the spare key, which does not sign yet");
+    assert_eq!(names.len(), 3, "also the spare key, which does not sign yet");
     assert_eq!(export(&[]), json!({"written": names, "unchanged": [], "removed": []}));
     let first = directory.join(&names[0]);
     assert_eq!(fs::metadata(&first).unwrap().permissions().mode() & 0o777, 0o644);
@@ -169,12 +164,20 @@ fn a_machine_without_the_regions_files_writes_keys_from_its_jwk_set() {
 mod long {
     use super::*;
 
+    /// Serves a node's three JWK sets, with one key for tokens.
+    fn publish(pages: &Pages, kid: &str) {
+        pages.put("/jwks", &json!({"keys": [{"kid": kid}]}));
+        for path in ["/jwks/status-lists", "/jwks/border-grants"] {
+            pages.put(path, &json!({"keys": [{"kid": path}]}));
+        }
+    }
+
     #[test]
     fn a_node_that_does_not_notice_a_new_key_must_be_restarted() {
         let pages = Pages::start();
         let region = region(pages.address);
         // As a node whose PKCS#11 library has read the slot once.
-        pages.put("/jwks", &json!({"keys": [{"kid": "another"}]}));
+        publish(&pages, "another");
         let answer = region.run(&["keys", "rotate", "access_token", "--output", "json"]);
         let message = answer.failed(4);
         assert!(message.contains("has not noticed the change within 10 s"), "{message}");
@@ -196,7 +199,7 @@ mod long {
         for named in [&[][..], &["--region", "eu-central"]] {
             let made = region.run(&["keys", "rotate", "access_token", "--output", "json"]).json();
             let kid = made["kid"].as_str().unwrap();
-            pages.put("/jwks", &json!({"keys": [{"kid": kid}]}));
+            publish(&pages, kid);
             let answer = exequatur(
                 ["keys", "revoke", kid, "--config", &config, "--state", &state].iter().chain(named),
             );

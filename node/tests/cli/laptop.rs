@@ -69,7 +69,7 @@ impl Scene {
         text.push_str(
             "\n[admin]\ntls = { certificate = \"admin.pem\", private_key = \"admin.key\" }\n",
         );
-        text.push_str("client_ca = \"operators.pem\"\n[admin.roles]\n");
+        text.push_str("client_ca = \"operators.pem\"\n[roles]\n");
         for role in ROLES {
             authority.sign(&uri(role)).write(&certificates, role);
             text.push_str(&format!("\"{}\" = \"{role}\"\n", uri(role)));

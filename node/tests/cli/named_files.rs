@@ -38,7 +38,7 @@ impl Remote {
         let first = text.replace("[listen]", &format!("[listen]\nadmin = \"127.0.0.1:{port}\""))
             + "\n[admin]\ntls = { certificate = \"server.pem\", private_key = \"server.key\" }\n\
                client_ca = \"operators.pem\"\n\
-               roles = { \"spiffe://test/ci\" = \"operator\", \"spiffe://test/audit\" = \"viewer\" }\n";
+               [roles]\n\"spiffe://test/ci\" = \"admin\"\n\"spiffe://test/audit\" = \"viewer\"\n";
         region.file("region.toml", &first);
         let authority = Authority::new("operators");
         region.file("operators.pem", &authority.pem);

@@ -18,8 +18,6 @@ use crate::{
 };
 
 const PAGE: &str = include_str!("../../docs/changes.md");
-/// A line of `[admin.roles]` that no job needs.
-const LEAVER: &str = "\"spiffe://test/leaver\" = \"viewer\"\n";
 
 /// A node that operators reach over TCP, and a checkout of its region file.
 struct Pipeline {
@@ -42,13 +40,13 @@ impl Pipeline {
         let admin = free_port().unwrap();
         let installed = REGION.replace("[listen]", &format!("[listen]\nadmin = \"{admin}\""))
             + "\n[admin]\ntls = { certificate = \"server.pem\", private_key = \"server.key\" }\n\
-               client_ca = \"ca.pem\"\n[admin.roles]\n\"spiffe://test/viewer\" = \"viewer\"\n\
-               \"spiffe://test/deployer\" = \"deployer\"\n"
-            + LEAVER;
+               client_ca = \"ca.pem\"\n[roles]\n\"spiffe://test/viewer\" = \"viewer\"\n\
+               \"spiffe://test/deployer\" = \"deployer\"\n";
         let machine = Region::with(&installed);
         let checkout = Region::with(&installed);
         let authority = Authority::new("operators");
         machine.file("ca.pem", &authority.pem);
+        machine.file("next-ca.pem", &authority.pem);
         checkout.file("node-ca.pem", &authority.pem);
         authority.sign("localhost").write(&machine.path(""), "server");
         for role in ["viewer", "deployer"] {
@@ -195,30 +193,35 @@ fn the_workflow_applies_the_reviewed_plan_and_undoes_no_rollback() {
 #[test]
 fn machine_settings_fail_the_workflow_until_the_machine_has_them() {
     let mut pipeline = Pipeline::start();
-    let without = pipeline.installed.replace(LEAVER, "");
-    pipeline.commit(&without);
+    let changed = pipeline.installed.replace("\"ca.pem\"", "\"next-ca.pem\"");
+    pipeline.commit(&changed);
     let planned = pipeline.plan();
-    assert!(planned.answer.failed(4).contains("in force: admin.roles\n"), "{}", planned.answer.err);
+    assert!(
+        planned.answer.failed(4).contains("in force: admin.client_ca\n"),
+        "{}",
+        planned.answer.err
+    );
     let summary = &planned.summary;
-    assert!(summary.contains("test/leaver") && !summary.contains("no change"), "{summary}");
+    assert!(summary.contains("next-ca.pem") && !summary.contains("no change"), "{summary}");
     let applied = pipeline.remote("deployer", true, &["apply", "--yes"]);
-    assert!(applied.failed(4).contains("admin.roles") && !applied.out.contains("no change"));
+    assert!(applied.failed(4).contains("admin.client_ca") && !applied.out.contains("no change"));
 
     // The rules go ahead, and a revision with the new text does not hide the difference.
-    pipeline.commit(&format!("{without}{CLOSED}"));
+    pipeline.commit(&format!("{changed}{CLOSED}"));
     let applied = pipeline.apply(&pipeline.plan(), false);
     assert!(
-        applied.failed(4).contains("admin.roles") && applied.out.contains("revision 2 is in force")
+        applied.failed(4).contains("admin.client_ca")
+            && applied.out.contains("revision 2 is in force")
     );
     pipeline.plan().answer.failed(4);
 
-    pipeline.lab.write(&without);
+    pipeline.lab.write(&changed);
     pipeline.lab.wait_for_status("have machine settings that need a restart");
     pipeline.lab.restart(&[]);
     crate::region::answers(&mut pipeline.lab.node);
     pipeline.plan().answer.done();
 
-    let own_address = without.replace("[listen]", "[listen]\npeer = \"192.0.2.1:8445\"");
+    let own_address = changed.replace("[listen]", "[listen]\npeer = \"192.0.2.1:8445\"");
     pipeline.commit(&format!("{own_address}{CLOSED}"));
     let planned = pipeline.plan();
     assert!(planned.answer.done().contains("are ignored: listen.peer"));

@@ -171,14 +171,14 @@ fn nothing_changes_before_the_answer() {
 }
 
 #[test]
-fn the_plan_names_the_erasures_that_an_older_database_undoes() {
+fn the_plan_names_the_holds_that_an_older_database_undoes() {
     let region = initialised(REGION);
     let saved = Saved::new(&region);
     let of_dump = region.run(&["recover", "--database-restored", "--dry-run"]).done();
     lose_database(&region);
     let of_backup = saved.run(&region, &["recover", "--dry-run"]).done();
     for (plan, since) in [(of_dump, "since the last commit"), (of_backup, "since the backup was")] {
-        assert!(plan.contains("`exequatur subject erase`") && plan.contains(since), "{plan}");
+        assert!(plan.contains("repeat each hold and release") && plan.contains(since), "{plan}");
     }
 }
 

@@ -22,19 +22,6 @@ fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
     assert!(said("stand_ins.us-east = 'EU'").contains("has the jurisdiction US, not EU"));
 }
 
-#[test]
-fn a_first_file_that_stands_in_with_separate_key_sets_is_told_of_old_libraries() {
-    let stand_in = "[[stand_in]]\nregion = 'us-east'\n";
-    for (is_separate, tables, is_told) in
-        [(true, stand_in, true), (true, "", false), (false, stand_in, false)]
-    {
-        let keys = format!("[keys]\nseparate_sets = {is_separate}\n");
-        let region = Region::with(&format!("{}\n{tables}", REGION.replace("[keys]\n", &keys)));
-        let said = region.run(&["config", "check"]).done();
-        assert_eq!(said.contains("a library of 0.2"), is_told, "{said}");
-    }
-}
-
 const SHOW: [&str; 4] = ["audit", "show", "--output", "json"];
 
 /// Returns the action and the target of each record of a hand-over.

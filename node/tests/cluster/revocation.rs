@@ -78,13 +78,11 @@ impl World {
 
     /// The first machine of a region without others, whose database is at `url`.
     pub(super) fn single_region(url: &str) -> Self {
-        Self::single_region_with(Plan::PRODUCT, url)
-    }
-
-    /// The same with the program of a plan.
-    pub(super) fn single_region_with(plan: Plan, url: &str) -> Self {
         let global = FakeProvider::start();
-        Self { lab: Lab::prepare(Plan { regions: 1, ..plan }, global.issuer(), Some(url)), global }
+        Self {
+            lab: Lab::prepare(Plan { regions: 1, ..Plan::PRODUCT }, global.issuer(), Some(url)),
+            global,
+        }
     }
 
     /// Makes the provider unreachable. It still signs tokens.

@@ -132,7 +132,6 @@ impl Region {
             issuer: issuer.clone(),
             peer: None,
             tls: true,
-            separate_sets: true,
             tables,
             users: "eu",
             audience: AUDIENCE.to_owned(),

@@ -95,8 +95,6 @@ pub(crate) struct Setup {
     /// the last. No region then introspects another's tokens.
     pub(crate) borders: bool,
     pub(crate) keys: Keys,
-    /// `true` if `/jwks` has no keys of status lists and grants.
-    pub(crate) separate_sets: bool,
     pub(crate) links: Links,
     /// `true` if a region can [stand in](STAND_IN) for another.
     pub(crate) stand_in: bool,
@@ -157,7 +155,6 @@ impl Default for Setup {
             names: REGIONS,
             borders: false,
             keys: Keys::default(),
-            separate_sets: false,
             links: Links::default(),
             stand_in: false,
             failover_after: None,
@@ -424,7 +421,6 @@ fn create_nodes(
         let after = |steps: usize| regions.get((number + steps) % regions.len()).unwrap_or(region);
         let borders = Borders { from: after(1).name, to: after(regions.len() - 1).name };
         file.max_rtt_ms = MAX_RTT_MS;
-        file.separate_sets = setup.separate_sets;
         let usual = || service_tables(&parties.client, readers, setup.borders.then_some(borders));
         file.tables = setup.tables.clone().unwrap_or_else(usual);
         if setup.signals {

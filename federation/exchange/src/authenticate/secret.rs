@@ -41,7 +41,7 @@ pub enum SecretFault {
 /// # Errors
 /// Returns the first rule that the text breaks.
 pub fn check_secret(secret: &str) -> Result<(), SecretFault> {
-    // Version 0.2.0 accepts every secret of this form.
+    // This is the form of our own secrets, which must not fail a statistical rule by chance.
     if secret.len() == SECRET_CHARS && secret.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return Ok(());
     }

@@ -82,11 +82,6 @@ impl ActingParty {
         parties.into_iter().map(|party| Self { party, session: None, login }).collect()
     }
 
-    /// Takes a party whose login is not known, so that every later logout of the party ends it.
-    pub(crate) fn without_login(party: KnownParty) -> Self {
-        Self { party, session: None, login: LoginTime::default() }
-    }
-
     /// Returns the party as revocations identify it. A client of the region has no such identity: the
     /// ancestors of a token name it.
     pub(crate) fn identity(&self) -> Option<Identity<'_>> {

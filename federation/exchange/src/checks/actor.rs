@@ -143,11 +143,6 @@ impl Actors {
         Self(std::iter::once(client).chain(self.0.iter().cloned()).collect())
     }
 
-    /// Returns the people and services among the actors.
-    pub(crate) fn parties(&self) -> impl Iterator<Item = &KnownParty> {
-        self.0.iter().filter(|actor| actor.subject().is_some())
-    }
-
     /// Returns the name of the latest actor for one service.
     pub(crate) fn latest(&self, pseudonyms: &Pseudonyms<'_>) -> Option<String> {
         self.0.first().map(|actor| pseudonyms.known(actor))

@@ -116,11 +116,11 @@ impl Reach {
         }
     }
 
-    /// Reads stored data; `None` if it is malformed. 0.2.0 stored nothing.
+    /// Reads stored data; `None` if it is malformed.
     pub(crate) fn from_stored(stored: Option<&Value>) -> Option<Self> {
-        match stored {
-            None | Some(Value::Null) => Some(Self::Unrestricted),
-            Some(ids) => serde_json::from_value(ids.clone()).ok().map(Self::Only),
+        match stored? {
+            Value::Null => Some(Self::Unrestricted),
+            ids => serde_json::from_value(ids.clone()).ok().map(Self::Only),
         }
     }
 }

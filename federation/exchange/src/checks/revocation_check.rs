@@ -6,7 +6,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
-    revocation::{Login, RevocableToken, RevocationStatus},
+    revocation::{Login, RevocationStatus},
     trailer::{Ancestor, LoginTime, RuleReference},
 };
 use exequatur_policy::{
@@ -51,24 +51,13 @@ pub(crate) fn check<'a, 'policy: 'a>(
 }
 
 /// Checks a token of this region for which another one is requested. The login comes first, because
-/// the user can remedy its end. `acting` are the actors that the region has stored for the token.
+/// the user can remedy its end.
 pub(crate) fn check_token(
     context: &IssueContext<'_>,
     token: &RegionalToken,
-    acting: &[ActingParty],
 ) -> Result<(), Refusal> {
     let IssueContext { policy, now, revocations, .. } = *context;
-    let here = policy.region_number;
-    let sealed = token.revocable();
-    // A token of 0.2.0 has no sealed actors, and must not pass them on to a new token unchecked.
-    let stored = context
-        .sealing
-        .keys
-        .digest
-        .all()
-        .flat_map(|key| acting.iter().filter_map(move |party| party.digests(key, here, here)));
-    let actors: Vec<_> = sealed.actors.iter().copied().chain(stored).collect();
-    let revocable = RevocableToken { actors: &actors, ..sealed };
+    let revocable = token.revocable();
     match revocations.login_status(&revocable, now) {
         RevocationStatus::Free => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),

@@ -292,7 +292,7 @@ pub(crate) fn issue(
     })?;
     let trailer = token.sealed();
     let trailer = trailer.map_err(|e| refusal::SUBJECT_TOKEN_UNTRUSTED.because(e.to_string()))?;
-    revocation_check::check_token(context, token, &subject.acting)?;
+    revocation_check::check_token(context, token)?;
     check_bound(context, token)?;
     let upstream = upstream(policy, &subject, trailer)?;
     // `may_act` of the global token restricts every client of the chain, not only the first.

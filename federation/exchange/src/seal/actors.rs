@@ -7,8 +7,7 @@
 //! ```
 //!
 //! A block is sealed like [a trailer](super::block), under a key that is derived for another purpose.
-//! The actors are not part of the trailer, because few tokens have any, and because nodes of 0.2.0
-//! refuse a trailer of another length but ignore a claim that they do not know.
+//! The actors are not part of the trailer, because its length is constant, and few tokens have any.
 
 use std::collections::BTreeMap;
 

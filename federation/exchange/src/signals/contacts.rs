@@ -31,7 +31,7 @@ const UNLISTED_MAX: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Contacts {
-    /// The time of the latest token of each stream. 0.2.0 has only this member.
+    /// The time of the latest token of each stream.
     transmitters: BTreeMap<String, UnixTime>,
     /// The time at which each stream was first configured.
     streams_expected: BTreeMap<String, UnixTime>,

@@ -51,7 +51,6 @@ fn judge(tokens: &str, lines: &[&str]) -> Vec<(String, String)> {
 #[test]
 fn no_service_of_keycloak_is_a_person_or_another_service() {
     let preset = "preset = 'keycloak'";
-    // A file of 0.2.0 could have no preset beside introspection.
     for lines in [&[preset][..], &[preset, INTROSPECTION], &[INTROSPECTION]] {
         let mut wrong = judge(KEYCLOAK, lines);
         wrong.retain(|(name, outcome)| {

@@ -4,7 +4,7 @@
 //! service by itself, so another region agrees to its return at once. From then on the region
 //! returns without any other, even if its stand-in is lost.
 //!
-//! From [`Feature::DrillNotices`] on, a region also [announces](AnnounceDrill) a drill with its end.
+//! A region also [announces](AnnounceDrill) a drill with its end.
 //! A region that falls silent in a drill is evacuated by the others. It gets into the state above
 //! when it announces the end.
 
@@ -16,8 +16,7 @@ use exequatur_core::{
 };
 
 use crate::{
-    AnnounceDrill, DrillKind, Feature, Ledger, RegionState, SetRegionState, failover::back,
-    state::RegionRow,
+    AnnounceDrill, DrillKind, Ledger, RegionState, SetRegionState, failover::back, state::RegionRow,
 };
 
 /// The time after which every node of a region ends the region's drill. It is half of the time for
@@ -137,9 +136,6 @@ impl Ledger {
     /// back.
     #[must_use]
     pub fn is_moved_by_drill(&self, region: RegionNumber, now: UnixTime) -> bool {
-        if !self.has_feature(Feature::DrillNotices) {
-            return self.drill(region).is_some();
-        }
         self.state.drills().any(|(drill, row)| {
             row.by == region
                 && drill.kind != DrillKind::LeaderLoss

@@ -53,7 +53,7 @@ pub struct DrillPlan {
     /// The region that serves the users meanwhile. Only [`Drill::RegionLoss`] has one.
     pub stand_in: Option<RegionId>,
     /// True if the region does not leave service by itself, but falls silent, so that the other regions
-    /// must notice the loss and evacuate it. Only for [`Drill::RegionLoss`], from feature level 2 on.
+    /// must notice the loss and evacuate it. Only for [`Drill::RegionLoss`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
 }
@@ -61,8 +61,6 @@ pub struct DrillPlan {
 /// What a federation is like, as far as that decides whether a drill may begin in one of its regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// True if the feature level lets the region announce its drills.
-    pub can_announce: bool,
     /// True if the voters of the other regions are a quorum.
     pub has_quorum_without: bool,
     /// True if the region serves the users of another one now.
@@ -98,7 +96,6 @@ impl DrillPlan {
             }
             Drill::Evacuation | Drill::RegionLoss if setting.stands_in => Some(Obstacle::StandsIn),
             Drill::RegionLoss if !setting.has_quorum_without => Some(Obstacle::NoQuorumWithout),
-            Drill::RegionLoss if self.silent && !setting.can_announce => Some(Obstacle::Level),
             Drill::RegionLoss if self.silent && seconds <= needed => {
                 Some(Obstacle::TooShort { needed })
             }
@@ -179,8 +176,6 @@ pub enum Obstacle {
     NoQuorumWithout,
     #[error("this region stands in for another one, whose users would get no tokens")]
     StandsIn,
-    #[error("a silent drill needs feature level 2: see `exequatur node raise-level`")]
-    Level,
     #[error(
         "the other regions need {needed} s to notice the loss and evacuate this region: choose a \
          longer `--for`"
@@ -222,7 +217,6 @@ impl Obstacle {
             Self::Replaced => "replaced",
             Self::NoQuorumWithout => "no_quorum_without",
             Self::StandsIn => "stands_in",
-            Self::Level => "level",
             Self::TooShort { .. } => "too_short",
             Self::WouldEvacuate { .. } => "would_evacuate",
             Self::NotEvacuated => "not_evacuated",
@@ -317,7 +311,6 @@ mod tests {
     #[test]
     fn a_drill_is_refused_where_it_would_mislead_or_do_more_than_it_says() {
         let three = Setting {
-            can_announce: true,
             has_quorum_without: true,
             stands_in: false,
             machines: 1,
@@ -325,13 +318,11 @@ mod tests {
         };
         let manual = Setting { failover_after: None, ..three };
         let two = Setting { has_quorum_without: false, ..three };
-        let level_1 = Setting { can_announce: false, ..three };
         let standing_in = Setting { stands_in: true, ..three };
         for (drill, silent, seconds, setting, expected) in [
-            (Drill::RegionLoss, false, 1, level_1, None),
+            (Drill::RegionLoss, false, 1, three, None),
             (Drill::RegionLoss, false, 60, two, Some(Obstacle::NoQuorumWithout)),
             (Drill::RegionLoss, true, 60, two, Some(Obstacle::NoQuorumWithout)),
-            (Drill::RegionLoss, true, 60, level_1, Some(Obstacle::Level)),
             (Drill::RegionLoss, true, 21, three, None),
             (Drill::RegionLoss, true, 20, three, Some(Obstacle::TooShort { needed: 20 })),
             (Drill::RegionLoss, true, 21, manual, Some(Obstacle::TooShort { needed: 25 })),

@@ -15,8 +15,9 @@ use crate::{IdentityKey, Signature, envelope, framed};
 /// the peer.
 pub const HELLO_BYTES_MAX: usize = 1024;
 
-/// The ALPN protocol of connections between nodes (RFC 7301).
-pub const PEER_PROTOCOL: &[u8] = b"exequatur-peer/1";
+/// The ALPN protocol of connections between nodes (RFC 7301). Releases that cannot share a ledger at any
+/// feature level have different versions of it, and of the protocols for joining and for inquiries.
+pub const PEER_PROTOCOL: &[u8] = b"exequatur-peer/2";
 
 const DOMAIN: &[u8] = b"exequatur peer hello\0";
 

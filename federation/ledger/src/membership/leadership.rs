@@ -36,8 +36,8 @@ pub struct Candidate {
     pub node: NodeId,
     /// The rank of its region.
     pub rank: Rank,
-    /// The members that have just answered it, and itself. A node of 0.2.0 does not tell them.
-    pub reached: Option<BTreeSet<NodeId>>,
+    /// The members that have just answered it, and itself.
+    pub reached: BTreeSet<NodeId>,
 }
 
 /// The reason for a move of the leadership.
@@ -88,8 +88,7 @@ pub fn better_leader(
     };
     let own = regions(reached);
     let judged = candidates.iter().filter_map(|candidate| {
-        // A node of 0.2.0 gets the leadership by its rank, as it always has. It never passes it back.
-        let reached = candidate.reached.as_ref().unwrap_or(reached);
+        let reached = &candidate.reached;
         let theirs = regions(reached);
         let reason = match rank {
             _ if !theirs.is_superset(&own) || !is_quorum(membership, reached) => return None,
@@ -180,7 +179,7 @@ mod tests {
             let candidate = |other| Candidate {
                 node: node(other),
                 rank: rank(other),
-                reached: Some(self.reached(other)),
+                reached: self.reached(other),
             };
             let candidates: Vec<Candidate> = followers.map(candidate).collect();
             let found = better_leader(&self.membership(), rank(leader), &reached, &candidates)?;
@@ -218,16 +217,6 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_does_not_tell_what_it_reaches_leads_only_by_its_rank() {
-        let network = Network { ranks: &[Ordinary; 3], cuts: &[(1, 2)] };
-        for (rank, reason) in [(Ordinary, None), (Preferred, Some(Preference))] {
-            let old = [Candidate { node: node(3), rank, reached: None }];
-            let found = better_leader(&network.membership(), Ordinary, &network.reached(1), &old);
-            assert_eq!(found.map(|found| found.reason), reason);
-        }
-    }
-
-    #[test]
     fn a_successor_must_reach_a_quorum_of_the_voters() {
         // Three machines of the first region vote. The second region has a learner.
         let network = Network { ranks: &[Ordinary; 4], cuts: &[] };
@@ -239,7 +228,7 @@ mod tests {
             nodes: List::new(nodes).unwrap(),
         };
         let found = |reached: &[u16]| {
-            let reached = Some(reached.iter().copied().map(node).collect());
+            let reached = reached.iter().copied().map(node).collect();
             let second = [Candidate { node: node(2), rank: Ordinary, reached }];
             better_leader(&membership, Ordinary, &[1, 2, 3].map(node).into(), &second).is_some()
         };

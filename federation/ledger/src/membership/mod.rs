@@ -27,7 +27,8 @@ pub use new_region::{
     Applicant, HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite,
     RegionInviteError, RegionRequest, RegionRequestError, fingerprint,
 };
-pub use node::{Build, ClusterId, LEVELS, LevelRange, NodeId};
+pub(crate) use node::has_rules;
+pub use node::{Build, ClusterId, LEVELS, LevelRange, NodeId, TEST_LEVEL};
 pub use recovery::{
     BallotFault, BallotFile, LogEnd, LogEndError, Mandate, RecoveryFacts, RecoveryRefusal,
     YieldedError,

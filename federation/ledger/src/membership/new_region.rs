@@ -195,7 +195,7 @@ pub fn fingerprint(identity: &IdentityKey) -> String {
 
 impl NewRegion {
     /// Returns whether the region is invited as a tiebreaker. Its issuer says so, which the invite
-    /// signs, so that the format of invites is the same at every feature level.
+    /// signs.
     #[must_use]
     pub fn is_tiebreaker(&self) -> bool {
         self.issuer == tiebreaker_issuer(&self.name)

@@ -10,7 +10,7 @@ use exequatur_core::{region::RegionNumber, time::UnixTime};
 use super::Case;
 use crate::{
     CLOCK_SECONDS_APART_MAX, Command, Header, Join, Objection, Proposal,
-    membership::LEVELS,
+    membership::has_rules,
     state::{FederationRow, LedgerPosition, RegionRow, State, Window},
 };
 
@@ -62,7 +62,7 @@ impl<'a> Admission<'a> {
         // A node whose program does not know the level in force has no rules for it and refuses
         // every proposal. Its state digest then differs from that of the other nodes, and the node
         // is halted.
-        if header.level != federation.level || !LEVELS.contains(header.level) {
+        if header.level != federation.level || !has_rules(header.level) {
             return Err(Objection::Level);
         }
         if proposal.command.is_signed() {

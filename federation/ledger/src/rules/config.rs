@@ -11,7 +11,7 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    ActivateConfig, AnnounceConfig, ConfigScope, FailoverRules, Feature, Objection, PolicyVersion,
+    ActivateConfig, AnnounceConfig, ConfigScope, FailoverRules, Objection, PolicyVersion,
     REGIONS_MAX, RegionEntry,
     state::{
         ConfigRow, FailoverRow, KeyState, PendingAction, PendingRow, RegionRow, StagedPolicy,
@@ -75,9 +75,7 @@ fn judge_failover(
     revision: PolicyVersion,
     mut rules: FailoverRules,
 ) -> Judgement {
-    if case.federation.level < Feature::MinimumRevision.level()
-        || rules.minimum_revision > revision.version
-    {
+    if rules.minimum_revision > revision.version {
         return Err(Objection::Invalid);
     }
     newer(config.own, revision)?;
@@ -102,9 +100,6 @@ fn judge_withdrawal(
     policy: PolicyVersion,
     stand_ins: &[RegionNumber],
 ) -> Judgement {
-    if case.federation.level < Feature::StandInWithdrawal.level() {
-        return Err(Objection::Invalid);
-    }
     if policy != case.federation.policy {
         return Err(Objection::WrongState);
     }
@@ -183,8 +178,6 @@ fn decides_alone(case: &Case<'_>) -> bool {
 pub(super) fn take(state: &mut State, switch: &Switch) {
     let Some(federation) = &mut state.federation else { return };
     federation.policy = switch.policy;
-    // At level 1, nodes of 0.2.0 apply the same entry, and their state must stay equal.
-    let ends_identities = federation.level >= Feature::Readmission.level();
     let before = std::mem::take(&mut state.regions);
     let row = |entry: &RegionEntry| {
         let row = match before.get(&entry.region) {
@@ -194,7 +187,7 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
         (entry.region, row)
     };
     state.regions = Arc::new(switch.regions.items().iter().map(row).collect());
-    for entry in switch.regions.items().iter().filter(|_| ends_identities) {
+    for entry in switch.regions.items() {
         let earlier = before.get(&entry.region);
         if let Some(earlier) = earlier.filter(|row| row.entry.identity != entry.identity) {
             end_identity(state, earlier, switch.at);

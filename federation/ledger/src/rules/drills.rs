@@ -11,7 +11,7 @@ use exequatur_core::{region::RegionNumber, time::Ttl};
 
 use super::{Case, Judgement, Verdict, effect::Effect, regions::check_proposer_in_service};
 use crate::{
-    AnnounceDrill, DRILL_MAX, DrillKind, Feature, Objection, RegionState,
+    AnnounceDrill, DRILL_MAX, DrillKind, Objection, RegionState,
     state::{PendingAction, PendingRow, RegionRow, State},
 };
 
@@ -28,9 +28,6 @@ pub(crate) struct Change {
 
 /// Judges the beginning or the end of a drill of the proposing region.
 pub(super) fn announce(case: &Case<'_>, command: &AnnounceDrill) -> Judgement {
-    if case.federation.level < Feature::DrillNotices.level() {
-        return Err(Objection::Invalid);
-    }
     if command.is_over { Ok(end(case, command)) } else { begin(case, command) }
 }
 

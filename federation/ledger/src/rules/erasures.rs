@@ -10,15 +10,14 @@ use exequatur_core::{region::RegionNumber, time::UnixTime};
 
 use super::{Case, Judgement, Verdict, effect::Effect, purge::is_past};
 use crate::{
-    ERASURE_AHEAD_MAX, ERASURE_LIFETIME_MAX, Erasure, ErasureProgress, ErasureRow, Feature,
-    Objection, REGIONS_MAX,
+    ERASURE_AHEAD_MAX, ERASURE_LIFETIME_MAX, Erasure, ErasureProgress, ErasureRow, Objection,
+    REGIONS_MAX,
     state::{RegionRow, State},
 };
 
 /// Judges an erasure. One that has expired is accepted too, because a region may never have seen it. So is
 /// a name for a region that the federation does not have, because an erasure can wait long for a quorum.
 pub(super) fn erase(case: &Case<'_>, erasure: &Erasure) -> Judgement {
-    check_level(case)?;
     let home = case.header.region;
     let table = &case.state.erasures;
     if let Some(row) = table.find(home, &erasure.id) {
@@ -43,7 +42,6 @@ pub(super) fn erase(case: &Case<'_>, erasure: &Erasure) -> Judgement {
 
 /// Judges the progress of the proposing region.
 pub(super) fn confirm(case: &Case<'_>, progress: ErasureProgress) -> Judgement {
-    check_level(case)?;
     let table = &case.state.erasures;
     if progress.through > table.head.last || !progress.is_consistent() {
         return Err(Objection::Invalid);
@@ -52,10 +50,6 @@ pub(super) fn confirm(case: &Case<'_>, progress: ErasureProgress) -> Judgement {
         return Ok(Verdict::duplicate());
     }
     Ok(Verdict::take(Effect::ConfirmErasures(case.header.region, progress)))
-}
-
-const fn check_level(case: &Case<'_>) -> Result<(), Objection> {
-    if case.federation.level < Feature::Erasures.level() { Err(Objection::Invalid) } else { Ok(()) }
 }
 
 /// Adjusts the confirmations to a new policy. `before` has the regions of the old one.

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     Command, Genesis, Objection, Proposal, RegionEntry, RegionState,
-    membership::{LEVELS, NodeDescription, NodeId, NodeTicket},
+    membership::{NodeDescription, NodeId, NodeTicket, has_rules},
     state::{FederationRow, RegionRow, State},
 };
 
@@ -26,7 +26,7 @@ pub(super) fn judge(pinned: &Digest, proposal: &Proposal) -> Judgement {
     if FixedBytes(sha256(&proposal.seal())) != *pinned {
         return Err(Objection::Genesis);
     }
-    if proposal.header.level != genesis.level || !LEVELS.contains(genesis.level) {
+    if proposal.header.level != genesis.level || !has_rules(genesis.level) {
         return Err(Objection::Level);
     }
     check_regions(genesis.regions.items())?;

@@ -15,18 +15,15 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    AcknowledgeKey, ActivateKey, Feature, KeyPurpose, KeyThumbprint, LedgerKey, Objection,
-    PublishKey, RetireKey, RevokeKey,
-    membership::NodeId,
+    AcknowledgeKey, ActivateKey, KeyPurpose, KeyThumbprint, LedgerKey, Objection, PublishKey,
+    RetireKey, RevokeKey,
+    membership::{NodeId, TEST_LEVEL},
     state::{KeyRow, KeyState, PendingAction, State},
 };
 
-/// The maximum number of keys of a region at feature level 1, including revoked keys, which are never
-/// removed. Rotation needs up to 93 rows; the rest is room for revoked keys.
-pub const KEYS_PER_REGION_MAX: usize = 256;
-/// The same from [`Feature::LargerKeyTable`] on. Release 0.2.0 could fill the table with keys for audit
-/// logs. They must stay for 400 days, so only more rows help such a region.
-const KEYS_PER_REGION_LARGER_MAX: usize = 1_024;
+/// The maximum number of keys of a region, including revoked keys, which are never removed. Rotation
+/// needs up to 93 rows; the rest is room for revoked keys, and for keys that operators replace early.
+pub const KEYS_PER_REGION_MAX: usize = 1_024;
 /// The maximum number of delegated keys of a region. They exist only in memory, and the ledger
 /// removes them after a day. With a separate limit, a node that restarts again and again takes no
 /// room from other keys.
@@ -40,11 +37,7 @@ pub const KEY_LIFETIME_MAX: Ttl = Ttl::from_seconds(400 * 24 * 3_600);
 
 /// Returns the maximum number of a region's keys at a feature level, without delegated keys.
 pub(crate) const fn keys_max(level: u16) -> usize {
-    if level < Feature::LargerKeyTable.level() {
-        KEYS_PER_REGION_MAX
-    } else {
-        KEYS_PER_REGION_LARGER_MAX
-    }
+    if level == TEST_LEVEL { 2 * KEYS_PER_REGION_MAX } else { KEYS_PER_REGION_MAX }
 }
 
 /// Judges the publication of a region's own key.

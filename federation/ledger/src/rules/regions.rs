@@ -9,7 +9,7 @@ use super::{
     together::{RequiredRegions, both},
 };
 use crate::{
-    Feature, Objection, RegionState, RevokeRegion, SetRegionState, drill::ending::is_in_drill,
+    Objection, RegionState, RevokeRegion, SetRegionState, drill::ending::is_in_drill,
     state::PendingAction,
 };
 
@@ -31,11 +31,8 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
 /// Checks that a return by `SetRegionState` ends a drill. Nodes propose it without an operator, and
 /// their ledger may be behind, as after a restart. With the agreement that the drill has left, it
 /// would undo an evacuation that has replaced the drill.
-///
-/// At feature level 1 operators ask for a return with the same command, so it cannot be refused.
 fn check_ends_drill(case: &Case<'_>, region: RegionNumber) -> Result<(), Objection> {
-    let has_requests = case.federation.level >= Feature::AutomaticFailover.level();
-    if has_requests && !case.state.regions.get(&region).is_some_and(is_in_drill) {
+    if !case.state.regions.get(&region).is_some_and(is_in_drill) {
         return Err(Objection::WrongState);
     }
     Ok(())

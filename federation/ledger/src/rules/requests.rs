@@ -15,7 +15,7 @@ use super::{
     together::{PENDING_WAIT, is_only_other},
 };
 use crate::{
-    Feature, Objection, Outcome, RegionState, RequestPart, RequestRegionState, SetRegionState,
+    Objection, Outcome, RegionState, RequestPart, RequestRegionState, SetRegionState,
     membership::NodeId,
     state::{PendingAction, PendingRow, RegionRow, RequestedChange, State},
 };
@@ -23,9 +23,6 @@ use crate::{
 /// Judges one region's part. An evacuation needs two other regions, or an operator of the only other
 /// one. A return needs the region itself and one other.
 pub(super) fn judge(case: &Case<'_>, command: &RequestRegionState) -> Judgement {
-    if case.federation.level < Feature::AutomaticFailover.level() {
-        return Err(Objection::Invalid);
-    }
     let change = &command.change;
     let (is_automatic, length) = match command.part {
         RequestPart::Withdrawal(node) => return Ok(withdraw(case, change, node)),

@@ -18,7 +18,7 @@ use exequatur_verify::status_list::{LIST_SIZE, ListId};
 
 use super::{Case, Judgement, Verdict, effect::Effect, purge::PURGE_MARGIN};
 use crate::{
-    Feature, Mode, Objection, Revoke, StatusTarget, Target,
+    Mode, Objection, Revoke, StatusTarget, Target,
     state::{
         CutRow, EndedLogin, Indexes, LedgerPosition, ListRow, LogoutTable, Owner, Quota,
         ROWS_PER_SHARD_MAX, RegionRow, ShardedMap, State,
@@ -139,9 +139,6 @@ fn check_listener(case: &Case<'_>, owner: &Owner, command: &Revoke) -> Result<()
 /// latest logins. Replicated time cannot be the bound: it is behind after an outage, and stands still
 /// while one of two regions is down. The leader has compared the proposal's time with its own clock.
 fn latest_start(case: &Case<'_>) -> UnixTime {
-    if case.federation.level < Feature::CutOffsAheadOfReplicatedTime.level() {
-        return case.now;
-    }
     case.header.proposed_at.clamp(case.now, case.now.plus(AHEAD_MAX))
 }
 
@@ -213,7 +210,7 @@ impl Authority {
             (Target::Session(_) | Target::Subject(_), Mode::Logout(_) | Mode::Cutoff)
                 | (Target::Account(_), Mode::Block(_) | Mode::Lift(_))
         );
-        if is_stand_in && is_of_provider && has_listeners(case) {
+        if is_stand_in && is_of_provider {
             return Ok(Self::Listener);
         }
         if matches!(command.target, Target::Status(_)) {
@@ -223,10 +220,6 @@ impl Authority {
         // them out.
         Err(Objection::NotAuthorised)
     }
-}
-
-fn has_listeners(case: &Case<'_>) -> bool {
-    case.federation.level >= Feature::StandInLogouts.level()
 }
 
 /// Returns the cut-off that replaces `before`, or `None` if nothing changes.
@@ -292,7 +285,7 @@ fn account(
     authority: Authority,
 ) -> Result<Option<CutRow>, Objection> {
     let is_listener = authority == Authority::Listener;
-    let is_provisional = has_listeners(case) && known.is_provisional();
+    let is_provisional = known.is_provisional();
     let is_blocked_by_owner = known.blocked_until.is_some() && !is_provisional;
     let blocked_until = known.blocked_until.max(Some(expires_at));
     let later =
@@ -345,11 +338,7 @@ fn logout(
         return Err(Objection::Invalid);
     }
     let ended_at = expires_at.minus(logout_lifetime(hours));
-    let ended = if case.federation.level < Feature::ExactLogoutTimes.level() {
-        EndedLogin::rounded_up(case.position, ended_at)
-    } else {
-        EndedLogin { cutoff: case.position, ended_at }
-    };
+    let ended = EndedLogin { cutoff: case.position, ended_at };
     let table = LogoutTable::new(hours, ended.ended_at);
     match owner.logouts.get(&table).and_then(|logouts| logouts.get(digest)) {
         Some(known) if known.later(ended) == *known => Ok(None),

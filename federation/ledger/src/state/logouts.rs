@@ -7,7 +7,7 @@
 //! - Two logins whose truncated digests collide end together. In a table of three million, this
 //!   concerns one login in six million, whose user logs in again.
 //! - Logins that end in the same second share the position of the last of these logouts that was
-//!   committed. At feature level 1, the same holds for four seconds, which all count as the last one.
+//!   committed.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ replicable! {
 /// the seconds from the logout to the end of its span.
 ///
 /// A row has room only for the number of a span. With a table for each second of a span, the time is
-/// exact all the same. Level 1 uses only the last second, so its keys are the plain hours.
+/// exact all the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LogoutTable(u8);
@@ -99,13 +99,6 @@ fn logout_key(Prefix(prefix): Prefix, rest: [u8; 4]) -> u64 {
 }
 
 impl EndedLogin {
-    /// Returns the end of a login at this position and time, as feature level 1 stores it.
-    #[must_use]
-    pub const fn rounded_up(cutoff: LedgerPosition, ended_at: UnixTime) -> Self {
-        let last = ended_at.seconds() / SPAN_SECONDS * SPAN_SECONDS + SPAN_SECONDS - 1;
-        Self { cutoff, ended_at: UnixTime::from_seconds(last) }
-    }
-
     /// Returns whether a token of the login with this position is revoked.
     #[must_use]
     pub fn covers(&self, position: LedgerPosition) -> bool {

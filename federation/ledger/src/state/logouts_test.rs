@@ -24,10 +24,16 @@ fn digest(number: u64) -> FixedBytes<16> {
     FixedBytes(bytes)
 }
 
+/// Returns the end of a login in the last second of its span, as one table has it.
+const fn at_end_of_span(cutoff: LedgerPosition, ended_at: UnixTime) -> EndedLogin {
+    let last = ended_at.seconds() / SPAN_SECONDS * SPAN_SECONDS + SPAN_SECONDS - 1;
+    EndedLogin { cutoff, ended_at: UnixTime::from_seconds(last) }
+}
+
 fn logouts(ended: impl IntoIterator<Item = (u64, u64)>) -> Logouts {
     let mut logouts = Logouts::default();
     for (index, (number, time)) in (1..).zip(ended) {
-        logouts.put(&digest(number), EndedLogin::rounded_up(position(index), at(time)));
+        logouts.put(&digest(number), at_end_of_span(position(index), at(time)));
     }
     logouts
 }
@@ -59,7 +65,7 @@ fn repeated_logout_keeps_the_later_time_and_position() {
     // Both ended in the same four seconds.
     let both = EndedLogin { cutoff: position(2), ended_at: at(103) };
     assert_eq!((ended(&logouts, 1), ended(&logouts, 2)), (both, both));
-    assert!(!logouts.put(&digest(1), EndedLogin::rounded_up(position(9), at(200))));
+    assert!(!logouts.put(&digest(1), at_end_of_span(position(9), at(200))));
     assert_eq!(ended(&logouts, 1), EndedLogin { cutoff: position(9), ended_at: at(203) });
     assert_eq!(ended(&logouts, 2), both);
     assert_eq!(logouts.get(&digest(3)), None);
@@ -85,7 +91,7 @@ fn new_logouts_are_found_by_their_keys() {
     let mut after = before.clone();
     assert_eq!(after.ended_since(&before).count(), 0);
     for number in [3, 700, 800] {
-        after.put(&digest(number), EndedLogin::rounded_up(position(900), at(900)));
+        after.put(&digest(number), at_end_of_span(position(900), at(900)));
     }
     let mut expected = [3, 700, 800].map(|number| login_key(&digest(number)));
     let mut found: Vec<u64> = after.ended_since(&before).collect();

@@ -58,12 +58,10 @@ pub(super) struct State {
     pub keys: Table<(RegionNumber, KeyThumbprint), KeyRow>,
     pub logs: Table<LogName, Arc<LogRow>>,
     pub configs: Table<RegionNumber, ConfigRow>,
-    /// Empty at feature level 1.
     pub failovers: Table<RegionNumber, FailoverRow>,
     pub pending: Table<PendingAction, PendingRow>,
     /// The notices of all epochs that survivors founded, by epoch.
     pub epochs: Table<u32, EpochNotice>,
-    /// Empty at feature level 1.
     pub erasures: Erasures,
     pub revocations: Table<RegionNumber, Arc<Owner>>,
 }

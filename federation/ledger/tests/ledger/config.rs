@@ -9,7 +9,7 @@ use exequatur_ledger::{
 };
 
 use super::{
-    regions::{evacuate, set},
+    regions::{ask_return, evacuate, set},
     world::{
         BLOCK, DAY, LIFT, NOW, World, at, entries, entry, identity, identity_pair, kid, ledger_key,
         node, policy, publish, refused, region, revoke, signed, ticket,
@@ -147,7 +147,7 @@ fn a_revoked_region_comes_back_with_another_identity_key() {
     let row = world.ledger.region(region(1)).unwrap();
     assert_eq!((row.revoked, row.state), (false, RegionState::Evacuated));
     assert!(row.cutoff.is_some(), "what it issued before stays dead");
-    let back = set(1, RegionState::Active, None);
+    let back = ask_return(1);
     let header = world.make(1, back.clone()).header;
     let by_itself = signed(header, back.clone(), &identity_pair(77));
     assert_eq!(world.apply(&by_itself), Outcome::Pending);
@@ -193,51 +193,44 @@ fn withdraw(version: u64, stand_ins: &[u16]) -> Command {
     Command::AnnounceConfig(AnnounceConfig { policy: policy(version), scope })
 }
 
-/// Proposes a command under the rules of level 2.
-fn propose_at_2(world: &mut World, number: u16, command: Command) -> Outcome {
-    let proposal = world.make_at_level(number, 2, command);
-    world.apply(&proposal)
-}
-
 #[test]
 fn a_region_withdraws_a_stand_in_alone() {
-    assert_eq!(World::new(3, 1).propose(1, withdraw(1, &[2])), refused(Objection::Invalid));
-    let world = &mut World::at_level(3, 2);
-    assert_eq!(propose_at_2(world, 1, withdraw(1, &[3])), refused(Objection::Invalid));
-    assert_eq!(propose_at_2(world, 1, withdraw(2, &[2])), refused(Objection::WrongState));
+    let world = &mut World::new(3, 1);
+    assert_eq!(world.propose(1, withdraw(1, &[3])), refused(Objection::Invalid));
+    assert_eq!(world.propose(1, withdraw(2, &[2])), refused(Objection::WrongState));
     let evacuation = set(1, RegionState::Evacuated, Some(2));
-    assert_eq!(propose_at_2(world, 2, evacuation.clone()), Outcome::Pending);
-    assert_eq!(propose_at_2(world, 1, withdraw(1, &[2])), Outcome::Applied);
-    assert_eq!(propose_at_2(world, 1, withdraw(1, &[2])), Outcome::Duplicate);
+    assert_eq!(world.propose(2, evacuation.clone()), Outcome::Pending);
+    assert_eq!(world.propose(1, withdraw(1, &[2])), Outcome::Applied);
+    assert_eq!(world.propose(1, withdraw(1, &[2])), Outcome::Duplicate);
     // The stand-in's own list is about its own stand-ins.
-    assert_eq!(propose_at_2(world, 2, withdraw(1, &[])), Outcome::Duplicate);
-    assert_eq!(propose_at_2(world, 3, evacuation), refused(Objection::Invalid));
+    assert_eq!(world.propose(2, withdraw(1, &[])), Outcome::Duplicate);
+    assert_eq!(world.propose(3, evacuation), refused(Objection::Invalid));
 
     // Neither time nor another change of the policy brings its rights back.
     for _ in 0..=2 * PENDING_WAIT.seconds() / 60 {
         world.now += 60;
         for number in 1..=3 {
-            propose_at_2(world, number, Command::Tick(Tick {}));
+            world.propose(number, Command::Tick(Tick {}));
         }
     }
     let switch = |world: &mut World, version, regions: Vec<RegionEntry>| {
         for number in 1..=3 {
-            propose_at_2(world, number, stage(policy(version), regions.clone()));
+            world.propose(number, stage(policy(version), regions.clone()));
         }
-        propose_at_2(world, 2, activate(policy(version)));
-        assert_eq!(propose_at_2(world, 3, activate(policy(version))), Outcome::Applied);
+        world.propose(2, activate(policy(version)));
+        assert_eq!(world.propose(3, activate(policy(version))), Outcome::Applied);
     };
     switch(world, 2, entries(3));
-    assert_eq!(propose_at_2(world, 1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
+    assert_eq!(world.propose(1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
     let of_client = |mode| revoke(1, Target::Client(7), mode, NOW + DAY);
     for mode in [BLOCK, LIFT] {
-        assert_eq!(propose_at_2(world, 2, of_client(mode)), refused(Objection::NotAuthorised));
+        assert_eq!(world.propose(2, of_client(mode)), refused(Objection::NotAuthorised));
     }
 
     // The region can accept it again, and a policy without it ends the withdrawal.
-    assert_eq!(propose_at_2(world, 1, withdraw(2, &[])), Outcome::Applied);
-    assert_eq!(propose_at_2(world, 2, of_client(BLOCK)), Outcome::Applied);
-    assert_eq!(propose_at_2(world, 1, withdraw(2, &[2])), Outcome::Applied);
+    assert_eq!(world.propose(1, withdraw(2, &[])), Outcome::Applied);
+    assert_eq!(world.propose(2, of_client(BLOCK)), Outcome::Applied);
+    assert_eq!(world.propose(1, withdraw(2, &[2])), Outcome::Applied);
     switch(world, 3, vec![entry(1, &[]), entry(2, &[]), entry(3, &[])]);
     switch(world, 4, entries(3));
     assert!(world.ledger.stand_ins(region(1)).eq([region(2)]));
@@ -252,7 +245,7 @@ fn of_two_regions_one_alone_revokes_evacuates_and_replaces_the_other_but_not_of_
         assert_eq!(world.propose(2, Command::RevokeKey(key)), outcome);
         assert_eq!(world.propose(2, set(1, RegionState::Evacuated, Some(2))), outcome);
         // The region cannot return alone.
-        world.propose(1, set(1, RegionState::Active, None));
+        world.propose(1, ask_return(1));
         assert_eq!(world.ledger.serves(region(1)), count == 3);
 
         let mut replaced = entries(count);
@@ -267,30 +260,23 @@ fn of_two_regions_one_alone_revokes_evacuates_and_replaces_the_other_but_not_of_
 #[test]
 fn another_identity_key_ends_the_keys_and_nodes_of_the_old_one_but_not_the_stand_in() {
     for is_revoked in [false, true] {
-        let mut world = World::at_level(3, 2);
-        let propose = |world: &mut World, number: u16, command: Command| {
-            let proposal = world.make_at_level(number, 2, command);
-            world.apply(&proposal)
-        };
+        let mut world = World::new(3, 1);
         let change = |world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]| {
             for number in by {
-                propose(world, *number, stage(policy(version), regions.to_vec()));
+                world.propose(*number, stage(policy(version), regions.to_vec()));
             }
-            propose(world, 2, activate(policy(version)));
-            assert_eq!(propose(world, 3, activate(policy(version))), Outcome::Applied);
+            world.propose(2, activate(policy(version)));
+            assert_eq!(world.propose(3, activate(policy(version))), Outcome::Applied);
         };
         let mut regions = vec![entry(1, &[2]), entry(2, &[]), entry(3, &[])];
         change(&mut world, &[1, 2, 3], 2, &regions);
         for (number, name) in [(1, "lost"), (2, "kept")] {
             let command = Command::PublishKey(publish(name, KeyPurpose::AccessToken));
-            assert_eq!(propose(&mut world, number, command), Outcome::Applied);
+            assert_eq!(world.propose(number, command), Outcome::Applied);
         }
-        assert_eq!(
-            propose(&mut world, 1, set(1, RegionState::Evacuated, Some(2))),
-            Outcome::Applied
-        );
+        assert_eq!(world.propose(1, set(1, RegionState::Evacuated, Some(2))), Outcome::Applied);
         for number in [2, 3].into_iter().filter(|_| is_revoked) {
-            propose(&mut world, number, Command::RevokeRegion(RevokeRegion { region: region(1) }));
+            world.propose(number, Command::RevokeRegion(RevokeRegion { region: region(1) }));
         }
 
         regions[0].identity = identity(77);

@@ -3,7 +3,7 @@
 use exequatur_core::time::Ttl;
 use exequatur_ledger::{
     AnnounceDrill, Command, DRILL_MAX, DRILL_RETURN_MAX, DrillKind, Objection, Outcome,
-    RegionState, RequestPart, RevokeRegion, SetRegionState,
+    RegionState, RequestPart, RequestRegionState, RevokeRegion, SetRegionState,
 };
 
 use super::{
@@ -11,27 +11,22 @@ use super::{
     world::{World, at, node, region},
 };
 
-fn propose(world: &mut World, number: u16, command: Command) -> Outcome {
-    let proposal = world.make_at_level(number, 2, command);
-    world.apply(&proposal)
-}
-
 fn drill(world: &World, number: u16, kind: DrillKind) -> AnnounceDrill {
     AnnounceDrill { kind, node: node(number, 0), until: at(world.now + 300), is_over: false }
 }
 
 /// Returns three regions, of which the first has announced a silence.
 fn silent() -> World {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     let begin = Command::AnnounceDrill(drill(&world, 1, DrillKind::Silence));
-    assert_eq!(propose(&mut world, 1, begin), Outcome::Applied);
+    assert_eq!(world.propose(1, begin), Outcome::Applied);
     world
 }
 
 fn evacuate(world: &mut World, stand_in: Option<u16>) {
     let lost = set(1, RegionState::Evacuated, stand_in);
-    assert_eq!(propose(world, 2, lost.clone()), Outcome::Pending, "a drill is no second region");
-    assert_eq!(propose(world, 3, lost), Outcome::Applied);
+    assert_eq!(world.propose(2, lost.clone()), Outcome::Pending, "a drill is no second region");
+    assert_eq!(world.propose(3, lost), Outcome::Applied);
 }
 
 /// Lets the first region announce the ends that are due, and returns its state.
@@ -39,7 +34,7 @@ fn speak(world: &mut World) -> RegionState {
     let due: Vec<_> = world.ledger.drills_to_end(region(1)).collect();
     for drill in due {
         let end = Command::AnnounceDrill(AnnounceDrill { is_over: true, ..drill });
-        assert_eq!(propose(world, 1, end), Outcome::Applied);
+        assert_eq!(world.propose(1, end), Outcome::Applied);
     }
     assert_eq!(world.ledger.drills_to_end(region(1)).next(), None);
     world.ledger.region(region(1)).unwrap().state
@@ -55,8 +50,8 @@ fn a_silent_region_returns_from_its_evacuation_as_from_any_drill() {
     assert_eq!(world.ledger.drill(region(1)), Some(region(2)));
     assert_eq!(world.ledger.announced_drills(region(1)).count(), 1);
     let back = set(1, RegionState::Active, None);
-    assert_eq!(propose(&mut world, 1, back.clone()), Outcome::Pending);
-    assert_eq!(propose(&mut world, 2, back), Outcome::Applied);
+    assert_eq!(world.propose(1, back.clone()), Outcome::Pending);
+    assert_eq!(world.propose(2, back), Outcome::Applied);
     assert_eq!(world.ledger.announced_drills(region(1)).count(), 0);
 }
 
@@ -75,11 +70,11 @@ fn an_evacuation_belongs_to_the_drill_only_until_shortly_after_its_end() {
 fn operators_can_keep_a_region_out_of_service_despite_its_drill() {
     let ways: [fn(&mut World); 3] = [
         |world| evacuate(world, None),
-        |world| _ = propose(world, 1, set(1, RegionState::Evacuated, Some(2))),
+        |world| _ = world.propose(1, set(1, RegionState::Evacuated, Some(2))),
         |world| {
             evacuate(world, Some(2));
             for number in [2, 3] {
-                propose(world, number, Command::RevokeRegion(RevokeRegion { region: region(1) }));
+                world.propose(number, Command::RevokeRegion(RevokeRegion { region: region(1) }));
             }
         },
     ];
@@ -96,21 +91,21 @@ fn the_late_end_of_a_drill_does_not_undo_an_evacuation() {
     let ask = |world: &mut World, number, state, stand_in: Option<u16>| {
         let change = SetRegionState { region: region(1), state, stand_in: stand_in.map(region) };
         let part = RequestPart::Operator(Ttl::from_seconds(600));
-        let command = world.ledger.part_command(change, part);
-        propose(world, number, command)
+        let command = Command::RequestRegionState(RequestRegionState { change, part });
+        world.propose(number, command)
     };
     let end = || set(1, RegionState::Active, None);
     for stand_ins in [&[None][..], &[None, Some(2)]] {
-        let world = &mut World::at_level(3, 2);
-        assert_eq!(propose(world, 1, set(1, RegionState::Draining, Some(2))), Outcome::Applied);
-        assert_eq!(propose(world, 2, end()), Outcome::Pending);
+        let world = &mut World::new(3, 1);
+        assert_eq!(world.propose(1, set(1, RegionState::Draining, Some(2))), Outcome::Applied);
+        assert_eq!(world.propose(2, end()), Outcome::Pending);
         for stand_in in stand_ins {
             assert_eq!(ask(world, 2, RegionState::Evacuated, *stand_in), Outcome::Pending);
             assert_eq!(ask(world, 3, RegionState::Evacuated, *stand_in), Outcome::Applied);
         }
         // These nodes have not applied the evacuation yet.
         for number in [1, 3] {
-            assert_eq!(propose(world, number, end()), Outcome::Refused(Objection::WrongState));
+            assert_eq!(world.propose(number, end()), Outcome::Refused(Objection::WrongState));
         }
         assert!(!world.ledger.serves(region(1)));
 
@@ -123,8 +118,8 @@ fn the_late_end_of_a_drill_does_not_undo_an_evacuation() {
 #[test]
 fn a_region_announces_only_its_own_drills_and_only_while_it_serves() {
     let begin =
-        |world: &mut World, number, drill| propose(world, number, Command::AnnounceDrill(drill));
-    let mut world = World::at_level(3, 2);
+        |world: &mut World, number, drill| world.propose(number, Command::AnnounceDrill(drill));
+    let mut world = World::new(3, 1);
     let silence = drill(&world, 1, DrillKind::Silence);
     assert_eq!(begin(&mut world, 2, silence), Outcome::Refused(Objection::Invalid));
     let endless = AnnounceDrill { until: at(world.now + 1).plus(DRILL_MAX), ..silence };
@@ -138,10 +133,6 @@ fn a_region_announces_only_its_own_drills_and_only_while_it_serves() {
     assert_eq!(world.ledger.drills_to_end(region(1)).next(), Some(silence));
     let second = drill(&world, 3, DrillKind::RegionLoss);
     assert_eq!(begin(&mut world, 3, second), Outcome::Refused(Objection::Conflict));
-
-    let mut world = World::new(3, 1);
-    let at_level_1 = world.propose(1, Command::AnnounceDrill(silence));
-    assert_eq!(at_level_1, Outcome::Refused(Objection::Invalid));
 }
 
 #[test]

@@ -25,20 +25,14 @@ fn erasure(id: u16, home: u16) -> Erasure {
 }
 
 #[track_caller]
-fn propose(world: &mut World, number: u16, command: Command) -> Outcome {
-    let proposal = world.make_at_level(number, 2, command);
-    world.apply(&proposal)
-}
-
-#[track_caller]
 fn erase(world: &mut World, id: u16, home: u16) {
-    assert_eq!(propose(world, home, Command::Erase(erasure(id, home))), Outcome::Applied);
+    assert_eq!(world.propose(home, Command::Erase(erasure(id, home))), Outcome::Applied);
 }
 
 #[track_caller]
 fn confirm(world: &mut World, number: u16, through: u64, held_back: &[u64]) -> Outcome {
     let progress = ErasureProgress::new(through, held_back.iter().copied());
-    propose(world, number, Command::ConfirmErasures(progress))
+    world.propose(number, Command::ConfirmErasures(progress))
 }
 
 fn numbers(world: &World, after: u64) -> Vec<u64> {
@@ -50,7 +44,7 @@ fn tick_for_an_hour(world: &mut World) {
     for _ in 0..61 {
         world.now += 60;
         for number in 1..=3 {
-            propose(world, number, Command::Tick(Tick {}));
+            world.propose(number, Command::Tick(Tick {}));
         }
     }
 }
@@ -60,22 +54,22 @@ fn switch(world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]) 
     let policy = policy(version);
     for number in by {
         let scope = ConfigScope::Federation(List::new(regions.to_vec()).unwrap());
-        propose(world, *number, Command::AnnounceConfig(AnnounceConfig { policy, scope }));
+        world.propose(*number, Command::AnnounceConfig(AnnounceConfig { policy, scope }));
     }
     for number in &by[..2] {
-        propose(world, *number, Command::ActivateConfig(ActivateConfig { policy }));
+        world.propose(*number, Command::ActivateConfig(ActivateConfig { policy }));
     }
     assert_eq!(world.ledger.policy(), policy);
 }
 
 #[test]
 fn erasures_are_numbered_once_and_belong_to_their_proposer() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     erase(&mut world, 7, 1);
     erase(&mut world, 3, 2);
-    assert_eq!(propose(&mut world, 1, Command::Erase(erasure(7, 1))), Outcome::Duplicate);
+    assert_eq!(world.propose(1, Command::Erase(erasure(7, 1))), Outcome::Duplicate);
     let other = Erasure { own: FixedBytes([1; 16]), ..erasure(7, 1) };
-    assert_eq!(propose(&mut world, 1, Command::Erase(other)), refused(Objection::Conflict));
+    assert_eq!(world.propose(1, Command::Erase(other)), refused(Objection::Conflict));
     assert_eq!(numbers(&world, 0), [1, 2]);
     assert_eq!(numbers(&world, 1), [2]);
     assert!(numbers(&world, u64::MAX).is_empty());
@@ -89,7 +83,7 @@ fn erasures_are_numbered_once_and_belong_to_their_proposer() {
 
 #[test]
 fn no_region_can_take_the_id_of_another() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     let id = erasure(7, 1).id;
     erase(&mut world, 7, 2);
     assert_eq!(world.ledger.erasure(region(1), &id), None);
@@ -100,17 +94,8 @@ fn no_region_can_take_the_id_of_another() {
 }
 
 #[test]
-fn level_1_has_no_erasures() {
-    let mut world = World::new(3, 1);
-    let confirmation = Command::ConfirmErasures(ErasureProgress::default());
-    for command in [Command::Erase(erasure(1, 1)), confirmation] {
-        assert_eq!(world.propose(1, command), refused(Objection::Invalid));
-    }
-}
-
-#[test]
 fn a_region_cannot_erase_the_future_or_confirm_it() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     let valid = erasure(1, 1);
     let latest = at(NOW).plus(ERASURE_AHEAD_MAX);
     let all = (2..=65).map(|other| (region(other), FixedBytes([0; 32]))).collect();
@@ -120,14 +105,14 @@ fn a_region_cannot_erase_the_future_or_confirm_it() {
         Erasure { guests: BTreeMap::from([(region(1), FixedBytes([0; 32]))]), ..valid.clone() },
         Erasure { guests: all, ..valid.clone() },
     ] {
-        assert_eq!(propose(&mut world, 1, Command::Erase(invalid)), refused(Objection::Invalid));
+        assert_eq!(world.propose(1, Command::Erase(invalid)), refused(Objection::Invalid));
     }
     assert_eq!(confirm(&mut world, 2, 1, &[]), refused(Objection::Invalid));
     let endless = Erasure { at: latest, expires_at: at(NOW + 100_000 * DAY), ..valid };
-    assert_eq!(propose(&mut world, 1, Command::Erase(endless.clone())), Outcome::Applied);
+    assert_eq!(world.propose(1, Command::Erase(endless.clone())), Outcome::Applied);
     let kept = &world.ledger.erasure(region(1), &endless.id).unwrap().erasure;
     assert_eq!(kept.expires_at, at(NOW).plus(ERASURE_LIFETIME_MAX));
-    assert_eq!(propose(&mut world, 1, Command::Erase(endless)), Outcome::Duplicate);
+    assert_eq!(world.propose(1, Command::Erase(endless)), Outcome::Duplicate);
     assert_eq!(confirm(&mut world, 2, 1, &[2]), refused(Objection::Invalid));
     assert_eq!(confirm(&mut world, 2, 1, &[1]), Outcome::Applied);
     assert_eq!(confirm(&mut world, 2, 1, &[1]), Outcome::Duplicate);
@@ -136,7 +121,7 @@ fn a_region_cannot_erase_the_future_or_confirm_it() {
 
 #[test]
 fn a_row_stays_until_it_has_expired_and_no_region_needs_it() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     for id in 1..=3 {
         erase(&mut world, id, 1);
     }
@@ -169,7 +154,7 @@ fn a_row_stays_until_it_has_expired_and_no_region_needs_it() {
 
 #[test]
 fn a_region_that_always_holds_something_back_keeps_only_those_rows() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     for id in 1..=5 {
         erase(&mut world, id, 1);
     }
@@ -191,14 +176,14 @@ fn a_region_that_always_holds_something_back_keeps_only_those_rows() {
         ErasureProgress { first_held_back: 0, ..valid },
         ErasureProgress { first_held_back: 5, ..valid },
     ] {
-        let outcome = propose(&mut world, 3, Command::ConfirmErasures(invalid));
+        let outcome = world.propose(3, Command::ConfirmErasures(invalid));
         assert_eq!(outcome, refused(Objection::Invalid));
     }
 }
 
 #[test]
 fn progress_follows_new_readmitted_and_removed_regions() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     erase(&mut world, 1, 1);
     for number in 1..=3 {
         confirm(&mut world, number, 1, &[]);
@@ -224,7 +209,7 @@ fn progress_follows_new_readmitted_and_removed_regions() {
 
 #[test]
 fn a_regions_erasures_are_read_from_its_files() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     let home_of = |id: u16| id % 2 + 1;
     for id in 1..=300 {
         erase(&mut world, id, home_of(id));
@@ -246,7 +231,7 @@ fn a_regions_erasures_are_read_from_its_files() {
     assert_eq!((is_whole, found.as_slice()), (false, &own[..127]), "the first page");
 
     let proposals = [(1, 1), (2, 2), (3, 1)]
-        .map(|(id, home)| world.make_at_level(home, 2, Command::Erase(erasure(id, home))));
+        .map(|(id, home)| world.make(home, Command::Erase(erasure(id, home))));
     let mut log = [b"\x01\x00\x80 other bytes".as_slice(), batch(&proposals).sealed()].concat();
     assert_eq!(erasures_in_log(&log, region(1)), [erasure(1, 1), erasure(3, 1)]);
     let damaged = log.len() - 20;
@@ -273,11 +258,11 @@ proptest! {
             (1_u16..=3).prop_flat_map(|by| (Just(by), command(by), 0..DAY)), 1..60
         )
     ) {
-        let mut world = World::at_level(3, 2);
+        let mut world = World::new(3, 1);
         for (by, command, later) in steps {
             let before = numbers(&world, 0);
             world.now += later;
-            propose(&mut world, by, command);
+            world.propose(by, command);
             let after = numbers(&world, 0);
             for gone in before.iter().filter(|number| !after.contains(number)) {
                 for number in 1..=3 {

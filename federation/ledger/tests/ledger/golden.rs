@@ -7,13 +7,17 @@
 
 use std::path::PathBuf;
 
-use exequatur_core::fixed::{Digest, FixedBytes, List};
+use exequatur_core::{
+    fixed::{Digest, FixedBytes, List},
+    time::Ttl,
+};
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, Batch, Command, ConfigScope,
-    EntryPayload, IdentityKey, Join, KeyPurpose, Kind, Leave, Ledger, LedgerKey, LogEntry, LogId,
-    Member, Membership, Mode, Objection, Outcome, Proposal, PublishKey, RaiseLevel, RegionEntry,
-    RegionState, RetireKey, RevokeKey, RevokeRegion, SnapshotMetadata, Target, Tick, Vote,
-    envelope,
+    AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, AnnounceDrill, Batch, Command,
+    ConfigScope, DrillKind, EntryPayload, Erasure, ErasureId, ErasureProgress, FailoverRules,
+    IdentityKey, Join, KeyPurpose, Kind, Leave, Ledger, LedgerKey, LogEntry, LogId, Member,
+    Membership, Mode, Objection, Outcome, Proposal, PublishKey, RaiseLevel, RegionEntry,
+    RegionState, RequestPart, RequestRegionState, RetireKey, RevokeKey, RevokeRegion,
+    SetRegionState, SnapshotMetadata, Target, Tick, Vote, envelope,
     membership::{
         Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
         Invitation, Invite, LevelRange, NodeDescription, NodeTicket, RollbackGuard,
@@ -280,6 +284,8 @@ fn golden() -> GoldenLog {
     logs(&mut log);
     members(&mut log);
     policies(&mut log);
+    failovers(&mut log);
+    erasures(&mut log);
     regions(&mut log);
     log.later(DAY + 7_200);
     for _ in 0..3 {
@@ -392,6 +398,42 @@ fn policies(log: &mut GoldenLog) {
     log.each(1..=4, |_| announce(2, ConfigScope::Federation(regions.clone())));
     log.each([1, 1, 2], |_| activate.clone());
     log.one(3, announce(3, ConfigScope::Federation(List::new(entries(5)).unwrap())));
+}
+
+fn failovers(log: &mut GoldenLog) {
+    let rules = FailoverRules { minimum_revision: 1, after: Some(Ttl::from_seconds(15)) };
+    let withdrawn = List::new(vec![region(4)]).unwrap();
+    for scope in [ConfigScope::Failover(rules), ConfigScope::WithdrawnStandIns(withdrawn)] {
+        log.one(3, Command::AnnounceConfig(AnnounceConfig { policy: policy(2), scope }));
+    }
+    let until = at(log.now + 300);
+    let drill = AnnounceDrill { kind: DrillKind::Silence, node: node(1, 0), until, is_over: false };
+    log.each([2, 1], |_| Command::AnnounceDrill(drill));
+    log.one(1, Command::AnnounceDrill(AnnounceDrill { is_over: true, ..drill }));
+    let request = |state, part| {
+        let change = SetRegionState { region: region(3), state, stand_in: None };
+        Command::RequestRegionState(RequestRegionState { change, part })
+    };
+    let of_operator = RequestPart::Operator(Ttl::from_seconds(600));
+    log.one(1, request(RegionState::Evacuated, RequestPart::Confirmation));
+    log.each([1, 2], |_| request(RegionState::Evacuated, of_operator));
+    log.one(1, request(RegionState::Active, of_operator));
+    log.one(3, request(RegionState::Active, RequestPart::Confirmation));
+}
+
+fn erasures(log: &mut GoldenLog) {
+    let erasure = Erasure {
+        id: ErasureId(FixedBytes([1; 16])),
+        at: at(NOW),
+        expires_at: at(NOW + 400 * DAY),
+        own: FixedBytes([0xab; 16]),
+        guests: [(region(2), FixedBytes([0xcd; 32]))].into(),
+    };
+    log.each([2, 1], |_| Command::Erase(erasure.clone()));
+    for through in [2, 1] {
+        let progress = ErasureProgress { through, ..ErasureProgress::default() };
+        log.one(2, Command::ConfirmErasures(progress));
+    }
 }
 
 fn regions(log: &mut GoldenLog) {
@@ -615,11 +657,7 @@ fn the_committed_log_replays_to_the_same_outcomes_digest_and_snapshot() {
 fn golden_log_accepts_and_refuses_every_command() {
     let log = golden();
     for kind in Kind::ALL {
-        // The log is that of level 1, which has no drills, no requests with an end and no erasures.
-        let is_later =
-            [Kind::AnnounceDrill, Kind::RequestRegionState, Kind::Erase, Kind::ConfirmErasures]
-                .contains(&kind);
-        if kind.number() >= Kind::LogEntry.number() || is_later {
+        if kind.number() >= Kind::LogEntry.number() {
             continue;
         }
         let of_kind = |word: &str| {

@@ -4,7 +4,7 @@ use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{
     Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyPurpose, KeyState, KeyThumbprint, NoRoomForKey,
     Objection, Outcome, OwnKey, OwnState, RaiseLevel, RevokeKey,
-    membership::{LevelRange, NodeDescription},
+    membership::{LevelRange, NodeDescription, TEST_LEVEL},
     rotation::{KeyFacts, Schedule, next_steps},
 };
 
@@ -24,9 +24,9 @@ fn fill(world: &mut World, purpose: KeyPurpose, rows: usize) {
 fn last_rows_are_for_purposes_without_a_key() {
     let mut world = World::new(2, 1);
     let fits = |world: &World, purpose| world.ledger.check_room_for_key(region(1), purpose).is_ok();
-    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 17);
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 65);
     assert!(fits(&world, KeyPurpose::Audit));
-    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 16);
+    fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX - 64);
     assert!(!world.ledger.key_room(region(1)).allows_rotation());
     assert!(world.ledger.key_room(region(2)).allows_rotation());
     assert!(!fits(&world, KeyPurpose::Audit) && fits(&world, KeyPurpose::AccessToken));
@@ -35,7 +35,7 @@ fn last_rows_are_for_purposes_without_a_key() {
 }
 
 #[test]
-fn remedy_for_a_full_table_works() {
+fn a_rule_of_the_next_level_waits_until_that_level_is_in_force() {
     let mut world = World::new(1, 1);
     fill(&mut world, KeyPurpose::Audit, KEYS_PER_REGION_MAX);
     let next = || Command::PublishKey(publish("next", KeyPurpose::AccessToken));
@@ -43,19 +43,21 @@ fn remedy_for_a_full_table_works() {
     let usage = |world: &World| {
         world.ledger.table_usage().into_iter().find(|usage| usage.table == "keys").unwrap()
     };
-    let advice = "`exequatur node raise-level 2`";
+    let advice = "`exequatur keys rotate` less often";
     assert!(usage(&world).is_high() && usage(&world).remedy.contains(advice));
     let error = world.ledger.check_room_for_key(region(1), KeyPurpose::Audit).unwrap_err();
     assert!(error.to_string().contains(advice), "{error}");
 
-    let levels = LevelRange { lowest: 1, highest: 2 };
+    let levels = LevelRange { lowest: 1, highest: TEST_LEVEL };
     let ticket = signed_ticket(NodeDescription { levels, ..description(1, 0) });
     world.propose(1, Command::Join(Join { ticket }));
-    assert_eq!(world.propose(1, Command::RaiseLevel(RaiseLevel { level: 2 })), Outcome::Applied);
+    assert_eq!(world.propose(1, next()), refused(Objection::TableFull));
+    let raise = Command::RaiseLevel(RaiseLevel { level: TEST_LEVEL });
+    assert_eq!(world.propose(1, raise), Outcome::Applied);
 
     assert!(!usage(&world).is_high());
     assert_eq!(world.ledger.check_room_for_key(region(1), KeyPurpose::Audit), Ok(()));
-    let proposal = world.make_at_level(1, 2, next());
+    let proposal = world.make_at_level(1, TEST_LEVEL, next());
     assert_eq!(world.apply(&proposal), Outcome::Applied);
     assert_eq!(world.ledger.keys().count(), KEYS_PER_REGION_MAX + 1, "no key was forgotten");
 }
@@ -93,15 +95,14 @@ fn with_revoked_key(purpose: KeyPurpose) -> World {
 #[test]
 fn only_a_revocation_in_the_set_for_tokens_starts_a_rotation() {
     for (purpose, expected) in [
-        (KeyPurpose::AccessToken, [true, true]),
-        (KeyPurpose::Response, [true, true]),
-        (KeyPurpose::StatusList, [true, false]),
-        (KeyPurpose::BorderGrant, [true, false]),
-        (KeyPurpose::Audit, [false, false]),
+        (KeyPurpose::AccessToken, true),
+        (KeyPurpose::Response, true),
+        (KeyPurpose::StatusList, false),
+        (KeyPurpose::BorderGrant, false),
+        (KeyPurpose::Audit, false),
     ] {
         let world = with_revoked_key(purpose);
-        let found = [false, true]
-            .map(|separate| world.ledger.revocation_to_follow(region(1), separate).is_some());
+        let found = world.ledger.revocation_to_follow(region(1)).is_some();
         assert_eq!(found, expected, "{purpose:?}");
     }
 }
@@ -110,13 +111,13 @@ fn only_a_revocation_in_the_set_for_tokens_starts_a_rotation() {
 fn a_revocation_starts_no_rotation_without_room() {
     // The revoked key has a row, and is not in the JWK set.
     for (purpose, rows) in
-        [(KeyPurpose::Response, 50), (KeyPurpose::Audit, KEYS_PER_REGION_MAX - 17)]
+        [(KeyPurpose::Response, 50), (KeyPurpose::Audit, KEYS_PER_REGION_MAX - 65)]
     {
         let mut world = with_revoked_key(KeyPurpose::AccessToken);
         fill(&mut world, purpose, rows);
-        assert!(world.ledger.revocation_to_follow(region(1), false).is_some(), "{purpose:?}");
+        assert!(world.ledger.revocation_to_follow(region(1)).is_some(), "{purpose:?}");
         fill(&mut world, purpose, rows + 1);
-        assert_eq!(world.ledger.revocation_to_follow(region(1), false), None, "{purpose:?}");
+        assert_eq!(world.ledger.revocation_to_follow(region(1)), None, "{purpose:?}");
     }
 }
 
@@ -145,7 +146,7 @@ impl HourlyRegion {
         });
         let facts: Vec<_> = facts.collect();
         let periods = ledger.key_periods(region(1), Self::ROTATE_EVERY, self.overlap);
-        let revoked_at = ledger.revocation_to_follow(region(1), false);
+        let revoked_at = ledger.revocation_to_follow(region(1));
         let schedule = Schedule { periods, now, common: now, revoked_at };
         let steps = next_steps(purpose, &facts, &[], &schedule);
         self.keys.retain(|key| steps.over.iter().all(|position| held[*position] != key.kid));
@@ -193,7 +194,7 @@ impl HourlyRegion {
     /// Works for a minute. A key of the `promised` purposes must be 15 minutes old when it signs.
     fn work_for_a_minute(&mut self, promised: &[KeyPurpose]) {
         for _ in 0..3 {
-            for purpose in SPARED.into_iter().chain([KeyPurpose::StatusList]) {
+            for purpose in SPARED.into_iter().chain([KeyPurpose::Response]) {
                 self.rotate(purpose);
             }
             self.propose();
@@ -213,7 +214,7 @@ impl HourlyRegion {
 #[test]
 fn twenty_revocations_in_a_row_leave_at_most_three_keys_waiting() {
     for (stolen, state, promised) in [
-        (KeyPurpose::StatusList, KeyState::Active, SPARED.as_slice()),
+        (KeyPurpose::Response, KeyState::Active, SPARED.as_slice()),
         (KeyPurpose::AccessToken, KeyState::Published, SPARED.as_slice()),
         // No key lives for long enough to reach the services.
         (KeyPurpose::AccessToken, KeyState::Active, [KeyPurpose::AccessTokenRs256].as_slice()),
@@ -235,7 +236,7 @@ fn twenty_revocations_in_a_row_leave_at_most_three_keys_waiting() {
         for _ in 0..36 {
             hourly.work_for_a_minute(promised);
         }
-        let last = hourly.world.ledger.key_revoked_at(region(1), false).unwrap();
+        let last = hourly.world.ledger.key_revoked_at(region(1)).unwrap();
         for purpose in SPARED {
             let (_, since) = hourly.keys_in(purpose, KeyState::Active).pop().unwrap();
             assert!(

@@ -34,21 +34,16 @@ fn back() -> SetRegionState {
     SetRegionState { region: region(1), state: RegionState::Active, stand_in: None }
 }
 
-fn propose(world: &mut World, number: u16, command: Command) -> Outcome {
-    let proposal = world.make_at_level(number, world.ledger.level(), command);
-    world.apply(&proposal)
-}
-
 fn part(world: &mut World, number: u16, change: SetRegionState, part: RequestPart) -> Outcome {
-    propose(world, number, Command::RequestRegionState(RequestRegionState { change, part }))
+    world.propose(number, Command::RequestRegionState(RequestRegionState { change, part }))
 }
 
-/// Returns regions at feature level 2, of which the first has turned on automatic failover.
+/// Returns regions, of which the first has turned on automatic failover.
 fn automatic(regions: u16) -> World {
-    let mut world = World::at_level(regions, 2);
+    let mut world = World::new(regions, 1);
     let scope = ConfigScope::Failover(FailoverRules { minimum_revision: 1, after: Some(AFTER) });
     let announcement = Command::AnnounceConfig(AnnounceConfig { policy: policy(1), scope });
-    assert_eq!(propose(&mut world, 1, announcement), Outcome::Applied);
+    assert_eq!(world.propose(1, announcement), Outcome::Applied);
     world
 }
 
@@ -133,7 +128,7 @@ fn two_regions_that_miss_a_region_for_its_time_evacuate_it() {
     for _ in 0..3 * 60 {
         world.now += 60;
         for number in [2, 3] {
-            propose(world, number, Command::Tick(Tick {}));
+            world.propose(number, Command::Tick(Tick {}));
         }
     }
     assert!(world.ledger.is_evacuated_automatically(region(1)), "the mark does not expire");
@@ -170,23 +165,25 @@ fn a_region_counts_as_lost_only_while_no_machine_can_issue() {
 
 #[test]
 fn a_region_that_answers_is_not_lost_whatever_the_ledger_says() {
-    for level in [1, 2] {
-        let world = &mut if level == 1 { World::new(3, 1) } else { World::at_level(3, 2) };
-        // The leader leaves out the reports of region 1.
-        world.now += 120;
-        for number in [2, 3] {
-            propose(world, number, Command::Tick(Tick {}));
-        }
-        let request = world.ledger.part_command(evacuation(), OPERATOR);
-        assert_eq!(propose(world, 3, request), Outcome::Pending);
-        let mut node = Node::new(2);
-        assert_eq!(node.hears(world, 120, &[SERVES; 3]).steps(world), [], "level {level}");
-        assert_eq!(node.misses_home(world, 19).steps(world), []);
-        assert_eq!(node.misses_home(world, 1).steps(world), [CONFIRMATION], "level {level}");
-        let confirmation = world.ledger.part_command(evacuation(), CONFIRMATION);
-        assert_eq!(propose(world, 2, confirmation), Outcome::Applied);
-        assert!(!world.ledger.is_evacuated_automatically(region(1)), "an operator has asked");
+    let world = &mut World::new(3, 1);
+    // The leader leaves out the reports of region 1.
+    world.now += 120;
+    for number in [2, 3] {
+        world.propose(number, Command::Tick(Tick {}));
     }
+    let request =
+        Command::RequestRegionState(RequestRegionState { change: evacuation(), part: OPERATOR });
+    assert_eq!(world.propose(3, request), Outcome::Pending);
+    let mut node = Node::new(2);
+    assert_eq!(node.hears(world, 120, &[SERVES; 3]).steps(world), []);
+    assert_eq!(node.misses_home(world, 19).steps(world), []);
+    assert_eq!(node.misses_home(world, 1).steps(world), [CONFIRMATION]);
+    let confirmation = Command::RequestRegionState(RequestRegionState {
+        change: evacuation(),
+        part: CONFIRMATION,
+    });
+    assert_eq!(world.propose(2, confirmation), Outcome::Applied);
+    assert!(!world.ledger.is_evacuated_automatically(region(1)), "an operator has asked");
 }
 
 #[test]
@@ -242,10 +239,9 @@ fn only_a_stand_in_that_is_ready_and_has_approved_it_takes_over() {
 
 #[test]
 fn no_node_asks_without_the_setting_or_without_a_third_region() {
-    let world = &mut World::at_level(3, 2);
+    let world = &mut World::new(3, 1);
     assert_eq!(Node::new(2).misses_home(world, 600).steps(world), []);
     assert_eq!(part(world, 2, evacuation(), AUTOMATIC), refused(Objection::NotAuthorised));
-    assert_eq!(part(&mut World::new(3, 1), 2, evacuation(), OPERATOR), refused(Objection::Invalid));
 
     let two = &mut automatic(2);
     assert_eq!(Node::new(2).hears(two, 600, &[SILENT, SERVES]).steps(two), []);
@@ -256,7 +252,7 @@ fn no_node_asks_without_the_setting_or_without_a_third_region() {
 
 #[test]
 fn a_request_ends_with_its_command_or_its_time() {
-    let world = &mut World::at_level(4, 2);
+    let world = &mut World::new(4, 1);
     let withdrawal = RequestPart::Withdrawal(node(2, 0));
     let mut asking = Node { has_command: true, ..Node::new(2) };
     assert_eq!(part(world, 2, evacuation(), OPERATOR), Outcome::Pending);
@@ -273,7 +269,7 @@ fn a_request_ends_with_its_command_or_its_time() {
     part(world, 2, evacuation(), OPERATOR);
     world.now += 61;
     for number in [3, 4] {
-        propose(world, number, Command::Tick(Tick {}));
+        world.propose(number, Command::Tick(Tick {}));
     }
     assert_eq!(Node::new(3).hears(world, 60, &[SILENT, SILENT, SERVES, SERVES]).steps(world), []);
     let at_once = RequestPart::Operator(Ttl::from_seconds(0));
@@ -324,18 +320,8 @@ fn a_region_returns_when_it_is_asked_and_can_issue_and_then_stays() {
     assert_eq!(other.misses_home(world, 15).steps(world), []);
     assert_eq!(other.misses_home(world, 1).steps(world), [AUTOMATIC]);
 
-    assert_eq!(propose(world, 1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
+    assert_eq!(world.propose(1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
     assert_eq!(home.steps(world), [], "the second request for the return has gone with the first");
     part(world, 3, back(), OPERATOR);
     assert_eq!(home.steps(world), [CONFIRMATION], "it needs no stand-in for that");
-}
-
-#[test]
-fn at_level_1_only_a_region_with_a_stand_in_agrees_to_its_return() {
-    for (stand_in, expected) in [(Some(2), &[CONFIRMATION][..]), (None, &[])] {
-        let world = &mut World::new(3, 1);
-        world.propose(1, set(1, RegionState::Evacuated, stand_in));
-        world.propose(2, set(1, RegionState::Active, None));
-        assert_eq!(Node::new(1).steps(world), expected);
-    }
 }

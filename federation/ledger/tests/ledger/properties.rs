@@ -18,6 +18,7 @@ use proptest::prelude::*;
 
 use super::{
     checkpoints::{Log, anchor, cosign, cosignature, name, with_audit_keys},
+    regions::ask_return,
     snapshot::tables,
     world::{
         DAY, NOW, World, at, batch, description, entries, header, identity_pair, kid, ledger_key,
@@ -121,6 +122,7 @@ fn region_command() -> impl Strategy<Value = Command> {
         (number(), state, stand_in).prop_map(|(of, state, stand_in)| {
             Command::SetRegionState(SetRegionState { region: region(of), state, stand_in })
         }),
+        number().prop_map(ask_return),
         number().prop_map(|of| Command::RevokeRegion(RevokeRegion { region: region(of) })),
         (number(), 0_u16..3).prop_map(|(n, p)| Command::Join(Join { ticket: ticket(n, p) })),
         (number(), 0_u16..3).prop_map(|(n, p)| Command::Leave(Leave { node: node(n, p) })),

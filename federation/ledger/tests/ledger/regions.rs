@@ -6,7 +6,8 @@ use exequatur_core::{fixed::FixedBytes, time::Moment};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, ClockHistory, Command, CopyVersion, IssuanceBlock, KeyPurpose,
     Leave, NoStandIn, Objection, Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction,
-    PolicyVersion, RegionState, RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
+    PolicyVersion, RegionState, RequestPart, RequestRegionState, RevokeKey, RevokeRegion,
+    SetRegionState, Tick, clocks_agree,
 };
 
 use super::{
@@ -17,6 +18,14 @@ use super::{
 pub(crate) fn set(number: u16, state: RegionState, stand_in: Option<u16>) -> Command {
     let stand_in = stand_in.map(region);
     Command::SetRegionState(SetRegionState { region: region(number), state, stand_in })
+}
+
+/// Returns an operator's request for the return of a region.
+pub(crate) fn ask_return(number: u16) -> Command {
+    let change =
+        SetRegionState { region: region(number), state: RegionState::Active, stand_in: None };
+    let part = RequestPart::Operator(PENDING_WAIT);
+    Command::RequestRegionState(RequestRegionState { change, part })
 }
 
 pub(crate) fn evacuate(world: &mut World, number: u16) {
@@ -40,10 +49,10 @@ fn leaving_service_takes_one_region_and_returning_two() {
         world.propose(1, set(1, RegionState::Draining, None)),
         refused(Objection::WrongState)
     );
-    assert_eq!(world.propose(1, set(1, RegionState::Active, None)), Outcome::Pending);
-    assert_eq!(world.propose(1, set(1, RegionState::Active, None)), Outcome::Duplicate);
+    assert_eq!(world.propose(1, ask_return(1)), Outcome::Pending);
+    assert_eq!(world.propose(1, ask_return(1)), Outcome::Pending);
     assert_eq!(state(&world, 1), RegionState::Evacuated);
-    assert_eq!(world.propose(3, set(1, RegionState::Active, None)), Outcome::Applied);
+    assert_eq!(world.propose(3, ask_return(1)), Outcome::Applied);
     assert_eq!(world.ledger.region(region(1)).unwrap().stand_in, None);
     assert!(world.ledger.is_active(region(1)));
 }
@@ -64,9 +73,9 @@ fn stand_in_serves_on_request_with_announced_policy() {
     assert_eq!(serves(&world, 2, 1), Ok(()));
     assert_eq!(serves(&world, 3, 1), Err(NoStandIn::NotAsked));
     assert_eq!(serves(&world, 2, 2), Err(NoStandIn::Outdated));
-    world.propose(1, set(1, RegionState::Active, None));
+    world.propose(1, ask_return(1));
     assert_eq!(serves(&world, 2, 1), Ok(()), "one is not enough to bring it back");
-    world.propose(3, set(1, RegionState::Active, None));
+    world.propose(3, ask_return(1));
     assert_eq!(serves(&world, 2, 1), Err(NoStandIn::NotAsked));
 }
 
@@ -270,8 +279,8 @@ fn remaining_region_can_evacuate_the_lost_one() {
         world.propose(1, set(1, RegionState::Evacuated, None)),
         refused(Objection::WrongState)
     );
-    assert_eq!(world.propose(1, set(2, RegionState::Active, None)), Outcome::Pending);
-    assert_eq!(world.propose(2, set(2, RegionState::Active, None)), Outcome::Applied);
+    assert_eq!(world.propose(1, ask_return(2)), Outcome::Pending);
+    assert_eq!(world.propose(2, ask_return(2)), Outcome::Applied);
     let leave = Command::Leave(Leave { node: node(2, 0) });
     assert_eq!(world.propose(1, leave), Outcome::Applied);
     let end = Command::RevokeRegion(RevokeRegion { region: region(2) });
@@ -335,10 +344,10 @@ fn a_slow_clock_is_not_excused_by_an_even_earlier_report() {
 fn region_cannot_be_returned_without_its_consent() {
     let mut world = World::new(3, 1);
     evacuate(&mut world, 1);
-    assert_eq!(world.propose(2, set(1, RegionState::Active, None)), Outcome::Pending);
-    assert_eq!(world.propose(3, set(1, RegionState::Active, None)), Outcome::Pending);
+    assert_eq!(world.propose(2, ask_return(1)), Outcome::Pending);
+    assert_eq!(world.propose(3, ask_return(1)), Outcome::Pending);
     assert_eq!(state(&world, 1), RegionState::Evacuated);
-    assert_eq!(world.propose(1, set(1, RegionState::Active, None)), Outcome::Applied);
+    assert_eq!(world.propose(1, ask_return(1)), Outcome::Applied);
 }
 
 #[test]
@@ -430,8 +439,8 @@ fn last_serving_region_cannot_leave() {
         world.propose(3, set(3, RegionState::Draining, None)),
         refused(Objection::WrongState)
     );
-    assert_eq!(world.propose(1, set(1, RegionState::Active, None)), Outcome::Pending);
-    assert_eq!(world.propose(3, set(1, RegionState::Active, None)), Outcome::Applied);
+    assert_eq!(world.propose(1, ask_return(1)), Outcome::Pending);
+    assert_eq!(world.propose(3, ask_return(1)), Outcome::Applied);
 }
 
 #[test]

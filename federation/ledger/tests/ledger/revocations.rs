@@ -3,7 +3,7 @@
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
-    BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX, Header,
+    BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
     INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, LogoutDuty, Mode,
     Objection, Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, ROWS_PER_SHARD_MAX,
     RULES_PER_REGION_MAX, RegionState, Revoke, Target, Tick, envelope,
@@ -14,7 +14,7 @@ use exequatur_verify::{
 };
 
 use super::{
-    regions::{evacuate, set},
+    regions::{ask_return, evacuate, set},
     world::{
         BLOCK, DAY, LIFT, NOW, World, at, batch, header, identity_pair, position_of, refused,
         region, revoke, signed, status,
@@ -224,7 +224,7 @@ fn a_leader_that_forges_the_time_ends_no_block() {
         assert!(is_blocked(&world, target), "after a cut-off");
     }
     // The owner signs a time after the end.
-    world.propose(1, set(1, RegionState::Active, None));
+    world.propose(1, ask_return(1));
     purge_all(&mut world, later + DAY);
     assert!(world.ledger.revocations(region(1)).is_none());
 }
@@ -577,38 +577,33 @@ fn logout_storm_is_compact_and_fully_accepted() {
 #[test]
 fn a_cut_off_keeps_its_time_while_replicated_time_stands_still() {
     let longest = u64::from(REVOCATION_LIFETIME_MAX.seconds());
-    for (level, behind, kept) in
-        [(2, 7_200, 7_200), (2, 9 * DAY, 9 * DAY), (2, 900 * DAY, 31 * DAY), (1, DAY, 0)]
-    {
-        let mut world = World::at_level(2, level);
+    for (behind, kept) in [(7_200, 7_200), (9 * DAY, 9 * DAY), (900 * DAY, 31 * DAY)] {
+        let mut world = World::new(2, 1);
         // The second region is silent.
         world.now += behind;
         let cut_off = revoke(1, PERSON, Mode::Cutoff, world.now + longest);
-        let proposal = super::world::proposal(Header { level, ..header(1, 1, world.now) }, cut_off);
+        let proposal = world.make(1, cut_off);
         assert_eq!(world.apply(&proposal), Outcome::Applied);
         assert_eq!(world.ledger.time(), at(NOW));
         let row = world.ledger.revocations(region(1)).unwrap().cut(&PERSON).unwrap();
-        assert_eq!(row.expires_at, at(NOW + kept + longest), "level {level}, {behind} s");
+        assert_eq!(row.expires_at, at(NOW + kept + longest), "{behind} s");
     }
 }
 
 #[test]
-fn logouts_of_neighbouring_seconds_keep_their_times_from_level_2_on() {
+fn logouts_of_neighbouring_seconds_keep_their_times() {
     let first = NOW / 4 * 4 - 4;
-    for (level, expected) in [(1, [3, 3, 3, 3]), (2, [0, 1, 2, 3])] {
-        let mut world = World::at_level(2, level);
-        for second in 0..4_u8 {
-            let end = first + u64::from(second) + 2 * DAY;
-            let logout = revoke(1, session(second.into()), Mode::Logout(LOGOUT_HOURS_MAX), end);
-            let proposal = world.make_at_level(1, level, logout);
-            assert_eq!(world.apply(&proposal), Outcome::Applied);
-        }
-        let owner = world.ledger.revocations(region(1)).unwrap();
-        let ended_at =
-            |second| owner.ended_login(&session(second)).unwrap().ended_at.seconds() - first;
-        assert_eq!([0, 1, 2, 3].map(ended_at), expected, "level {level}");
-        assert_eq!(owner.ended_logins, 4);
+    let mut world = World::new(2, 1);
+    for second in 0..4_u8 {
+        let end = first + u64::from(second) + 2 * DAY;
+        let logout = revoke(1, session(second.into()), Mode::Logout(LOGOUT_HOURS_MAX), end);
+        let proposal = world.make(1, logout);
+        assert_eq!(world.apply(&proposal), Outcome::Applied);
     }
+    let owner = world.ledger.revocations(region(1)).unwrap();
+    let ended_at = |second| owner.ended_login(&session(second)).unwrap().ended_at.seconds() - first;
+    assert_eq!([0, 1, 2, 3].map(ended_at), [0, 1, 2, 3]);
+    assert_eq!(owner.ended_logins, 4);
 }
 
 const ACCOUNT: Target = Target::Account(FixedBytes([7; 16]));
@@ -625,16 +620,15 @@ const fn enabled(seconds: u64) -> Mode {
     Mode::Lift(BlockId { number: (NOW + seconds) * 1_000_000 })
 }
 
-/// Proposes a revocation of the home region at feature level 2.
+/// Proposes a revocation of the home region.
 #[track_caller]
 fn report(world: &mut World, by: u16, target: Target, mode: Mode, end: u64) -> Outcome {
-    let proposal = world.make_at_level(by, 2, revoke(HOME, target, mode, end));
-    world.apply(&proposal)
+    world.propose(by, revoke(HOME, target, mode, end))
 }
 
 #[test]
 fn stand_in_of_a_region_in_service_only_ends_logins_and_blocks_accounts() {
-    let mut world = World::at_level(3, 2);
+    let mut world = World::new(3, 1);
     let end = NOW + 7_200;
     for (target, mode) in [
         (session(1), Mode::Logout(2)),
@@ -672,7 +666,7 @@ fn stand_in_of_a_region_in_service_only_ends_logins_and_blocks_accounts() {
 #[test]
 fn stand_in_lifts_only_its_own_blocks_while_the_region_is_in_service() {
     let end = NOW + DAY;
-    let mut alone = World::at_level(3, 2);
+    let mut alone = World::new(3, 1);
     report(&mut alone, STAND_IN, ACCOUNT, disabled(1), end);
     assert_eq!(report(&mut alone, STAND_IN, ACCOUNT, disabled(1), end), Outcome::Duplicate);
     for lifter in [HOME, STAND_IN] {
@@ -687,7 +681,7 @@ fn stand_in_lifts_only_its_own_blocks_while_the_region_is_in_service() {
 
     // The stand-in's block is the same, an earlier or a later event, and comes first or last.
     for (seconds, is_first) in [1, 2, 3].into_iter().flat_map(|at| [(at, true), (at, false)]) {
-        let mut world = World::at_level(3, 2);
+        let mut world = World::new(3, 1);
         let mut blocks = [(HOME, disabled(2), end), (STAND_IN, disabled(seconds), NOW)];
         blocks.rotate_left(is_first.into());
         for (by, mode, end) in blocks {
@@ -702,7 +696,7 @@ fn stand_in_lifts_only_its_own_blocks_while_the_region_is_in_service() {
         assert_eq!(report(&mut lifted, HOME, ACCOUNT, enabled(4), end), Outcome::Applied);
         assert_eq!(report(&mut lifted, STAND_IN, ACCOUNT, enabled(4), end), Outcome::Duplicate);
 
-        let leaves = world.make_at_level(HOME, 2, set(HOME, RegionState::Draining, None));
+        let leaves = world.make(HOME, set(HOME, RegionState::Draining, None));
         assert_eq!(world.apply(&leaves), Outcome::Applied);
         assert_eq!(report(&mut world, STAND_IN, ACCOUNT, enabled(4), end), Outcome::Applied);
         assert!(!is_blocked(&world, ACCOUNT));
@@ -717,7 +711,7 @@ fn stand_in_leaves_a_region_in_service_its_room() {
         (Target::Session, Mode::Cutoff, 4),
         (Target::Account, disabled(0), 2),
     ] {
-        let mut world = World::at_level(3, 2);
+        let mut world = World::new(3, 1);
         // The first bytes of a digest choose its shard.
         let row = |number: usize| {
             let mut digest = [7; 16];
@@ -738,17 +732,10 @@ fn stand_in_leaves_a_region_in_service_its_room() {
 }
 
 #[test]
-fn at_level_1_a_stand_in_applies_logouts_only_while_the_region_is_out_of_service() {
+fn a_stand_in_applies_logouts_whether_or_not_the_region_is_in_service() {
     let duty = |world: &World, here| world.ledger.logout_duty(region(here), region(HOME));
     let mut world = World::new(3, 1);
-    assert_eq!(
-        [duty(&world, STAND_IN), duty(&world, 3)],
-        [LogoutDuty::LeaveToHome, LogoutDuty::None]
-    );
-    let block = revoke(HOME, ACCOUNT, disabled(0), NOW + DAY);
-    assert_eq!(world.propose(STAND_IN, block), refused(Objection::NotAuthorised));
-    world.propose(HOME, set(HOME, RegionState::Draining, None));
     assert_eq!([duty(&world, STAND_IN), duty(&world, 3)], [LogoutDuty::Apply, LogoutDuty::None]);
-    let world = World::at_level(3, 2);
+    world.propose(HOME, set(HOME, RegionState::Draining, None));
     assert_eq!([duty(&world, STAND_IN), duty(&world, 3)], [LogoutDuty::Apply, LogoutDuty::None]);
 }

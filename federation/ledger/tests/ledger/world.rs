@@ -188,19 +188,6 @@ impl World {
         Self::founded(&founding(genesis(regions, nodes)))
     }
 
-    /// Returns regions with one node each, at a feature level. Later proposals must name the level.
-    pub(crate) fn at_level(regions: u16, level: u16) -> Self {
-        let mut world = Self::new(regions, 1);
-        for number in 1..=regions {
-            let levels = LevelRange { lowest: 1, highest: level };
-            let ticket = signed_ticket(NodeDescription { levels, ..description(number, 0) });
-            world.propose(number, Command::Join(exequatur_ledger::Join { ticket }));
-        }
-        world.propose(1, Command::RaiseLevel(exequatur_ledger::RaiseLevel { level }));
-        assert_eq!(world.ledger.level(), level);
-        world
-    }
-
     pub(crate) fn founded(founding: &Proposal) -> Self {
         let ledger = Ledger::new(digest_of(founding));
         let mut world = Self { ledger, index: 0, now: NOW, serials: BTreeMap::new() };

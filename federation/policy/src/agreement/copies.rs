@@ -3,7 +3,7 @@
 //! The [`Link`](super::Link) has the copy that has arrived last, and shrinks with each statement of the home
 //! region. A stand-in that followed it would stop whenever that region waits for an approval, was restored
 //! from a backup, or has a new identity key. So the stand-in *holds* a copy, together with the terms that
-//! it has approved for it. All of this needs feature level 2, from which on a copy has a [`CopyLabel`].
+//! it has approved for it. Only a copy with a [`CopyLabel`] can be held.
 
 use std::collections::BTreeSet;
 
@@ -130,7 +130,7 @@ impl Agreements {
             let next = match (held, self.arrived_copy(compiled, home)) {
                 (Some(held), Some((arrived, needs))) => Some(held.followed_by(arrived, &needs)),
                 (None, arrived) => arrived.map(|(arrived, _)| arrived),
-                // From feature level 2 on, the ledger tells whether the home region has withdrawn it.
+                // The ledger tells whether the home region has withdrawn it.
                 (Some(held), None) => is_serving.then_some(held),
             };
             let Some(mut next) = next else { continue };

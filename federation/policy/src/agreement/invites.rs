@@ -40,7 +40,7 @@ pub struct InvitedRegion {
     /// The value that its users have in the claim for the home region. A tiebreaker has none.
     #[serde(default)]
     pub users: String,
-    /// True if it only votes and witnesses. That needs feature level 2.
+    /// True if it only votes and witnesses.
     #[serde(default)]
     pub tiebreaker: bool,
 }
@@ -101,7 +101,7 @@ impl OpenInvite {
         facts.now < self.expires_at && !self.is_used(region, facts.compiled)
     }
 
-    /// Drops the requests for other users than the invite names, which a node of 0.2 keeps.
+    /// Drops the requests whose users no longer pass the check against the document.
     pub(super) fn settle(&mut self, document: &FederationDocument) {
         self.requests.retain(|request| check_users(request, &self.region.users, document).is_ok());
     }
@@ -254,7 +254,6 @@ impl Agreements {
         compiled: &CompiledConfig,
         applicant: &Applicant,
     ) -> Result<(), String> {
-        let has_level_2 = self.has_level_2();
         let again = "ask for another one, and run `exequatur init --invite FILE` with it";
         let is_answered = |invite: &OpenInvite| {
             (&invite.region, invite.expires_at) == (&applicant.region, applicant.expires_at)
@@ -283,10 +282,9 @@ impl Agreements {
         new.number = *number;
         new.identity = Some(applicant.identity);
         // A stand-in that serves the users of a lost region goes on until that returns. It gets nothing
-        // from the new key unless its operator approves that key. 0.2 refuses such an admission.
+        // from the new key unless its operator approves that key.
         let known = compiled.federation.regions.get(name);
-        let kept = known
-            .filter(|known| has_level_2 && known.profile.jurisdiction == new.profile.jurisdiction);
+        let kept = known.filter(|known| known.profile.jurisdiction == new.profile.jurisdiction);
         new.roles.stand_ins = kept.map(|known| known.roles.stand_ins.clone()).unwrap_or_default();
         let request = DocumentChange::Admit(name.clone(), Box::new(new));
         request.apply(&compiled.federation).map_err(|error| error.to_string())?;

@@ -33,34 +33,24 @@ pub struct Agreements {
     /// The progress of the last machine that has settled the agreements. A machine with older files
     /// must not settle them, because it would drop newer approvals.
     pub(super) basis: Progress,
-    /// True once a machine has seen [`AgreementFacts::has_logins`]. A machine whose ledger is behind
-    /// then makes the same terms as the others.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    has_logins: bool,
     /// The regions with which anything was proposed.
     pub links: BTreeMap<RegionId, Link>,
-    /// The copies by which this region stands in, by their home regions. Empty at feature level 1.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// The copies by which this region stands in, by their home regions.
     pub copies: BTreeMap<RegionId, HeldCopy>,
-    /// The revision that this region's stand-ins keep for it. `None` at feature level 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The revision that this region's stand-ins keep for it.
     pub deposit: Option<DepositedRevision>,
     /// What operators have decided about changes of the federation document.
     pub(super) decisions: Vec<ChangeDecision>,
     /// The regions that this one has invited.
     pub(super) invites: BTreeMap<RegionId, OpenInvite>,
     /// The new identity keys that operators have approved, until they are admitted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) key_approvals: Vec<KeyApproval>,
     /// What each region has approved for this one's records of its users. An entry never ends, because a
-    /// hold can keep such a record for any time. Empty at feature level 1.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// hold can keep such a record for any time.
     pub hosted: BTreeMap<RegionId, Keeping>,
     /// The edition of this region's terms for each region in `hosted`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) editions: BTreeMap<RegionId, Edition>,
-    /// What this region has approved for each other one's records of its users. Empty at feature level 1.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// What this region has approved for each other one's records of its users.
     pub(super) permissions: BTreeMap<RegionId, Permission>,
 }
 
@@ -130,8 +120,6 @@ pub struct AgreementFacts<'a> {
     pub compiled: &'a CompiledConfig,
     /// The revision, the policy and the secrets that this machine has loaded.
     pub progress: Progress,
-    /// True if the ledger has [`exequatur_ledger::Feature::LoginsInTerms`].
-    pub has_logins: bool,
     /// The present time.
     pub now: UnixTime,
 }
@@ -283,8 +271,8 @@ impl Link {
     }
 
     /// Reduces the approvals to what the files and the other region's last statement still have.
-    fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId, has_logins: bool) {
-        let wanted = Terms::wanted(facts.compiled, other, has_logins);
+    fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId) {
+        let wanted = Terms::from_config(facts.compiled, other);
         self.offered.0 = self.offers(&wanted);
         // The part of an old offer that the other region has not accepted expires, so that a late
         // approval opens no border that this region's operators no longer expect.
@@ -359,13 +347,6 @@ impl Agreements {
         Ok(self.links.entry(other.clone()).or_insert_with(|| Link::new(binding)))
     }
 
-    /// Returns whether a machine of the region has seen feature level 2. All machines use this
-    /// value and not their own ledger, so that they make the same packages.
-    #[must_use]
-    pub const fn has_level_2(&self) -> bool {
-        self.has_logins
-    }
-
     /// Returns whether a machine is at least as up to date as the last one that has settled the
     /// agreements.
     #[must_use]
@@ -376,9 +357,6 @@ impl Agreements {
 
     /// Drops what has expired, or is no longer in the files. The caller [is current](Self::is_current).
     pub fn settle(&mut self, facts: &AgreementFacts<'_>) {
-        let was_level_1 = !self.has_level_2();
-        // Classes of login only narrow terms, so those of an open border need no approval.
-        self.has_logins |= facts.has_logins;
         // A renewal must come before the next statement, which drops the links of an earlier key.
         self.renew_links(facts);
         self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
@@ -388,12 +366,10 @@ impl Agreements {
         let rejected =
             self.decisions.iter().filter(|decision| !decision.approves).map(|decision| decision.id);
         for (other, link) in &mut self.links {
-            link.settle(facts, other, self.has_logins);
+            link.settle(facts, other);
             link.rejected_changes = rejected.clone().collect();
         }
-        if self.has_level_2() {
-            self.settle_onward(facts.compiled, was_level_1, facts.now);
-        }
+        self.settle_onward(facts.compiled, facts.now);
         // A region without agreements has nothing to write for each revision.
         let is_empty = self.links.is_empty()
             && self.decisions.is_empty()
@@ -409,7 +385,7 @@ impl Agreements {
         let policy = &compiled.policy;
         let new = Link::new(binding);
         let link = self.link(compiled, other).unwrap_or(&new);
-        let outgoing = Some(Terms::wanted(compiled, other, self.has_logins))
+        let outgoing = Some(Terms::from_config(compiled, other))
             .filter(|wanted| link.offers(wanted) != *wanted);
         let accepted = link.accepted.consented(compiled, other);
         let incoming = link
@@ -424,11 +400,7 @@ impl Agreements {
             keeping.into_iter().flat_map(|terms| self.describe_keeping(compiled, other, terms));
         let words: Vec<String> = sent.chain(received).chain(kept).collect();
         (!words.is_empty()).then(|| Proposal {
-            // Without these terms, a node of 0.2 must compute the same id.
-            id: match keeping {
-                Some(terms) => Fingerprint::of_json(&(binding, &outgoing, &incoming, terms)),
-                None => Fingerprint::of_json(&(binding, &outgoing, &incoming)),
-            },
+            id: Fingerprint::of_json(&(binding, &outgoing, &incoming, keeping)),
             is_approved: false,
             is_rejected: outgoing.is_none()
                 && link.rejected == incoming.as_ref().map(Terms::id)
@@ -542,14 +514,6 @@ impl Agreements {
         {
             return Err(
                 "the statement is for other regions, identity keys or jurisdictions".to_owned()
-            );
-        }
-        // Another machine of this region could not read the agreements with such a statement.
-        if !self.has_logins
-            && (statement.offers.needs_level_2() || statement.accepts.needs_level_2())
-        {
-            return Err(
-                "the statement needs feature level 2, which this region has not reached".to_owned()
             );
         }
         let link = self.open_link(compiled, from)?;

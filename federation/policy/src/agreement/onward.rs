@@ -7,7 +7,7 @@
 //!
 //! A host's wider settings come into force at once, but apply to the records of home's users only as far as
 //! they are approved. So no border or failover waits for an approval, and neither does a duty of the host
-//! towards its own users. All of this needs [`exequatur_ledger::Feature::OnwardTransfers`].
+//! towards its own users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,6 @@ pub struct HostTerms {
     pub wanted: Keeping,
     /// A number that grows with each change of `wanted`. Home sees only the latest statement, and could
     /// otherwise not tell terms that were removed and added again from those that it has approved.
-    #[serde(default)]
     pub edition: u64,
 }
 
@@ -67,26 +66,22 @@ pub(super) struct Edition {
 /// What operators of this region have decided about the records of its users at a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Permission {
-    /// `None` for an approval from feature level 1, until the host has said what was in force then.
-    permitted: Option<Keeping>,
+    permitted: Keeping,
     rejected: Option<Fingerprint>,
     /// See [`OnwardStatement::answers`].
-    #[serde(default)]
     edition: u64,
 }
 
 impl Permission {
-    const fn new(permitted: Option<Keeping>) -> Self {
-        Self { permitted, rejected: None, edition: 0 }
-    }
+    /// What holds before any approval.
+    const BASIC: Self = Self { permitted: Keeping::BASIC, rejected: None, edition: 0 };
 
     /// Reduces the permission to what the host's latest statement still needs.
     fn follow(&mut self, theirs: &HostTerms) {
         // The host has announced that all beyond `in_force` waits. It may have been without that in between.
         let is_new = theirs.edition > self.edition;
         let limit = if is_new { &theirs.in_force } else { &theirs.wanted };
-        let permitted = self.permitted.as_ref().unwrap_or(&theirs.in_force);
-        self.permitted = Some(permitted.intersect(limit));
+        self.permitted = self.permitted.intersect(limit);
         self.rejected = self.rejected.filter(|id| !is_new && *id == theirs.wanted.id());
         self.edition = self.edition.max(theirs.edition);
     }
@@ -296,23 +291,13 @@ impl Link {
 }
 
 impl Agreements {
-    /// Settles the terms in both directions, after the links. `is_raised` is true if the agreements were
-    /// made at feature level 1. What is in force then counts as approved.
-    pub(super) fn settle_onward(
-        &mut self,
-        compiled: &CompiledConfig,
-        is_raised: bool,
-        now: UnixTime,
-    ) {
+    /// Settles the terms in both directions, after the links.
+    pub(super) fn settle_onward(&mut self, compiled: &CompiledConfig, now: UnixTime) {
         let wanted = Keeping::from_config(compiled);
         for (other, link) in &self.links {
-            let (sends, receives) = link.own_approvals();
+            let (_, receives) = link.own_approvals();
             if receives.makes_records() {
-                let first = if is_raised { wanted.clone() } else { Keeping::BASIC };
-                self.hosted.entry(other.clone()).or_insert(first);
-            }
-            if is_raised && sends.makes_records() {
-                self.permissions.insert(other.clone(), Permission::new(None));
+                self.hosted.entry(other.clone()).or_insert(Keeping::BASIC);
             }
         }
         self.number_editions(wanted.id(), now);
@@ -325,8 +310,7 @@ impl Agreements {
                 *approved = approved.union(permits);
             }
             if let Some(theirs) = link.their_keeping() {
-                let basic = Permission::new(Some(Keeping::BASIC));
-                self.permissions.entry(other.clone()).or_insert(basic).follow(theirs);
+                self.permissions.entry(other.clone()).or_insert(Permission::BASIC).follow(theirs);
             }
             let keeps = self.hosted.get(other).map(|approved| HostTerms {
                 in_force: approved.intersect(&wanted),
@@ -336,7 +320,7 @@ impl Agreements {
             let permission = self.permissions.get(other);
             link.onward = OnwardStatement {
                 keeps,
-                permits: permission.and_then(|permission| permission.permitted.clone()),
+                permits: permission.map(|permission| permission.permitted.clone()),
                 rejects: permission.and_then(|permission| permission.rejected),
                 answers: permission.map_or(0, |permission| permission.edition),
             };
@@ -370,7 +354,7 @@ impl Agreements {
         host: &RegionId,
     ) -> Option<&Keeping> {
         let wanted = &self.link(compiled, host)?.their_keeping()?.wanted;
-        let permitted = self.permissions.get(host)?.permitted.as_ref()?;
+        let permitted = &self.permissions.get(host)?.permitted;
         (!wanted.is_within(permitted)).then_some(wanted)
     }
 
@@ -389,7 +373,7 @@ impl Agreements {
             policy.region
         )];
         words.extend(wanted.describe().iter().map(|line| format!("  {line}")));
-        let permitted = self.permissions.get(host).and_then(|known| known.permitted.as_ref());
+        let permitted = self.permissions.get(host).map(|known| &known.permitted);
         let beyond = permitted.map(|permitted| wanted.beyond(permitted).join("; "));
         words.extend(beyond.map(|beyond| format!("  not approved so far: {beyond}")));
         words
@@ -404,7 +388,7 @@ impl Agreements {
     pub(super) fn decide_keeping(&mut self, host: &RegionId, wanted: Keeping, approves: bool) {
         let Some(permission) = self.permissions.get_mut(host) else { return };
         if approves {
-            permission.permitted = Some(wanted);
+            permission.permitted = wanted;
             permission.rejected = None;
         } else {
             permission.rejected = Some(wanted.id());
@@ -422,7 +406,7 @@ impl Agreements {
             OnwardTransfer {
                 home: here.clone(),
                 host: host.clone(),
-                in_force: stated.or(permission.permitted.as_ref()).cloned(),
+                in_force: Some(stated.unwrap_or(&permission.permitted).clone()),
                 unapproved: unapproved.cloned(),
                 is_rejected: unapproved.is_some_and(|terms| self.has_rejected_keeping(host, terms)),
                 is_open: link.is_some_and(|link| link.outgoing().makes_records()),

@@ -4,8 +4,6 @@
 //! only for a key that its own operator has named: another region's by its fingerprint, and its own by
 //! recovering. Neither the document nor a statement renews anything, so a region that was out of service
 //! during the admission sends no secret to a key that only others have checked.
-//!
-//! All of this needs feature level 2, because a node of 0.2 drops these approvals.
 
 use std::collections::BTreeSet;
 
@@ -112,9 +110,6 @@ impl Agreements {
     /// keys that are used or have expired.
     pub(super) fn renew_links(&mut self, facts: &AgreementFacts<'_>) {
         let compiled = facts.compiled;
-        if !self.has_level_2() {
-            self.key_approvals.clear();
-        }
         for (other, link) in &mut self.links {
             let Some(binding) = compiled.binding(other).filter(|now| *now != link.binding) else {
                 continue;
@@ -184,7 +179,7 @@ impl Agreements {
         renewal: Renewal,
         ahead: Option<Fingerprint>,
     ) {
-        let old = identity(&facts.compiled.federation, region).filter(|_| self.has_level_2());
+        let old = identity(&facts.compiled.federation, region);
         let Some(old) = old.map(|key| key.to_string()) else { return };
         // An operator who corrects a fingerprint does not mean both.
         self.key_approvals.retain(|earlier| {
@@ -245,9 +240,6 @@ impl Agreements {
         let policy = &compiled.policy;
         let here = &policy.region;
         let again = "its borders and stand-ins need new approvals at both ends";
-        if !self.has_level_2() {
-            return vec![format!("nothing is renewed below feature level 2: {again}")];
-        }
         if renewal == Renewal::Nothing {
             return vec![format!("nothing is renewed: {again}")];
         }
@@ -326,10 +318,8 @@ impl Agreements {
             && !facts.active.contains(region);
         let is_invited_elsewhere =
             !self.has_invited(region) && facts.active.iter().any(|other| other != here);
-        let is_possible = self.has_level_2()
-            && is_absent
-            && is_invited_elsewhere
-            && !facts.staged.values().any(has_other_key);
+        let is_possible =
+            is_absent && is_invited_elsewhere && !facts.staged.values().any(has_other_key);
         is_possible.then(|| self.describe_key(compiled, region, &key, renewal))
     }
 

@@ -39,7 +39,7 @@ pub struct Statement {
     pub key: String,
     /// The digest of the secrets and the copy that go with what both have approved.
     pub package: Option<Fingerprint>,
-    /// What each does with records of the other's users. Empty at feature level 1.
+    /// What each does with records of the other's users.
     #[serde(default, skip_serializing_if = "OnwardStatement::is_empty")]
     pub onward: OnwardStatement,
 }

@@ -34,40 +34,13 @@ impl Terms {
         }
     }
 
-    /// Returns the same as [`Self::from_config`], as far as the federation can agree on it. Without
-    /// `has_logins` ([`exequatur_ledger::Feature::LoginsInTerms`]), the terms have no classes of login,
-    /// no automatic failover and no ids of the provider, which came with the same feature level.
-    pub(super) fn wanted(compiled: &CompiledConfig, to: &RegionId, has_logins: bool) -> Self {
-        let mut terms = Self::from_config(compiled, to);
-        if !has_logins {
-            terms.transfers.values_mut().for_each(|transfer| transfer.acr = None);
-            if let Some(stand_in) = &mut terms.stand_in {
-                stand_in.provider_ids.clear();
-                stand_in.failover_after = None;
-            }
-        }
-        terms
-    }
-
-    /// Returns whether the terms have a member that 0.2 refuses.
-    pub(super) fn needs_level_2(&self) -> bool {
-        self.transfers.values().any(|transfer| transfer.acr.is_some())
-            || self.stand_in.as_ref().is_some_and(|terms| !terms.provider_ids.is_empty())
-            || self.stand_in.as_ref().is_some_and(|terms| terms.failover_after.is_some())
-    }
-
     /// Describes all that goes to each region that must approve a change of the configuration.
-    /// `has_logins` says whether the ledger has [`exequatur_ledger::Feature::LoginsInTerms`].
     #[must_use]
-    pub fn proposed(
-        before: &CompiledConfig,
-        after: &CompiledConfig,
-        has_logins: bool,
-    ) -> Vec<String> {
+    pub fn proposed(before: &CompiledConfig, after: &CompiledConfig) -> Vec<String> {
         let policy = &after.policy;
         let words = |to: &RegionId| {
-            let terms = Self::wanted(after, to, has_logins);
-            let is_new = !terms.is_within(&Self::wanted(before, to, has_logins));
+            let terms = Self::from_config(after, to);
+            let is_new = !terms.is_within(&Self::from_config(before, to));
             is_new.then(|| terms.describe(&policy.region, to, policy))
         };
         let document = &after.federation;

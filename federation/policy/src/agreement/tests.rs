@@ -62,7 +62,6 @@ struct World {
     document: FederationDocument,
     regions: [Region; 3],
     now: UnixTime,
-    has_logins: bool,
 }
 
 const EU: usize = 0;
@@ -187,7 +186,7 @@ impl World {
             entry.identity = Some(identity(&region.key));
             entry.roles = compiled(&region.text, None).description.roles;
         }
-        Self { document, regions, now: NOW, has_logins: true }
+        Self { document, regions, now: NOW }
     }
 
     /// Both regions have approved [`TRANSFER`].
@@ -210,7 +209,7 @@ impl World {
 
     const fn facts<'a>(&self, compiled: &'a CompiledConfig) -> AgreementFacts<'a> {
         let progress = Progress { revision: 1, policy: (0, 1), secrets: 1 };
-        AgreementFacts { compiled, progress, has_logins: self.has_logins, now: self.now }
+        AgreementFacts { compiled, progress, now: self.now }
     }
 
     /// Lets a region settle, and returns its latest statement for another one.
@@ -284,8 +283,8 @@ impl World {
     }
 
     /// Both regions have approved [`TRANSFER`] for logins of the class `otp`.
-    fn with_login_class(has_logins: bool) -> Self {
-        let mut world = Self { has_logins, ..Self::new() };
+    fn with_login_class() -> Self {
+        let mut world = Self::new();
         world.talk();
         world.regions[EU].text += &TRANSFER.replace("{ expires", "{ acr = \"otp\", expires");
         world.regions[US].text += IMPORT;
@@ -402,7 +401,7 @@ fn further_classes_of_login_wait_for_both_regions() {
         ("acr = \"otp\"", "acr = \"pwd\"", "pwd"),
         ("[\"pwd\", \"otp\", \"key\"]", "[\"otp\", \"pwd\", \"key\"]", "otp"),
     ] {
-        let mut world = World::with_login_class(true);
+        let mut world = World::with_login_class();
         let approved = ("otp".to_owned(), vec!["key".to_owned(), "otp".to_owned()]);
         let before = world.compiled(EU);
         world.regions[EU].edit(from, to);
@@ -421,31 +420,12 @@ fn further_classes_of_login_wait_for_both_regions() {
 
 #[test]
 fn stronger_class_of_login_needs_no_approval() {
-    let mut world = World::with_login_class(true);
+    let mut world = World::with_login_class();
     world.regions[EU].edit("acr = \"otp\"", "acr = \"key\"");
     assert_eq!(world.login_classes().0, "key");
     world.talk();
     assert_eq!(world.login_classes(), ("key".to_owned(), vec!["key".to_owned()]));
     assert_eq!((world.proposal(EU, US), world.proposal(US, EU)), (None, None));
-}
-
-#[test]
-fn classes_of_login_enter_the_terms_with_the_feature_level_and_need_no_approval() {
-    let mut world = World::with_login_class(false);
-    for region in [EU, US] {
-        let note = serde_json::to_string(&world.regions[region].agreements).unwrap();
-        assert!(!note.contains("otp") && !note.contains("has_logins"), "{note}");
-    }
-    world.has_logins = true;
-    let early = world.statement(EU, US).unwrap();
-    assert!(world.deliver(EU, US, &early).unwrap_err().contains("feature level 2"));
-    world.statement(US, EU);
-    world.talk();
-    assert_eq!((world.proposal(EU, US), world.proposal(US, EU)), (None, None));
-    assert_eq!(world.link().unwrap().awaited(), None);
-    world.regions[EU].edit("acr = \"otp\", ", "");
-    world.talk();
-    assert_eq!(world.login_classes().0, "otp");
 }
 
 #[test]
@@ -675,10 +655,6 @@ fn automatic_failover_needs_the_stand_ins_approval_unless_its_time_grows() {
     world.regions[EU].edit("'1m'", "'30s'");
     assert_eq!(approved(&mut world), Some(60));
     assert!(world.proposal(US, EU).is_some());
-
-    // The id of terms without the setting is that of 0.2.0.
-    let terms = serde_json::to_string(&StandInTerms::default()).unwrap();
-    assert!(!terms.contains("failover"), "{terms}");
 }
 
 #[test]
@@ -956,10 +932,6 @@ fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
     let resource = served.resource("https://api.eu-central.example/orders").unwrap();
     assert_eq!(resource.migration_end(), Some(UnixTime::from_seconds(1_814_400_000)));
     assert_eq!(world.proposal(US, EU), None);
-
-    // The id of terms without the setting is that of 0.2.0.
-    let terms = serde_json::to_string(&StandInTerms::default()).unwrap();
-    assert!(!terms.contains("provider_ids"), "{terms}");
 }
 
 #[test]
@@ -1201,14 +1173,13 @@ fn region_renews_nothing_for_a_key_that_its_own_operator_has_not_approved() {
 }
 
 #[test]
-fn nothing_is_renewed_after_a_refusal_a_move_or_below_feature_level_2() {
+fn nothing_is_renewed_after_a_refusal_or_a_move() {
     let cases = [
-        (Renewal::Nothing, "EU", true, "nothing is renewed: "),
-        (Renewal::All, "CH", true, "because its jurisdiction changes"),
-        (Renewal::All, "EU", false, "below feature level 2"),
+        (Renewal::Nothing, "EU", "nothing is renewed: "),
+        (Renewal::All, "CH", "because its jurisdiction changes"),
     ];
-    for (renewal, jurisdiction, has_logins, reason) in cases {
-        let mut world = World::with_login_class(has_logins);
+    for (renewal, jurisdiction, reason) in cases {
+        let mut world = World::with_login_class();
         let DocumentChange::Admit(name, mut new) = world.recover() else { unreachable!() };
         new.profile.jurisdiction = Jurisdiction::new(jurisdiction).unwrap();
         world.regions[EU].edit("\"EU\"", &format!("{jurisdiction:?}"));

@@ -45,7 +45,6 @@ const REVERSIBLE: &str = "
     client.tenant client.upstream_ids condition condition.file condition.id condition.policies
     import import.claims import.from import.purposes import.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
-    keys.separate_sets
     keys.certificates limits limits.access_token_ttl limits.rate limits.rate.burst
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
     region.failover region.failover.after
@@ -106,7 +105,7 @@ const REVERSIBLE: &str = "
 /// deletes nothing, and fails with a database or a key store that is not the region's. A file with
 /// another name of the region or the federation does not compile.
 const NOT_IN_A_REVISION: &str = "
-    region.name region.federation admin admin.client_ca admin.roles admin.tls
+    region.name region.federation admin admin.client_ca admin.tls
     admin.tls.certificate admin.tls.private_key cluster cluster.address cluster.anchor
     cluster.directory cluster.name cluster.tls cluster.tls.certificate cluster.tls.private_key
     keys.aws_kms keys.aws_kms.alias_prefix keys.aws_kms.ca_file keys.aws_kms.credentials

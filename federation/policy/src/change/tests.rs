@@ -212,7 +212,7 @@ fn new_credentials_and_stronger_logins_have_a_sentence() {
     let region = format!(
         "{REGION}\n[[client]]\nid = 'batch'\ngrants = []\nauth.secret_sha256 = [{}]\n\
          [admin]\ntls = {{ certificate = 'c', private_key = 'k' }}\nclient_ca = 'ca'\n\
-         roles = {{ 'spiffe://a' = 'viewer' }}\n",
+         [roles]\n'spiffe://a' = 'viewer'\n",
         hash("A")
     );
     let old = summary(&region);
@@ -220,7 +220,7 @@ fn new_credentials_and_stronger_logins_have_a_sentence() {
     for (from, to, sentence) in [
         (order, "['urn:example:mfa', 'urn:example:pwd']", "also counts as urn:example:mfa"),
         (order, &format!("{order}, from_amr.pwd = 'urn:example:mfa'"), "`pwd` counts as"),
-        ("'viewer'", "'operator'", "`spiffe://a` has the role `admin`: it may do everything"),
+        ("'viewer'", "'admin'", "`spiffe://a` has the role `admin`: it may do everything"),
         (&hash("A"), &format!("{}, {}", hash("A"), hash("B")), "`batch` authenticates with a"),
         ("[\"eu\"]", "['eu', 'uk']", "whose /home_region is \"eu\" or \"uk\""),
     ] {

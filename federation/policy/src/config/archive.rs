@@ -49,7 +49,7 @@ pub(super) struct S3Table {
     #[schemars(extend("default" = "us-east-1"))]
     pub(super) region: Key<String>,
     /// `default-chain` takes credentials from the `AWS_*` variables, or from the role of the pod, task or
-    /// instance. Write either this key or `credentials_file`. Needs feature level 2.
+    /// instance. Write either this key or `credentials_file`.
     pub(super) credentials: Key<AwsCredentialsSetting>,
     /// File with `ACCESS_KEY_ID:SECRET_ACCESS_KEY`, or in the format of `~/.aws/credentials`, which can have
     /// a session token. The node reads it again for each request.
@@ -57,12 +57,12 @@ pub(super) struct S3Table {
     /// PEM file of CAs that verify the TLS certificates of the server and of STS in addition to the system's.
     pub(super) ca_file: Key<AuthoritiesFile>,
     /// Server-side encryption that each upload asks for: `sse-s3` or `sse-kms`. Without it, the bucket's
-    /// default applies. Needs feature level 2.
+    /// default applies.
     pub(super) encryption: Key<Encryption>,
     /// Id, alias or ARN of the key for `sse-kms`. Without it, the server chooses the key.
     pub(super) kms_key_id: Key<String>,
     /// Flaws of the bucket of which `status` does not warn: `no-lock`, and `overwrites` for a server that
-    /// ignores `If-None-Match`. Needs feature level 2.
+    /// ignores `If-None-Match`.
     pub(super) accept: Key<List<OneOf<BucketFlaw>>>,
 }
 
@@ -137,13 +137,6 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
                 );
             }
             let credentials = aws::credentials(&s3.credentials, &s3.credentials_file, report);
-            let level_2_setting = [
-                (s3.encryption.is_set, "`audit.archive.s3.encryption`"),
-                (s3.accept.is_set, "`audit.archive.s3.accept`"),
-                (s3.credentials.is_set, "`audit.archive.s3.credentials`"),
-            ]
-            .into_iter()
-            .find_map(|(is_set, name)| is_set.then_some(name));
             return Some(ArchiveTarget::Bucket(Bucket {
                 name: name.to_owned(),
                 prefix: prefix.to_owned(),
@@ -154,7 +147,6 @@ fn target(table: &At<ArchiveTable>, report: &mut Report<'_>) -> Option<ArchiveTa
                 encryption,
                 kms_key_id: s3.kms_key_id.string(),
                 accepted: s3.accept.choices(),
-                level_2_setting,
             }));
         }
         (_, Some(_), None) => {

@@ -7,9 +7,8 @@ use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    key::{At, Key, Map, Required},
+    key::{At, Key, Required},
     listen::TlsTable,
-    roles::{self, Granted},
     scalar::AuthoritiesFile,
     schema::Mark,
     settings::{Admin, ClusterSettings, StoreEngine, StoreSettings},
@@ -51,9 +50,6 @@ pub(super) struct AdminTable {
     pub(super) tls: Required<TlsTable>,
     /// PEM file of the CA that signs operators' certificates.
     pub(super) client_ca: Required<AuthoritiesFile>,
-    /// The roles of operators on this machine, in the form of `[roles]`. They count only until a
-    /// revision has that table.
-    pub(super) roles: Key<Map<Granted>>,
 }
 
 /// Reads `[cluster]`.
@@ -115,15 +111,14 @@ pub(super) fn place_beside_database(
 }
 
 /// Reads `[admin]`. Returns `Some(None)` if the file has no such table.
-pub(super) fn admin(key: &Key<AdminTable>, report: &mut Report<'_>) -> Option<Option<Admin>> {
+pub(super) fn admin(key: &Key<AdminTable>) -> Option<Option<Admin>> {
     if !key.is_set {
         return Some(None);
     }
     let table = key.at()?;
-    let roles = roles::read(&table.roles, report).unwrap_or_default();
     let tls = table.tls.get()?.files()?;
     let client_ca = table.client_ca.string()?;
-    Some(Some(Admin { tls, client_ca, roles }))
+    Some(Some(Admin { tls, client_ca }))
 }
 
 /// Returns why a text is not a host and port. An IPv6 address needs brackets.

@@ -53,7 +53,7 @@ pub(super) struct RegionTable {
     /// jurisdiction, as in { us-east = "US" }. Each must approve that. None by default.
     pub(super) stand_ins: Key<Map<String>>,
     /// Lets the other regions evacuate this one to a stand-in without an operator, when it is lost.
-    /// The stand-in must approve that. Off by default. Needs feature level 2.
+    /// The stand-in must approve that. Off by default.
     pub(super) failover: Key<FailoverTable>,
     /// Maximum round-trip time to a node of another region, in milliseconds: the 99.9th percentile and a
     /// reserve of a tenth. A node times Raft by the highest value of all regions, from its next start on.

@@ -131,7 +131,7 @@ fn check_forwarded_name(key: &Key<List<String>>, name: &CertificateName, report:
     report.error(&key.location, message, Some(hint.to_owned()));
 }
 
-/// Refuses an empty array. The policy would not show the key, which nodes of 0.2.0 cannot read.
+/// Refuses an empty array, which would look like a restriction and be none.
 fn refuse_empty<T>(key: &Key<List<T>>, report: &mut Report<'_>) {
     if key.get().is_some_and(Vec::is_empty) {
         let message = format!("`{}` has no valid element", key.name);

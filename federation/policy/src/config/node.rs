@@ -64,12 +64,6 @@ pub(super) struct KeysTable {
     /// only from certificates, such as Ceph. The certificates are unsigned (RFC 9925).
     #[schemars(extend("default" = false))]
     pub(super) certificates: Key<bool>,
-    /// Whether `/jwks` lacks the keys of status lists and border grants, so that no service takes
-    /// their signatures for those of access tokens. They are always at `/jwks/status-lists` and
-    /// `/jwks/border-grants`. Libraries of 0.2 refuse every token with this setting. Off if not
-    /// set. Needs feature level 2.
-    // A default in the schema would change the digest of every revision that 0.2.0 has stored.
-    pub(super) separate_sets: Key<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -165,7 +159,7 @@ pub(super) struct AuditTable {
     /// records as they are, and no other period may be shorter.
     pub(super) minimum: Key<Period>,
     /// Interval at which each node writes the record `heartbeat`; 1s to 4m, and 4m if not set. A period is
-    /// provably complete only once every node has written a record after it. Needs feature level 2.
+    /// provably complete only once every node has written a record after it.
     pub(super) heartbeat: Key<Period>,
     /// What a node does when the database has lost audit records that no node can save again. It
     /// records the loss, ends the affected tokens and all stored logins, and issues ("continue").
@@ -204,8 +198,7 @@ pub(super) struct StreamTable {
     pub(super) format: Key<StreamFormat>,
     /// The events to copy. Without it, all events are copied.
     pub(super) events: Key<List<OneOf<EventKind>>>,
-    /// The jurisdiction of the system that finally gets the events. Without it, that of the region. Needs
-    /// feature level 2.
+    /// The jurisdiction of the system that finally gets the events. Without it, that of the region.
     pub(super) jurisdiction: Key<String>,
 }
 
@@ -285,7 +278,6 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
         of_resources: BTreeSet::new(),
         delegated: access_token.signing.get() == Some(&Signer::Delegated),
         certificates: table.certificates.is_true(),
-        separate_sets: table.separate_sets.is_true(),
         rotate_every: rotate_every.value,
         overlap: overlap.value,
     })

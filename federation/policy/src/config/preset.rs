@@ -203,7 +203,7 @@ fn standard() -> Profile {
 /// - a client that is not the subject, which is then a resource owner (RFC 9068 section 2.2);
 /// - the shape of an ID token, which is about an end user (OpenID Connect Core section 2).
 ///
-/// Keycloak breaks the first two rules for its services, and 0.2.0 allowed no preset beside
+/// Keycloak breaks the first two rules for its services, and a file may have no preset beside
 /// `introspection`.
 pub(super) fn standard_person_proof(client: &[Pointer]) -> Vec<Marker> {
     let clients: Vec<&str> = client.iter().map(Pointer::as_str).chain(["/cid"]).collect();

@@ -83,7 +83,6 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
     }
     let mut ids = BTreeSet::new();
     for (table, transfer) in &tables.transfers {
-        // A warning, because a revision that 0.2.0 has stored must still compile.
         for (resource_table, resource) in &tables.resources {
             let mut names = std::iter::once(&resource.id).chain(&resource.audience);
             if let Some(name) = names.find(|name| transfer.to.is_server(name)) {

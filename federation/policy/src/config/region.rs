@@ -218,7 +218,7 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
     let audit = node::audit(&root.audit, &root.region, report);
     let status_list = node::status_list(&root.status_list, report);
     let cluster = cluster::cluster(&root.cluster, report);
-    let admin = cluster::admin(&root.admin, report);
+    let admin = cluster::admin(&root.admin);
     let roles = roles::read(&root.roles, report);
     check_roles(root, report);
     let proxy = root.proxy.at().and_then(|table| proxy::compile(table, report));
@@ -321,15 +321,10 @@ fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'
     }
 }
 
-/// Warns if `[admin]` has two lists of roles to choose from, or none.
+/// Warns if `[admin]` lets nobody in.
 fn check_roles(root: &At<RegionFile>, report: &mut Report<'_>) {
     let Some(admin) = root.admin.at() else { return };
-    if root.roles.is_set && admin.roles.is_set {
-        let message = "`admin.roles` has no effect once a revision has `[roles]`";
-        let hint = "remove `admin.roles` after you have applied this file".to_owned();
-        report.warning(&admin.roles.location, message, Some(hint));
-    }
-    if !root.roles.is_set && admin.roles.entries().next().is_none() {
+    if !root.roles.is_set {
         let message = "this file gives no operator a role, so `[admin]` alone lets nobody in";
         let hint =
             "add `[roles]` with a line such as \"spiffe://example/operator/lead\" = \"admin\"";

@@ -1,17 +1,12 @@
-//! Reads the roles of operators: `[roles]` of a revision, and `admin.roles` of a machine.
-//!
-//! These are two tables, because release 0.2 has `admin.roles` in its revisions as a machine
-//! setting without effect. To give those lines an effect now would bring back every operator that
-//! they once named.
+//! Reads `[roles]`: the roles of operators.
 
-use std::borrow::Cow;
-
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
     key::{Key, List, Map},
+    scalar::{OneOf, Variants},
 };
 use crate::operator::{Role, Roles};
 
@@ -23,25 +18,13 @@ const OPERATORS_MAX: usize = 256;
 #[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum Granted {
-    One(RoleName),
-    Several(List<RoleName>),
+    One(OneOf<Role>),
+    Several(List<OneOf<Role>>),
 }
 
-/// A role in a file, where `operator`, the name of 0.2.0 for `admin`, stays valid.
-#[derive(Deserialize)]
-#[serde(transparent)]
-pub(super) struct RoleName(Role);
-
-impl JsonSchema for RoleName {
-    fn schema_name() -> Cow<'static, str> {
-        "RoleName".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let names: Vec<&str> =
-            Role::ALL.map(Role::as_str).into_iter().chain(["operator"]).collect();
-        json_schema!({ "type": "string", "enum": names })
-    }
+impl Variants for Role {
+    const VARIANTS: &'static [Self] = &Self::ALL;
+    const NAME: fn(Self) -> &'static str = Self::as_str;
 }
 
 /// Reads a table of roles. Returns `None` if the file does not have it.

@@ -45,11 +45,10 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// Returns the roles that count: those of the revision, or without them, those of the machine.
+    /// Returns the roles of operators. Without `[roles]`, no operator has one.
     #[must_use]
     pub fn effective_roles(&self) -> Roles {
-        let of_machine = || self.admin.as_ref().map(|admin| &admin.roles);
-        self.roles.as_ref().or_else(of_machine).cloned().unwrap_or_default()
+        self.roles.clone().unwrap_or_default()
     }
 }
 
@@ -93,8 +92,6 @@ pub struct Admin {
     pub tls: TlsFiles,
     /// The PEM file of the CA that signs operators' certificates.
     pub client_ca: String,
-    /// The machine's own list of roles: see [`NodeSettings::effective_roles`].
-    pub roles: Roles,
 }
 
 /// The files of a certificate and its key.
@@ -179,8 +176,6 @@ pub struct Keys {
     pub delegated: bool,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
-    /// True if the JWK set at `jwks_uri` lacks the keys of status lists and border grants.
-    pub separate_sets: bool,
     /// The age at which a key is replaced, whatever its purpose.
     pub rotate_every: Ttl,
     /// The time for which a replaced key stays published.
@@ -305,15 +300,6 @@ impl Audit {
     pub fn heartbeat_interval(&self) -> Ttl {
         self.heartbeat.unwrap_or(HEARTBEAT_INTERVAL_MAX)
     }
-
-    /// Returns a setting about heartbeats, which a node of 0.2.0 cannot read.
-    #[must_use]
-    pub fn heartbeat_setting(&self) -> Option<&'static str> {
-        let mut events = self.streams.iter().filter_map(|stream| stream.events.as_ref());
-        let is_streamed = events.any(|events| events.contains(&EventKind::Heartbeat));
-        let in_stream = is_streamed.then_some("`heartbeat` in `audit.stream.events`");
-        self.heartbeat.map(|_| "`audit.heartbeat`").or(in_stream)
-    }
 }
 
 /// A copy of the region's audit logs.
@@ -387,8 +373,6 @@ pub struct Bucket {
     pub kms_key_id: Option<String>,
     /// The flaws of which `status` does not warn.
     pub accepted: Vec<BucketFlaw>,
-    /// A key of its table that a node of feature level 1 cannot read, as a message names it.
-    pub level_2_setting: Option<&'static str>,
 }
 
 /// The server-side encryption of a bucket's files.

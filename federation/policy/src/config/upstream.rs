@@ -180,27 +180,7 @@ fn template(
         introspected: introspection.is_some(),
         audience_optional: introspection.is_some_and(|table| table.audience_optional.is_true()),
         remedies: preset.remedies,
-        level_2_setting: level_2_setting(table),
     })
-}
-
-/// Returns the first setting for which 0.2.0 would refuse the file.
-fn level_2_setting(table: &UpstreamTable) -> Option<&'static str> {
-    let events = table.security_events.get();
-    let settings = [
-        ("`security_events.rate`", events.is_some_and(|events| events.rate.is_set)),
-        ("`user_api`", table.user_api.is_set),
-        ("`security_events.silence_max`", events.is_some_and(|events| events.silence_max.is_set)),
-        ("the preset \"dex\"", table.preset.get() == Some(&Product::Dex)),
-        ("the preset \"hydra\"", table.preset.get() == Some(&Product::Hydra)),
-        ("`preset` beside `introspection`", table.introspection.is_set && table.preset.is_set),
-        (
-            "`logout_audience` or `security_events` beside `introspection`",
-            table.introspection.is_set && table.needs_keys(),
-        ),
-        ("`security_events.effects`", events.is_some_and(|events| events.effects.is_set)),
-    ];
-    settings.into_iter().find_map(|(setting, is_used)| is_used.then_some(setting))
 }
 
 /// Reads the authentication context classes of `amr` methods. Each class must be in `order`,

@@ -102,20 +102,12 @@ fn the_copy_for_a_stand_in_has_nothing_of_the_user_api() {
 }
 
 #[test]
-fn what_the_previous_release_cannot_read_needs_feature_level_2() {
-    for (lines, needs_level) in [
-        (&[KEYCLOAK, "logout_audience = ['a']", EVENTS][..], false),
-        (&[INTROSPECTION, EVENTS, "jwks_uri = 'https://k.example'"], false),
-        (&["preset = 'dex'"], true),
-        (&["preset = 'hydra'"], true),
-        (&[KEYCLOAK, API], true),
-        (&[KEYCLOAK, INTROSPECTION], true),
-        (&[INTROSPECTION, "logout_audience = ['a']"], true),
-        (&[INTROSPECTION, EVENTS], true),
-        (&[EVENTS, "effects = []"], true),
-        (&[EVENTS, "silence_max = '1h'"], true),
+fn introspection_goes_with_a_preset_logouts_and_events() {
+    for lines in [
+        [KEYCLOAK, INTROSPECTION],
+        [INTROSPECTION, "logout_audience = ['a']"],
+        [INTROSPECTION, EVENTS],
     ] {
-        let upstream = compiled(lines).unwrap().policy.upstreams.into_values().next().unwrap();
-        assert_eq!(upstream.level_2_setting.is_some(), needs_level, "{lines:?}");
+        assert!(compiled(&lines).is_ok(), "{lines:?}");
     }
 }

@@ -134,7 +134,7 @@ fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
         client("certificate_authority", ", dns_name = 'a.example'"),
         "[[condition]]\nid = 'x'\nfile = 'cedar'\n".to_owned(),
         "[admin]\ntls = { certificate = 'c', private_key = 'k' }\nclient_ca = 'client_ca'\n\
-         roles = { 'spiffe://a' = 'viewer' }\n"
+         [roles]\n'spiffe://a' = 'viewer'\n"
             .to_owned(),
     ];
     let region = format!("{}\n{}", EXAMPLES[2], tables.concat())
@@ -209,12 +209,4 @@ fn only_scopes_count_as_reordered() {
     assert!(!reorders("scopes", "['a', 'b']", "['b', 'c']"));
     assert!(!reorders("scopes", "['a', 'b']", "['a,b']"));
     assert!(!reorders("claims", "['a', 'b']", "['b', 'a']"));
-}
-
-#[test]
-fn a_file_without_separate_sets_has_no_such_value_and_so_keeps_its_digest() {
-    let values = |line: &str| ConfigValues::from_file(&format!("[keys]\n{line}"));
-    assert!(!values("").contains("keys.separate_sets"));
-    assert!(values("separate_sets = false").contains("keys.separate_sets"));
-    assert_ne!(values("").digest(), values("separate_sets = true").digest());
 }

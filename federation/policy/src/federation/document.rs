@@ -73,7 +73,6 @@ pub struct RegionProfile {
     pub max_rtt_ms: u32,
     /// True if the region only votes and witnesses: it has no users, borders or stand-ins, and
     /// stands in for no region.
-    // Left out if false, so that other documents keep their digest, and 0.2.0 can read them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tiebreaker: bool,
 }

@@ -27,8 +27,7 @@ pub enum Author<'a> {
 pub enum AuthorRefusal {
     #[error(
         "the revision in force has `[roles]`, but these files do not: `exequatur config show` prints the \
-         table. Without it, `admin.roles` of each machine would count again, and could bring a removed \
-         operator back"
+         table. To take all roles away, write an empty table"
     )]
     DropsRoles,
     #[error(
@@ -80,8 +79,6 @@ impl Succession<'_> {
         let Self { old, new } = self;
         let is_shorter = |period: fn(&CompiledConfig) -> Option<Ttl>| period(new) < period(old);
         let keys = [
-            // The first `[roles]` counts even if it equals this machine's list, because other machines
-            // may have other lists.
             ("`[roles]`", old.settings.roles != new.settings.roles),
             // The holder of such a CA can pose as a node of the region towards all other nodes.
             ("`region.ca`", old.description.roles.ca != new.description.roles.ca),
@@ -152,12 +149,10 @@ url = "sqlite:region.db"
 [admin]
 tls = { certificate = "c", private_key = "k" }
 client_ca = "ca"
-roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
 "#;
     const ROLES: &str = "[roles]\n'spiffe://x/lead' = 'admin'\n'spiffe://x/ci' = 'deployer'\n";
     const LEAD: Author<'_> = Author::Certified("spiffe://x/lead");
     const CI: Author<'_> = Author::Certified("spiffe://x/ci");
-    const FIRST: Author<'_> = Author::Certified("spiffe://x/first");
 
     fn compiled(text: String) -> CompiledConfig {
         let source = SourceFile { name: "region.toml".to_owned(), text };
@@ -187,18 +182,16 @@ roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
             assert_eq!(judge(ROLES, &next, CI), needs_admin("[roles]"), "{next}");
             assert_eq!(judge(ROLES, &next, LEAD), Ok(()), "{next}");
         }
-        let other_notation =
-            ROLES.replace("'deployer'", "['deployer']").replace("'admin'", "'operator'");
+        let other_notation = ROLES.replace("'deployer'", "['deployer']");
         assert_eq!(judge(ROLES, &other_notation, CI), Ok(()));
     }
 
     #[test]
-    fn the_machines_list_holds_until_a_revision_has_roles_and_never_again() {
-        assert_eq!(judge("", "", CI), Ok(()));
-        assert_eq!(judge("", ROLES, CI), needs_admin("[roles]"));
+    fn only_the_socket_gives_the_first_roles_and_nobody_drops_the_table() {
+        assert_eq!(judge("", "", CI), Err(NoDeployer));
         assert_eq!(judge("", ROLES, LEAD), Err(NoDeployer), "a revision cannot vouch for itself");
-        assert_eq!(judge("", ROLES, FIRST), Ok(()));
-        assert_eq!(judge(ROLES, ROLES, FIRST), Err(NoDeployer));
+        assert_eq!(judge("", ROLES, Author::Watch), Err(GrantByWatch));
+        assert_eq!(judge("", ROLES, Author::Socket), Ok(()));
         for author in [Author::Socket, Author::Watch, LEAD] {
             assert_eq!(judge(ROLES, "", author), Err(DropsRoles));
         }
@@ -211,7 +204,6 @@ roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
             assert_eq!(judge(ROLES, next, Author::Watch), Err(LastAdmin));
             assert_eq!(judge(ROLES, next, Author::Socket), Ok(()));
         }
-        assert_eq!(judge("", "[roles]\n", FIRST), Err(LastAdmin));
         assert_eq!(judge(ROLES, &ROLES.replace("lead", "successor"), LEAD), Ok(()));
         let without_admin = "[roles]\n'spiffe://x/ci' = 'deployer'\n";
         assert_eq!(judge(without_admin, without_admin, CI), Ok(()));
@@ -223,7 +215,6 @@ roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
         let two_admins = ROLES.replace("'deployer'", "'admin'");
         assert_eq!(watch(&two_admins, ROLES), Ok(()));
         assert_eq!(watch(ROLES, &ROLES.replace("'deployer'", "'viewer'")), Ok(()));
-        assert_eq!(watch("", &ROLES.replace("lead", "first")), Ok(()));
         for next in [
             two_admins,
             ROLES.replace("'deployer'", "'auditor'"),
@@ -236,6 +227,7 @@ roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
     #[test]
     fn only_an_admin_shortens_a_period_of_the_audit_log() {
         let old = "[audit]\nkeep = '100d'\nminimum = '20d'\nrecords = { requests = '200d', changes = '300d' }\n";
+        let old = &format!("{ROLES}{old}");
         for (key, from, shorter, longer) in [
             ("audit.keep", "100d", "99d", "101d"),
             ("audit.minimum", "20d", "19d", "21d"),
@@ -243,19 +235,19 @@ roles = { "spiffe://x/first" = "operator", "spiffe://x/ci" = "deployer" }
             ("audit.records.changes", "300d", "299d", "301d"),
         ] {
             assert_eq!(judge(old, &old.replace(from, shorter), CI), needs_admin(key));
-            assert_eq!(judge(old, &old.replace(from, shorter), FIRST), Ok(()));
+            assert_eq!(judge(old, &old.replace(from, shorter), LEAD), Ok(()));
             assert_eq!(judge(old, &old.replace(from, longer), CI), Ok(()));
         }
     }
 
     #[test]
     fn only_an_admin_changes_the_ca_of_the_nodes() {
-        let old = with("");
+        let old = with(ROLES);
         let mut new = old.clone();
         new.description.roles.ca = Some("the deployer's own CA".to_owned());
         let succession = Succession { old: &old, new: &new };
         assert_eq!(succession.check_author(CI), needs_admin("region.ca"));
-        assert_eq!(succession.check_author(FIRST), Ok(()));
+        assert_eq!(succession.check_author(LEAD), Ok(()));
     }
 
     #[test]

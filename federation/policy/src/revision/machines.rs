@@ -9,30 +9,23 @@ use crate::{config::ConfigPart, values::ConfigValues};
 
 /// A digest of each machine setting, by its key. A machine publishes this to the others in its region.
 ///
-/// It has no values and no operators' names, so a plan can say *that* a setting differs on a machine
+/// It has no values, so a plan can say *that* a setting differs on a machine
 /// without showing a viewer more than the node that it asks would show. Machine settings name the files
 /// with secrets, and never contain one, so a digest confirms no guess of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineSettings(BTreeMap<String, Fingerprint>);
 
-/// Returns the key of a machine setting without a name that the file chose: `admin.roles` for
-/// `admin.roles."spiffe://example/ops"`.
-#[must_use]
-pub fn setting_of(key: &str) -> &str {
-    key.split_once(".\"").map_or(key, |(table, _)| table)
-}
-
 impl MachineSettings {
     /// Takes the machine settings from the values of a region file.
     #[must_use]
     pub fn new(values: &ConfigValues) -> Self {
-        let mut settings = BTreeMap::<String, Vec<_>>::new();
-        for (key, value) in &values.0 {
-            if ConfigPart::from_key(key) == ConfigPart::Machine {
-                settings.entry(setting_of(key).to_owned()).or_default().push((key, value));
-            }
-        }
-        Self(settings.into_iter().map(|(key, all)| (key, Fingerprint::of_json(&all))).collect())
+        let settings =
+            values.0.iter().filter(|(key, _)| ConfigPart::from_key(key) == ConfigPart::Machine);
+        Self(
+            settings
+                .map(|(key, value)| (key.clone(), Fingerprint::of_json(&(key, value))))
+                .collect(),
+        )
     }
 
     /// Returns the keys of the settings that differ, or that only one side has, in alphabetical order.

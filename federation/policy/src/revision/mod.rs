@@ -23,7 +23,7 @@ use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
 pub use crate::content::{Fingerprint, RevisionContent};
 pub use authority::{Author, AuthorRefusal, Succession};
 pub use credentials::{Credentials, secret_fingerprint};
-pub use machines::{MachineSettings, setting_of};
+pub use machines::MachineSettings;
 pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
 pub use record::{describe_change, record_parts, without_queries};
 
@@ -57,12 +57,10 @@ pub struct RevisionHeader {
     /// The credentials that it removes.
     pub removed: Vec<Fingerprint>,
     /// The digest of the signed header of the last candidate that was tried since the parent. That
-    /// header names the candidate before it. Release 0.2 ignores this member, and never writes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// header names the candidate before it.
     pub tried: Option<Fingerprint>,
     /// The last revision before this one that has withdrawn something from stand-ins, if this one withdraws
-    /// nothing. Release 0.2 ignores this member, and never writes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// nothing.
     pub last_withdrawal: Option<u64>,
 }
 

@@ -111,16 +111,14 @@ fn each_rollback_goes_further_back() {
 }
 
 #[test]
-fn machines_compare_their_settings_without_values_or_names() {
-    let file = "[listen]\npublic = \"192.0.2.1:8443\"\n[limits]\naccess_token_ttl = \"1m\"\n\
-                [admin.roles]\n\"spiffe://x/ops\" = \"viewer\"\n\"spiffe://x/ci\" = \"viewer\"\n";
+fn machines_compare_their_settings_without_values() {
+    let file = "[listen]\npublic = \"192.0.2.1:8443\"\n[limits]\naccess_token_ttl = \"1m\"\n";
     let settings = |text: &str| MachineSettings::new(&ConfigValues::from_file(text));
     let differences = |from, to| settings(file).differences(&settings(&file.replace(from, to)));
     assert_eq!(differences("1m", "2m"), [""; 0], "a key of the revision");
     assert_eq!(differences("[limits]", "[limits]\nconnections = 4096"), [""; 0], "a default");
     assert_eq!(differences("192.0.2.1", "192.0.2.2"), ["listen.public"]);
     assert_eq!(differences("[listen]", "[listen]\npeer = \"0.0.0.0:1\""), ["listen.peer"]);
-    assert_eq!(differences("\"spiffe://x/ci\" = \"viewer\"", ""), ["admin.roles"]);
     let published = serde_json::to_string(&settings(file)).unwrap();
-    assert!(!published.contains("spiffe") && !published.contains("192.0.2.1"), "{published}");
+    assert!(!published.contains("192.0.2.1"), "{published}");
 }

@@ -49,7 +49,7 @@ pub struct Accepted {
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
     /// The last entry that the receiver had applied before this call of `AppendStream`. Every later leader has it too.
-    /// Absent in the answer to `Append`, and from release 0.2.
+    /// Absent in the answer to `Append`.
     #[prost(message, optional, tag = "2")]
     pub applied: ::core::option::Option<LogId>,
 }
@@ -335,7 +335,7 @@ pub struct GossipRequest {
     #[prost(bool, tag = "4")]
     pub asks_summary: bool,
     /// True if the summary is to have the receiver's figures of trials and drills. Only a node of its own
-    /// region gets them, and only on request, because 0.2.0 reads no summary of more than 16 KiB.
+    /// region gets them, and only on request, because they can be large.
     #[prost(bool, tag = "5")]
     pub asks_figures: bool,
 }
@@ -500,7 +500,7 @@ pub struct ServedClient {
     pub denied: u64,
     #[prost(uint64, tag = "8")]
     pub undecided: u64,
-    /// Token requests that got a status 4xx. 0.2.0 counts none.
+    /// Token requests that got a status 4xx.
     #[prost(uint64, tag = "9")]
     pub rejected: u64,
 }

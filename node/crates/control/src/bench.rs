@@ -41,7 +41,7 @@ use exequatur_keystore::{
 use exequatur_ledger::{
     AnnounceConfig, Batch, Bearer, Command, ConfigScope, Header, IdentityKey, Join, KeyPurpose,
     Ledger, LedgerId, Outcome, PolicyVersion, Proposal, STAND_INS_MAX,
-    membership::{LevelRange, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
+    membership::{LEVELS, NodeDescription, NodeId, NodeTicket, RegisteredNode, Registration},
 };
 use exequatur_membership::{
     KnownDocument, LoadedConfig, OwnConfiguration, Sources, genesis_settings,
@@ -211,23 +211,22 @@ pub(crate) fn node_id(region: RegionNumber, place: usize) -> NodeId {
 }
 
 impl Region {
-    /// Founds `eu-central` and `us-east` at a feature level. Each has a ledger of its own.
-    pub(crate) async fn pair(level: u16) -> [Arc<Self>; 2] {
-        Box::pin(Self::found(level, false)).await
+    /// Founds `eu-central` and `us-east`. Each has a ledger of its own.
+    pub(crate) async fn pair() -> [Arc<Self>; 2] {
+        Box::pin(Self::found(false)).await
     }
 
     /// Founds two or three regions with one ledger. The second is the declared stand-in of the first.
-    pub(crate) async fn with_stand_in<const N: usize>(level: u16) -> [Arc<Self>; N] {
-        let regions = Box::pin(Self::found(level, true)).await;
+    pub(crate) async fn with_stand_in<const N: usize>() -> [Arc<Self>; N] {
+        let regions = Box::pin(Self::found(true)).await;
         for region in regions.iter().skip(1) {
-            let ticket =
-                ticket(region.identity.as_ref(), &region.document, region.number, level).await;
+            let ticket = ticket(region.identity.as_ref(), &region.document, region.number).await;
             assert_eq!(region.propose(Command::Join(Join { ticket })).await, Outcome::Applied);
         }
         regions
     }
 
-    async fn found<const N: usize>(level: u16, has_stand_in: bool) -> [Arc<Self>; N] {
+    async fn found<const N: usize>(has_stand_in: bool) -> [Arc<Self>; N] {
         let seams = Seams::system();
         let mut document: Option<FederationDocument> = None;
         let mut sites = Vec::new();
@@ -281,7 +280,7 @@ impl Region {
             let (audit, writer) = opened.await.unwrap();
             let mut writing = JoinSet::new();
             writing.spawn(async { writer.run().await.unwrap() });
-            let own = found_ledger(identity.as_ref(), &document, number, level, &seams).await;
+            let own = found_ledger(identity.as_ref(), &document, number, &seams).await;
             let shared =
                 regions.first().filter(|_| has_stand_in).map(|home| Arc::clone(&home.ledger));
             regions.push(Arc::new(Self {
@@ -308,7 +307,7 @@ impl Region {
     }
 
     pub(crate) async fn new() -> Arc<Self> {
-        let [region, _] = Box::pin(Self::pair(2)).await;
+        let [region, _] = Box::pin(Self::pair()).await;
         region
     }
 
@@ -341,12 +340,6 @@ impl Region {
             _directory: tempfile::tempdir().unwrap(),
             _writer: writing,
         })
-    }
-
-    /// Adds a line to `[keys]` of the region's file. No machine must have started.
-    pub(crate) fn add_to_keys(self: &mut Arc<Self>, line: &str) {
-        let region = Arc::get_mut(self).unwrap();
-        region.text = region.text.replace("[keys]\n", &format!("[keys]\n{line}\n"));
     }
 
     pub(crate) fn identity_key(&self) -> IdentityKey {
@@ -386,7 +379,7 @@ impl Region {
         let identity = self.identity.as_ref();
         let ledger = self.ledger();
         let node = RegisteredNode {
-            ticket: ticket(identity, &self.document, self.number, ledger.level()).await,
+            ticket: ticket(identity, &self.document, self.number).await,
             cluster: LEDGER.cluster,
             epoch: LEDGER.epoch,
             genesis: ledger.genesis(),
@@ -522,8 +515,7 @@ impl Region {
 
     /// Makes a further node a member of the ledger.
     pub(crate) async fn join(&self, node: NodeId) {
-        let level = self.ledger().level();
-        let first = ticket(self.identity.as_ref(), &self.document, self.number, level).await;
+        let first = ticket(self.identity.as_ref(), &self.document, self.number).await;
         // Each member needs a key of its own.
         let key = self.key_store.create(Purpose::Audit, IDENTITY_ALGORITHM, self.seams.clock.now());
         let key = IdentityKey::from_public(key.unwrap().public_key()).unwrap();
@@ -571,14 +563,13 @@ async fn ticket(
     identity: &dyn Signer,
     document: &FederationDocument,
     region: RegionNumber,
-    level: u16,
 ) -> NodeTicket {
     let description = NodeDescription {
         federation: federation_digest(&document.name),
         region,
         node: node_id(region, 0),
         key: IdentityKey::from_public(identity.public_key()).unwrap(),
-        levels: LevelRange { lowest: 1, highest: level },
+        levels: LEVELS,
         build: build(),
     };
     make_ticket(identity, description).await.unwrap()
@@ -588,10 +579,9 @@ async fn found_ledger(
     identity: &dyn Signer,
     document: &FederationDocument,
     region: RegionNumber,
-    level: u16,
     seams: &Seams,
 ) -> Ledger {
-    let founder = ticket(identity, document, region, level).await;
+    let founder = ticket(identity, document, region).await;
     let genesis = make_genesis(
         identity,
         genesis_settings(document).unwrap(),

@@ -157,7 +157,7 @@ impl DrillWatch {
     /// Keeps the metric of all regions' drills up to date.
     async fn show(&self) -> Infallible {
         let mut look = every(LOOK_INTERVAL);
-        // At feature level 1 no drill has an announced end, so the latest possible one counts.
+        // If the ledger has forgotten a drill's end before this node saw it, the latest possible one counts.
         let mut latest_ends = BTreeMap::<RegionNumber, UnixTime>::new();
         loop {
             look.tick().await;

@@ -77,7 +77,7 @@ pub struct HomeCopy {
     pub home: RegionNumber,
     /// What identifies the copy for the ledger.
     pub version: CopyVersion,
-    /// Its label, from feature level 2 on.
+    /// Its label, unless the configuration is fixed.
     pub label: Option<CopyLabel>,
     /// The minimum revision up to which an operator has accepted it although it is out of date.
     pub accepted_minimum: Option<u64>,

@@ -447,8 +447,7 @@ impl KeyRotator {
 
     fn rotation_plan(&self) -> RotationPlan {
         let (rotate_every, overlap) = self.periods();
-        let separate_sets = self.settings.borrow().keys.separate_sets;
-        self.keys.rotation_plan(&self.plan(), rotate_every, overlap, separate_sets)
+        self.keys.rotation_plan(&self.plan(), rotate_every, overlap)
     }
 
     /// Creates those of the keys that no other node creates in the same key store.

@@ -413,13 +413,12 @@ impl KeyRing {
         plan: &[(Purpose, Algorithm)],
         rotate_every: Ttl,
         overlap: Ttl,
-        separate_sets: bool,
     ) -> RotationPlan {
         let held = self.held.load();
         let missing = self.missing();
         let now = self.clock.now();
         let common = self.ledger.load().ledger.time();
-        let revoked_at = self.ledger.load().ledger.revocation_to_follow(self.region, separate_sets);
+        let revoked_at = self.ledger.load().ledger.revocation_to_follow(self.region);
         let periods = self.ledger.load().ledger.key_periods(self.region, rotate_every, overlap);
         let has_room = self.ledger.load().ledger.key_room(self.region).allows_rotation();
         let mut rotation_plan = RotationPlan::default();

@@ -11,7 +11,7 @@ use exequatur_consensus::identity::{
     ClusterDirectory, Contents, DirectoryError, DirectoryFacts, DirectoryState, FileRollbackGuard,
     LedgerSignError, NodeIdentity, Pin, Rejoin, RollbackGuardChange, RollbackGuardError,
     RollbackGuardStore, RollbackGuards, SlotRollbackGuard, StartRefusal, build, draw_node_id,
-    federation_digest, make_ticket,
+    federation_digest, make_ticket, supported_levels,
 };
 use exequatur_core::{
     fixed::Digest,
@@ -21,7 +21,7 @@ use exequatur_issuance::key_plan::{IDENTITY_ALGORITHM, RegionKeysError};
 use exequatur_keystore::{KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, RemoteStore, Signer};
 use exequatur_ledger::{
     IdentityKey, LedgerId,
-    membership::{LEVELS, NodeDescription, NodeId, NodeTicket},
+    membership::{NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_platform::{
     entropy::{Entropy, EntropyError},
@@ -315,7 +315,7 @@ pub async fn initialise_identity(
                 region: membership.number,
                 node: draw_node_id(entropy)?,
                 key: key.public(),
-                levels: LEVELS,
+                levels: supported_levels(),
                 build: build(),
             };
             directory.write_ticket(&make_ticket(signer.as_ref(), description).await?)?;
@@ -412,7 +412,11 @@ impl OpenIdentity {
     /// Returns the node's description with the current build and its levels.
     #[must_use]
     pub fn description(&self) -> NodeDescription {
-        NodeDescription { levels: LEVELS, build: build(), ..self.node.ticket.description }
+        NodeDescription {
+            levels: supported_levels(),
+            build: build(),
+            ..self.node.ticket.description
+        }
     }
 
     /// Pins a federation that the caller has verified: in the directory first, then in the rollback

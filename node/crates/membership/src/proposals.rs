@@ -7,14 +7,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_consensus::{
     consensus::{Answer, Consensus, StandInQuestion},
-    identity::build,
+    identity::{build, supported_levels},
 };
 use exequatur_core::fixed::Digest;
 use exequatur_issuance::{audit::AuditLog, drills::Drills, key_rotation::KeyRotator};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Command, DrillWitness, Join, KeyThumbprint, Kind, Ledger, Outcome,
-    OwnState, PolicyVersion, PublishKey, RetireKey, ReturnDelay,
-    membership::{LEVELS, NodeTicket},
+    OwnState, PolicyVersion, PublishKey, RetireKey, ReturnDelay, membership::NodeTicket,
 };
 use exequatur_platform::{
     clock::{Clock, next_tick},
@@ -205,7 +204,8 @@ impl RequiredProposals {
         renewed: &mut Option<NodeTicket>,
     ) -> Option<Command> {
         failpoint!("build-not-announced", None);
-        let description = ledger.renewed_description(self.consensus.own().node, LEVELS, build())?;
+        let description =
+            ledger.renewed_description(self.consensus.own().node, supported_levels(), build())?;
         if renewed.is_none() {
             match self.consensus.certify(description).await {
                 Ok(ticket) => *renewed = Some(ticket),

@@ -58,7 +58,7 @@ pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
 /// When set to `return`, no pause of the pass that reads audit logs again is longer than 200 ms.
 pub const AUDIT_CHECK_SOON: &str = "audit-check-soon";
 
-/// When set to `return`, a node writes a heartbeat each second, also at feature level 1.
+/// When set to `return`, a node writes a heartbeat each second.
 pub const HEARTBEAT_SOON: &str = "heartbeat-soon";
 
 /// When set to `return`, a log without a reader drops lines after the first few.
@@ -73,6 +73,10 @@ pub const NO_ED25519: &str = "no-ed25519";
 
 /// When set to `return`, the program reports the version 0.0.1.
 pub const EARLIER_BUILD: &str = "earlier-build";
+
+/// When set to `return`, the node plays the next release: it also supports the feature level that only
+/// tests have.
+pub const NEXT_RELEASE: &str = "next-release";
 
 /// When set to `return`, each leader claims that all regions have reported a time 50 minutes ahead
 /// of their clocks. The ledger keeps revocations for an hour after their end, so it forgets none
@@ -218,6 +222,7 @@ mod tests {
             DELEGATED_AT_ONCE,
             EARLIER_BUILD,
             LEADER_LIES,
+            NEXT_RELEASE,
             NO_ED25519,
             SNAPSHOTS_OFTEN,
             USED_LONG_AGO,

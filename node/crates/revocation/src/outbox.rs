@@ -11,7 +11,7 @@ use std::{
 };
 
 use exequatur_consensus::consensus::{Answer, Consensus};
-use exequatur_core::{region::RegionNumber, time::Ttl};
+use exequatur_core::time::Ttl;
 use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
 use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target, revocation::Revocation};
@@ -210,14 +210,6 @@ impl Outbox {
         if self.shared {
             wait_until_applied(Instant::now()).await;
         }
-    }
-
-    /// Returns whether a node of another region answers now, and so can revoke for its own users.
-    pub async fn is_answering(&self, region: RegionNumber) -> bool {
-        let span = Span::wait(Awaited::HomeRegion);
-        let answers = self.consensus.is_answering(region, ANSWER_MAX).await;
-        span.end(if answers { Outcome::Done } else { Outcome::Unreachable });
-        answers
     }
 
     /// Returns true if a durable row is in force on every node of the region, and not only on this

@@ -73,7 +73,6 @@ pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node
     "demo".clone_into(&mut file.federation);
     // All regions are on one host, whose name would not tell them apart.
     file.name = Some(format!("{name}-1"));
-    file.separate_sets = true;
     file.tls = around.authority.is_some();
     file.issuer = match file.tls {
         true => format!("https://localhost:{}/{name}", file.public.port()),

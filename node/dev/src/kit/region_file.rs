@@ -34,7 +34,7 @@ pub struct Region {
 pub struct RegionFile {
     /// The region of the machine.
     pub region: Region,
-    /// The name of the machine, or `None` for that of the host. 0.2.0 does not know the key.
+    /// The name of the machine, or `None` for that of the host.
     pub name: Option<String>,
     /// `iss` of the region's tokens.
     pub issuer: String,
@@ -60,8 +60,6 @@ pub struct RegionFile {
     pub slot: Option<Slot>,
     /// The lines of `[keys]` from [`Vault::add_region`](super::Vault::add_region), in place of both.
     pub transit: Option<String>,
-    /// True for `keys.separate_sets`. 0.2.0 does not know the key.
-    pub separate_sets: bool,
     /// The URL of the database.
     pub store: String,
     /// `iss` of the global issuer, whose name is `global`.
@@ -98,7 +96,6 @@ impl RegionFile {
             tls: false,
             slot: None,
             transit: None,
-            separate_sets: false,
             store: "sqlite:region.db".to_owned(),
             upstream: upstream.to_owned(),
             audience: AUDIENCE.to_owned(),
@@ -131,9 +128,6 @@ impl RegionFile {
 
     fn write_keys(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "\n[keys]")?;
-        if self.separate_sets {
-            writeln!(f, "separate_sets = true")?;
-        }
         if let Some(lines) = &self.transit {
             return writeln!(f, "{lines}");
         }

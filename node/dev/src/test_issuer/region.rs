@@ -53,7 +53,6 @@ plain_http = true
 [keys]
 provider = "software"
 software = { file = "keys.sealed", passphrase_file = "passphrase" }
-separate_sets = true
 
 [store]
 url = "sqlite:region.db"
@@ -143,7 +142,6 @@ pub(super) fn on_loopback(
             algorithm: algorithm.unwrap_or(theirs.keys.algorithm),
             of_resources: theirs.keys.of_resources,
             certificates: theirs.keys.certificates,
-            separate_sets: theirs.keys.separate_sets,
             ..settings.keys
         },
         status_list: StatusLists {

@@ -235,7 +235,6 @@ issuer       = {issuer}
 [keys]                                           # in production: provider = "pkcs11"
 provider = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
-separate_sets = true                             # remove it if services have libraries of 0.2
 
 [store]                                          # several machines: postgres://…
 url = "sqlite:{state}region.db"

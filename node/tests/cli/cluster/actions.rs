@@ -162,18 +162,8 @@ fn evacuation_uses_a_stand_in_that_the_node_learns_of_meanwhile() {
 }
 
 #[test]
-fn an_older_copy_at_level_1_is_refused_before_the_evacuation() {
-    let service = Service::local();
-    service.cluster.status.lock().unwrap().level = 1;
-    let said = service.run(&["evacuate", "ap-south", "--older-copy"]);
-    assert!(said.failed(3).contains("needs feature level 2, but level 1"), "{}", said.err);
-    assert!(service.cluster.asked().is_empty());
-}
-
-#[test]
 fn an_older_copy_needs_no_evacuation_after_a_drill_has_handed_the_users_over() {
     let service = Service::local();
-    service.cluster.status.lock().unwrap().level = 2;
     let stand_in = Some("eu-central".to_owned());
     let served = RegionProgress { state: RegionState::Draining, stand_in, ..in_service() };
     let unserved = Some("its copy is out of date".to_owned());

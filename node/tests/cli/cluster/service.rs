@@ -13,7 +13,7 @@ use exequatur_consensus::consensus::control::{
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
-use exequatur_ledger::membership::{Build, LEVELS, NodeId};
+use exequatur_ledger::membership::{Build, LevelRange, NodeId};
 use exequatur_membership::log_binding;
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
@@ -170,7 +170,7 @@ fn member(bits: u64, region: &str, matched_index: Option<u64>) -> NodeStatus {
         matched_index,
         last_seen_ms: Some(140),
         build: Some(Build { major: 0, minor: 1, patch: 0 }),
-        levels: Some(LEVELS),
+        levels: Some(LevelRange { lowest: 1, highest: 2 }),
         problem: None,
     }
 }

@@ -18,17 +18,12 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) fn new(site: &Site) -> Self {
-        Self::with_command(site, &["backup"])
-    }
-
-    /// The same with another command, such as that of the previous release.
-    pub(crate) fn with_command(site: &Site, command: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let files = ["backup", "first", "second"]
             .map(|name| directory.path().join(name).display().to_string());
         let backup = Self { files, _directory: directory };
         let said = retry("a node that records the backup", || {
-            let said = site.exequatur(&[command, backup.arguments().as_slice()].concat());
+            let said = site.exequatur(&[&["backup"][..], backup.arguments().as_slice()].concat());
             if said.code == Some(2) { Err(said) } else { Ok(said) }
         });
         said.done();

@@ -14,16 +14,10 @@ pub(crate) mod node;
 pub(crate) mod status;
 mod waits;
 
-use std::{
-    collections::BTreeMap,
-    ffi::OsString,
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
 
 use exequatur_dev::kit::{self, Node};
+use exequatur_platform::failpoints::NEXT_RELEASE;
 use exequatur_testkit::certificate::Authority;
 pub(crate) use exequatur_testkit::wait::{pause, wait_for, wait_until};
 use files::{NO_ISSUER, REGIONS};
@@ -71,7 +65,6 @@ impl Plan {
         small_disk: None,
         max_rtt_ms: None,
     };
-    pub(crate) const PREVIOUS: Self = Self { program: Program::Previous, ..Self::PRODUCT };
     pub(crate) const TLS: Self = Self { tls: true, ..Self::PRODUCT };
     pub(crate) const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
     pub(crate) const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
@@ -141,25 +134,31 @@ impl Lab {
         self.start(node);
     }
 
-    /// Returns the program of the previous release.
-    pub(crate) fn previous_program() -> PathBuf {
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/exequatur");
-        program.canonicalize().expect("run .ci/previous-release.sh (`make test-long` does)")
+    /// Lets a node play the next release from its next start on: it also supports the feature level that
+    /// only tests have.
+    pub(crate) fn install_next_release(&mut self, node: usize) {
+        self.run_with(node, &[("FAILPOINTS", &format!("{NEXT_RELEASE}=return"))]);
     }
 
-    /// Restarts a node with this program. Its commands use that program too.
+    /// Undoes [`Self::install_next_release`].
+    pub(crate) fn install_this_release(&mut self, node: usize) {
+        self.run_with(node, &[("FAILPOINTS", &format!("{NEXT_RELEASE}=off"))]);
+    }
+
+    /// Restarts a node with the next release.
     pub(crate) fn update(&mut self, node: usize) {
-        self.restart_with(node, site::program());
+        self.install_next_release(node);
+        self.restart_after_install(node);
     }
 
-    /// Restarts a node with the program of the previous release.
+    /// Restarts a node with this release.
     pub(crate) fn downgrade(&mut self, node: usize) {
-        self.restart_with(node, Self::previous_program());
+        self.install_this_release(node);
+        self.restart_after_install(node);
     }
 
-    fn restart_with(&mut self, node: usize, program: PathBuf) {
+    fn restart_after_install(&mut self, node: usize) {
         self.stop(node);
-        self.sites[node].node.program = program;
         self.launch(node);
         self.status_when(node, "a leader", |status| status.leader.is_some());
     }
@@ -239,9 +238,6 @@ impl Lab {
         }
         let mut site = Site::new(&directory, file);
         site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
-        if self.plan.program == Program::Previous {
-            site.node.program = Self::previous_program();
-        }
         if self.plan.tls {
             site.certify_listener(&self.authorities[0]);
         }

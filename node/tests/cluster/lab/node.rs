@@ -18,8 +18,6 @@ const ONE_BUILD: Duration = Duration::from_secs(600);
 pub(crate) enum Program {
     /// The product: `exequatur run`.
     Exequatur,
-    /// The same of the previous release, until the node is updated.
-    Previous,
     /// The same with everything that it can log.
     Traced,
     /// The same node, which also takes proposals from its standard input (`examples/driven.rs`).
@@ -30,7 +28,7 @@ impl Program {
     /// Returns the command that runs it with a node's files.
     pub(crate) fn command(self, node: &Node) -> Command {
         match self {
-            Self::Exequatur | Self::Previous => node.command(&["run"]),
+            Self::Exequatur => node.command(&["run"]),
             Self::Traced => node.command(&["run", "--log-level", "trace"]),
             Self::Driven => {
                 // The optimised build of `make test-long` has no examples, which would need the libraries
@@ -56,7 +54,7 @@ impl Program {
     /// Starts it. Its output goes to the end of `log`, but for the answers of a driven node.
     pub(crate) fn start(self, command: &mut Command, log: &Path) -> Process {
         match self {
-            Self::Exequatur | Self::Previous | Self::Traced => Process::start(command, log),
+            Self::Exequatur | Self::Traced => Process::start(command, log),
             Self::Driven => {
                 Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()), log)
             }

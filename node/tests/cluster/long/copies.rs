@@ -255,25 +255,3 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
     revoke(&world, &["--end-stand-in"]);
     wait_until("the end of the stand-in", || askers[0]().status != 200);
 }
-
-mod previous_release {
-    use super::*;
-
-    #[test]
-    fn a_stand_in_serves_again_after_an_apply_in_an_evacuated_region() {
-        let mut world = World::form_with(Plan::PREVIOUS, prepare);
-        let askers = [asker(&world, US, EU)];
-        world.lab.update(EU);
-        evacuate(&world, EU, &askers);
-        // The stand-in runs 0.2.0 at first.
-        for is_released in [false, true] {
-            set_claim(&world.lab, EU, is_released);
-            world.lab.apply(EU);
-            wait_until("the new copy", || {
-                let reply = askers[0]();
-                reply.status == 200 && has_claim(&reply) == is_released
-            });
-            world.lab.update(US);
-        }
-    }
-}

@@ -250,27 +250,6 @@ fn a_request_ends_with_its_command_and_two_operators_can_meet() {
     world.lab.finish();
 }
 
-/// At feature level 1 the two parts are the plain commands of 0.2.0.
-#[test]
-fn a_node_of_either_release_confirms_the_request_of_the_other() {
-    let mut world = World::form_with(Plan::PREVIOUS, prepare);
-    world.exchange(HOME, "ada");
-    world.lab.update(HOME);
-    world.lab.update(THIRD);
-    for asking in [STAND_IN, THIRD] {
-        wait_until("a stand-in that is ready", || {
-            world.ask_stand_in("ada", NAME).error_id() == "stand_in_not_asked"
-        });
-        world.lab.kill(HOME);
-        world.lab.settle();
-        world.region_command(asking, "evacuate", &[]).done();
-        wait_until("a token of the stand-in", || world.ask_stand_in("ada", NAME).status == 200);
-        world.lab.start(HOME);
-        world.region_command(asking, "return", &[]).done();
-        world.exchange(HOME, "barbara");
-    }
-}
-
 #[test]
 fn the_only_region_says_why_it_cannot_be_evacuated() {
     let world = World::form_with(Plan { regions: 1, ..Plan::PRODUCT }, |_| ());

@@ -335,24 +335,3 @@ fn a_logout_at_a_region_without_its_database_ends_tokens_abroad() {
     world.exchange(HOME, "grace");
     world.lab.finish();
 }
-
-#[test]
-fn beside_the_previous_release_a_stand_in_refuses_a_logout_that_it_cannot_apply() {
-    let mut world = World::form_with(Plan::PREVIOUS, stand_in::prepare);
-    world.lab.update(STAND_IN);
-    world.lab.update(THIRD);
-    wait_for_copy(&world);
-    assert_eq!(log_out(&world, STAND_IN, "grace").status, 200, "the home region answers");
-    world.lab.kill(HOME);
-    let token = logout(&world, HOME, &json!({}));
-    let form = [("logout_token", token.as_str())];
-    let is_decided = |answer: &Answer| answer.error_id() != "revocation_pending";
-    let answer = world.ask_until(STAND_IN, "/logout", &form, is_decided);
-    assert_eq!(answer.error(), (503, "logout_not_forwarded".to_owned()));
-    evacuate(&world);
-    assert_eq!(world.ask_until(STAND_IN, "/logout", &form, is_decided).status, 200);
-    assert_eq!(refusal(&world, STAND_IN, "ada"), "login_revoked");
-    world.lab.start(HOME);
-    world.lab.settle();
-    world.lab.finish();
-}

@@ -260,24 +260,3 @@ fn the_report_of_a_lone_region_needs_no_signature() {
     });
     assert!(folder.join("report.json").exists() && !folder.join("report.jwt").exists());
 }
-
-#[test]
-fn a_machine_of_the_previous_release_has_no_name_and_gives_no_figures() {
-    let url = database("names_previous_release");
-    let mut world = World::single_region_with(Plan::PREVIOUS, &url);
-    world.lab.grow(&url, 3, |_, _| ());
-    for machine in [1, 2] {
-        name(&world.lab, machine, &format!("eu-{machine}"));
-        world.lab.update(machine);
-        world.lab.pass_gate(machine);
-    }
-    world.lab.edit(1, |text| text.replace("claims = [\"email_domain\"]", "claims = []"));
-    run(&world, 1, &["apply", "--shadow", "--yes"]).done();
-    for machine in [0, 2] {
-        world.exchange(machine, "ada");
-    }
-    let missing = format!("figures are missing: node {} runs an older release", id(&world, 0));
-    status_with(&world, 1, &["at least 1 request: 0 on eu-1, 1 on eu-2", &missing]);
-    status_with(&world, 0, &["answers from 3 of 3 nodes", "both have decided 1 request"]);
-    world.lab.finish();
-}

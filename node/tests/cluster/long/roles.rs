@@ -19,9 +19,8 @@ use super::super::{
 
 const GUIDE: &str = include_str!("../../../docs/roles.md");
 const HELP_DESK: &str = "\"spiffe://example/operator/help-desk\" = [\"responder\", \"privacy\"]\n";
-/// The list of a machine, as release 0.2 has it.
-const FIRST_ROLES: &str = "roles = { \"spiffe://example/operator/lead\" = \"operator\", \
-                           \"spiffe://example/operator/former\" = \"operator\" }\n";
+const FIRST_ROLES: &str = "[roles]\n\"spiffe://example/operator/lead\" = \"admin\"\n\
+                           \"spiffe://example/operator/former\" = \"admin\"\n";
 const SERVICE: &str = "\n[[resource]]\nid = \"https://api.example/mistake\"\nscopes = [\"read\"]\n";
 
 /// Returns the blocks of the guide in a language, without the indentation of their lists.
@@ -103,7 +102,8 @@ fn an_apply_removes_an_operator_on_all_machines_and_from_open_connections() {
         let listen = format!("[listen]\nadmin = \"127.0.0.1:{}\"", laptop.ports[machine]);
         lab.edit(machine, |text| text.replace("[listen]", &listen) + &admin);
     });
-    let without_roles = fs::read_to_string(world.lab.sites[0].path("region.toml")).unwrap();
+    let first = fs::read_to_string(world.lab.sites[0].path("region.toml")).unwrap();
+    let without_roles = first.replace(FIRST_ROLES, "");
     let with_roles = format!("{without_roles}\n{roles}");
     let has_role = |who: &str, machine| laptop.run(who, machine, "config history").code == Some(0);
     let machines_for = |who: &str| (0..3).filter(|machine| has_role(who, *machine)).count();

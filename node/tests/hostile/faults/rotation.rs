@@ -33,10 +33,11 @@ fn kid(token: &str) -> String {
     header_of(token)["kid"].as_str().unwrap().to_owned()
 }
 
-/// What the JWK set has, in its order.
+/// What the three JWK sets have, in their order.
 fn key_set(lab: &Lab) -> Vec<String> {
-    let set = HttpRequest::new("GET", "/eu/jwks").send(lab.public()).json;
-    let keys = set["keys"].as_array().unwrap().iter();
+    let sets = ["/eu/jwks", "/eu/jwks/status-lists", "/eu/jwks/border-grants"]
+        .map(|path| HttpRequest::new("GET", path).send(lab.public()).json);
+    let keys = sets.iter().flat_map(|set| set["keys"].as_array().unwrap());
     keys.map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
 }
 

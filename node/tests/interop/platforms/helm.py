@@ -104,16 +104,6 @@ def load(region):
         require(all(counts), "each client gets tokens")
 
 
-def previous_chart(directory):
-    """Returns the folder of the previous release's chart, which it takes from the repository's history."""
-    commit = re.search(r"COMMIT=(\w+)", (TOP / ".ci/previous-release.sh").read_text())[1]
-    archive, chart = directory / "previous.tar", CHART.relative_to(TOP)
-    git = ["git", "-c", f"safe.directory={TOP}", "-C", TOP]
-    run(*git, "archive", "--prefix=previous/", "--output", archive, commit, chart, "node/docs/alerts.yml")
-    run("tar", "--extract", "--file", archive, cwd=directory)
-    return directory / "previous" / chart
-
-
 def claims():
     return {claim["metadata"]["uid"] for claim in get("persistentvolumeclaims")["items"]}
 
@@ -334,15 +324,14 @@ class Helm(Component):
         region.wait_for_voters(3)
         region.token()
 
-    def try_previous_chart(self):
-        """An upgrade under load from the chart of 0.2.0 with this program, which adds labels, scheduling and traces."""
+    def try_platform_settings(self):
+        """An upgrade under load, which adds labels, scheduling and traces."""
         # The regions so far are no longer needed, and would only slow the machine.
         for release in json.loads(run("helm", "list", "--all-namespaces", "--output", "json")):
             run("helm", "uninstall", release["name"], "--namespace", release["namespace"])
         self.region = region = HelmRegion(self.worker, self.provider, "eu-west")
-        previous = previous_chart(region.directory)
         tag = self.image.split(":")[1]
-        region.shell(f"helm install exequatur {previous} --values values.yaml --set image.tag={tag} --set-file {FILES}")
+        region.shell(f"helm install exequatur {CHART} --values values.yaml --set image.tag={tag} --set-file {FILES}")
         voters, volumes = region.wait_for_voters(3), claims()
         run("kubectl", "create", "priorityclass", "identity", "--value", 1000)
         for heading in ["Fit the platform", "Send traces", "Guard against shrinking"]:

@@ -115,7 +115,6 @@ impl ApiStage {
             setup.heartbeat = Some("5s");
         }
         if name == Name::Services {
-            setup.separate_sets = true;
             setup.tables.get_or_insert_default().push_str(&services::status_list_table());
         }
         let mut lab = Lab::form(&how.program()?, &setup, &parties)?;

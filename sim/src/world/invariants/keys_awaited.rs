@@ -27,7 +27,7 @@ pub(in super::super) fn check(
     };
     let (region, _, young) = active().find(|(region, _, young)| {
         ledger.time() < young.published_at.plus(PROMISED)
-            && ledger.key_revoked_at(*region, false).is_some_and(|at| at < young.published_at)
+            && ledger.key_revoked_at(*region).is_some_and(|at| at < young.published_at)
             && active().any(|(of, kid, sound)| {
                 of == *region && sound.published_at < young.published_at && !is_stolen(kid)
             })

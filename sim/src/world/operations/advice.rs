@@ -240,7 +240,6 @@ impl Operators {
             | Action::Plan
             | Action::CheckConfig
             | Action::ApproveRequest { .. }
-            | Action::RaiseLevel { .. }
             | Action::InviteTiebreaker
             | Action::RecoverByInvite
             | Action::InviteAgain { .. } => {

@@ -1,10 +1,6 @@
 //! Tests that the revocation of a person who acts for the user ends a chain of calls.
 
-use exequatur_exchange::{
-    seal::{DigestKey, SEALED_ACTORS_CLAIM},
-    token::presented_subject_id,
-};
-use exequatur_fixtures::jwt::{header_of, payload_of};
+use exequatur_exchange::seal::DigestKey;
 use exequatur_ledger::{Mode, Target, trailer::LoginTime};
 use exequatur_policy::subject::Subject;
 use serde_json::json;
@@ -13,7 +9,7 @@ use super::{
     super::{
         borders::person,
         ledger::{self, region},
-        world::{GLOBAL, ISSUER, signed_by, with},
+        world::{GLOBAL, with},
     },
     BILLING, ORDERS, Region, Regions,
 };
@@ -100,32 +96,4 @@ fn the_time_of_an_actors_login_stays_in_the_home_region() {
     assert_eq!(logins(&regions.eu, &first), [login]);
     assert_eq!(logins(&regions.eu, &billing), [login]);
     assert_eq!(logins(&regions.us, &stock), [LoginTime::default()]);
-}
-
-/// Returns a token as 0.2.0 issues and stores it: without sealed actors, and with only their names in
-/// the stored subject.
-fn as_of_0_2_0(region: &Region, text: &str) -> String {
-    let mut payload = payload_of(text);
-    assert!(payload.as_object_mut().unwrap().remove(SEALED_ACTORS_CLAIM).is_some());
-    let old = signed_by(ISSUER, &header_of(text), &payload);
-    let mut stored = region.stored.borrow_mut();
-    let mut subject = stored.remove(&presented_subject_id(text)).unwrap();
-    assert!(subject.remove("acting").is_some());
-    stored.insert(presented_subject_id(&old), subject);
-    old
-}
-
-#[test]
-fn the_revocation_of_an_actor_ends_a_chain_that_0_2_0_has_begun() {
-    let first_tokens: [FirstToken; 2] = [with_actor_token, with_act];
-    for first_token in first_tokens {
-        let mut regions = Regions::new();
-        let [of_agent, of_colleague] = ["agent", "colleague"]
-            .map(|name| as_of_0_2_0(&regions.eu, &first_token(&regions, name)));
-        let billing = regions.eu.call("orders-api", &of_agent, BILLING).unwrap();
-        regions.revoke(agent(1), Mode::Cutoff);
-        assert!(is_revoked(&regions.eu, &billing));
-        assert_eq!(regions.eu.call("orders-api", &of_agent, BILLING), Err("login_revoked"));
-        assert_eq!(regions.eu.call("orders-api", &of_colleague, BILLING).err(), None);
-    }
 }

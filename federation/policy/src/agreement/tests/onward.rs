@@ -202,22 +202,17 @@ fn a_home_region_that_has_lost_its_approval_takes_nothing_from_an_archive() {
 }
 
 #[test]
-fn what_is_in_force_when_the_level_rises_stays_and_is_shown() {
-    for is_old in [true, false] {
-        let mut world = World { has_logins: !is_old, ..World::new() };
-        world.regions[EU].text += TRANSFER;
-        world.regions[US].text += &format!("{IMPORT}{WIDER}");
-        world.talk();
-        world.approve(EU, US).unwrap();
-        world.approve(US, EU).unwrap();
-        let stored = serde_json::to_string(&world.regions[US].agreements).unwrap();
-        assert_eq!(stored.contains("onward") || stored.contains("hosted"), !is_old);
-        world.has_logins = true;
-        world.talk();
-        assert_eq!((is_wide(&world), world.proposal(EU, US).is_none()), (is_old, is_old));
-        let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
-        assert_eq!(rows[0].in_force.as_ref().unwrap().archives.len(), usize::from(is_old));
-    }
+fn wider_terms_from_before_the_border_need_an_approval_too() {
+    let mut world = World::new();
+    world.regions[EU].text += TRANSFER;
+    world.regions[US].text += &format!("{IMPORT}{WIDER}");
+    world.talk();
+    world.approve(EU, US).unwrap();
+    world.approve(US, EU).unwrap();
+    world.talk();
+    assert!(!is_wide(&world) && world.proposal(EU, US).is_some());
+    let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
+    assert!(rows[0].in_force.as_ref().unwrap().archives.is_empty());
 }
 
 #[test]

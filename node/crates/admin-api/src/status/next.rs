@@ -5,7 +5,7 @@
 //! At both places an earlier rule applies, which names a command, a repair or a wait.
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage};
-use exequatur_ledger::{Feature, LossCause, RegionState};
+use exequatur_ledger::{LossCause, RegionState};
 use exequatur_platform::failpoint;
 use exequatur_policy::{
     agreement::Awaited,
@@ -216,7 +216,7 @@ impl Advisor<'_> {
             let is_of_copy = |fault: &StandInFault| {
                 matches!(fault, StandInFault::OutdatedCopy | StandInFault::SomeClientsFail)
             };
-            // Only feature level 2 has labelled copies, and can accept one.
+            // Only a labelled copy can be accepted.
             found.iter().all(is_of_copy)
                 && self.overview.copy(stand_in, name, CopyState::Outdated).is_some()
         })?;
@@ -337,15 +337,13 @@ impl Advisor<'_> {
         let is_asked =
             requests.any(|request| request.state == RegionState::Active && request.by != region);
         let is_anywhere = self.others(home).all(|other| other.is_tiebreaker || can_decide(other));
-        let place = match is_asked {
-            false => self.deciding_region(home).filter(|_| !is_anywhere).map_or_else(
-                || Place::AnyRegionBut { region: region.clone() },
-                |other| self.region(&other.region),
-            ),
-            // At feature level 1, a region without a stand-in agrees only by its operator.
-            true if self.status.level < Feature::AutomaticFailover.level() => self.region(&region),
-            true => return Some(wait(format!("when {region} has agreed to its return"))),
-        };
+        if is_asked {
+            return Some(wait(format!("when {region} has agreed to its return")));
+        }
+        let place = self.deciding_region(home).filter(|_| !is_anywhere).map_or_else(
+            || Place::AnyRegionBut { region: region.clone() },
+            |other| self.region(&other.region),
+        );
         Some(NextStep::new(Action::Return { region }, place))
     }
 
@@ -526,13 +524,7 @@ impl Advisor<'_> {
         if !matches!(self.status.stage(), Some(Stage::TwoRegions(_))) {
             return Some(wait("when the leader has given a vote to each region"));
         }
-        let level = Feature::Tiebreakers.level();
-        Some(if self.status.level < level {
-            NextStep::here(Action::RaiseLevel { level })
-                .noting("when every node supports it: the stand-in needs a tiebreaker, which needs this level")
-        } else {
-            NextStep::here(Action::InviteTiebreaker).noting("so that the stand-in can take over")
-        })
+        Some(NextStep::here(Action::InviteTiebreaker).noting("so that the stand-in can take over"))
     }
 
     fn voters(&self) -> impl Iterator<Item = &NodeStatus> {

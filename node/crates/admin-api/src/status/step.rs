@@ -58,8 +58,6 @@ pub enum Action {
     Return { region: String },
     /// `exequatur node drain --leadership-only --to NODE`
     TransferLeadership { to: String },
-    /// `exequatur node raise-level LEVEL`
-    RaiseLevel { level: u16 },
     /// `exequatur region invite NAME --jurisdiction JURISDICTION --tiebreaker`
     InviteTiebreaker,
     /// `exequatur region invite REGION`, for a region that returns with a new identity key.
@@ -135,7 +133,6 @@ impl Action {
             Self::TransferLeadership { to } => {
                 words(&["node", "drain", "--leadership-only", "--to", to])
             }
-            Self::RaiseLevel { level } => words(&["node", "raise-level", &level.to_string()]),
             Self::InviteAgain { region } => words(&["region", "invite", region]),
             Self::RecoverByInvite => {
                 words(&["recover", "FILE", "--shares", "A", "B", "--invite", "INVITE"])

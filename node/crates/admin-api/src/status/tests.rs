@@ -455,15 +455,6 @@ const CASES: &[Case] = &[
         steps: &[("us-1", "status  (again, when eu has agreed to its return)")],
     },
     Case {
-        name: "its return waits for its operator at feature level 1",
-        change: |scene| {
-            scene.evacuate(None);
-            scene.request(RegionState::Active);
-            scene.status.level = 1;
-        },
-        steps: &[("us-1", "region return eu  (in eu)")],
-    },
-    Case {
         name: "a region is revoked",
         change: |scene| {
             scene.evacuate(Some("us"));
@@ -770,11 +761,9 @@ fn an_apply_is_advised_only_after_all_figures_were_shown() {
 #[test]
 fn two_regions_pass_the_gate_and_are_advised_a_tiebreaker() {
     for machine in ["eu-1", "us-1"] {
-        let mut scene = Scene::seen_by(machine, Scene::without_third_region);
+        let scene = Scene::seen_by(machine, Scene::without_third_region);
         let Verdict { degraded, next } = scene.verdict();
         assert_eq!((degraded, next.unwrap().action), (vec![], Action::InviteTiebreaker));
-        scene.status.level = 1;
-        assert_eq!(scene.verdict().next.unwrap().action, Action::RaiseLevel { level: 2 });
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use exequatur_core::time::Ttl;
 use exequatur_ledger::{
-    AnnounceDrill, Command, DrillKind, Feature, Objection,
+    AnnounceDrill, Command, Objection,
     drill::{DrillPlan, Obstacle},
 };
 
@@ -16,16 +16,12 @@ const END_MARGIN: Ttl = Ttl::from_seconds(2);
 
 impl Consensus {
     /// Tells all regions that a drill begins on this node. It does nothing for a drill that they do not
-    /// notice, and at feature level 1.
+    /// notice.
     ///
     /// # Errors
-    /// The ledger does not answer, another drill runs, or a silent drill lacks its feature level.
+    /// The ledger does not answer, or another drill runs.
     pub async fn announce_drill(&self, plan: &DrillPlan) -> Result<(), ControlError> {
         let Some(kind) = plan.announced_as() else { return Ok(()) };
-        if !self.ledger().has_feature(Feature::DrillNotices) {
-            let is_needed = kind == DrillKind::Silence;
-            return if is_needed { Err(ControlError::Obstacle(Obstacle::Level)) } else { Ok(()) };
-        }
         let until = self.clock.now().plus(plan.length).plus(END_MARGIN);
         let drill = AnnounceDrill { kind, node: self.own.node, until, is_over: false };
         match self.decide(Command::AnnounceDrill(drill)).await {

@@ -7,13 +7,12 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_ledger::{
-    Batch, Command, Join, Objection, Outcome, Rejection,
-    membership::{LEVELS, NodeTicket},
+    Batch, Command, Join, Objection, Outcome, Rejection, membership::NodeTicket,
 };
 use futures_util::future::join_all;
 
 use super::{Answer, Consensus, ForwardResponse, Forwarder};
-use crate::peer::transport::PeerConnector;
+use crate::{identity::supported_levels, peer::transport::PeerConnector};
 
 /// The first pause between two attempts. At its start, a node has not read the addresses of the
 /// others yet.
@@ -30,7 +29,8 @@ pub(super) async fn join<C: PeerConnector>(
     ticket: NodeTicket,
 ) {
     // The node does not know the level in force before it has the ledger, so it tries each in turn.
-    let mut levels = (LEVELS.lowest..=LEVELS.highest).rev().cycle();
+    let supported = supported_levels();
+    let mut levels = (supported.lowest..=supported.highest).rev().cycle();
     let mut pause = Duration::ZERO;
     loop {
         tokio::time::sleep(pause).await;
@@ -40,7 +40,7 @@ pub(super) async fn join<C: PeerConnector>(
         }
         let command = Command::Join(Join { ticket });
         let level = levels.next();
-        let made = consensus.maker.make(command, level.unwrap_or(LEVELS.lowest)).await;
+        let made = consensus.maker.make(command, level.unwrap_or(supported.lowest)).await;
         let proposal = match made {
             Ok(proposal) => proposal,
             Err(error) => {

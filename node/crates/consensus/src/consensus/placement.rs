@@ -102,7 +102,7 @@ impl Consensus {
     async fn ask_candidate(&self, node: NodeId) -> Option<Candidate> {
         let limit = self.answer_max().saturating_mul(2);
         let answer = self.elsewhere.check_voter(node, true, limit).await?;
-        let candidate = Candidate { node, rank: self.rank(node), reached: answer.reached };
+        let candidate = Candidate { node, rank: self.rank(node), reached: answer.reached? };
         answer.problem.is_none().then_some(candidate)
     }
 }

@@ -4,12 +4,11 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{Arc, Weak},
-    time::Duration,
 };
 
 use exequatur_core::{refusal::STAND_IN_NOT_ASKED, region::RegionNumber};
 use exequatur_ledger::membership::NodeId;
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures_util::future::join_all;
 
 use super::{Consensus, ServedClient, StandInAnswer, StandInQuestion, control::ControlError};
 
@@ -99,20 +98,6 @@ impl Consensus {
             }
         }
         Err(failure)
-    }
-
-    /// Returns whether any node of another region answers within `limit`. Nodes of every release
-    /// answer this question.
-    pub async fn is_answering(&self, region: RegionNumber, limit: Duration) -> bool {
-        let nodes = self.region_nodes(region).into_iter();
-        let mut answers: FuturesUnordered<_> =
-            nodes.map(|node| self.elsewhere.check_voter(node, false, limit)).collect();
-        while let Some(answer) = answers.next().await {
-            if answer.is_some() {
-                return true;
-            }
-        }
-        false
     }
 
     /// Returns the nodes of a region, without this one.

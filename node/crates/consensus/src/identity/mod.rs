@@ -28,5 +28,5 @@ pub use rollback_guard::{
 };
 pub use ticket::{
     LedgerSignError, ReadError, build, federation_digest, make_invite, make_ticket, read_document,
-    sign_for_ledger,
+    sign_for_ledger, supported_levels,
 };

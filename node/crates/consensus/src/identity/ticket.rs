@@ -6,7 +6,7 @@ use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::{
     IdentityKey, Signature,
-    membership::{Build, Invitation, Invite, NodeDescription, NodeTicket},
+    membership::{Build, Invitation, Invite, LEVELS, LevelRange, NodeDescription, NodeTicket},
     with_low_s,
 };
 use exequatur_platform::failpoint;
@@ -80,6 +80,15 @@ pub fn build() -> Build {
     }
 }
 
+/// Returns the feature levels that this node announces, and whose entries it applies.
+#[must_use]
+pub fn supported_levels() -> LevelRange {
+    failpoint!(
+        "next-release",
+        LevelRange { highest: exequatur_ledger::membership::TEST_LEVEL, ..LEVELS }
+    );
+    LEVELS
+}
 /// Signs a message in the format of the ledger: 64 bytes, either of P-256 with a low `s`, or of
 /// Ed25519.
 ///

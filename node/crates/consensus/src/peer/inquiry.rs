@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::{limits::MESSAGE_BYTES_MAX, transport::PeerIo};
 
 /// The name of the protocol for ALPN (RFC 7301).
-pub(super) const INQUIRY_PROTOCOL: &[u8] = b"exequatur-inquiry/1";
+pub(super) const INQUIRY_PROTOCOL: &[u8] = b"exequatur-inquiry/2";
 /// The maximum size of a request, which anyone can send.
 pub(super) const REQUEST_BYTES_MAX: usize = 8 * 1024;
 

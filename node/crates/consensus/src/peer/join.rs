@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::transport::PeerIo;
 
 /// The name of the protocol for ALPN (RFC 7301).
-pub(super) const JOIN_PROTOCOL: &[u8] = b"exequatur-join/1";
+pub(super) const JOIN_PROTOCOL: &[u8] = b"exequatur-join/2";
 
 /// Answers the request of a region.
 pub type JoinResponder = Arc<dyn Fn(RegionRequest) -> BoxFuture<'static, JoinAnswer> + Send + Sync>;

@@ -38,7 +38,9 @@ use super::{
     join::{self, JOIN_PROTOCOL},
     kept_open::KeptOpen,
     name::{PeerName, Usage},
-    transport::{Accepted, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
+    transport::{
+        Accepted, OTHER_PROTOCOL, PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection,
+    },
     verifier::{DialledNodeVerifier, PeerCertificateVerifier},
 };
 
@@ -59,7 +61,7 @@ pub struct TlsConnector {
 pub struct TlsAcceptor {
     credentials: Arc<CurrentCredentials>,
     clock: Arc<dyn Clock>,
-    /// For clients that offer X25519MLKEM768 at all. A node of 0.2.0 offers it last, and is asked to
+    /// For clients that offer X25519MLKEM768 at all. A client that offers it last is asked to
     /// repeat its first message with it (RFC 8446 section 4.1.4).
     hybrid: ServerConfigs,
     /// For other clients, such as a tool that shows the certificate.
@@ -120,7 +122,7 @@ impl TlsConnector {
 /// no certificate, so it needs neither a node nor a key.
 ///
 /// # Errors
-/// The node cannot be reached, is another one, or [knows no inquiries](PeerConnectError::lacks_protocol).
+/// The node cannot be reached, is another one, or [has another protocol](PeerConnectError::lacks_protocol).
 pub async fn connect_for_inquiry(
     directory: &Directory,
     clock: &Arc<dyn Clock>,
@@ -278,7 +280,16 @@ where
             let channel = exported.map(FixedBytes).map_err(io::Error::other)?;
             return Ok(Accepted::Inquirer { io, channel });
         }
-        let io = start.into_stream(Arc::clone(&configs.of_nodes)).await?;
+        let has_other_version = start.client_hello().alpn().is_some_and(|mut offered| {
+            offered.all(|protocol| protocol.starts_with(b"exequatur-") && protocol != PEER_PROTOCOL)
+        });
+        // The handshake runs in any case, because its alert tells the other end the reason.
+        let io = match start.into_stream(Arc::clone(&configs.of_nodes)).await {
+            Err(_) if has_other_version => {
+                return Err(io::Error::other(format!("the other end {OTHER_PROTOCOL}")));
+            }
+            result => result?,
+        };
         let (_, tls) = io.get_ref();
         check_alpn(tls, PEER_PROTOCOL)?;
         let chain = tls.peer_certificates().and_then(<[_]>::split_first);

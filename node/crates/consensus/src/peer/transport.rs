@@ -87,6 +87,20 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Accepted<Self::Io>, io::Error>> + Send;
 }
 
+/// What is wrong with a node whose ALPN protocol differs, as the rest of a sentence.
+pub(super) const OTHER_PROTOCOL: &str = "has another version of the protocol between nodes, so its \
+    release cannot run beside this one: compare `exequatur --version` on both machines, and install the \
+    same release";
+
+fn is_protocol_alert(error: &io::Error) -> bool {
+    let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
+    matches!(tls, Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)))
+}
+
+fn describe_failure(error: &io::Error) -> &'static str {
+    if is_protocol_alert(error) { OTHER_PROTOCOL } else { "cannot be reached" }
+}
+
 /// Reasons why a node cannot be connected.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
@@ -95,7 +109,7 @@ pub enum PeerConnectError {
     NoPeers { node: NodeId },
     #[error("node {node} has no address: the region's database has no registration of it")]
     Unknown { node: NodeId },
-    #[error("node {node} at `{address}` cannot be reached")]
+    #[error("node {node} at `{address}` {}", describe_failure(.source))]
     Io { node: NodeId, address: String, source: io::Error },
     #[error("the TLS client for node {node} cannot be configured")]
     Tls { node: NodeId, source: rustls::Error },
@@ -106,9 +120,7 @@ impl PeerConnectError {
     /// section 3.2). It says so before it shows its certificate, so this is not authenticated.
     #[must_use]
     pub fn lacks_protocol(&self) -> bool {
-        let Self::Io { source, .. } = self else { return false };
-        let tls = source.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
-        matches!(tls, Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)))
+        matches!(self, Self::Io { source, .. } if is_protocol_alert(source))
     }
 
     /// Returns true if the address leads to another node of the federation than the expected one.

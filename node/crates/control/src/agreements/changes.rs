@@ -12,7 +12,7 @@ use exequatur_core::{
     fixed::List,
     region::{RegionId, RegionNumber},
 };
-use exequatur_ledger::{Feature, PolicyVersion, STAND_INS_MAX};
+use exequatur_ledger::{PolicyVersion, STAND_INS_MAX};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::{clock::every, failpoint, sync::lock};
 use exequatur_policy::{
@@ -128,8 +128,7 @@ impl AgreementKeeper {
     /// ledger has that.
     fn stand_ins_to_withdraw(&self) -> Option<(PolicyVersion, List<RegionNumber, STAND_INS_MAX>)> {
         let ledger = self.federation.ledger();
-        let view =
-            self.current_view().filter(|_| ledger.has_feature(Feature::StandInWithdrawal))?;
+        let view = self.current_view()?;
         let known = ledger.withdrawn_stand_ins(self.federation.own().region);
         let due = self.agreements().withdrawn_stand_ins(&view.facts(), &known);
         if due == known {
@@ -188,25 +187,8 @@ impl AgreementKeeper {
         self.federation.stage_document(&document).await
     }
 
-    /// Checks that every node can read a document with a tiebreaker.
-    pub(super) fn check_tiebreakers_are_known(&self) -> Result<(), String> {
-        let ledger = self.federation.ledger();
-        if ledger.has_feature(Feature::Tiebreakers) {
-            return Ok(());
-        }
-        Err(format!(
-            "a tiebreaker needs feature level {0}, and level {1} is in force: update every node, and \
-             run `exequatur node raise-level {0}`",
-            Feature::Tiebreakers.level(),
-            ledger.level()
-        ))
-    }
-
-    /// Checks that every node can read a document, and that the revision in force compiles with it.
+    /// Checks that the revision in force compiles with a document.
     pub(super) async fn check_revision(&self, document: &FederationDocument) -> Result<(), String> {
-        if document.regions.values().any(|region| region.profile.tiebreaker) {
-            self.check_tiebreakers_are_known()?;
-        }
         let configured = self.configured();
         let document = document.clone();
         let compiled = run_blocking(&self.seams.blocking, move || {

@@ -13,9 +13,7 @@ use exequatur_admin_api::{
     model::{ApplyOutcome, CopyOverview, CopyState},
 };
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_ledger::{
-    AnnounceConfig, ConfigScope, FailoverRules, Feature, Ledger, PolicyVersion,
-};
+use exequatur_ledger::{AnnounceConfig, ConfigScope, FailoverRules, Ledger, PolicyVersion};
 use exequatur_platform::{
     clock::{every, within},
     failpoint,
@@ -81,7 +79,7 @@ impl Delivery {
             && self.confirmation.as_ref().is_some_and(|confirmed| !confirmed.is_from_all_nodes)
     }
 
-    /// Adds the result to the outcome of the revision with this label, which is `None` at feature level 1.
+    /// Adds the result to the outcome of the revision with this label.
     fn report(self, home: &RegionId, label: Option<CopyLabel>, outcome: &mut ApplyOutcome) {
         let lacks_answer = self.lacks_answer(label);
         let Self { stand_in, confirmation, is_approved, is_serving, is_announced } = self;
@@ -246,11 +244,9 @@ impl AgreementKeeper {
         sleep(LOOK_INTERVAL).await;
     }
 
-    /// Returns the label of the revision that this machine serves, or `None` at feature level 1.
+    /// Returns the label of the revision that this machine serves, or `None` for a fixed configuration.
     fn own_label(&self) -> Option<CopyLabel> {
-        let has_labels = self.federation.ledger().has_feature(Feature::MinimumRevision);
-        let label = self.served.announcement().borrow().and_then(|own| own.label);
-        label.filter(|_| has_labels)
+        self.served.announcement().borrow().and_then(|own| own.label)
     }
 
     /// Returns what a region has confirmed, if that includes the copy of the revision in force.
@@ -339,7 +335,7 @@ impl AgreementKeeper {
     /// is out of date. Its other machines follow within a second.
     ///
     /// # Errors
-    /// `home` is not evacuated to this region, the region has no copy from feature level 2, or the node
+    /// `home` is not evacuated to this region, the region has no copy, or the node
     /// cannot record or save the decision.
     pub async fn accept_older_copy(
         &self,
@@ -351,8 +347,8 @@ impl AgreementKeeper {
         let held = self.served.approvals().borrow().copies.get(home).cloned();
         let (held, package) = held.ok_or_else(|| {
             AdminError::refused(format!(
-                "this region has no copy of the rules of `{home}` that was sent at feature level 2, so it \
-                 cannot serve an older one: `exequatur status` shows what it has"
+                "this region has no copy of the rules of `{home}`, so it cannot serve an older one: \
+                 `exequatur status` shows what it has"
             ))
         })?;
         let ledger = self.federation.ledger();

@@ -10,7 +10,7 @@ use exequatur_admin_api::{
 use exequatur_audit::Action;
 use exequatur_ledger::{
     AnnounceConfig, Command, ConfigScope, NoStandIn, Outcome, PENDING_WAIT, PolicyVersion,
-    RegionState, RequestPart, SetRegionState, Tick,
+    RegionState, RequestPart, RequestRegionState, SetRegionState, Tick,
 };
 use exequatur_platform::sync::lock;
 
@@ -42,8 +42,8 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub(super) async fn new(level: u16) -> Self {
-        let [eu, us] = Box::pin(Region::with_stand_in(level)).await;
+    pub(super) async fn new() -> Self {
+        let [eu, us] = Box::pin(Region::with_stand_in()).await;
         let home = eu.start(&service("old")).await;
         let stand_in = us.start(CONSENT).await;
         decide(&eu, &home, &us, proposal(&home).await.id).await.unwrap();
@@ -51,7 +51,7 @@ impl Pair {
         pair.approve().await;
         until("the first copy", || pair.verdict(&pair.stand_in) == Some(Err(NoStandIn::NotAsked)))
             .await;
-        until("the first minimum", || level == 1 || pair.minimum() == Some(1)).await;
+        until("the first minimum", || pair.minimum() == Some(1)).await;
         pair
     }
 
@@ -64,7 +64,10 @@ impl Pair {
         let stand_in = (state == RegionState::Evacuated).then_some(self.us.number);
         let change = SetRegionState { region: self.eu.number, state, stand_in };
         let command = if state == RegionState::Active {
-            by.ledger().part_command(change, RequestPart::Operator(PENDING_WAIT))
+            Command::RequestRegionState(RequestRegionState {
+                change,
+                part: RequestPart::Operator(PENDING_WAIT),
+            })
         } else {
             Command::SetRegionState(change)
         };
@@ -143,7 +146,7 @@ impl Pair {
 
 #[tokio::test]
 async fn the_minimum_rises_with_withdrawals_only_and_after_the_copy() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.evacuate().await;
     let added = pair.without_a_gap(Box::pin(pair.apply(&(service("old") + &service("new"))))).await;
     assert_eq!((added.pending, added.copied_to), (vec![], vec![pair.us.name.clone()]));
@@ -167,7 +170,7 @@ async fn the_minimum_rises_with_withdrawals_only_and_after_the_copy() {
 
 #[tokio::test]
 async fn the_minimum_waits_for_a_serving_stand_in_whose_approval_is_on_its_way() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.evacuate().await;
     // As after a new identity key, the home region has no statement of its stand-in.
     pair.stand_in.node.is_cut_off.store(true, Ordering::SeqCst);
@@ -189,7 +192,7 @@ async fn the_minimum_waits_for_a_serving_stand_in_whose_approval_is_on_its_way()
 
 #[tokio::test]
 async fn a_machine_that_still_joins_does_not_begin_to_raise_the_minimum() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.cut(true);
     let agreements = pair.home.control.agreements();
     let joins = async {
@@ -205,7 +208,7 @@ async fn a_machine_that_still_joins_does_not_begin_to_raise_the_minimum() {
 
 #[tokio::test]
 async fn a_node_of_a_serving_stand_in_that_misses_a_withdrawal_is_asked_again() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.evacuate().await;
     pair.set_second_node(false);
     let mended = async {
@@ -220,7 +223,7 @@ async fn a_node_of_a_serving_stand_in_that_misses_a_withdrawal_is_asked_again() 
 
 #[tokio::test]
 async fn a_node_that_stays_silent_is_reported_and_does_not_stop_the_minimum() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.evacuate().await;
     pair.set_second_node(false);
     let said = pair.apply("").await.pending.concat();
@@ -230,7 +233,7 @@ async fn a_node_that_stays_silent_is_reported_and_does_not_stop_the_minimum() {
 
 #[tokio::test]
 async fn a_withdrawal_that_no_machine_has_announced_counts_with_the_next_revision() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     // This machine's apply ends with the commit, as if it had crashed. The next one only adds.
     pair.cut(true);
     for tables in [String::new(), service("new")] {
@@ -250,7 +253,7 @@ async fn a_withdrawal_that_no_machine_has_announced_counts_with_the_next_revisio
 
 #[tokio::test]
 async fn an_operator_accepts_an_older_copy_for_one_outage() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.cut(true);
     let said = pair.apply("").await.pending.concat();
     assert!(said.contains("no failover is possible") && said.contains("--older-copy"), "{said}");
@@ -304,7 +307,7 @@ async fn an_operator_accepts_an_older_copy_for_one_outage() {
 
 #[tokio::test]
 async fn terms_that_await_approval_stop_no_stand_in() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     pair.evacuate().await;
     let wider = pair.without_a_gap(Box::pin(pair.apply(&(service("old") + WIDER)))).await;
     assert_eq!((&wider.pending, &wider.copied_to), (&vec![], &vec![]));
@@ -325,7 +328,7 @@ async fn terms_that_await_approval_stop_no_stand_in() {
 
 #[tokio::test]
 async fn neither_region_removes_a_stand_in_that_serves_without_consent() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let Source::Files { mut content, path } = pair.eu.files(&service("old")) else { panic!() };
     content.region = content.region.replace("stand_ins.us-east = 'US'\n", "");
     let removals = [
@@ -357,7 +360,7 @@ async fn neither_region_removes_a_stand_in_that_serves_without_consent() {
 
 #[tokio::test]
 async fn neither_region_changes_its_jurisdiction_without_consent_while_the_stand_in_serves() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let moved = |source: Source, from: &str| {
         let Source::Files { mut content, path } = source else { panic!() };
         let line = format!("jurisdiction = \"{from}\"");
@@ -386,7 +389,7 @@ async fn neither_region_changes_its_jurisdiction_without_consent_while_the_stand
 
 #[tokio::test]
 async fn an_approval_that_ends_a_serving_stand_in_needs_consent() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let Source::Files { mut content, path } = pair.us.files(CONSENT) else { panic!() };
     content.region = content.region.replace("jurisdiction = \"US\"", "jurisdiction = \"CH\"");
     let request = ApplyRequest::new(Source::Files { content, path });
@@ -427,7 +430,7 @@ async fn an_approval_that_ends_a_serving_stand_in_needs_consent() {
 
 #[tokio::test]
 async fn a_machine_that_is_behind_or_still_joins_changes_no_agreement() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let agreements = pair.home.control.agreements();
     pair.home.node.is_joining.store(true, Ordering::SeqCst);
     assert!(agreements.change(|_, _| Ok(())).await.is_err());
@@ -444,27 +447,25 @@ async fn a_machine_that_is_behind_or_still_joins_changes_no_agreement() {
 }
 
 #[tokio::test]
-async fn another_authority_of_a_provider_is_another_copy_at_both_levels() {
-    for level in [1, 2] {
-        let pair = Box::pin(Pair::new(level)).await;
-        pair.evacuate().await;
-        for authority in ["first", "second"] {
-            let Source::Files { mut content, path } = pair.eu.files("") else { panic!() };
-            content.region = content.region.replace("preset ", "ca_file = 'ca.pem'\npreset ");
-            content
-                .files
-                .insert("ca.pem".to_owned(), format!("-----BEGIN CERTIFICATE-----\n{authority}"));
-            let request = ApplyRequest::new(Source::Files { content, path });
-            let request = ApplyRequest { allow_irreversible: true, ..request };
-            let outcome = pair.home.send(&socket(), request).await.unwrap();
-            assert_eq!(outcome.copied_to, std::slice::from_ref(&pair.us.name), "{outcome:?}");
-            let approvals = Arc::clone(&pair.stand_in.node.approvals().borrow());
-            let package = approvals.get(&pair.eu.name).unwrap().1.as_ref().unwrap().encode();
-            let package = String::from_utf8_lossy(&package);
-            assert!(package.contains(&format!("\\n{authority}")), "{authority} at level {level}");
-            assert_eq!(package.contains("\"label\""), level == 2, "0.2 must make the same package");
-            assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
-        }
-        assert_eq!(pair.minimum(), (level == 2).then_some(3));
+async fn another_authority_of_a_provider_is_another_copy() {
+    let pair = Box::pin(Pair::new()).await;
+    pair.evacuate().await;
+    for authority in ["first", "second"] {
+        let Source::Files { mut content, path } = pair.eu.files("") else { panic!() };
+        content.region = content.region.replace("preset ", "ca_file = 'ca.pem'\npreset ");
+        content
+            .files
+            .insert("ca.pem".to_owned(), format!("-----BEGIN CERTIFICATE-----\n{authority}"));
+        let request = ApplyRequest::new(Source::Files { content, path });
+        let request = ApplyRequest { allow_irreversible: true, ..request };
+        let outcome = pair.home.send(&socket(), request).await.unwrap();
+        assert_eq!(outcome.copied_to, std::slice::from_ref(&pair.us.name), "{outcome:?}");
+        let approvals = Arc::clone(&pair.stand_in.node.approvals().borrow());
+        let package = approvals.get(&pair.eu.name).unwrap().1.as_ref().unwrap().encode();
+        let package = String::from_utf8_lossy(&package);
+        assert!(package.contains(&format!("\\n{authority}")), "{authority}");
+        assert!(package.contains("\"label\""));
+        assert_eq!(pair.verdict(&pair.stand_in), Some(Ok(())));
     }
+    assert_eq!(pair.minimum(), Some(3));
 }

@@ -19,7 +19,7 @@ use crate::{BundleError, RevisionBundle, SealedRevision, run_blocking, sealed_st
 const HEADERS_MAX: usize = 128;
 
 impl InForce {
-    /// Returns [`DepositedRevision::basis`], or `None` at feature level 1. A new identity key signs the headers
+    /// Returns [`DepositedRevision::basis`], or `None` without a revision. A new identity key signs the headers
     /// again, so it needs a new deposit.
     fn deposit_basis(&self) -> Option<Fingerprint> {
         let identity = self.configured.compiled.description.identity;

@@ -72,9 +72,6 @@ impl AgreementKeeper {
                 )
             });
         }
-        if invited.tiebreaker {
-            self.check_tiebreakers_are_known().map_err(refused)?;
-        }
         self.change(|_, _| Ok(())).await?;
         let view = self.federation_view();
         let region = self.agreements().check_invite(&view.facts(), invited).map_err(refused)?;

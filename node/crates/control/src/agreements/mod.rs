@@ -33,7 +33,6 @@ use exequatur_audit::{Action, AuditRecord, Event};
 use exequatur_consensus::identity::ReceiverKey;
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_issuance::audit::AuditLog;
-use exequatur_ledger::Feature;
 use exequatur_membership::{LoadedConfig, OwnConfiguration};
 use exequatur_platform::{clock::every, error_chain::with_causes, seams::Seams, sync::lock};
 use exequatur_policy::{
@@ -194,7 +193,7 @@ struct InForce {
     progress: Progress,
     /// The digest that the ledger has of the revision.
     digest: Digest,
-    /// The label of its copy, from feature level 2 on.
+    /// The label of its copy, unless the configuration is fixed.
     label: Option<CopyLabel>,
     /// The whole revision for stand-ins to keep, with the digest of its object.
     deposit: Option<(Fingerprint, SealedRevision)>,
@@ -399,10 +398,8 @@ impl AgreementKeeper {
             policy: (self.federation.epoch(), policy.version),
             secrets: self.secrets.count(),
         };
-        // A node of 0.2 in this region must make the same package.
-        let label = own.label.filter(|_| self.agreements().has_level_2());
         let mut in_force =
-            InForce { configured, progress, digest: own.digest, label, deposit: None };
+            InForce { configured, progress, digest: own.digest, label: own.label, deposit: None };
         in_force.deposit = self.known_deposit(&in_force, &self.agreements());
         is_in_force.then_some(in_force)
     }
@@ -427,7 +424,6 @@ impl AgreementKeeper {
             let facts = AgreementFacts {
                 compiled: &configured.compiled,
                 progress: in_force.progress,
-                has_logins: ledger.has_feature(Feature::LoginsInTerms),
                 now: self.seams.clock.now(),
             };
             let mut next = Agreements::clone(&before);

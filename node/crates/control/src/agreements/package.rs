@@ -64,12 +64,10 @@ pub struct StandInPackage {
     pub configuration: Fingerprint,
     /// The part of that configuration which a stand-in serves by.
     pub copy: StandInCopy,
-    /// The revision of the copy, from feature level 2 on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The revision of the copy, unless the configuration is fixed.
     pub label: Option<CopyLabel>,
-    /// The whole revision, which the stand-in cannot read, and keeps for a recovery of the home region. From
-    /// feature level 2 on, unless it is too large.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The whole revision, unless it is too large. The stand-in cannot read it, and keeps it for a recovery
+    /// of the home region.
     pub revision: Option<SealedRevision>,
 }
 

@@ -323,7 +323,7 @@ impl AgreementKeeper {
             let ledger = self.federation.ledger();
             known.iter().all(|known| ledger.takes_copy(number, *known, offered))
         };
-        // At feature level 1, a later copy is only recognised by its announcement, which is on its way too.
+        // A copy without a later number is only recognised by its announcement, which is on its way too.
         within(ANNOUNCEMENT_MAX, self.federation.wait_until(&is_taken)).await.map_err(|_| {
             AdminError::refused(
                 "the stand-in keeps its copy, because the ledger does not show that this one is later",

@@ -41,7 +41,7 @@ fn unavailable(error: &(dyn std::error::Error + 'static)) -> RenewalError {
 /// admission on. No node of the region runs. A repeated call changes nothing. If it is not known under
 /// which key the agreements in the database were made, call it for each candidate.
 ///
-/// The first node narrows the approvals to the revision in force, and drops them below feature level 2.
+/// The first node narrows the approvals to the revision in force.
 /// Returns the regions with which anything is approved.
 ///
 /// # Errors

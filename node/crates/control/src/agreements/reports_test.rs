@@ -133,7 +133,7 @@ fn kept(pair: &Pair) -> Option<SealedRevision> {
 
 #[tokio::test]
 async fn a_report_has_the_newest_revision_which_only_the_home_region_opens() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     assert_eq!(pair.apply(&service("new")).await.warnings, [""; 0]);
     pair.evacuate().await;
     let report = Box::pin(ask(&pair, &pair.eu, false)).await.unwrap();
@@ -154,8 +154,8 @@ async fn a_report_has_the_newest_revision_which_only_the_home_region_opens() {
 }
 
 #[tokio::test]
-async fn all_machines_make_the_same_package_and_level_1_has_no_revision_in_it() {
-    let pair = Box::pin(Pair::new(2)).await;
+async fn all_machines_make_the_same_package() {
+    let pair = Box::pin(Pair::new()).await;
     let second = pair.eu.start(&service("old")).await;
     let package = |machine: &Machine| {
         let keeper = machine.control.agreements();
@@ -167,13 +167,11 @@ async fn all_machines_make_the_same_package_and_level_1_has_no_revision_in_it() 
     until("the second machine's package", || package(&second).is_some()).await;
     assert_eq!(package(&second), package(&pair.home));
     assert!(kept(&pair).is_some());
-
-    assert_eq!(kept(&Box::pin(Pair::new(1)).await), None);
 }
 
 #[tokio::test]
 async fn a_refusal_and_silence_are_told_apart() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let node = node_id(pair.us.number, 0);
     let faults = Box::pin(ask(&pair, &pair.us, false)).await.unwrap_err();
     assert_eq!(faults[&node], NodeFault::Refused(InquiryRefusal::Unproven.to_string()));
@@ -183,7 +181,7 @@ async fn a_refusal_and_silence_are_told_apart() {
 
 #[tokio::test]
 async fn a_signature_counts_only_on_its_connection_and_until_the_region_is_revoked() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let node = node_id(pair.us.number, 0);
     let right = signed(&pair.eu, node, CHANNEL).await;
     send(&pair.stand_in, &right).await.unwrap();
@@ -201,7 +199,7 @@ async fn a_signature_counts_only_on_its_connection_and_until_the_region_is_revok
 
 #[tokio::test]
 async fn an_open_invite_counts_and_gets_no_revision_once_the_stand_in_is_ended() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let refusal = async |inquiry: Inquiry| send(&pair.stand_in, &inquiry).await.unwrap_err();
     let ended = InquiryRefusal::InviteEnded.to_string();
     assert_eq!(refusal(invited(&pair, &pair.us, FAR, false).await).await, ended);
@@ -233,7 +231,7 @@ fn compared(pair: &Pair, honest: &RegionReport, third: RegionReport) -> [RegionA
 
 #[tokio::test]
 async fn one_region_cannot_outbid_the_document_or_the_ledger_of_another() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let honest = Box::pin(ask(&pair, &pair.eu, false)).await.unwrap();
     assert!(compared(&pair, &honest, honest.clone()).iter().all(Result::is_ok));
 
@@ -253,7 +251,7 @@ async fn one_region_cannot_outbid_the_document_or_the_ledger_of_another() {
 
 #[tokio::test]
 async fn a_node_of_another_region_cannot_be_reported_as_a_lost_member() {
-    let pair = Box::pin(Pair::new(2)).await;
+    let pair = Box::pin(Pair::new()).await;
     let honest = Box::pin(ask(&pair, &pair.eu, false)).await.unwrap();
     for is_heard in [false, true] {
         let mut lie = honest.clone();
@@ -276,7 +274,7 @@ mod long {
 
     #[tokio::test]
     async fn a_revision_that_is_too_large_is_left_out_with_a_warning_and_the_copy_arrives() {
-        let pair = Box::pin(Pair::new(2)).await;
+        let pair = Box::pin(Pair::new()).await;
         let outcome = pair.apply(&format!("{}{}", service("new"), noise(34_000))).await;
         assert_eq!(outcome.copied_to, std::slice::from_ref(&pair.us.name));
         assert!(outcome.warnings.iter().any(|text| text.contains("too large")), "{outcome:?}");

@@ -42,7 +42,7 @@ struct Border {
 
 impl Border {
     async fn closed() -> Self {
-        let [eu, us] = Box::pin(Region::pair(2)).await;
+        let [eu, us] = Box::pin(Region::pair()).await;
         let sender = eu.start(ROLES).await;
         let receiver = us.start(IMPORT).await;
         Self { eu, us, sender, receiver }
@@ -202,7 +202,7 @@ async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
 #[tokio::test]
 async fn an_approved_stream_holds_on_all_machines_and_after_a_start_whose_first_read_fails() {
     let tables = format!("{IMPORT}[[audit.stream]]\nname = 'soc'\nto = 'stdout'\n");
-    let [eu, us] = Box::pin(Region::pair(2)).await;
+    let [eu, us] = Box::pin(Region::pair()).await;
     let sender = eu.start(ROLES).await;
     let receiver = us.start(&tables).await;
     let border = Border { eu, us, sender, receiver };

@@ -29,8 +29,8 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    Command, FailoverFacts, FailoverStep, Ledger, RegionState, RequestPart, SetRegionState,
-    membership::NodeId,
+    Command, FailoverFacts, FailoverStep, Ledger, RegionState, RequestPart, RequestRegionState,
+    SetRegionState, membership::NodeId,
 };
 use exequatur_platform::{
     clock::{Clock, every},
@@ -185,7 +185,7 @@ impl Failover {
             "the node takes part in a failover"
         );
         let intent = Intent { action, target: Some(target), reason, durability };
-        let command = self.node.ledger().part_command(change, part);
+        let command = Command::RequestRegionState(RequestRegionState { change, part });
         let propose = |_| async { self.node.decide(command).await.map_err(AdminError::from) };
         match self.recorder.act(&Operator::node(FAILOVER), intent, propose).await {
             Ok(()) => true,

@@ -14,7 +14,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
-    Command, Feature, Ledger, RegionState, RequestPart, SetRegionState, WaitingChange,
+    Command, Ledger, RegionState, RequestPart, RequestRegionState, SetRegionState, WaitingChange,
 };
 use exequatur_platform::{failpoint, sync::lock};
 
@@ -47,7 +47,6 @@ pub struct RegionRequest {
 /// A command whose request waits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WaitingCommand {
-    change: SetRegionState,
     until: UnixTime,
     /// The number of checks since the command last polled, or `None` if it need not poll.
     unattended: Option<u32>,
@@ -88,13 +87,16 @@ impl Failover {
         if wait.seconds() > 0 {
             // The command cannot ask for the progress before it has the reply to this request.
             let until = self.clock.now().plus(wait);
-            lock(&self.commands).insert(region, WaitingCommand { change, until, unattended: None });
+            lock(&self.commands).insert(region, WaitingCommand { until, unattended: None });
         }
         // Another region has agreed to the end of a drill with the plain command.
         let command = if change.state == RegionState::Active && ledger.drill(region).is_some() {
             Command::SetRegionState(change)
         } else {
-            ledger.part_command(change, RequestPart::Operator(wait))
+            Command::RequestRegionState(RequestRegionState {
+                change,
+                part: RequestPart::Operator(wait),
+            })
         };
         let outcome = self.decide_change(command, change).await;
         if wait.seconds() > 0 {
@@ -114,21 +116,16 @@ impl Failover {
     /// The federation has no such region.
     pub async fn progress(&self, name: &RegionId) -> Result<RegionProgress, AdminError> {
         let region = self.node.region_number(name)?;
-        let awaited = lock(&self.commands).get_mut(&region).map(|command| {
+        if let Some(command) = lock(&self.commands).get_mut(&region) {
             command.unattended = command.unattended.map(|_| 0);
-            command.change
-        });
+        }
         let ledger = self.node.ledger();
         let now = self.clock.now();
         let row = ledger.region(region).ok_or_else(|| ControlError::UnknownRegion(name.clone()))?;
         let state = row.state;
         let stand_in = row.stand_in;
-        let is_waiting = if ledger.has_feature(Feature::AutomaticFailover) {
-            let own = self.own_request(&ledger, region).filter(|request| !request.is_automatic);
-            own.is_some_and(|request| now <= request.until.plus(WITHDRAWAL_WAIT))
-        } else {
-            awaited.is_some_and(|change| (change.state, change.stand_in) != (state, stand_in))
-        };
+        let own = self.own_request(&ledger, region).filter(|request| !request.is_automatic);
+        let is_waiting = own.is_some_and(|request| now <= request.until.plus(WITHDRAWAL_WAIT));
         let unserved = match stand_in {
             // The probes take seconds if a machine hangs, in which the command would count as gone.
             Some(stand_in) if !is_waiting => self.unserved(&ledger, region, stand_in).await,
@@ -182,7 +179,7 @@ impl Failover {
         }
         let is_served = *state == RegionState::Active || change.stand_in.is_some();
         if is_served && region != own && ledger.drill(region).is_some() {
-            return Err(self.in_drill(ledger, name, region));
+            return Err(self.in_drill(name, region));
         }
         // Before the evacuation, the ledger would answer that the region is in service already.
         if *state == RegionState::Active && ledger.is_in_silent_drill(region, self.clock.now()) {
@@ -214,22 +211,16 @@ impl Failover {
 
     /// Returns the refusal of a change of another region that is in a drill. A lost region can run no
     /// command, so the advice for it names only what the other regions can do.
-    fn in_drill(&self, ledger: &Ledger, name: &RegionId, region: RegionNumber) -> AdminError {
+    fn in_drill(&self, name: &RegionId, region: RegionNumber) -> AdminError {
         let Some(loss) = self.contacts.loss(region) else {
             return ControlError::InDrill(name.clone()).into();
-        };
-        let caveat = if ledger.has_feature(Feature::AutomaticFailover) {
-            ""
-        } else {
-            ". At feature level 1, also keep its nodes stopped for an hour: a node that starts earlier \
-             may still end the drill, and so bring the region back"
         };
         AdminError::refused(format_args!(
             "`{name}` {} for {} s, but a drill has already handed its users to its stand-in: \
              `exequatur status` shows whether they are served, and the next step. To keep `{name}` from \
              returning by itself, run `exequatur region evacuate {name} --no-stand-in --wait 10m` in two \
              other regions, or in the only other one. Its users then get no tokens until you evacuate it \
-             again with a stand-in{caveat}",
+             again with a stand-in",
             loss.cause.describe(),
             loss.length.as_secs()
         ))
@@ -260,7 +251,7 @@ impl Failover {
         change: SetRegionState,
     ) -> Result<(), ControlError> {
         self.node.decide(command).await?;
-        // At feature level 1 a repeated request is a duplicate, and still waits for another region.
+        // A repeated request may be a duplicate, and still wait for another region.
         let found = self.node.ledger().region(change.region).map(|row| (row.state, row.stand_in));
         if found == Some((change.state, change.stand_in)) {
             Ok(())
@@ -290,10 +281,9 @@ impl Failover {
         region: RegionNumber,
     ) -> Result<(), ControlError> {
         match self.own_request(ledger, region) {
-            Some(WaitingChange { change, node: Some(node), .. })
-                if change.state != RegionState::Active =>
-            {
-                self.node.decide(ledger.part_command(change, RequestPart::Withdrawal(node))).await
+            Some(WaitingChange { change, node, .. }) if change.state != RegionState::Active => {
+                let request = RequestRegionState { change, part: RequestPart::Withdrawal(node) };
+                self.node.decide(Command::RequestRegionState(request)).await
             }
             Some(_) | None => Ok(()),
         }
@@ -303,7 +293,6 @@ impl Failover {
         if error != ControlError::Pending {
             return error.into();
         }
-        let ledger = self.node.ledger();
         let region = self.node.region_name(change.region);
         let is_return = change.state == RegionState::Active;
         let text = if wait.seconds() > 0 {
@@ -313,14 +302,12 @@ impl Failover {
                 "`{region}` cannot return alone: run `exequatur region return {region}` in another \
                  region"
             )
-        } else if ledger.has_feature(Feature::AutomaticFailover) {
+        } else {
             format!(
                 "nothing was changed, because a second region must ask for the same at the same time: \
                  run the command again with `--wait 10m`, while an operator of a second region runs \
                  it too. In `{region}` itself, one operator can evacuate it"
             )
-        } else {
-            ControlError::Pending.to_string()
         };
         AdminError::new(Cause::Pending, text)
     }
@@ -349,11 +336,6 @@ impl Failover {
         }
         if region == self.node.own().region {
             return format!("Run `exequatur region return {name}` in another region");
-        }
-        let is_plain = !ledger.has_feature(Feature::AutomaticFailover)
-            && ledger.region(region).is_some_and(|row| row.stand_in.is_none());
-        if is_plain {
-            return format!("At feature level 1, run the command in `{name}` too");
         }
         format!(
             "{seen}. It agrees to its return only when a node of it can issue tokens: start its nodes, \

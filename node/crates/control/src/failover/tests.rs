@@ -114,7 +114,7 @@ impl FailoverNode for Node {
 
 impl Bench {
     async fn start() -> Self {
-        let regions: [_; 3] = Box::pin(Region::with_stand_in(2)).await;
+        let regions: [_; 3] = Box::pin(Region::with_stand_in()).await;
         let rules = FailoverRules { minimum_revision: 1, after: Some(Ttl::from_seconds(1)) };
         let policy = PolicyVersion { digest: FixedBytes([1; 32]), version: 1 };
         let announcement = AnnounceConfig { policy, scope: ConfigScope::Failover(rules) };

@@ -7,13 +7,9 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
 use exequatur_admin_api::AdminError;
-use exequatur_ledger::Feature;
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::{blocking::BlockingExecutor, error_chain::with_causes};
-use exequatur_policy::{
-    config::CompiledConfig,
-    revision::{Fingerprint, RevisionContent},
-};
+use exequatur_policy::revision::{Fingerprint, RevisionContent};
 use tokio::{
     task::{AbortHandle, JoinError, JoinSet},
     time::sleep,
@@ -25,7 +21,7 @@ use super::{
     plan::{ComparedPlan, unusable},
     queue::unless,
 };
-use crate::{Installer, LedgerReader, Prepared, SealedStore, run_blocking};
+use crate::{Installer, Prepared, SealedStore, run_blocking};
 
 /// A content that this machine can serve with its warnings, or the reason why it cannot.
 type Verdict = Result<(Arc<Candidate>, Vec<String>), String>;
@@ -40,19 +36,15 @@ pub(super) struct AskedChecks {
 /// What one check needs.
 struct Checker {
     installer: Arc<dyn Installer>,
-    ledger: Arc<dyn LedgerReader>,
     sealed: SealedStore,
     blocking: Arc<dyn BlockingExecutor>,
     /// The configuration with the settings of this machine.
     machine: Arc<LoadedConfig>,
     served: Arc<dyn Prepared>,
-    /// False if `served` may be only this machine's files, which no revision has.
-    serves_a_revision: bool,
 }
 
 impl Checker {
     async fn check(self, content: RevisionContent, configured: LoadedConfig) -> Verdict {
-        self.check_feature_level(&configured.compiled)?;
         let (prepared, warnings) = self.installer.check(configured, self.served).await?;
         Ok((Arc::new(Candidate { digest: encode(&content).1, content, prepared }), warnings))
     }
@@ -66,64 +58,16 @@ impl Checker {
         let (content, configured) = run_blocking(&self.blocking, compile).await?;
         Box::pin(self.check(content, configured)).await
     }
-
-    /// Checks that every node can read a content: the region's other machines, also one that is
-    /// stopped now, and its stand-ins.
-    fn check_feature_level(&self, compiled: &CompiledConfig) -> Result<(), String> {
-        let ledger = self.ledger.ledger();
-        let of_upstream =
-            compiled.policy.upstreams.values().find_map(|upstream| upstream.level_2_setting);
-        let archives = &compiled.settings.audit.archives;
-        let of_bucket = archives.iter().find_map(|archive| archive.to.bucket()?.level_2_setting);
-        let mut streams = compiled.settings.audit.streams.iter();
-        let is_placed = streams.any(|stream| stream.jurisdiction.is_some());
-        let roles = compiled.settings.roles.as_ref().map(|_| "`[roles]`");
-        let failover = compiled.policy.failover_after.map(|_| "`region.failover`");
-        // A region that has joined as a tiebreaker may not have the ledger yet.
-        let has_key = compiled.policy.values.contains("region.tiebreaker")
-            && !compiled.federation.is_tiebreaker(&compiled.policy.region);
-        // `config new` writes the key, also for a region that joins a federation at level 1. Such a
-        // region has never had a machine of 0.2.0, and the copy for a stand-in lacks `[keys]`.
-        let names_sets =
-            |config: &CompiledConfig| config.policy.values.contains("keys.separate_sets");
-        let had_sets = self.serves_a_revision && names_sets(&self.served.configured().compiled);
-        let adds_sets = names_sets(compiled) && !had_sets;
-        let lacking = [
-            (has_key.then_some("`region.tiebreaker`"), Feature::Tiebreakers),
-            (failover, Feature::AutomaticFailover),
-            (of_upstream, Feature::UpstreamSettings),
-            (compiled.settings.audit.heartbeat_setting(), Feature::HeartbeatSettings),
-            (compiled.policy.provider_id_setting(), Feature::ProviderSubjects),
-            (of_bucket, Feature::BucketSettings),
-            (is_placed.then_some("`audit.stream.jurisdiction`"), Feature::OnwardTransfers),
-            (roles, Feature::RolesInRevision),
-            (compiled.policy.gateway_setting(), Feature::GatewaySettings),
-            (adds_sets.then_some("`keys.separate_sets`"), Feature::SeparateKeySets),
-        ]
-        .into_iter()
-        .find_map(|(setting, needed)| {
-            Some((setting.filter(|_| !ledger.has_feature(needed))?, needed))
-        });
-        let Some((setting, needed)) = lacking else { return Ok(()) };
-        Err(format!(
-            "{setting} needs feature level {0}, and level {1} is in force: remove it, or update \
-             every node and run `exequatur node raise-level {0}`",
-            needed.level(),
-            ledger.level()
-        ))
-    }
 }
 
 impl Revisions {
     fn checker(&self) -> Checker {
         Checker {
             installer: Arc::clone(&self.parts.installer),
-            ledger: Arc::clone(&self.parts.ledger),
             sealed: self.parts.sealed.clone(),
             blocking: Arc::clone(&self.parts.seams.blocking),
             machine: Arc::clone(&self.started),
             served: Arc::clone(&self.served.prepared),
-            serves_a_revision: self.loaded.is_some() || self.began_with_copy,
         }
     }
 

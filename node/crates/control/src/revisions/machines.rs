@@ -51,11 +51,11 @@ pub(super) struct MachineState {
     pub(super) needs_restart: bool,
     /// True if its files have changed since the revision in force was made, and differ from it.
     pub(super) is_edited: bool,
-    /// The machine settings that it has started with. A node of 0.2.0 names none.
+    /// The machine settings that it has started with.
     pub(super) settings: Option<MachineSettings>,
     /// True if these include a key of `[limits]`.
     pub(super) sets_limits: bool,
-    /// The purposes of the keys in its key store. A node of 0.2.0 names none.
+    /// The purposes of the keys in its key store.
     pub(super) key_purposes: Option<BTreeSet<String>>,
     /// The number of a request to check a content, and the digest of that content.
     pub(super) asks: Option<(u64, Fingerprint)>,
@@ -71,8 +71,7 @@ pub(super) struct MachineNote {
     pub(super) at: UnixTime,
     /// When secrets were last used at this machine.
     pub(super) secret_uses: BTreeMap<Fingerprint, UnixTime>,
-    /// What the region has heard from providers. 0.2.0 has one of its members at this level.
-    #[serde(flatten)]
+    /// What the region has heard from providers.
     pub(super) contacts: Contacts,
     pub(super) last_drill: Option<DrillOutcome>,
 }
@@ -83,7 +82,7 @@ pub(super) struct MachineNote {
 pub struct NotedMachine {
     /// Its name, which is not checked.
     pub name: Option<String>,
-    /// The ids of the nodes that have joined the region since that note. 0.2.0 notes no members.
+    /// The ids of the nodes that have joined the region since that note.
     pub newcomers: Option<BTreeSet<String>>,
     /// The time until which a drill has stopped it.
     pub stopped_until: Option<UnixTime>,

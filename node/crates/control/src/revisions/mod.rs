@@ -152,8 +152,6 @@ pub struct Revisions {
     loaded: Option<Loaded>,
     /// The revision whose parts the node has, which is not in force before the first is loaded.
     served: Arc<Candidate>,
-    /// True if the node has started with its copy of a revision, and not with its files.
-    began_with_copy: bool,
     /// The content that was checked last, which is most likely the next to be loaded.
     checked: Arc<Candidate>,
     /// The operator and the content of the last check that was recorded.
@@ -207,8 +205,6 @@ impl Revisions {
         let region = files.compiled.policy.region.to_string();
         let mut archive = Archive::new(parts.sealed.clone(), region);
         let digest = encode(&content).1;
-        let began_with_copy =
-            saved.as_ref().is_some_and(|saved| encode(&saved.content).1 == digest);
         let matched = saved.as_ref().and_then(|saved| saved.matched);
         for text in saved.into_iter().flat_map(|saved| saved.headers) {
             archive.verify(text);
@@ -230,7 +226,6 @@ impl Revisions {
             loaded: None,
             checked: Arc::clone(&served),
             served,
-            began_with_copy,
             last_check: None,
             load_failure: None,
             restored_at: None,

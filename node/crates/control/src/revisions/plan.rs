@@ -15,7 +15,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
-use exequatur_ledger::{CutRow, Feature, KeyPurpose, Ledger, PolicyVersion};
+use exequatur_ledger::{CutRow, KeyPurpose, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
@@ -44,20 +44,6 @@ use super::{
 /// What a viewer's plan says about itself.
 const NOT_CHECKED: &str = "not checked: without the role `deployer`, a plan has the differences only. \
     The plan of a deployer also opens the files that they name, and asks the providers";
-
-/// What a plan says that applies `keys.separate_sets` to further services. The region cannot know
-/// what they run.
-const SEPARATE_SETS: &str = "`keys.separate_sets` removes the keys of status lists from `/jwks`. A \
-    service that looks for them there, as the libraries of 0.2 do, then refuses every token. First \
-    update such services, also those of the regions that this region stands in for";
-
-/// Returns a warning if a revision turns `keys.separate_sets` on, or stands in with it for a further
-/// region. That region's services would notice the setting only in a failover.
-fn separate_sets_warning(old: &CompiledConfig, new: &CompiledConfig) -> Option<String> {
-    let adds_home = new.homes.keys().any(|home| !old.homes.contains_key(home));
-    let is_new = adds_home || !old.settings.keys.separate_sets;
-    (new.settings.keys.separate_sets && is_new).then(|| SEPARATE_SETS.to_owned())
-}
 
 /// A plan, with what a check and an apply need of it.
 pub(super) struct ComparedPlan {
@@ -340,7 +326,7 @@ impl Revisions {
                     plan.machine_labels.insert(node.clone(), label);
                 }
                 None => plan.warnings.push(format!(
-                    "the machine settings of {label} were not compared, because it runs an older release"
+                    "the machine settings of {label} were not compared, because it has not noted them"
                 )),
             }
         }
@@ -418,11 +404,7 @@ impl Revisions {
         let (note, head) = self.head.clone().unzip();
         let parent = latest.and(head.as_ref()).map(|head| head.revision);
         let mut plan = Plan {
-            proposes: Terms::proposed(
-                &self.served.prepared.configured().compiled,
-                new,
-                self.parts.ledger.ledger().has_feature(Feature::LoginsInTerms),
-            ),
+            proposes: Terms::proposed(&self.served.prepared.configured().compiled, new),
             // The author of the files could make two contents with the same beginning of a digest.
             id: Fingerprint::new(format!("{digest} {note:?} {parent:?}").as_bytes()).to_string(),
             revision: latest.map(|header| header.number),
@@ -461,10 +443,6 @@ impl Revisions {
             let text = "only some machines set keys of `[limits]`, so they need a new revision to agree on";
             plan.warnings.push(text.to_owned());
         }
-        if old.compiled.settings.roles.is_none() && new.settings.roles.is_some() {
-            plan.warnings.push("from now on `admin.roles` has no effect on any machine".to_owned());
-        }
-        plan.warnings.extend(separate_sets_warning(&old.compiled, new));
         if in_force.is_none() && new.settings.roles.is_some() {
             plan.warnings.push(
                 "the roles in force are unknown, so check that `[roles]` names no removed operator"

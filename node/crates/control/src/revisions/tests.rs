@@ -75,7 +75,7 @@ async fn machines_with_other_limits_agree_on_each_new_revision() {
         (digest, serde_json::to_string(&copy).unwrap())
     };
     assert_eq!(copy(&plain), copy(&limited));
-    // A machine of 0.2 knows only its own digest, so the same files make a new revision.
+    // The machines' own digests differ, so the same files make a new revision.
     plain.apply(&socket(), "").await.unwrap();
     assert_eq!([plain.serves(), limited.serves()], [Some(2); 2]);
     let outcome = limited.apply(&socket(), &service("new")).await.unwrap();
@@ -290,31 +290,6 @@ async fn a_machine_that_cannot_serve_the_revision_in_force_has_its_roles() {
     assert!(late.operator(LEAD).is_some() && late.operator(HELP_DESK).is_none());
 }
 
-#[tokio::test]
-async fn roles_wait_for_the_feature_level_at_which_every_node_can_read_them() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let error = region.start("").await.apply(&socket(), ROLES).await.unwrap_err();
-    assert!(error.message.contains("`[roles]` needs feature level 2"), "{error}");
-}
-
-#[tokio::test]
-async fn the_interval_of_heartbeats_waits_for_feature_level_2() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let setting = "[audit]\nheartbeat = \"30s\"\n";
-    let error = region.start("").await.apply(&socket(), setting).await.unwrap_err();
-    assert!(error.message.contains("`audit.heartbeat` needs feature level 2"), "{error}");
-}
-
-#[tokio::test]
-async fn the_hosts_of_a_gateway_wait_for_feature_level_2() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let tables = "[[resource]]\nid = 'urn:a:shop'\nintrospect_as = ['edge']\n\
-                  [[client]]\nid = 'edge'\nauth = { private_key_jwt = 'gateway.jwks' }\ngrants = []\n\
-                  [[client.host]]\nname = 'shop.example'\nresource = 'urn:a:shop'\n";
-    let error = region.start("").await.apply(&socket(), tables).await.unwrap_err();
-    assert!(error.message.contains("`[[client.host]]` needs feature level 2"), "{error}");
-}
-
 fn service_with_rsa() -> String {
     format!("{}algorithm = 'RS256'\n", service("mail"))
 }
@@ -339,7 +314,7 @@ async fn a_plan_for_another_algorithm_names_the_machines_without_a_key() {
 
 #[tokio::test]
 async fn a_refusal_for_another_algorithm_names_the_services_and_the_order() {
-    let [region, _] = Box::pin(Region::with_stand_in::<2>(2)).await;
+    let [region, _] = Box::pin(Region::with_stand_in::<2>()).await;
     let machine = region.start("").await;
     *lock(&machine.node.lacks) = Some("api.example/mail");
     let planned = machine.plan(region.files(&service_with_rsa())).await.unwrap_err();
@@ -356,91 +331,9 @@ async fn a_refusal_for_another_algorithm_names_the_services_and_the_order() {
     }
 }
 
-/// Returns the region's files with a value of `keys.separate_sets`.
-fn with_separate_sets(region: &Region, value: bool) -> Source {
-    let mut source = region.files("");
-    let Source::Files { content, .. } = &mut source else { panic!("the source has no files") };
-    let keys = format!("[keys]\nseparate_sets = {value}\n");
-    content.region = content.region.replace("[keys]\n", &keys);
-    source
-}
-
-#[tokio::test]
-async fn separate_key_sets_wait_for_feature_level_2() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let machine = region.start("").await;
-    // A node of 0.2.0 refuses the key, whatever its value is.
-    for value in [true, false] {
-        let request = ApplyRequest::new(with_separate_sets(&region, value));
-        let error = machine.send(&socket(), request).await.unwrap_err();
-        assert!(error.message.contains("`keys.separate_sets` needs feature level 2"), "{error}");
-    }
-}
-
-/// `config new --invite` writes the key, whatever the level of the federation is.
-#[tokio::test]
-async fn a_region_that_began_with_separate_key_sets_can_apply_at_feature_level_1() {
-    let [mut region, _] = Box::pin(Region::pair(1)).await;
-    region.add_to_keys("separate_sets = true");
-    let machine = region.start("").await;
-    assert_eq!(machine.apply(&socket(), &service("new")).await.unwrap().revision, 2);
-    let shown = machine.revisions().show(None).await.unwrap();
-    assert!(shown.content.region.contains("separate_sets = true"));
-}
-
-#[tokio::test]
-async fn separate_key_sets_in_the_files_of_a_machine_without_a_revision_wait_too() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let first = region.start("").await;
-    until("the first revision in the ledger", || region.announced() == Some(1)).await;
-    drop(first);
-    let mut region = region.with_empty_database().await;
-    region.add_to_keys("separate_sets = true");
-    let machine = region.start("").await;
-    assert_eq!(machine.serves(), None);
-    let error = machine.plan(region.files("")).await.unwrap_err();
-    assert!(error.message.contains("`keys.separate_sets` needs feature level 2"), "{error}");
-}
-
-#[tokio::test]
-async fn a_plan_that_separates_the_key_sets_warns_of_old_libraries() {
-    let [region, _] = Box::pin(Region::pair(2)).await;
-    let machine = region.start("").await;
-    let warns = async |value| {
-        let plan = machine.plan(with_separate_sets(&region, value)).await.unwrap();
-        plan.warnings.concat().contains("libraries of 0.2")
-    };
-    assert!(warns(true).await);
-    assert!(!warns(false).await);
-    machine.send(&socket(), ApplyRequest::new(with_separate_sets(&region, true))).await.unwrap();
-    assert!(!warns(true).await);
-}
-
-#[tokio::test]
-async fn a_plan_that_stands_in_with_separate_key_sets_warns_of_old_libraries() {
-    let [_, mut region] = Box::pin(Region::with_stand_in::<2>(2)).await;
-    region.add_to_keys("separate_sets = true");
-    let machine = region.start("").await;
-    for (tables, is_warned) in [("", false), ("[[stand_in]]\nregion = 'eu-central'\n", true)] {
-        let plan = machine.plan(region.files(tables)).await.unwrap();
-        assert_eq!(plan.warnings.concat().contains("libraries of 0.2"), is_warned, "{tables}");
-    }
-}
-
-#[tokio::test]
-async fn the_providers_ids_wait_for_feature_level_2() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let machine = region.start("").await;
-    for keys in ["subject = 'provider'", "sector = 'own'\nprovider_subject_until = 2020-01-01"] {
-        let tables = format!("{}{keys}\n", service("legacy"));
-        let error = machine.apply(&socket(), &tables).await.unwrap_err();
-        assert!(error.message.contains("needs feature level 2"), "{error}");
-    }
-}
-
 #[tokio::test]
 async fn a_plan_names_the_former_provider_to_a_service_that_begins_to_get_ids() {
-    let [region, _] = Box::pin(Region::pair(2)).await;
+    let [region, _] = Box::pin(Region::pair()).await;
     let machine = region.start("").await;
     let mut source = region.files(&format!("{}subject = 'provider'\n", service("legacy")));
     let Source::Files { content, .. } = &mut source else { panic!("expected files") };
@@ -455,29 +348,11 @@ async fn a_plan_names_the_former_provider_to_a_service_that_begins_to_get_ids() 
 
 #[tokio::test]
 async fn the_providers_ids_cannot_stay_beside_pseudonyms_for_ever() {
-    let [region, _] = Box::pin(Region::pair(2)).await;
+    let [region, _] = Box::pin(Region::pair()).await;
     let keys = "sector = 'own'\nprovider_subject_until = 9999-12-31\n";
     let tables = format!("{}{keys}", service("legacy"));
     let error = region.start("").await.apply(&socket(), &tables).await.unwrap_err();
     assert!(error.message.contains("more than two years ahead"), "{error}");
-}
-
-#[tokio::test]
-async fn new_keys_of_a_bucket_wait_for_the_feature_level_too() {
-    let [region, _] = Box::pin(Region::pair(1)).await;
-    let machine = region.start("").await;
-    for (key, rest) in [
-        ("encryption", "'sse-s3', credentials_file = 'c'"),
-        ("accept", "[], credentials_file = 'c'"),
-        ("credentials", "'default-chain'"),
-    ] {
-        let table = format!(
-            "\n[[audit.archive]]\nname = 'a'\nto = 's3://logs'\njurisdiction = 'EU'\n\
-             s3 = {{ endpoint = 'https://s3.example', {key} = {rest} }}\n"
-        );
-        let error = machine.apply(&socket(), &table).await.unwrap_err();
-        assert!(error.message.contains(&format!("s3.{key}` needs feature level 2")), "{error}");
-    }
 }
 
 /// Runs rounds of the watch, with so much time between them that each may apply.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use exequatur_consensus::{
     consensus::{LogReader, SharedLedger},
-    identity::{self, build},
+    identity::{self, build, supported_levels},
     peer::{LocalPeerState, NodeKeyError, NodeSigner, Regions, RegisteredNodes},
 };
 use exequatur_core::{fixed::Digest, region::RegionNumber};
@@ -56,7 +56,7 @@ impl LocalPeerState for NodePeerState {
             region: self.own.region,
             node: self.own.node,
             to,
-            levels: LEVELS,
+            levels: supported_levels(),
             build: build(),
             starts: self.starts,
             flushed: flushed.max(covered),

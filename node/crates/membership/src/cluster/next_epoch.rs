@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_consensus::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, OpenedLog},
-    identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
+    identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build, supported_levels},
     peer::{
         Dialer, Greeter, LocalPeerState, Observations, Regions, Silence, limits::PeerLimits,
         transport::PeerConnector,
@@ -317,7 +317,7 @@ fn outside(membership: &Membership<'_>, pin: &Pin, found: &DirectoryFacts) -> Gr
         region: membership.number,
         node: found.node,
         to: found.node,
-        levels: LEVELS,
+        levels: supported_levels(),
         build: build(),
         starts: found.starts,
         flushed: found.last.map_or(0, |last| last.index),

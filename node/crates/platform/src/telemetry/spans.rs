@@ -54,8 +54,6 @@ pub enum Operation {
 /// What a request waits for, without a call of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// A sign of life from the region that this one stands in for.
-    HomeRegion,
     /// A fetch of a provider's or a client's keys, which many requests may share.
     KeySet,
     /// The federation's decision about a revocation.
@@ -69,7 +67,6 @@ impl Awaited {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::HomeRegion => "wait_for_home_region",
             Self::KeySet => "wait_for_key_set",
             Self::Ledger => "wait_for_ledger",
             Self::OtherNodes => "wait_for_other_nodes",

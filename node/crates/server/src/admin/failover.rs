@@ -8,7 +8,7 @@ use exequatur_admin_api::{
     model::{CopyOverview, RegionProgress, WaitingRequest},
 };
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_ledger::{Feature, RegionState};
+use exequatur_ledger::RegionState;
 use exequatur_platform::{clock::rfc3339, failpoint};
 use tokio::time::sleep;
 
@@ -139,15 +139,6 @@ pub async fn evacuate_with_older_copy(
     let Evacuation { region, wait, id, .. } = command;
     // A refusal after the evacuation would leave the region's users without tokens.
     let status = node.send(&GetStatus::default()).await?;
-    let needed = Feature::MinimumRevision.level();
-    if status.level < needed {
-        let text = format!(
-            "nothing was changed: accepting an older copy needs feature level {needed}, but level {} \
-             is in force. Without --older-copy, the stand-in serves if its copy is current",
-            status.level
-        );
-        return Err(AdminError::refused(text).into());
-    }
     if !node.send(&GetOperator {}).await?.may(AcceptOlderCopy::PERMISSION) {
         let text = "nothing was changed: accepting an older copy needs the role `admin`";
         return Err(AdminError::refused(text).into());
@@ -200,7 +191,7 @@ pub async fn return_region(node: &AdminClient, command: &Return) -> Result<Retur
     };
     Err(pending(format_args!(
         "`{region}` is in service, but {waiting}. Only the region that asks can withdraw an operator's \
-         request, with this command and from feature level 2 on. A node asks for as long as it finds the \
+         request, with this command. A node asks for as long as it finds the \
          region lost"
     )))
 }

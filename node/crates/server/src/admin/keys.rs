@@ -18,7 +18,7 @@ use exequatur_issuance::{
     secrets::{DIGEST, TRAILER, next_version},
 };
 use exequatur_keystore::{KeyStore, KeyStoreExt as _, Purpose, Secret32};
-use exequatur_ledger::{Feature, KeyPurpose, KeyState, KeyThumbprint};
+use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_membership::{LoadedConfig, StoredSecrets};
 use exequatur_platform::{clock::rfc3339, entropy::Entropy, seams::Seams};
 use exequatur_policy::{config::NodeSettings, operator::Permission, region_policy::TokenForm};
@@ -106,9 +106,6 @@ pub struct KeyAdvice {
     pub revoked_keys: Vec<String>,
     /// The keys that sign access tokens although services may not have fetched them yet.
     pub young_keys: Vec<YoungKey>,
-    /// Whether a machine of the region runs release 0.2.0, which lets a new key sign 310 s after a
-    /// revocation.
-    pub has_older_release: bool,
     /// Tokens with an unknown `kid`, for all resources whose tokens are JWTs.
     pub refetch_tokens: Vec<RefetchToken>,
 }
@@ -168,13 +165,9 @@ async fn get_key_advice(
     let revoked = ledger.keys().filter(|(of, _, row)| {
         *of == region && matches!(row.state, KeyState::Revoked(_)) && !row.purpose.signs_heads()
     });
-    // Only releases up to 0.2.0 lack feature level 2.
-    let has_older_release = ledger.members().any(|(_, row)| {
-        row.region == region && row.levels.highest < Feature::LargerKeyTable.level()
-    });
     let revoked_keys = revoked.map(|(_, kid, _)| base64url(kid.bytes())).collect();
     let young_keys = young.collect();
-    Ok(KeyAdvice { revoked_keys, young_keys, has_older_release, refetch_tokens })
+    Ok(KeyAdvice { revoked_keys, young_keys, refetch_tokens })
 }
 
 /// Returns the public key of a key in this node's key store, and how the key store keeps it.

@@ -8,10 +8,7 @@ use exequatur_consensus::consensus::{
 };
 use exequatur_drill::DrilledRegion;
 use exequatur_issuance::drills::Drills;
-use exequatur_ledger::{
-    Feature,
-    drill::{DrillPlan, Obstacle, Scene, Setting, StandInState},
-};
+use exequatur_ledger::drill::{DrillPlan, Obstacle, Scene, Setting, StandInState};
 use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_revocation::ViewAge;
 
@@ -100,7 +97,6 @@ impl DrilledRegion for NodeView {
             ledger.regions().filter(|(region, _)| *region != own && ledger.is_active(*region));
         let has_two_others = others.nth(1).is_some();
         Setting {
-            can_announce: ledger.has_feature(Feature::DrillNotices),
             // The stand-in's readiness says whether these voters run.
             has_quorum_without: self.consensus.has_quorum_without(own, |_| true),
             stands_in: ledger.regions().any(|(_, row)| !row.serves() && row.stand_in == Some(own)),

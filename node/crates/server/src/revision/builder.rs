@@ -266,11 +266,7 @@ impl Preparation<'_> {
         Ok(ServedRegion {
             introspector: self.introspector(policy, providers)?,
             user_apis: self.user_apis(policy, providers)?,
-            documents: Documents {
-                certificates: keys.certificates,
-                separate_sets: keys.separate_sets,
-                ..documents
-            },
+            documents: Documents { certificates: keys.certificates, ..documents },
             authorities: Arc::new(ClientAuthorities::load(policy)?),
             keys: Arc::new(self.issuer_keys(policy, providers)?),
             client_keys: Arc::clone(client_keys),

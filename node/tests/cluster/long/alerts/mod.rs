@@ -49,7 +49,6 @@ const ADMIN: &str = r#"
 [admin]
 tls       = { certificate = "tls.pem", private_key = "tls.key" }
 client_ca = "nodes-ca.pem"
-roles     = { "spiffe://example/operator/ada" = "viewer" }
 "#;
 /// The handler of the first revocation panics.
 const DEFECTS: &str = "revoke-answer=1*panic";

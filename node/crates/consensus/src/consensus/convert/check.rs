@@ -33,8 +33,7 @@ pub struct MemberCheck {
 pub struct VoterAnswer {
     /// The reason why the voter does not follow, or could not lead.
     pub problem: Option<String>,
-    /// The members that have just answered the voter, and itself, if the leader has asked for them. A
-    /// node of 0.2.0 does not tell them.
+    /// The members that have just answered the voter, and itself, if the leader has asked for them.
     pub reached: Option<BTreeSet<NodeId>>,
 }
 

@@ -31,7 +31,7 @@ pub struct StandInAnswer {
     pub view_age_ms: Option<u64>,
     /// The signed statement about the report.
     pub statement: Option<String>,
-    /// The token requests that have failed since the drill began. 0.2.0 names none.
+    /// The token requests that have failed since the drill began.
     pub failures: FailedRequests,
     /// True if the node counts the region that asks as lost.
     pub is_lost: bool,
@@ -52,7 +52,7 @@ pub struct ServedClient {
     pub tokens: u64,
     /// The number of its requests that failed because of the region.
     pub failed: u64,
-    /// The number of its token requests that got a status 4xx. 0.2.0 counts none.
+    /// The number of its token requests that got a status 4xx.
     pub rejected: u64,
     /// The answers to its questions at `/verify`, if it is a gateway.
     pub verdicts: GatewayVerdicts,

@@ -18,7 +18,7 @@ use std::{
 };
 
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Batch, Ledger, LogId, SnapshotMetadata, membership::LEVELS};
+use exequatur_ledger::{Batch, Ledger, LogId, SnapshotMetadata};
 use exequatur_platform::failpoint;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
@@ -36,6 +36,7 @@ use super::{
     log_store::{DiskSpace, LogReader},
     snapshots::{SnapshotFile, Snapshots, VerifiedSnapshot},
 };
+use crate::identity::supported_levels;
 
 pub use builder::SnapshotBuilder;
 pub use demand::SNAPSHOT_LOG_BYTES;
@@ -139,13 +140,18 @@ impl StateMachine {
         if outcomes.len() as u64 != u64::from(batch.len()) {
             return Err(format!("{} outcomes for {} proposals", outcomes.len(), batch.len()));
         }
-        let level = self.ledger.level();
-        if self.ledger.id().is_some() && !LEVELS.contains(level) {
-            // This release does not know the rules for the following entries.
-            return Err(format!("the ledger is at feature level {level}: upgrade this node"));
-        }
+        self.check_level()?;
         self.demand.add(batch.sealed().len() as u64);
         Ok(Outcomes(outcomes))
+    }
+
+    /// Checks that this release knows the rules for the following entries.
+    fn check_level(&self) -> Result<(), String> {
+        let level = self.ledger.level();
+        if self.ledger.id().is_some() && !supported_levels().contains(level) {
+            return Err(format!("the ledger is at feature level {level}: upgrade this node"));
+        }
+        Ok(())
     }
 
     fn stored_membership(head: &SnapshotMetadata) -> io::Result<StoredMembershipOf<TypeConfig>> {

@@ -55,6 +55,10 @@ impl StateMachine {
         parts.space.reserve(length);
         let overlay = Overlay::default();
         let mut machine = Self { parts, ledger, head, overlay, demand, shared };
+        let index = machine.next();
+        machine
+            .check_level()
+            .map_err(|cause| RestoreError::Apply(StorageFault::Apply { index, cause }))?;
         machine.note_snapshot();
         machine.replay(committed)?;
         machine.overlay = machine.beyond_committed()?;

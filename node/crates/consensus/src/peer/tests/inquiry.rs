@@ -57,10 +57,9 @@ async fn an_inquiry_goes_only_to_a_node_that_its_region_has_certified() {
 async fn a_node_that_lacks_the_protocol_differs_from_one_that_is_away() {
     let (world, _client, _server, _serving) = two().await;
     let directory = directory(&world).await;
-    // This release treats a later protocol as release 0.2 treats inquiries.
-    let later =
-        connect_anonymously(&directory, &clock(), node_id(2), b"exequatur-inquiry/99").await;
-    assert!(later.unwrap_err().lacks_protocol());
+    let other = connect_anonymously(&directory, &clock(), node_id(2), b"exequatur-inquiry/1").await;
+    let error = other.unwrap_err();
+    assert!(error.lacks_protocol() && error.to_string().contains("same release"), "{error}");
     let away = connect_for_inquiry(&directory, &clock(), node_id(3)).await;
     assert!(!away.unwrap_err().lacks_protocol());
 }

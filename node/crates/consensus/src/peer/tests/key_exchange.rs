@@ -1,5 +1,5 @@
-//! Tests the key exchange that real handshakes at the peer port negotiate. [`provider`] has the groups
-//! of 0.2.0, in the same order.
+//! Tests the key exchange that real handshakes at the peer port negotiate. [`provider`] offers the
+//! hybrid group last.
 
 use std::sync::Arc;
 

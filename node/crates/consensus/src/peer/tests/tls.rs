@@ -91,7 +91,12 @@ async fn strangers_with_any_other_certificate_are_not_answered() {
 async fn another_protocol_or_an_old_version_of_tls_is_not_answered() {
     let (world, client, server, serving) = two().await;
     let good = || world.authority(1).sign(&World::uri(1, 1));
-    for protocols in [vec![], vec![b"h2".to_vec()], vec![b"exequatur-peer/2".to_vec()]] {
+    for protocols in [
+        vec![],
+        vec![b"h2".to_vec()],
+        vec![b"exequatur-peer/1".to_vec()],
+        vec![b"exequatur-join/1".to_vec()],
+    ] {
         let stranger = Stranger { protocols: protocols.clone(), ..Stranger::with(good()) };
         assert!(!stranger.answered(&serving, &client, &server).await, "{protocols:?}");
     }

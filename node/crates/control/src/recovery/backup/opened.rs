@@ -11,11 +11,11 @@ use exequatur_keystore::{
     recovery::{DOCUMENT_BYTES_MAX, SharedKey},
 };
 use exequatur_policy::{federation::FederationDocument, revision::RevisionContent};
-use exequatur_store::{Note, StoredRegistration};
+use exequatur_store::StoredRegistration;
 
 use super::{
     BackupError, BackupSummary,
-    contents::{Contents, SavedNote},
+    contents::Contents,
     envelope::{ChunkReader, Part},
 };
 use crate::recovery::erasures::KnownErasures;
@@ -152,11 +152,6 @@ impl Backup {
         let all = self.contents.registrations.iter();
         all.map(|(node, document)| StoredRegistration { node: *node, document: document.0.clone() })
             .collect()
-    }
-
-    /// Returns the note with this name, without its HMAC.
-    pub(crate) fn note(&self, name: &[u8]) -> Option<Note> {
-        self.contents.notes.iter().find(|note| note.name.as_bytes() == name).map(SavedNote::to_note)
     }
 
     /// Returns the number of records that each audit log had, by the number of the log.

@@ -216,7 +216,7 @@ async fn the_erasures_of_all_backups_are_ordered_again_and_their_mark_stays_behi
     let (key, shares) = new_key();
     let mut backup = open(&site.back_up(Some(&key)).await, &shares).unwrap();
     assert_eq!(backup.summary().erasures, 2);
-    assert!(backup.note(ERASURE_MARK_NOTE).is_none());
+    assert!(backup.contents.notes.iter().all(|note| note.name.as_bytes() != ERASURE_MARK_NOTE));
 
     site.erasures = vec![erasure(3)];
     let later = site.back_up(None).await;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_ledger::{BlockId, CutRow, Feature, Ledger, Mode, Revoke, Target};
+use exequatur_ledger::{BlockId, CutRow, Ledger, Mode, Revoke, Target};
 use exequatur_store::{Lease, OutboxKey, OutboxRow, OutboxState, StoredRow};
 use exequatur_verify::jose::sha256;
 
@@ -42,9 +42,7 @@ pub(super) fn lacking_rows(
     cuts.extend(tables.clients.iter().map(|(number, cut)| (Target::Client(*number), cut)));
     cuts.extend(tables.rules.iter().map(|(number, cut)| (Target::TransferRule(*number), cut)));
     // A provisional block is in the stand-in's outbox. If this region sent it, the stand-in could not lift it.
-    let has_listeners = ledger.level() >= Feature::StandInLogouts.level();
-    let accounts =
-        tables.accounts.iter().filter(|(_, cut)| !(has_listeners && cut.is_provisional()));
+    let accounts = tables.accounts.iter().filter(|(_, cut)| !cut.is_provisional());
     cuts.extend(accounts.map(|(digest, cut)| (Target::Account(*digest), cut)));
 
     let mut rows = Vec::new();

@@ -129,7 +129,7 @@ fn recovery(region: &Region) -> Recovery {
 
 /// Returns an evacuated region with the note of a recovery.
 async fn recovered(ends_tokens: bool) -> (Arc<Region>, Recovery) {
-    let [home, other] = Region::with_stand_in::<2>(2).await;
+    let [home, other] = Region::with_stand_in::<2>().await;
     let change = SetRegionState {
         region: home.number,
         state: RegionState::Evacuated,

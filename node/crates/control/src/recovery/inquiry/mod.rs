@@ -65,8 +65,6 @@ pub enum NodeFault {
     /// The connection has failed, or the other end has not proved that it is the node.
     #[error("{0}")]
     Unreachable(String),
-    #[error("something runs at its address that gives no reports, such as release 0.2: upgrade it")]
-    OlderRelease,
     #[error("it refuses: {0}")]
     Refused(String),
     #[error("it cannot report now: {0}")]
@@ -182,13 +180,8 @@ impl Inquirer<'_> {
         &self,
         connecting: impl Future<Output = Result<SecuredConnection<Io>, PeerConnectError>>,
     ) -> Result<RegionReport, NodeFault> {
-        let SecuredConnection { io, certified, channel } = connecting.await.map_err(|error| {
-            if error.lacks_protocol() {
-                NodeFault::OlderRelease
-            } else {
-                NodeFault::Unreachable(with_causes(&error))
-            }
-        })?;
+        let SecuredConnection { io, certified, channel } =
+            connecting.await.map_err(|error| NodeFault::Unreachable(with_causes(&error)))?;
         let mut inquiry = Inquiry {
             region: self.region,
             signature: None,

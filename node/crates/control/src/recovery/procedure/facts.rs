@@ -45,8 +45,6 @@ pub struct RegionFacts {
     pub federation: Option<FederationFacts>,
     /// True if anything shows whether it has one.
     pub knows_federation: bool,
-    /// True if anything shows that it was at feature level 2, at which no node of release 0.2 runs.
-    pub had_level_2: bool,
     /// The newest revision that was found.
     pub revision: Option<RevisionFacts>,
     /// The number of a revision that the ledger has announced, and that was not found.
@@ -146,8 +144,6 @@ pub struct FederationFacts {
     pub faults: Vec<String>,
     /// True if a region has reported.
     pub has_report: bool,
-    /// True if none has, and something runs in one of them that gives no reports, as release 0.2.
-    pub has_older_release: bool,
     /// True if a quorum has confirmed that report.
     pub has_quorum: bool,
     /// True if the ledger has the region in service.

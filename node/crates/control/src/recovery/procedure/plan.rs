@@ -231,12 +231,6 @@ impl RegionFacts {
             && self.unfinished.is_none()
     }
 
-    /// Returns whether the other regions seem to run release 0.2. Nothing authenticates that, so it is believed
-    /// only if it can be true.
-    fn meets_older_release(&self) -> bool {
-        !self.had_level_2 && self.federation.as_ref().is_some_and(|known| known.has_older_release)
-    }
-
     /// Returns whether this machine has lost nothing.
     pub(super) fn is_whole(&self) -> bool {
         self.has_sound_node() && self.has_sound_storage()
@@ -431,11 +425,6 @@ fn check_federation(
     }
     if federation.is_revoked && !plan.replaces_identity {
         return Err(PlanRefusal::Revoked { region });
-    }
-    // A region can be lost in the middle of an update. The others should not have to restart their last
-    // voters first, so the plan says what is unknown instead.
-    if facts.meets_older_release() {
-        return Ok(());
     }
     // A node that stays has the ledger, and the others may need its vote. A database that is intact has
     // the present addresses and the revision in force.
@@ -647,14 +636,6 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         ),
         (None, _) => {}
     }
-    if facts.meets_older_release() {
-        costs.push(
-            "the other regions seem to run release 0.2, which gives no report: nothing shows whether they \
-             have a quorum or still hear a node of this region, or whether there was a later revision. \
-             After one, the region serves no client until `exequatur apply`"
-                .into(),
-        );
-    }
     if is_alone && !facts.knows_federation {
         costs.push(
             "nothing shows that the region belongs to a federation, so it continues alone. If it does, \
@@ -692,10 +673,7 @@ fn undone_withdrawals(facts: &RegionFacts) -> String {
         Some(age) => format!("the backup was made, {} ago", format_duration(age)),
         None => "the last commit that the database has".to_owned(),
     };
-    format!(
-        "holds may be gone or back, and release 0.2 has kept no digest of an erased person: repeat each hold \
-         and release, and each `exequatur subject erase` of that release, since {since}"
-    )
+    format!("holds may be gone or back: repeat each hold and release since {since}")
 }
 
 /// Names the erasures that no source can have. A node that stays has its ledger, and its copy of the orders.
@@ -715,7 +693,7 @@ fn unknown_erasures(facts: &RegionFacts, plan: &RecoveryPlan) -> Option<String> 
         )
     } else {
         format!(
-            "an erasure that had not reached the ledger, as at feature level 1 or without a quorum, may be \
+            "an erasure that had not reached the ledger, as without a quorum, may be \
              undone if it came after {since}: repeat it"
         )
     })
@@ -737,11 +715,6 @@ fn describe_next(facts: &RegionFacts, plan: &mut RecoveryPlan) {
         let old = if plan.replaces_node { " (`exequatur recover` on an old one)" } else { "" };
         plan.next
             .push(format!("`exequatur init`{old} and `exequatur run` on each further machine"));
-    }
-    if facts.meets_older_release() {
-        plan.next.push(format!(
-            "`exequatur region return {region}` in another region, if {region} is evacuated"
-        ));
     }
     if facts.lacks_addresses {
         // The others go on calling the node, and each call brings the addresses of its region.

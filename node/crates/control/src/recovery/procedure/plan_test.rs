@@ -62,7 +62,6 @@ const FEDERATED: Change = |facts| {
     let reported = FederationFacts { has_report: true, has_quorum: true, ..Default::default() };
     facts.federation = Some(reported);
 };
-const OLDER: Change = |facts| facts.federation.as_mut().unwrap().has_older_release = true;
 const LEADERLESS: Change = |facts| facts.federation.as_mut().unwrap().has_quorum = false;
 const REVOKED: Change = |facts| facts.federation.as_mut().unwrap().is_revoked = true;
 const FOREIGN: Change = |facts| facts.backup.as_mut().unwrap().foreign = Some("so".to_owned());
@@ -261,23 +260,6 @@ fn a_region_in_service_is_advised_to_evacuate_and_any_other_to_return() {
     federation.is_in_service = true;
     federation.stand_in = Some("us".to_owned());
     assert!(decide(&facts).unwrap().advice.concat().contains("`exequatur region evacuate eu`"));
-}
-
-#[test]
-fn regions_that_give_no_reports_cost_certainty_and_waive_nothing_else() {
-    let plan = decide(&facts(&[NEW_MACHINE, SILENT, OLDER])).unwrap();
-    assert!(plan.ends_tokens && plan.costs.concat().contains("gives no report"), "{plan:?}");
-    let heard = decide(&facts(&[NEW_MACHINE, SILENT, OLDER, ANSWERS]));
-    assert!(matches!(heard, Err(PlanRefusal::MachineRuns { .. })), "{heard:?}");
-    let keyless = decide(&facts(&[NO_IDENTITY, BACKUP, SILENT, OLDER]));
-    assert!(matches!(keyless, Err(PlanRefusal::NeedsInvite { .. })), "{keyless:?}");
-}
-
-#[test]
-fn an_alert_of_release_0_2_waives_nothing_at_feature_level_2() {
-    let mut facts = facts(&[NEW_MACHINE, SILENT, OLDER]);
-    facts.had_level_2 = true;
-    assert!(matches!(decide(&facts), Err(PlanRefusal::NoAnswer { .. })));
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Notice<'_> {
         // need room for their own revocations.
         call.shared.revocations.current().check_room_for_provider(&self.revocations)?;
         let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
-        check_duty(call, outbox).await?;
+        check_duty(call)?;
         let abroad = self.remote_revocations(call, outbox).await?;
         let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
         let draft = draft.map_err(internal_fault("draft the revocation"))?;

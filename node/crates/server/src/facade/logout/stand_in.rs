@@ -9,7 +9,6 @@ use exequatur_ledger::{
 };
 use exequatur_platform::failpoint;
 use exequatur_policy::trust::Upstream;
-use exequatur_revocation::Outbox;
 use exequatur_verify::jose::UnverifiedJws;
 
 use crate::facade::{
@@ -37,7 +36,7 @@ pub(super) fn homes(facade: &Facade) -> impl Iterator<Item = &Arc<Facade>> {
 }
 
 /// Checks that this region may end the logins of the users that a call is for.
-pub(super) async fn check_duty(call: &Call<'_>, outbox: &Outbox) -> Result<(), RequestRefusal> {
+pub(super) fn check_duty(call: &Call<'_>) -> Result<(), RequestRefusal> {
     if !is_for_home(call.facade) {
         return Ok(());
     }
@@ -45,17 +44,6 @@ pub(super) async fn check_duty(call: &Call<'_>, outbox: &Outbox) -> Result<(), R
     match duty(call.facade, home) {
         LogoutDuty::Apply => Ok(()),
         LogoutDuty::None => Err(refusal::STAND_IN_NOT_ASKED.into()),
-        LogoutDuty::LeaveToHome => {
-            if outbox.is_answering(home).await {
-                return Err(refusal::STAND_IN_NOT_ASKED.into());
-            }
-            let cause = format!(
-                "`{}` does not answer, and at feature level 1 its stand-in can end its users' logins \
-                 only after `exequatur region evacuate`",
-                call.policy().region
-            );
-            Err(refusal::LOGOUT_NOT_FORWARDED.because(cause).into())
-        }
     }
 }
 
@@ -82,7 +70,7 @@ struct HomeFacts {
 impl HomeFacts {
     /// Returns why the provider must send the token again, if it must.
     fn omission(self) -> Option<&'static str> {
-        if self.was_tried || self.duty == LogoutDuty::LeaveToHome {
+        if self.was_tried {
             None
         } else if self.duty == LogoutDuty::None && self.has_copy && !self.is_in_service {
             Some(
@@ -214,9 +202,7 @@ mod tests {
         ] {
             assert!(behind.omission().is_some());
             assert_eq!(HomeFacts { was_tried: true, ..behind }.omission(), None);
-            for duty in [LogoutDuty::None, LogoutDuty::LeaveToHome] {
-                assert_eq!(HomeFacts { duty, ..behind }.omission(), None);
-            }
+            assert_eq!(HomeFacts { duty: LogoutDuty::None, ..behind }.omission(), None);
         }
     }
 

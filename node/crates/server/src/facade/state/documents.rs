@@ -31,8 +31,6 @@ pub struct Documents {
     pub list_cache: HeaderValue,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
-    /// True if the set at `jwks_uri` lacks the keys that have a set of their own.
-    pub separate_sets: bool,
     /// The path of the issuer, without a trailing slash. Every endpoint is below it.
     pub issuer_path: String,
 }
@@ -65,12 +63,6 @@ impl KeySet {
             KeyPurpose::BorderGrant => Some(Self::BorderGrants),
             KeyPurpose::Audit | KeyPurpose::Witness => None,
         }
-    }
-
-    /// Returns whether the set has the keys of a purpose.
-    fn has(self, purpose: KeyPurpose, separate_sets: bool) -> bool {
-        Self::for_purpose(purpose) == Some(self)
-            || (self == Self::Tokens && purpose.is_at_jwks_uri(separate_sets))
     }
 }
 
@@ -117,7 +109,6 @@ impl Documents {
             ))
             .unwrap_or(HeaderValue::from_static("no-cache")),
             certificates: false,
-            separate_sets: false,
             issuer_path: uri.path().trim_end_matches('/').to_owned(),
         })
     }
@@ -147,7 +138,7 @@ impl Documents {
             }
             jwk
         };
-        let published = keys.published(|purpose| set.has(purpose, self.separate_sets));
+        let published = keys.published(|purpose| KeySet::for_purpose(purpose) == Some(set));
         published.into_iter().map(jwk).collect()
     }
 }

@@ -120,38 +120,29 @@ fn key_ids(lab: &Lab, member: &str) -> Vec<Value> {
 }
 
 #[test]
-fn keys_of_lists_and_grants_have_their_own_sets_and_leave_the_first_on_request() {
-    for separate in [false, true] {
-        let keys = format!(
-            "provider = 'software'\nseparate_sets = {separate}\n\
-             software = {{ file = 'keys.sealed', passphrase_file = 'passphrase' }}"
-        );
-        let mut lab = Lab::prepare(Variation { keys: Some(keys), ..Variation::default() });
-        lab.initialise();
-        lab.run();
-        let [of_tokens, of_lists, of_grants] =
-            ["jwks_uri", "status_list_jwks_uri", "border_grant_jwks_uri"]
-                .map(|member| key_ids(&lab, member));
-        let kid = |signed: &str| header_of(signed)["kid"].clone();
-        let token = lab.issued();
-        let list = HttpRequest::new("GET", &reference(&token).0).send(lab.public());
-        assert_eq!(of_lists, [kid(&list.body)]);
-        assert_eq!(of_grants.len(), 1);
-        assert_ne!(of_grants, of_lists);
-        for other in of_lists.iter().chain(&of_grants) {
-            assert_eq!(of_tokens.contains(other), !separate, "{other}");
-        }
-        assert_eq!(of_tokens[0], kid(&token));
+fn keys_of_lists_and_grants_are_only_in_their_own_sets() {
+    let lab = Lab::start();
+    let [of_tokens, of_lists, of_grants] =
+        ["jwks_uri", "status_list_jwks_uri", "border_grant_jwks_uri"]
+            .map(|member| key_ids(&lab, member));
+    let kid = |signed: &str| header_of(signed)["kid"].clone();
+    let token = lab.issued();
+    let list = HttpRequest::new("GET", &reference(&token).0).send(lab.public());
+    assert_eq!(of_lists, [kid(&list.body)]);
+    assert_eq!(of_grants.len(), 1);
+    assert_ne!(of_grants, of_lists);
+    for other in of_lists.iter().chain(&of_grants) {
+        assert!(!of_tokens.contains(other), "{other}");
+    }
+    assert_eq!(of_tokens[0], kid(&token));
 
-        // Outside servers and the readers of signed responses know only `jwks_uri`.
-        let request = lab.exchange(&lab.subject_token()).remove("resource").remove("audience");
-        let request =
-            request.set("requested_token_type", "urn:ietf:params:oauth:token-type:id-jag");
-        let assertion = lab.issued_by(&request.set("audience", "https://login.travel.example"));
-        let asked = lab.introspect(&token).header("Accept", "application/token-introspection+jwt");
-        for signed in [assertion, lab.send(&asked).body] {
-            assert!(of_tokens.contains(&kid(&signed)), "{}", header_of(&signed));
-        }
+    // Outside servers and the readers of signed responses know only `jwks_uri`.
+    let request = lab.exchange(&lab.subject_token()).remove("resource").remove("audience");
+    let request = request.set("requested_token_type", "urn:ietf:params:oauth:token-type:id-jag");
+    let assertion = lab.issued_by(&request.set("audience", "https://login.travel.example"));
+    let asked = lab.introspect(&token).header("Accept", "application/token-introspection+jwt");
+    for signed in [assertion, lab.send(&asked).body] {
+        assert!(of_tokens.contains(&kid(&signed)), "{}", header_of(&signed));
     }
 }
 
@@ -290,7 +281,6 @@ fn metadata_names_lists_feed_and_the_key_of_the_lists() {
         assert_eq!(metadata[name], address.as_str());
     }
     let keys = HttpRequest::new("GET", "/eu/jwks").send(lab.public()).json;
-    // One each for access tokens, introspection answers, lists and border grants, and the spare key
-    // for access tokens.
-    assert_eq!(keys["keys"].as_array().unwrap().len(), 5);
+    // One each for access tokens and introspection answers, and the spare key for access tokens.
+    assert_eq!(keys["keys"].as_array().unwrap().len(), 3);
 }

@@ -6,18 +6,15 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::secrets::{revision_key, row_key};
+use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::Secrets;
 use exequatur_ledger::membership::Registration;
 use exequatur_membership::MemberMachine;
-use exequatur_policy::{agreement::Agreements, federation::FederationDocument};
-use exequatur_store::{
-    AGREEMENTS_NOTE, ERASURES_NOTE, HEAD_NOTE, Note, RECOVERY_NOTE, Store, StoredLog,
-};
+use exequatur_policy::federation::FederationDocument;
+use exequatur_store::{ERASURES_NOTE, HEAD_NOTE, Note, RECOVERY_NOTE, Store, StoredLog};
 
 use crate::{
     BundleError, RevisionBundle, SealedStore, SealingKeys,
-    agreements::note_id,
     recovery::{
         first_start::{RecoveryNote, RecoveryNoteError},
         procedure::{RecoveryFailure, facts::EarlierCutoff},
@@ -35,7 +32,6 @@ pub(super) struct Stored {
     pub(super) revision: Option<RevisionBundle>,
     /// The authentic note of the last recovery, with its revision.
     pub(super) recovery: Option<(u64, RecoveryNote)>,
-    pub(super) agreements: Option<Note>,
     /// The authentic note with the orders of erasures.
     pub(super) erasures: Option<Note>,
     /// The revision of each note by its name, unless the notes were not read.
@@ -45,14 +41,6 @@ pub(super) struct Stored {
     /// True if it does not have the first log of this machine's node.
     pub(super) lacks_own_log: bool,
     pub(super) unusable: Vec<String>,
-}
-
-/// Returns false if the note `agreements` opens, and shows that no machine had seen feature level 2.
-pub(super) fn may_have_level_2(note: &Note, secrets: &Secrets) -> bool {
-    let key = revision_key(secrets).ok();
-    let bytes = key.and_then(|key| key.open_stored(&note_id(note.revision).0, &note.value).ok());
-    let agreements = bytes.and_then(|bytes| serde_json::from_slice::<Agreements>(&bytes).ok());
-    agreements.is_none_or(|agreements| agreements.has_level_2())
 }
 
 impl Stored {
@@ -91,7 +79,6 @@ impl Stored {
             let content = serde_json::from_slice(&note.value).map_err(RecoveryNoteError::Format)?;
             self.recovery = Some((note.revision, content));
         }
-        self.agreements = find(AGREEMENTS_NOTE).and_then(|note| key.open_note(note));
         self.erasures = find(ERASURES_NOTE).and_then(|note| key.open_note(note));
         let Some(head) = find(HEAD_NOTE) else { return Ok(()) };
         let Some(head) = key.open_note(head) else {

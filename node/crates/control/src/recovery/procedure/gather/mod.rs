@@ -23,9 +23,9 @@ use exequatur_membership::{
     with_own_identity,
 };
 use exequatur_policy::federation::FederationDocument;
-use exequatur_store::{AGREEMENTS_NOTE, OpenError, RegionNodes};
+use exequatur_store::{OpenError, RegionNodes};
 
-use self::database::{Stored, may_have_level_2};
+use self::database::Stored;
 use super::{
     RecoveryFailure, RegionStorage,
     facts::{BackupFacts, DatabaseClaim, ErasureFacts, NodeFact, RegionFacts},
@@ -36,8 +36,6 @@ use crate::{
     recovery::{backup::Backup, erasures::KnownErasures},
 };
 
-/// The feature level at which every node gives reports.
-const REPORTS_LEVEL: u16 = 2;
 /// The command that messages about consent name.
 pub(super) const COMMAND: &str = "recover";
 
@@ -221,12 +219,7 @@ impl<'a> Survey<'a> {
                 sealed.beyond_backup
             },
         });
-        let in_backup = backup.and_then(|backup| backup.note(AGREEMENTS_NOTE));
-        let had_level_2 = secrets.as_ref().is_some_and(|secrets| {
-            stored.agreements.iter().chain(&in_backup).any(|note| may_have_level_2(note, secrets))
-        });
         let facts = RegionFacts {
-            had_level_2,
             region: region.to_string(),
             has_peers: files.compiled.settings.listen.peer.is_some(),
             has_database,

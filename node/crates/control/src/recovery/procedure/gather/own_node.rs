@@ -9,7 +9,7 @@ use exequatur_ledger::{
 use exequatur_membership::{LoadedConfig, MemberMachine, Survivor};
 use exequatur_store::{NoteFiles, RECOVERY_NOTE};
 
-use super::{REPORTS_LEVEL, Survey};
+use super::Survey;
 use crate::recovery::procedure::RecoveryFailure;
 
 impl Survey<'_> {
@@ -29,7 +29,6 @@ impl Survey<'_> {
             facts.other_nodes.extend(members.map(|(node, _)| node));
         }
         facts.was_out_of_service = ledger.region(number).is_some_and(|row| !row.serves());
-        facts.had_level_2 |= ledger.level() >= REPORTS_LEVEL;
         let logs = ledger.logs().filter(|(log, _)| log.region == number);
         let anchored: BTreeMap<u64, u64> =
             logs.map(|(log, row)| (log.log, row.anchor.head.size)).collect();

@@ -16,9 +16,9 @@ use exequatur_platform::clock::within;
 use exequatur_policy::federation::FederationDocument;
 use futures_util::future::join_all;
 
-use super::{REPORTS_LEVEL, Survey};
+use super::Survey;
 use crate::recovery::{
-    Inquirer, NodeFault, RegionAnswer, RegionReport, ask_regions,
+    Inquirer, RegionAnswer, RegionReport, ask_regions,
     backup::Backup,
     procedure::{RecoveryFailure, facts::FederationFacts},
 };
@@ -71,15 +71,6 @@ impl Survey<'_> {
         self.found.facts.answering = answering;
         let mut reports = Vec::new();
         let mut lines = Vec::new();
-        // A TLS alert is not authenticated, so it does not count for a node that a later release
-        // has made.
-        let is_later = |node: NodeId| {
-            let mut own = self.nodes.iter().filter(|known| known.node.id() == node);
-            own.any(|known| known.node.ticket.description.levels.highest >= REPORTS_LEVEL)
-        };
-        let mut failed = answers.values().filter_map(|answer| answer.as_ref().err()).flatten();
-        let has_older_release =
-            failed.any(|(node, fault)| *fault == NodeFault::OlderRelease && !is_later(*node));
         for (region, answer) in answers {
             match answer {
                 Ok(report) => reports.push((region, report)),
@@ -93,7 +84,6 @@ impl Survey<'_> {
         }
         if let Some(federation) = &mut self.found.facts.federation {
             federation.faults = lines;
-            federation.has_older_release = has_older_release;
         }
         Ok(reports)
     }
@@ -119,7 +109,7 @@ impl Survey<'_> {
         };
         let calls = ids.into_iter().map(|node| async move {
             let connecting = Box::pin(machine.connect_for_inquiry(directory, node));
-            // A node of release 0.2 ends the handshake before it shows who it is.
+            // A node with another protocol ends the handshake before it shows who it is.
             let failure = within(CONNECTION_MAX, connecting).await.ok()?.err();
             failure.is_none_or(|failure| failure.lacks_protocol()).then_some(node)
         });
@@ -172,7 +162,6 @@ impl Survey<'_> {
             others: others.map(ToString::to_string).collect(),
             faults: Vec::new(),
             has_report: true,
-            has_older_release: false,
             has_quorum: best.is_fresh,
             is_in_service: best.standing.state == RegionState::Active && !best.standing.is_revoked,
             is_revoked: best.standing.is_revoked,

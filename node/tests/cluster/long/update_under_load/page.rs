@@ -80,7 +80,7 @@ impl Block {
 fn shell(site: &Site, line: &str) -> String {
     let user = if line.contains("sudo -u") { "sudo -u exequatur " } else { "sudo " };
     let line = require(replaced(line, &[(user, String::new())]));
-    let line = line.replace("/var/lib/exequatur/", "lib-").replace("/var/backups/exequatur/", "");
+    let line = line.replace("/var/backups/exequatur/", "");
     let programs = site.node.program.parent().unwrap().display();
     let mut shell = site.node.launcher(Path::new("/bin/sh"));
     shell.args(["-c", &line]).env("PATH", format!("{programs}:/usr/bin:/bin"));

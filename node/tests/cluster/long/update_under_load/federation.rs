@@ -1,4 +1,4 @@
-//! Sets up the three regions with the program of the previous release alone.
+//! Sets up the three regions.
 
 use std::{fs, net::SocketAddr};
 
@@ -51,7 +51,7 @@ impl Federation {
             folder
         });
         // This is the default. With shorter times, a busy machine loses leaders without any update.
-        let plan = Plan { max_rtt_ms: Some(250), ..Plan::PREVIOUS };
+        let plan = Plan { max_rtt_ms: Some(250), ..Plan::PRODUCT };
         let mut world = World::start_after(plan, Some(&database("update_eu")), |lab| {
             let url = database("update_ap");
             lab.sites[AP].exequatur(&["node", "copy-store", "--to", &url]).done();

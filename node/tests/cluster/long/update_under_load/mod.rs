@@ -1,5 +1,6 @@
-//! A federation that the previous release has set up is updated with the commands of `node/docs/update.md`,
-//! while clients use every region. [`load`] says what counts as a failed request.
+//! A federation is updated with the commands of `node/docs/update.md`, while clients use every region.
+//! This program plays the next release too, with the feature level that only tests have. [`load`] says
+//! what counts as a failed request.
 //!
 //! | region | machines | role |
 //! |---|---|---|
@@ -7,27 +8,23 @@
 //! | us-east | one on SQLite | is evacuated for its update |
 //! | ap-southeast | one on PostgreSQL, behind HAProxy | gets a second machine for its update |
 
+mod baseline;
 mod federation;
-mod legacy;
 mod load;
 mod page;
 
 use std::{collections::BTreeSet, fs};
 
-use exequatur_dev::kit;
+use exequatur_ledger::KEYS_PER_REGION_MAX;
 use exequatur_testkit::wait::retry;
 
 use self::{
+    baseline::{Baseline, assert_records_are_kept, token_of},
     federation::{Federation, copy_machine},
-    legacy::{Legacy, assert_records_are_kept, token_of},
     load::Load,
     page::{Block, assert_quoted},
 };
-use super::previous_release::assert_reads_everything;
-use crate::{
-    cluster::lab::{Lab, wait_until},
-    harness::{process::require, site::program},
-};
+use crate::cluster::lab::{Lab, wait_until};
 
 /// The regions, and the first machine of each.
 const EU: usize = 0;
@@ -41,7 +38,7 @@ const SPARE: usize = 5;
 struct Update {
     load: Load,
     federation: Federation,
-    legacy: Legacy,
+    baseline: Baseline,
     blocks_run: BTreeSet<Block>,
 }
 
@@ -56,9 +53,8 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
         }
     }
 
-    // The region with the stand-in and the receiver of the border still run the previous release.
+    // The region with the stand-in and the receiver of the border still run the old release.
     update.restart_eu(page::UPDATE);
-    update.assert_programs_talk_only_to_their_series();
     let refusal = update.lab().sites[EU].exequatur(&["node", "raise-level", "2"]).refused(3);
     assert_quoted(&refusal, "not every node supports feature level 2");
     update.while_us_is_evacuated(|_| ());
@@ -77,11 +73,13 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
     update.restart_eu(page::UPDATE);
     update.watch();
 
+    update.assert_key_limit(KEYS_PER_REGION_MAX);
     update.run(page::RAISE_LEVEL, AP);
     for machine in update.lab().running() {
         let node = &update.lab().sites[machine].node;
         wait_until("level 2", || node.status().is_ok_and(|status| status["level"] == 2));
     }
+    update.assert_key_limit(2 * KEYS_PER_REGION_MAX);
     update.assert_no_way_back();
     for region in [EU, US, AP] {
         update.run(page::FINISH, region);
@@ -89,15 +87,30 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
     update.finish();
 }
 
+/// Checks that a node has found nothing that it cannot read, and that its logs verify.
+fn assert_reads_everything(lab: &Lab, node: usize) {
+    let site = &lab.sites[node];
+    for words in [["audit", "verify"], ["audit", "show"], ["config", "history"]] {
+        site.exequatur(&words).done();
+    }
+    // A node writes its log in the background, so the log is read last.
+    let log = fs::read_to_string(site.path("run.log")).unwrap();
+    for complaint in
+        ["not authentic", "cannot be read", "cannot decode", "unknown field", "unknown variant"]
+    {
+        assert!(!log.contains(complaint), "node {node}: {log}");
+    }
+}
+
 impl Update {
     fn begin() -> Self {
         let federation = Federation::form();
-        let legacy = Legacy::create(&federation);
+        let baseline = Baseline::create(&federation);
         let subjects = [EU, US, AP].map(|region| federation.subject(region, "joan"));
         let login = federation.exchange(EU, "joan").member("refresh_token").to_owned();
         let load = Load::start(federation.endpoints.clone(), subjects, login);
         load.assert_served("the beginning");
-        Self { load, federation, legacy, blocks_run: BTreeSet::new() }
+        Self { load, federation, baseline, blocks_run: BTreeSet::new() }
     }
 
     fn lab(&mut self) -> &mut Lab {
@@ -122,14 +135,14 @@ impl Update {
                 lab.hand_over(machine);
             }
             self.run(block, machine);
-            self.legacy.assert_in_force(&self.federation);
+            self.baseline.assert_in_force(&self.federation);
         }
     }
 
     fn update_ap_with_a_second_machine(&mut self) {
         let lab = self.lab();
         assert_eq!(copy_machine(lab, AP), SPARE);
-        lab.sites[SPARE].node.program = program();
+        lab.install_next_release(SPARE);
         // All machines of the lab are on one host, so this one needs a name of its own.
         lab.edit(SPARE, |text| text.replacen("[cluster]\n", "[cluster]\nname = \"spare\"\n", 1));
         self.run(page::START_SPARE, SPARE);
@@ -141,7 +154,7 @@ impl Update {
     fn while_us_is_evacuated(&mut self, work: impl FnOnce(&mut Self)) {
         let output = self.switch(page::EVACUATE, US);
         assert_quoted(&output, "us-east is evacuated, and eu-central stands in for it");
-        self.legacy.assert_in_force_at_stand_in(&self.federation);
+        self.baseline.assert_in_force_at_stand_in(&self.federation);
         work(self);
         let output = self.switch(page::RETURN, AP);
         assert_quoted(&output, "us-east is in service");
@@ -171,13 +184,14 @@ impl Update {
         }
     }
 
-    /// Runs each release's `status` against a node of the other.
-    fn assert_programs_talk_only_to_their_series(&mut self) {
-        let lab = self.lab();
-        for (machine, program) in [(EU, Lab::previous_program()), (US, program())] {
-            let mut status = lab.sites[machine].node.command_with(&program, &["status"]);
-            let said = require(kit::output(&mut status));
-            assert!(said.code == Some(3) && said.err.contains("release"), "{said:?}");
+    /// Checks on every machine the rule that the next level changes.
+    fn assert_key_limit(&self, expected: usize) {
+        let lab = &self.federation.world.lab;
+        for machine in lab.running() {
+            let status = retry("a status", || lab.sites[machine].node.status());
+            let tables = status["tables"].as_array().unwrap();
+            let keys = tables.iter().find(|table| table["table"] == "keys").unwrap();
+            assert_eq!(keys["limit"], expected, "machine {machine}");
         }
     }
 
@@ -189,7 +203,7 @@ impl Update {
         assert!(federation.is_active(AP, &token));
         federation.block(EU, person);
         wait_until("the end of a token abroad", || !federation.is_active(AP, &token));
-        self.legacy.assert_in_force(federation);
+        self.baseline.assert_in_force(federation);
         let lab = &federation.world.lab;
         lab.running().into_iter().for_each(|machine| assert_reads_everything(lab, machine));
     }
@@ -198,12 +212,10 @@ impl Update {
         let machine = EU_MACHINES[2];
         let lab = self.lab();
         lab.stop(machine);
-        lab.sites[machine].node.program = Lab::previous_program();
+        lab.install_this_release(machine);
         let refusal = lab.start_expecting_failure(machine);
-        // The words depend on whether the log already has an entry that only level 2 knows.
-        let has_new_entry = refusal.contains("the body is malformed");
-        assert_quoted(&refusal, if has_new_entry { "is damaged" } else { "feature level 2" });
-        lab.sites[machine].node.program = program();
+        assert_quoted(&refusal, "the ledger is at feature level 2");
+        lab.install_next_release(machine);
         lab.start(machine);
         lab.pass_gate(machine);
         self.load.assert_served("the refused start");
@@ -211,11 +223,11 @@ impl Update {
 
     #[expect(clippy::print_stdout, reason = "the counts are the result of the test")]
     fn finish(self) {
-        let Self { load, federation, legacy, blocks_run } = self;
+        let Self { load, federation, baseline, blocks_run } = self;
         assert_eq!(blocks_run.len(), page::block_count(), "the page has a block that did not run");
-        legacy.assert_in_force(&federation);
+        baseline.assert_in_force(&federation);
         println!("{}", load.finish());
-        legacy.assert_usable(&federation);
+        baseline.assert_usable(&federation);
         let lab = &federation.world.lab;
         for machine in lab.running() {
             retry("a healthy machine", || lab.sites[machine].node.run(&["status"]));

@@ -1,4 +1,4 @@
-//! What the previous release has issued and stored, and the checks that it is still in force.
+//! What was issued and stored before the update, and the checks that it is still in force.
 
 use std::fs;
 
@@ -25,7 +25,7 @@ const HOLD: &str = "case-4711";
 /// A person who only has records from before the update, under [`HOLD`].
 const HELD: &str = "held";
 
-pub(super) struct Legacy {
+pub(super) struct Baseline {
     regions: [OfRegion; 3],
     /// A token of the third region for a user of the first.
     abroad: String,
@@ -85,8 +85,7 @@ fn pseudonym_of(token: &str) -> String {
 
 #[track_caller]
 fn assert_blocked(answer: &Answer) {
-    // 0.2.0 has no refusal of its own for a block.
-    assert!(["subject_blocked", "login_revoked"].contains(&answer.error_id()), "{answer:?}");
+    assert_eq!(answer.error_id(), "subject_blocked", "{answer:?}");
 }
 
 /// Repeats a command until it succeeds, and returns its result.
@@ -99,7 +98,7 @@ fn holds(site: &Site) -> Value {
     result_of(site, &["audit", "hold", "list"])
 }
 
-impl Legacy {
+impl Baseline {
     pub(super) fn create(federation: &Federation) -> Self {
         let sites = &federation.world.lab.sites;
         let regions = [EU, US, AP].map(|region| {
@@ -123,14 +122,14 @@ impl Legacy {
         let abroad = federation.cross("ada");
 
         // An auditor gets a bundle, and the keys from another region.
-        retry("a bundle that the previous release verifies", || {
+        retry("a bundle that verifies", || {
             let _ = fs::remove_file(sites[EU].path("old.tar")); // The first attempt finds none.
             let keys = result_of(&sites[US], &["audit", "export", "keys"]);
             fs::write(sites[EU].path("old-keys.json"), keys.to_string()).unwrap();
             sites[EU].node.run(&["audit", "export", "--out", "old.tar"])?;
             sites[EU].node.run(&["audit", "verify", "old.tar", "--keys", "old-keys.json"])
         });
-        retry("an archive of the previous release", || verify_archive(federation));
+        retry("an archive that verifies", || verify_archive(federation));
         Self { regions, abroad }
     }
 
@@ -163,7 +162,6 @@ impl Legacy {
             let issuer = &federation.endpoints.regions[region];
             let new = token_of(&final_answer(|| issuer.post("/token", &refresh_of(&old.login))));
             assert_eq!(pseudonym_of(&new), pseudonym_of(&old.token));
-            // From level 2 on, the database finds a person's tokens by other digests.
             federation.block(region, "ada");
             for token in [&old.token, &new] {
                 wait_until("the end of a token", || !federation.is_active(region, token));
@@ -173,7 +171,7 @@ impl Legacy {
     }
 }
 
-/// Checks that this release verifies the old bundle and continues the archive, and that the old hold
+/// Checks that the new release verifies the old bundle and continues the archive, and that the old hold
 /// keeps records from an erasure.
 pub(super) fn assert_records_are_kept(federation: &Federation) {
     let sites = &federation.world.lab.sites;
