@@ -207,9 +207,7 @@ impl Attacker<'_> {
                 relink(tables, log)?;
             }
             Edit::StripHmac => {
-                let row = pick(&mut self.draws, tables.get_mut(LOGS)?)?;
-                let (edge, _) = split_end(row)?;
-                row.set("frontier", Cell::Bytes(edge));
+                pick(&mut self.draws, tables.get_mut(LOGS)?)?.set("end_mac", Cell::Null);
             }
             Edit::MovePersonal => {
                 let row = self.row_of_records(tables)?;
@@ -391,14 +389,6 @@ fn hashes(row: &Row) -> Option<Hashes> {
     read_hashes(row.bytes("hashes").unwrap_or_default())
 }
 
-/// Returns the right edge in the row of a log, and the HMAC behind it, which may be empty.
-fn split_end(row: &Row) -> Option<(Vec<u8>, Vec<u8>)> {
-    let column = row.bytes("frontier")?;
-    let hmac_bytes = if column.len() % 32 == 24 { 16 } else { 0 };
-    let (edge, hmac) = column.split_at(column.len() - hmac_bytes);
-    Some((edge.to_vec(), hmac.to_vec()))
-}
-
 /// Adds a record to the end of a log, as a node would, except for the HMAC.
 fn append(tables: &mut Tables, log: i64, json: Vec<u8>) -> Option<()> {
     let size = tables[LOGS].iter().find(|row| row.number("log") == Some(log))?.number("size")?;
@@ -428,9 +418,8 @@ fn relink(tables: &mut Tables, log: i64) -> Option<()> {
         row.set("tip", Cell::Number(tip(&tree)));
     }
     let row = tables.get_mut(LOGS)?.iter_mut().find(|row| row.number("log") == Some(log))?;
-    let (_, hmac) = split_end(row)?;
     row.set("size", number(tree.size()));
-    row.set("frontier", Cell::Bytes([tree.to_bytes(), hmac].concat()));
+    row.set("frontier", Cell::Bytes(tree.to_bytes()));
     Some(())
 }
 

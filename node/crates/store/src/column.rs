@@ -116,13 +116,14 @@ pub(super) fn from_outbox_cursor(after: Option<OutboxKey>) -> (Vec<u8>, i64) {
     after.map_or((Vec::new(), -1), |key| (key.receipt.to_vec(), i64::from(key.position)))
 }
 
-/// The columns `log`, `predecessor`, `size`, `frontier`, `mac`, `timeline`, `claims`, `loss_log`,
-/// `loss_seq`, the time of the last record, and `writer_epoch`.
+/// The columns `log`, `predecessor`, `size`, `frontier`, `end_mac`, `mac`, `timeline`, `claims`,
+/// `loss_log`, `loss_seq`, the time of the last record, and `writer_epoch`.
 pub(super) type LogColumns = (
     i64,
     NullableInteger,
     i64,
     Vec<u8>,
+    Option<Vec<u8>>,
     Option<Vec<u8>>,
     NullableInteger,
     i64,
@@ -135,14 +136,14 @@ type NullableInteger = Option<i64>;
 
 /// Converts the columns to a log and the epoch of its writer.
 pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {
-    let (log, predecessor, size, frontier, mac, timeline, claims, by, seq, last, epoch) = row;
+    let (log, predecessor, size, frontier, end_mac, mac, timeline, claims, by, seq, last, epoch) =
+        row;
     let id = |column: i64| LogId(column.cast_unsigned());
-    let (edge, end_mac) = to_end(size, &frontier)?;
     let stored = StoredLog {
         log: id(log),
         predecessor: predecessor.map(id),
-        edge,
-        end_mac,
+        edge: to_frontier(size, &frontier)?,
+        end_mac: end_mac.as_deref().map(RowMac::from_column),
         is_authentic: false,
         mac: RowMac::from_column(&mac.unwrap_or_default()),
         timeline,
@@ -175,24 +176,8 @@ pub(super) fn to_final_head(row: (i64, i64, Vec<u8>)) -> Result<FinalHead, Store
     })
 }
 
-/// Converts the end of a log to the column `frontier` of `audit_log`.
-pub(super) fn from_end(edge: &Frontier, mac: Option<RowMac>) -> Vec<u8> {
-    let mut bytes = edge.to_bytes();
-    bytes.extend(mac.into_iter().flat_map(|mac| mac.0));
-    bytes
-}
-
-/// Converts the columns `size` and `frontier` of `audit_log` to a right edge and its HMAC.
-pub(super) fn to_end(size: i64, bytes: &[u8]) -> Result<(Frontier, Option<RowMac>), StoreError> {
-    // An edge has 8 bytes and hashes of 32 bytes each, so the length shows whether 16 more follow.
-    match bytes.split_last_chunk::<16>().filter(|(edge, _)| edge.len() % 32 == 8) {
-        Some((edge, mac)) => Ok((to_frontier(size, edge)?, Some(RowMac(*mac)))),
-        None => Ok((to_frontier(size, bytes)?, None)),
-    }
-}
-
 /// Converts the two columns of a log's right edge, which must agree on its size.
-fn to_frontier(size: i64, bytes: &[u8]) -> Result<Frontier, StoreError> {
+pub(super) fn to_frontier(size: i64, bytes: &[u8]) -> Result<Frontier, StoreError> {
     // No node starts on such a row, so the steps must work without one.
     let frontier = Frontier::from_bytes(bytes).map_err(|_| {
         StoreError::damaged(

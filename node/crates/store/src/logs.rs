@@ -3,9 +3,6 @@
 //! The row of a log names the timeline on which its writer last found all its records. A writer
 //! that shuts down cleanly clears it. So a log with another timeline than the server's has a writer
 //! that has not checked it since a failover, and may lack records.
-//!
-//! From feature level 2 on, the column `frontier` has the region's HMAC behind the right edge. Nodes of
-//! 0.2.0 share the schema until then, so the HMAC has no column of its own.
 
 use std::{
     collections::BTreeSet,
@@ -33,8 +30,9 @@ use super::{
 use crate::{RowKey, RowMac};
 
 /// Selects logs with the time of their last record, and the epoch of their writer.
-const LOGS: &str = "SELECT log, predecessor, size, frontier, mac, timeline, claims, loss_log, \
-     loss_seq, coalesce((SELECT newest FROM audit_tile WHERE audit_tile.log = audit_log.log \
+const LOGS: &str = "SELECT log, predecessor, size, frontier, end_mac, mac, timeline, claims, \
+     loss_log, loss_seq, \
+     coalesce((SELECT newest FROM audit_tile WHERE audit_tile.log = audit_log.log \
      AND first_seq = size - 256), (SELECT newest FROM audit_segment \
      WHERE audit_segment.log = audit_log.log AND first_seq >= size - 256 AND first_seq < size \
      ORDER BY first_seq DESC LIMIT 1)), writer_epoch FROM audit_log";
@@ -243,10 +241,9 @@ impl OwnLog {
         Self { log: AtomicU64::new(log.0), epoch, started, claims, end_key: Mutex::new(None) }
     }
 
-    /// Returns the column `frontier` after a batch, or `None` if the batch leaves it as it is.
-    pub(super) fn end_column(&self, base: &Frontier, next: &Frontier) -> Option<Vec<u8>> {
-        let mac = lock(&self.end_key).as_ref().map(|key| key.end_mac(self.id(), next));
-        (mac.is_some() || next.size() != base.size()).then(|| column::from_end(next, mac))
+    /// Returns the column `end_mac` for a right edge, or `None` if the writer has no key.
+    pub(super) fn end_mac(&self, edge: &Frontier) -> Option<Vec<u8>> {
+        lock(&self.end_key).as_ref().map(|key| key.end_mac(self.id(), edge).0.into())
     }
 
     pub(super) fn id(&self) -> LogId {
@@ -322,7 +319,7 @@ impl<B: Backend> AuditLogStore for B {
             if claim.stage != ClaimStage::Repairing {
                 own.started.store(server.started, Ordering::Release);
             }
-            Ok(column::to_end(size, &frontier)?.0)
+            column::to_frontier(size, &frontier)
         })
     }
 

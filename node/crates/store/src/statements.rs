@@ -76,7 +76,7 @@ impl<B: Backend> Store for B {
             let rows = self.rows(OpenMode::Write, text, vec![log(self.own_log())]).await?;
             let row: Option<(i64, Vec<u8>)> = rows.into_iter().next();
             let (size, frontier) = row.ok_or(StoreError::damaged("a row is missing"))?;
-            Ok(column::to_end(size, &frontier)?.0)
+            column::to_frontier(size, &frontier)
         })
     }
 

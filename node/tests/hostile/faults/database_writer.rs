@@ -187,9 +187,9 @@ fn forge_tail(lab: &Lab) -> (u64, u64) {
     })
 }
 
-/// Returns the HMAC behind the right edge of the only log in hexadecimal digits, or nothing.
+/// Returns the HMAC of the right edge of the only log in hexadecimal digits, or nothing.
 fn end_hmac(lab: &Lab) -> String {
-    sql(lab, &["SELECT hex(substr(frontier, -16)) FROM audit_log WHERE length(frontier) % 32 = 24"])
+    sql(lab, &["SELECT hex(end_mac) FROM audit_log WHERE end_mac IS NOT NULL"])
 }
 
 fn wait_for_halt(lab: &Lab) {
@@ -210,9 +210,8 @@ fn a_forged_tail_halts_the_node_and_is_never_anchored() {
         let hmac = end_hmac(&lab);
         assert_eq!(hmac.len(), 32);
         let (log, forged) = forge_tail(&lab);
-        let edge = sql(&lab, &["SELECT hex(frontier) FROM audit_log"]);
-        let hmac = if repeats_hmac { hmac.as_str() } else { "" };
-        sql(&lab, &[&format!("UPDATE audit_log SET frontier = x'{edge}{hmac}', {disguise}")]);
+        let hmac = if repeats_hmac { format!("x'{hmac}'") } else { "NULL".to_owned() };
+        sql(&lab, &[&format!("UPDATE audit_log SET end_mac = {hmac}, {disguise}")]);
         lab.run();
         wait_for_halt(&lab);
         // The halted node records this behind the forged record.

@@ -81,9 +81,7 @@ pub(super) async fn fill(
     let secrets = Box::pin(StoredSecrets::read(&configured)).await?.open(key_store.as_ref())?;
 
     let log = LogId(server.query("SELECT log FROM audit_log")?.parse::<i64>()?.cast_unsigned());
-    let end = read_bytes(server, "frontier", "audit_log")?;
-    let (edge, _mac) = end.split_last_chunk::<16>().ok_or("the end of the log has no HMAC")?;
-    let tree = Frontier::from_bytes(edge)?;
+    let tree = Frontier::from_bytes(&read_bytes(server, "frontier", "audit_log")?)?;
     let first = tree.size();
     if first >= TILE_WIDTH {
         return Err(format!("the new log has {first} records, and must have less than 256").into());
@@ -108,11 +106,13 @@ pub(super) async fn fill(
     save_checkpoints(server, key_store.as_ref(), log, &heads).await?;
 
     // The node continues only a log whose end has the region's HMAC.
-    let mac = row_key(&secrets)?.end_mac(log, &tree);
-    let end = hex::encode([tree.to_bytes().as_slice(), &mac.0].concat());
+    let mac = hex::encode(row_key(&secrets)?.end_mac(log, &tree).0);
+    let edge = hex::encode(tree.to_bytes());
     let size = tree.size();
-    server
-        .query(&format!("UPDATE audit_log SET size = {size}, frontier = decode('{end}', 'hex')"))?;
+    server.query(&format!(
+        "UPDATE audit_log SET size = {size}, frontier = decode('{edge}', 'hex'), \
+         end_mac = decode('{mac}', 'hex')"
+    ))?;
     server.query("VACUUM audit_segment, final_head")?;
     server.query("ANALYZE")?;
     Ok(Filled { size, searched })

@@ -47,11 +47,14 @@ CREATE TABLE config_object (
 -- found all records, and null if the log has no writer. `claims` grows while the writer lives, and
 -- fences a batch that was sent before the last claim.
 -- `loss_log` and `loss_seq` name the record in which another node says that the log may lack records.
+-- `end_mac` authenticates `frontier`, and `mac` authenticates `predecessor`. `end_mac` is null before
+-- the first batch, and after records that a halted writer has added to an end which nothing proves.
 CREATE TABLE audit_log (
     log BIGINT NOT NULL PRIMARY KEY,
     writer_epoch BIGINT NOT NULL,
     size BIGINT NOT NULL,
     frontier BYTEA NOT NULL,
+    end_mac BYTEA,
     predecessor BIGINT,
     mac BYTEA,
     timeline BIGINT,
@@ -249,7 +252,7 @@ ALTER TABLE proof_of_space ALTER COLUMN filler SET STORAGE EXTERNAL;
 CREATE FUNCTION append_1(
     own_log BIGINT, own_epoch BIGINT, own_claims BIGINT, own_server BIGINT,
     is_restoring BOOLEAN, proof_bytes INTEGER,
-    base_size BIGINT, base_frontier BYTEA, next_size BIGINT, next_frontier BYTEA,
+    base_size BIGINT, base_frontier BYTEA, next_size BIGINT, next_frontier BYTEA, next_end_mac BYTEA,
     replay_key BYTEA[], replay_expires_at BIGINT[], unused BYTEA[],
     segment_first_seq BIGINT[], segment_records BIGINT[], segment_base BYTEA[], segment_tip BIGINT[],
     segment_newest BIGINT[], segment_personal_since BIGINT[], segment_entries BYTEA[],
@@ -281,7 +284,8 @@ BEGIN
     END IF;
 
     -- The row stays locked, so a claim or a takeover is before this batch or after it.
-    UPDATE audit_log SET size = next_size, frontier = next_frontier
+    UPDATE audit_log SET size = next_size, frontier = next_frontier,
+        end_mac = coalesce(next_end_mac, CASE WHEN next_size = base_size THEN end_mac END)
     WHERE log = own_log AND writer_epoch = own_epoch AND claims = own_claims
         AND frontier = base_frontier
         AND coalesce((extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint = own_server, true);

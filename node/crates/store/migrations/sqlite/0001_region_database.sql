@@ -47,11 +47,14 @@ CREATE TABLE config_object (
 -- found all records, and null if the log has no writer. `claims` grows while the writer lives, and
 -- fences a batch that was sent before the last claim.
 -- `loss_log` and `loss_seq` name the record in which another node says that the log may lack records.
+-- `end_mac` authenticates `frontier`, and `mac` authenticates `predecessor`. `end_mac` is null before
+-- the first batch, and after records that a halted writer has added to an end which nothing proves.
 CREATE TABLE audit_log (
     log INTEGER NOT NULL PRIMARY KEY,
     writer_epoch INTEGER NOT NULL,
     size INTEGER NOT NULL,
     frontier BLOB NOT NULL,
+    end_mac BLOB,
     predecessor INTEGER,
     mac BLOB,
     timeline INTEGER,

@@ -57,7 +57,7 @@ impl RowKey {
         self.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
     }
 
-    /// Returns the HMAC that follows the right edge in the row of a log.
+    /// Returns the HMAC of the right edge in the row of a log.
     #[must_use]
     pub fn end_mac(&self, log: LogId, edge: &Frontier) -> RowMac {
         self.mac("audit_log.frontier", &[&log.0.to_be_bytes(), &edge.to_bytes()])

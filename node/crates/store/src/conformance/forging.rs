@@ -59,12 +59,6 @@ fn head(revision: u64, value: &str) -> Note {
     Note { name: HEAD_NOTE.to_vec(), revision, value: value.into() }
 }
 
-/// Returns whether the column is exactly the right edge, which 0.2.0 demands of every log in its database.
-async fn has_level_1_format(fixture: &Fixture, edge: &Frontier) -> bool {
-    let length = fixture.texts("SELECT CAST(length(frontier) AS TEXT) FROM audit_log").await;
-    length == [edge.to_bytes().len().to_string()]
-}
-
 async fn is_authentic(store: &dyn Store) -> bool {
     let stored = store.log_state().await.unwrap().stored;
     assert!(store.audit_logs().await.unwrap().contains(&stored));
@@ -77,7 +71,7 @@ pub(super) async fn the_end_of_a_log_is_authenticated_from_any_batch_on(fixture:
     for (n, batch) in [(0, vec![item(9)]), (1, vec![AppendItem::default()]), (2, Vec::new())] {
         store.authenticate_ends(false);
         append(store, vec![item(n)]).await;
-        assert!(has_level_1_format(fixture, &store.audit_tail().await.unwrap()).await);
+        assert_eq!(store.log_state().await.unwrap().stored.end_mac, None);
         assert!(!is_authentic(store).await);
 
         store.authenticate_ends(true);

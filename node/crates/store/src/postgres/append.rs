@@ -14,14 +14,9 @@ use crate::{
     StoreError, admit, admit_again, column, segment::Segment,
 };
 
-/// The function compares the whole column `frontier`, which may have an HMAC behind the right edge `$8`.
-/// Whether it has one depends on the level at the last batch, and on failovers since. So the call passes
-/// the column as it finds it, if it begins with that edge. The function refuses a NULL.
-const APPEND: &str = "SELECT append_1($1, $2, $3, $4, $5, $6, $7, \
-     (SELECT frontier FROM audit_log WHERE log = $1 AND substr(frontier, 1, length($8)) = $8), $9, \
-     coalesce($10, (SELECT frontier FROM audit_log WHERE log = $1)), $11, $12, $13, \
+const APPEND: &str = "SELECT append_1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, \
      $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, \
-     $32, $33, $34, $35, $36)";
+     $32, $33, $34, $35, $36, $37)";
 
 /// The SQLSTATEs that the function raises.
 const BEHIND: &str = "EX001";
@@ -92,7 +87,8 @@ impl PostgresStore {
             .bind(column::from_seq(base.size()))
             .bind(base.to_bytes())
             .bind(column::from_seq(next.size()))
-            .bind(self.own.end_column(base, next))
+            .bind(next.to_bytes())
+            .bind(self.own.end_mac(next))
             .bind(array(batch.replays.keys(), <[u8; 32]>::as_slice))
             .bind(array(batch.replays.values(), |until| column::from_time(*until)))
             .bind(array(&unused, <[u8; 32]>::as_slice));

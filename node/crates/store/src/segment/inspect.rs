@@ -94,8 +94,7 @@ async fn decode_span(
     for row in rows {
         match row {
             (TAIL, size, _, _, _, _, _, _, _, frontier, ..) => {
-                let stored = column::to_end(size, &frontier.unwrap_or_default());
-                span.tail = stored.ok().map(|(edge, _)| edge);
+                span.tail = column::to_frontier(size, &frontier.unwrap_or_default()).ok();
             }
             (ENDS, _, _, _, _, last_tile, last_segment, last_head, ..) => {
                 span.last_row = last_tile.max(last_segment).map(i64::cast_unsigned);

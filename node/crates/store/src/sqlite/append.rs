@@ -207,14 +207,16 @@ impl SqliteStore {
         next: &Frontier,
     ) -> Result<(), StoreError> {
         let done = sqlx::query(
-            "UPDATE audit_log SET size = ?1, frontier = coalesce(?2, frontier) \
+            "UPDATE audit_log SET size = ?1, frontier = ?2, \
+             end_mac = coalesce(?6, CASE WHEN ?1 = ?5 THEN end_mac END) \
              WHERE log = ?3 AND writer_epoch = ?4 AND size = ?5",
         )
         .bind(column::from_seq(next.size()))
-        .bind(self.own.end_column(base, next))
+        .bind(next.to_bytes())
         .bind(self.own.id().0.cast_signed())
         .bind(self.own.epoch)
         .bind(column::from_seq(base.size()))
+        .bind(self.own.end_mac(next))
         .execute(&mut **tx)
         .await
         .map_err(classify)?;

@@ -150,11 +150,12 @@ fn a_failover_during_a_purge_loses_nothing() {
 #[test]
 fn a_running_node_replaces_the_records_that_an_attacker_cuts() {
     let mut region = ReplicatedRegion::start(1, "");
-    let row = "SELECT size || ', ' || quote_literal(frontier) || '::bytea' FROM audit_log";
+    let row = "SELECT size || ', ' || quote_literal(frontier) || '::bytea, ' \
+               || quote_nullable(end_mac) || '::bytea' FROM audit_log";
     let before = region.primary.query(row).unwrap();
     let issued = region.world.exchange(0, "ada");
     let cut = format!(
-        "UPDATE audit_log SET (size, frontier) = ({before}); \
+        "UPDATE audit_log SET (size, frontier, end_mac) = ({before}); \
          DELETE FROM audit_segment WHERE first_seq >= (SELECT size FROM audit_log)"
     );
     region.primary.query(&cut).unwrap();
