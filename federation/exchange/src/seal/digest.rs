@@ -82,16 +82,6 @@ impl DigestKey {
         key
     }
 
-    /// Returns the tag of a person in one tile of an audit log. Tags of different tiles are unrelated.
-    ///
-    /// Only 0.2.0 searches by these tags. The benchmark writes them to compare a build with that release.
-    #[must_use]
-    pub fn tile_tag(&self, person: &PersonName, log: u64, first_seq: u64) -> [u8; 4] {
-        let [a, b, c, d, ..] =
-            self.tag(&[b"tile", &person.0, &log.to_be_bytes(), &first_seq.to_be_bytes()]);
-        [a, b, c, d]
-    }
-
     /// Returns the tag that authenticates a nonce of the region with this time.
     pub(crate) fn nonce(&self, time: [u8; 8]) -> [u8; DIGEST_BYTES] {
         self.tag(&[b"nonce", &time])

@@ -39,11 +39,11 @@ const COPY_TILES: [&str; 3] = [
     "TRUNCATE audit_tile",
     "ALTER TABLE audit_tile SET (autovacuum_enabled = false, toast.autovacuum_enabled = false)",
     "COPY audit_tile (log, first_seq, records, tip, newest, personal_since, requests_since, base, \
-     times, entries, personal, tags) FROM STDIN (FORMAT binary, FREEZE)",
+     times, entries, personal) FROM STDIN (FORMAT binary, FREEZE)",
 ];
 const COPY_SEGMENTS: [&str; 1] = [
     "COPY audit_segment (log, first_seq, records, tip, newest, personal_since, live_until, base, \
-     times, entries, personal, live) FROM STDIN (FORMAT binary)",
+     times, entries, personal) FROM STDIN (FORMAT binary)",
 ];
 const COPY_CHECKPOINTS: [&str; 1] =
     ["COPY final_head (log, size, anchored_at, expires_at, note) FROM STDIN (FORMAT binary)"];
@@ -67,13 +67,12 @@ struct LogWriter<'a> {
 }
 
 /// Adds records to the only log of a database. The node must be stopped, and must have saved a token, a
-/// checkpoint and no tile. With `has_tags`, the tiles get the column `tags`.
+/// checkpoint and no tile.
 pub(super) async fn fill(
     server: &PostgresServer,
     node: &Node,
     shape: Shape,
     now: UnixTime,
-    has_tags: bool,
 ) -> Result<Filled, LabError> {
     let configured =
         Files::new(node.path(REGION_FILE)).load().map_err(|error| error.to_string())?;
@@ -92,7 +91,6 @@ pub(super) async fn fill(
         &read_token_record(server)?,
         own_keys(&secrets)?,
         (0..shape.people).map(|number| person_id(node.file.region.name, number)),
-        has_tags,
     )?;
 
     let mut writer =
@@ -194,8 +192,6 @@ impl LogWriter<'_> {
             Some(row.times.as_slice()),
             Some(row.entries.as_slice()),
             Some(row.personal.as_slice()),
-            // A segment has no tags, so its column `live` is null.
-            row.tags.as_deref(),
         ];
         write_tuple(out, &numbers, &bytes)
     }

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::lab::{Lab, LabError, Setup};
 
-/// The number of records that no index covers. A program without this gauge searches by the column `tags`.
+/// The number of records that no index covers.
 const UNINDEXED: &str = "exequatur_audit_unindexed_records";
 /// The value of that gauge below which the index counts as built.
 const UNINDEXED_MAX: f64 = 10_000.0;
@@ -72,7 +72,6 @@ struct Region {
     server: PostgresServer,
     shape: Shape,
     filled: Filled,
-    has_index: bool,
     /// The bytes for a record before the node has seen the records.
     unindexed_bytes: f64,
 }
@@ -101,9 +100,6 @@ impl Sizes {
 
         // A node reads its new records with one core, so the next log is filled meanwhile.
         let mut small = Box::pin(Region::create(run, own, small_shape)).await?;
-        if !small.has_index {
-            return Err(format!("the node of this build has no gauge `{UNINDEXED}`").into());
-        }
         small.lab.start(0)?;
         let mut base = None;
         if let Some(program) = run.programs.get(1) {
@@ -178,7 +174,11 @@ impl Region {
         let mut lab = Lab::form(program, &setup, &run.parties)?;
         lab.start_all().await?;
         run.tokens(&lab, 1).await?;
-        let has_index = read_unindexed(&lab).await?.is_some();
+        if read_unindexed(&lab).await?.is_none() {
+            return Err(
+                format!("the node of {} has no gauge `{UNINDEXED}`", program.display()).into()
+            );
+        }
         let has_checkpoint = async |_: &Lab| {
             Ok::<_, LabError>(server.query("SELECT count(*) FROM final_head")? != "0")
         };
@@ -187,16 +187,16 @@ impl Region {
 
         let started = Instant::now();
         let now = run.parties.provider.now();
-        let filled = Box::pin(fill(&server, lab.node(0), shape, now, !has_index)).await?;
+        let filled = Box::pin(fill(&server, lab.node(0), shape, now)).await?;
         let seconds = started.elapsed().as_secs();
         eprintln!("{} records for {} took {seconds} s", shape.records, program.display());
         let unindexed_bytes = record_bytes(&server, shape)?;
-        Ok(Self { lab, server, shape, filled, has_index, unindexed_bytes })
+        Ok(Self { lab, server, shape, filled, unindexed_bytes })
     }
 
     /// Waits until the node has anchored and indexed the new records, and is idle.
     async fn wait_until_at_rest(&mut self) -> Result<(), LabError> {
-        let Self { lab, server, shape, filled, has_index, unindexed_bytes } = self;
+        let Self { lab, server, shape, filled, unindexed_bytes } = self;
         let is_anchored = async |lab: &Lab| {
             // The node reads all new records before it answers.
             let status = lab.node(0).status()?;
@@ -206,15 +206,13 @@ impl Region {
             )
         };
         wait_until(lab, "has not anchored its log", is_anchored).await?;
-        if *has_index {
-            let is_indexed = async |lab: &Lab| {
-                // The gauge may be 0 before the node has first looked, so the database must have grown too.
-                let has_begun = record_bytes(server, *shape)? >= *unindexed_bytes + 1.0;
-                let left = read_unindexed(lab).await?;
-                Ok::<_, LabError>(has_begun && left.is_some_and(|left| left < UNINDEXED_MAX))
-            };
-            wait_until(lab, "has not built its index", is_indexed).await?;
-        }
+        let is_indexed = async |lab: &Lab| {
+            // The gauge may be 0 before the node has first looked, so the database must have grown too.
+            let has_begun = record_bytes(server, *shape)? >= *unindexed_bytes + 1.0;
+            let left = read_unindexed(lab).await?;
+            Ok::<_, LabError>(has_begun && left.is_some_and(|left| left < UNINDEXED_MAX))
+        };
+        wait_until(lab, "has not built its index", is_indexed).await?;
         let is_idle = async |lab: &Lab| {
             let process = lab.process(0)?.id();
             let cpu = || machine::core_seconds(process).ok_or("cannot read the CPU time in /proc");

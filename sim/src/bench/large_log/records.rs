@@ -1,13 +1,12 @@
 //! Makes the records of a large log from one record of a real node. This module does no I/O.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
-use exequatur_audit::{PersonName, Salts, SealedRecord, TILE_WIDTH, seal};
+use exequatur_audit::{Salts, SealedRecord, TILE_WIDTH, seal};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::seal::DigestKey;
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_store::{LogId, format};
-use exequatur_verify::jose::{base64url, sha256};
+use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::Value;
 
@@ -53,7 +52,6 @@ pub(super) struct Row {
     pub(super) entries: Vec<u8>,
     pub(super) times: Vec<u8>,
     pub(super) personal: Vec<u8>,
-    pub(super) tags: Option<Vec<u8>>,
     /// The `token_id` of each record of the person who is searched.
     pub(super) searched: Vec<String>,
 }
@@ -63,11 +61,9 @@ pub(super) struct RowMaker {
     pub(super) log: LogId,
     pub(super) timeline: Timeline,
     pattern: Pattern,
-    /// The first one is searched.
-    persons: Vec<Person>,
+    /// The personal part of each person, before its encryption. The first person is searched.
+    persons: Vec<String>,
     keys: PersonalKeys,
-    /// The key of the column `tags`, if the program searches by that column.
-    tag_key: Option<DigestKey>,
 }
 
 /// The public part of a real record, with the places of the values that differ.
@@ -79,12 +75,6 @@ struct Pattern {
     lifetime: u64,
     token_id: Range<usize>,
     random: Vec<Range<usize>>,
-}
-
-struct Person {
-    /// The personal part before its encryption.
-    json: String,
-    name: PersonName,
 }
 
 /// Returns a person's id at the provider. Person 0 is searched. No user of the real provider has such an id.
@@ -134,7 +124,6 @@ impl RowMaker {
         real: &SealedRecord,
         keys: PersonalKeys,
         person_ids: impl Iterator<Item = String>,
-        has_tags: bool,
     ) -> Result<Self, LabError> {
         let part = real.personal.as_ref().ok_or("the record of a token has no personal part")?;
         let personal = String::from_utf8(keys.open_stored(&real.salt, &part.bytes)?.to_vec())?;
@@ -143,23 +132,20 @@ impl RowMaker {
             let found = members.get(name).and_then(Value::as_str);
             found.ok_or_else(|| format!("the personal part of a token's record has no `{name}`"))
         };
-        let issuer = text("issuer")?;
         let subject = text("subject")?;
         let pseudonym = text("regional_subject")?;
         // The seed of a tile is the number of its first record.
         let mut random = SmallRng::seed_from_u64(u64::MAX);
-        let persons = person_ids.map(|id| Person {
-            json: personal
+        let persons = person_ids.map(|id| {
+            personal
                 .replace(subject, &id)
-                .replace(pseudonym, &random_text(&mut random, pseudonym.len())),
-            name: PersonName::at_provider(issuer, &id),
+                .replace(pseudonym, &random_text(&mut random, pseudonym.len()))
         });
         Ok(Self {
             log,
             timeline,
             pattern: Pattern::new(str::from_utf8(&real.record)?)?,
             persons: persons.collect(),
-            tag_key: has_tags.then(|| keys.person_key()),
             keys,
         })
     }
@@ -172,23 +158,17 @@ impl RowMaker {
         while start < records.end {
             let count = if is_packed { TILE_WIDTH } else { random.random_range(BATCH) };
             let end = records.end.min(start + count);
-            rows.push(self.row(start..end, is_packed, &mut random)?);
+            rows.push(self.row(start..end, &mut random)?);
             start = end;
         }
         Ok(rows)
     }
 
-    fn row(
-        &self,
-        numbers: Range<u64>,
-        is_packed: bool,
-        random: &mut SmallRng,
-    ) -> Result<Row, LabError> {
+    fn row(&self, numbers: Range<u64>, random: &mut SmallRng) -> Result<Row, LabError> {
         let mut records = Vec::new();
         let mut times = Vec::new();
-        let mut names = Vec::new();
         let mut searched = Vec::new();
-        for seq in numbers.clone() {
+        for seq in numbers {
             let at = self.timeline.time(seq);
             let (json, token_id) = self.pattern.vary(at, random);
             let number = if self.timeline.is_searched(seq) {
@@ -200,20 +180,17 @@ impl RowMaker {
             let person = self.persons.get(number).ok_or("the log has no persons")?;
             let salts = Salts { record: random.random(), personal: random.random() };
             let nonce = salts.personal.first_chunk().ok_or("a nonce is longer than a salt")?;
-            let part = self.keys.seal_stored(&salts.record, *nonce, person.json.as_bytes())?;
+            let part = self.keys.seal_stored(&salts.record, *nonce, person.as_bytes())?;
             records.push(seal(json.into_bytes(), Some(part), &salts));
             times.push(UnixTime::from_seconds(at));
-            names.push(person.name);
         }
         let entries = format::write_entries(&records.iter().collect::<Vec<_>>());
         let parts: Vec<_> = records.iter().map(|record| record.personal.as_ref()).collect();
-        let tag_key = self.tag_key.as_ref().filter(|_| is_packed);
         Ok(Row {
             leaves: records.iter().map(|record| record.leaf).collect(),
             entries: entries.ok_or("a record is too long for a row")?,
             times: format::write_times(&times),
             personal: format::write_personal(&parts).ok_or("a part is too long for a row")?,
-            tags: tag_key.map(|key| tags(key, self.log, numbers.start, &names)),
             searched,
         })
     }
@@ -264,17 +241,6 @@ fn random_text(random: &mut SmallRng, length: usize) -> String {
     }
     text.truncate(length);
     text
-}
-
-/// Returns the column `tags` as a program without an index writes it: the sorted tags of the names, and a
-/// tag over these. Without that column, such a program would decrypt every tile, and seem slower than it is.
-fn tags(key: &DigestKey, log: LogId, first_seq: u64, names: &[PersonName]) -> Vec<u8> {
-    let tag = |name: &PersonName| key.tile_tag(name, log.0, first_seq);
-    let sorted: BTreeSet<[u8; 4]> = names.iter().map(tag).collect();
-    let mut column: Vec<u8> = sorted.into_iter().flatten().collect();
-    let code = tag(&PersonName(sha256(&[b"tags ", column.as_slice()].concat())));
-    column.extend(code);
-    column
 }
 
 #[cfg(test)]

@@ -101,7 +101,6 @@ CREATE INDEX audit_segment_live ON audit_segment (live_until) WHERE live_until I
 CREATE INDEX audit_segment_personal ON audit_segment (personal_since) WHERE personal_since IS NOT NULL;
 
 -- The records of 256 consecutive numbers, packed from their segments once the tokens have expired.
--- `tags` finds a person's records without decrypting others; it is null if a part could not be read.
 -- No request is older than `requests_since`, and no change older than the earlier of this and
 -- `changes_since`, unless it is held. Deleted records leave `hashes`: their leaves, or the tile's root.
 CREATE TABLE audit_tile (
@@ -115,7 +114,6 @@ CREATE TABLE audit_tile (
     requests_since BIGINT,
     changes_since BIGINT,
     held BIGINT,
-    tags BYTEA,
     base BYTEA,
     hashes BYTEA,
     times BYTEA NOT NULL,
@@ -139,8 +137,24 @@ ALTER TABLE audit_segment ALTER COLUMN entries SET STORAGE EXTERNAL,
 ALTER TABLE audit_tile ALTER COLUMN entries SET STORAGE EXTERNAL,
     ALTER COLUMN personal SET STORAGE EXTERNAL, ALTER COLUMN hashes SET STORAGE EXTERNAL;
 
--- A search reads the tags of all tiles, so they stay in their rows.
-ALTER TABLE audit_tile ALTER COLUMN tags SET STORAGE PLAIN;
+-- The encrypted index by which a person's records are found. It is derived from the records.
+--
+-- `kind` 0: the lock of a log's index. Each change raises `revision`. A node works until `lease_until`.
+-- `kind` 1: the head of a run, which covers the `records` before the record `seq`.
+-- `kind` 2: a bucket of a run. `seq` is the run's first record plus the number of the bucket.
+CREATE TABLE audit_index (
+    log BIGINT NOT NULL,
+    kind BIGINT NOT NULL,
+    seq BIGINT NOT NULL,
+    records BIGINT NOT NULL DEFAULT 0,
+    revision BIGINT NOT NULL DEFAULT 0,
+    lease_until BIGINT NOT NULL DEFAULT 0,
+    sealed BYTEA NOT NULL,
+    PRIMARY KEY (log, kind, seq)
+);
+
+-- Two buckets fill a page, and a search reads them without a second lookup.
+ALTER TABLE audit_index ALTER COLUMN sealed SET STORAGE MAIN;
 
 -- Right edges of trees that were proposed as anchors. The next proof starts from the newest one that
 -- the ledger contains. After a loss, the newest one that remains shows that the rest is unchanged.

@@ -101,7 +101,6 @@ CREATE INDEX audit_segment_live ON audit_segment (live_until) WHERE live_until I
 CREATE INDEX audit_segment_personal ON audit_segment (personal_since) WHERE personal_since IS NOT NULL;
 
 -- The records of 256 consecutive numbers, packed from their segments once the tokens have expired.
--- `tags` finds a person's records without decrypting others; it is null if a part could not be read.
 -- No request is older than `requests_since`, and no change older than the earlier of this and
 -- `changes_since`, unless it is held. Deleted records leave `hashes`: their leaves, or the tile's root.
 CREATE TABLE audit_tile (
@@ -115,7 +114,6 @@ CREATE TABLE audit_tile (
     requests_since INTEGER,
     changes_since INTEGER,
     held INTEGER,
-    tags BLOB,
     base BLOB,
     hashes BLOB,
     times BLOB NOT NULL,
@@ -131,6 +129,22 @@ CREATE INDEX audit_tile_requests ON audit_tile (log, requests_since) WHERE reque
 CREATE INDEX audit_tile_changes ON audit_tile (log, changes_since) WHERE changes_since IS NOT NULL;
 
 CREATE INDEX audit_tile_held ON audit_tile (held) WHERE held IS NOT NULL;
+
+-- The encrypted index by which a person's records are found. It is derived from the records.
+--
+-- `kind` 0: the lock of a log's index. Each change raises `revision`. A node works until `lease_until`.
+-- `kind` 1: the head of a run, which covers the `records` before the record `seq`.
+-- `kind` 2: a bucket of a run. `seq` is the run's first record plus the number of the bucket.
+CREATE TABLE audit_index (
+    log INTEGER NOT NULL,
+    kind INTEGER NOT NULL,
+    seq INTEGER NOT NULL,
+    records INTEGER NOT NULL DEFAULT 0,
+    revision INTEGER NOT NULL DEFAULT 0,
+    lease_until INTEGER NOT NULL DEFAULT 0,
+    sealed BLOB NOT NULL,
+    PRIMARY KEY (log, kind, seq)
+) STRICT;
 
 -- Right edges of trees that were proposed as anchors. The next proof starts from the newest one that
 -- the ledger contains. After a loss, the newest one that remains shows that the rest is unchanged.

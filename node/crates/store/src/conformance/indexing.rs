@@ -185,12 +185,10 @@ pub(super) async fn a_reader_sees_neither_who_has_records_nor_who_was_erased(fix
     const SHAPE: &str = "SELECT kind || ' ' || seq || ' ' || records || ' ' || length(sealed) \
          FROM audit_index ORDER BY kind, seq";
     let (store, _) = packed(fixture).await;
-    fixture.execute("UPDATE audit_tile SET tags = times").await;
     index(&*store, 1_030).await;
     let (records, _) = of_person(0, 0..1_030);
     store.retention().erase_parts(store.log(), &records, &before(0), &Persons).await.unwrap();
     assert_eq!(entries(fixture).await, 1_024 - 11);
-    assert_eq!(fixture.texts("SELECT '' || count(tags) FROM audit_tile").await, ["0"]);
     assert_eq!(find(&*store, 1, async || {}).await, of_person(1, 0..1_030));
 
     index(&*store, 1_030).await;
@@ -285,18 +283,6 @@ pub(super) async fn expired_parts_leave_the_index_and_held_ones_stay(fixture: &F
     store.retention().erase_expired(&rules).await.unwrap();
     index_with(&*store, 1_030, &IndexRules { review: Some(2), ..due }, &Persons).await;
     assert_eq!((runs(fixture).await, entries(fixture).await), (vec!["1024".to_owned()], 0));
-}
-
-pub(super) async fn an_index_from_beside_an_earlier_release_is_built_again(fixture: &Fixture) {
-    fixture.create().await.unwrap();
-    fixture.execute("DROP TABLE audit_index").await;
-    let store = fixture.open().await.unwrap();
-    fill(&*store, 0..256).await;
-    index_with(&*store, 256, &IndexRules { is_final: false, ..RULES }, &Persons).await;
-    fixture.execute("UPDATE audit_segment SET personal = NULL WHERE first_seq = 50").await;
-    assert_eq!(entries(fixture).await, 256);
-    index(&*store, 256).await;
-    assert_eq!(entries(fixture).await, 206);
 }
 
 pub(super) async fn nodes_take_turns_and_outlast_one_that_dies(fixture: &Fixture) {

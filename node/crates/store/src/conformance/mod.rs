@@ -130,7 +130,6 @@ on_both! {
         a_run_does_not_cover_other_records_with_its_numbers,
         what_the_index_could_not_read_is_counted,
         expired_parts_leave_the_index_and_held_ones_stay,
-        an_index_from_beside_an_earlier_release_is_built_again,
         nodes_take_turns_and_outlast_one_that_dies;
     panics:
         a_panic_of_the_driver_is_an_error_and_the_next_statement_works;

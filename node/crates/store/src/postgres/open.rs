@@ -20,9 +20,6 @@ use crate::{
 const MIGRATIONS: &[(i64, &str, &str)] =
     &[(1, "region database", include_str!("../../migrations/postgres/0001_region_database.sql"))];
 
-/// Creates the index of persons if it is missing. It is no migration, so that 0.2.0 still opens the database.
-const CREATE_INDEX: &str = include_str!("../../migrations/postgres/audit_index.sql");
-
 /// The SQLSTATE for a database that does not exist.
 const NO_DATABASE: &str = "3D000";
 
@@ -147,10 +144,8 @@ pub(super) async fn migrate(
     connection: &mut PgConnection,
     location: &str,
 ) -> Result<(), OpenError> {
-    let done = migrator(MIGRATIONS).run(&mut *connection).await;
-    done.map_err(|error| not_migrated(error, location, to_open_error))?;
-    let created = sqlx::query(CREATE_INDEX).execute(connection).await;
-    created.map(drop).map_err(|error| to_open_error(location, error))
+    let done = migrator(MIGRATIONS).run(connection).await;
+    done.map_err(|error| not_migrated(error, location, to_open_error))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.

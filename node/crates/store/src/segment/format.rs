@@ -7,7 +7,6 @@
 //! | `live` | a bundle with each issued token; encrypted as a whole from feature level 2 on, with the format byte 2 |
 //! | `times` | the recording time of each record, in eight bytes |
 //! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
-//! | `tags` | only in tiles of 0.2.0, which searches by them and decrypts a tile without them |
 //!
 //! A [bundle](write_bundle) follows a format byte: 0 if it is stored as it is, followed by its
 //! CRC-32, and 1 for a zlib stream (RFC 1950), which has a checksum of its own. Numbers have their most significant byte first.

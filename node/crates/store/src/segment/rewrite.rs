@@ -271,8 +271,6 @@ impl<B: Backend> Rewriter<'_, B> {
             columns.extend([
                 ("requests_since", since(&|_, class| class == RecordClass::Request)),
                 ("changes_since", since(&|_, class| class == RecordClass::Change)),
-                // The tags that 0.2.0 has written would still name erased persons.
-                ("tags", OptionalBytes(None)),
             ]);
         }
         if has_deleted {

@@ -30,9 +30,6 @@ use crate::{
 const MIGRATIONS: &[(i64, &str, &str)] =
     &[(1, "region database", include_str!("../../migrations/sqlite/0001_region_database.sql"))];
 
-/// Creates the index of persons if it is missing. It is no migration, so that 0.2.0 still opens the database.
-const CREATE_INDEX: &str = include_str!("../../migrations/sqlite/audit_index.sql");
-
 /// The time that a statement waits for another process, such as a backup or a checkpoint, to
 /// release its lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -320,10 +317,8 @@ fn pool(connections: u32) -> SqlitePoolOptions {
 }
 
 async fn migrate(connection: &mut SqliteConnection, location: &str) -> Result<(), OpenError> {
-    let done = migrator(MIGRATIONS).run(&mut *connection).await;
-    done.map_err(|error| not_migrated(error, location, to_open_error))?;
-    let created = sqlx::query(CREATE_INDEX).execute(connection).await;
-    created.map(drop).map_err(|error| to_open_error(location, error))
+    let done = migrator(MIGRATIONS).run(connection).await;
+    done.map_err(|error| not_migrated(error, location, to_open_error))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.
