@@ -17,7 +17,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_platform::{blocking::BlockingPool, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget};
 use exequatur_store::{
-    AuthenticatedStore, Head, NoteFiles, ProvenTile, RecordId, RowKey, StreamPosition,
+    AuthenticatedStore, Head, NoteFiles, ProvenTile, RecordId, RowKey, StoredProgress,
 };
 use exequatur_verify::jose::{KeyId, base64_padded};
 use futures_util::future::try_join_all;
@@ -255,10 +255,10 @@ impl Archived {
     /// Writes the position: with the region's HMAC, as in a row that is put back, or without.
     async fn set_position(&self, next: u64, is_authentic: bool) {
         let archiver = self.archiver(&self.database);
-        let name = Progress::records(&*self.database, &archiver.archives[0].to).name;
-        let from = self.database.stream_position(&name, LOG).await.unwrap().map(|row| row.next);
+        let key = Progress::records(&*self.database, &archiver.archives[0].to).key(LOG);
+        let from = self.database.progress(&key).await.unwrap().map(|row| row.reached);
         let store = if is_authentic { &archiver.store } else { &self.database };
-        assert!(store.move_stream(&name, from, StreamPosition::new(LOG, next)).await.unwrap());
+        assert!(store.move_progress(&key, from, StoredProgress::new(next)).await.unwrap());
     }
 
     async fn replace_by_hashes(&self, records: Range<u64>) {

@@ -3,7 +3,7 @@
 //!
 //! The columns by which the store finds what is due know one period for all records. So this reads
 //! the logs in order instead, which happens only while an approval is missing. It keeps its
-//! position in the rows of audit streams, as archives do. A row that is lost or put back makes it
+//! position in `audit_progress`, as archives do. A row that is lost or put back makes it
 //! read records again.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use exequatur_archiver::Archiver;
 use exequatur_audit::{RecordClass, RecordFacts, Retention, TILE_WIDTH};
 use exequatur_core::time::Ttl;
 use exequatur_policy::agreement::Keeping;
-use exequatur_store::{LogId, StoredLog, StreamPosition};
+use exequatur_store::{LogId, ProgressCounter, ProgressKey, StoredLog, StoredProgress};
 
 use crate::{Custodian, RetentionError, prune::facts};
 
@@ -23,8 +23,9 @@ const PACKED_AFTER: Ttl = Ttl::from_seconds(2 * 86_400);
 
 /// One period for the users of one region.
 struct Sweep {
-    /// The name of its position. It changes with the holds, so that released records are found again.
-    name: String,
+    counter: ProgressCounter,
+    /// The scope of its position. It changes with the holds, so that released records are found again.
+    scope: String,
     /// The class of the records that it deletes, or `None` if it erases personal parts.
     class: Option<RecordClass>,
     period: Ttl,
@@ -52,19 +53,24 @@ impl Sweep {
     ) -> Option<Self> {
         let [personal, requests, changes] =
             [approved.keep, approved.requests, approved.changes].map(Ttl::from_seconds);
-        let (key, period, own_period) = match class {
-            None => ("keep", personal, own.personal),
-            Some(RecordClass::Request) => ("requests", requests, own.requests),
-            Some(RecordClass::Change) => ("changes", changes, own.changes),
+        let (counter, period, own_period) = match class {
+            None => (ProgressCounter::GuestParts, personal, own.personal),
+            Some(RecordClass::Request) => (ProgressCounter::GuestRequests, requests, own.requests),
+            Some(RecordClass::Change) => (ProgressCounter::GuestChanges, changes, own.changes),
             Some(RecordClass::Permanent) => return None,
         };
         let only_of = Some(home.to_owned());
         (period < own_period).then(|| Self {
-            name: format!("guests:{key}:{home}:{}", own.holds.revision),
+            counter,
+            scope: format!("{home}:{}", own.holds.revision),
             class,
             period,
             rules: Retention { personal, requests, changes, only_of, ..own.clone() },
         })
+    }
+
+    fn key(&self, log: LogId) -> ProgressKey {
+        ProgressKey { counter: self.counter, scope: self.scope.clone(), log }
     }
 
     fn concerns(&self, record: &RecordFacts) -> bool {
@@ -153,8 +159,8 @@ impl Custodian {
 
     /// Returns the number of the first record that a sweep has to read.
     async fn swept(&self, sweep: &Sweep, log: LogId) -> Result<u64, RetentionError> {
-        let position = self.store.stream_position(&sweep.name, log).await?;
-        Ok(position.map_or(0, |position| position.next))
+        let position = self.store.progress(&sweep.key(log)).await?;
+        Ok(position.map_or(0, |position| position.reached))
     }
 
     /// Moves the position over the settled tiles of a step, unless an earlier step has left some open.
@@ -165,11 +171,11 @@ impl Custodian {
         from: u64,
         step: &Step,
     ) -> Result<(), RetentionError> {
-        let saved = self.store.stream_position(&sweep.name, log).await?.map(|row| row.next);
+        let saved = self.store.progress(&sweep.key(log)).await?.map(|row| row.reached);
         if saved.unwrap_or(0) == from && step.settled > from {
             // If this returns false, another node has moved the position.
             self.store
-                .move_stream(&sweep.name, saved, StreamPosition::new(log, step.settled))
+                .move_progress(&sweep.key(log), saved, StoredProgress::new(step.settled))
                 .await?;
         }
         Ok(())

@@ -26,6 +26,7 @@ mod notes;
 mod open;
 mod outbox;
 mod postgres;
+mod progress;
 mod proof;
 mod provable;
 mod read_ahead;
@@ -83,6 +84,7 @@ pub use outbox::{
     OutboxRow, OutboxState, StoredRow,
 };
 pub use postgres::{AdvisoryLock, FoundingLock, RegionNodes};
+pub use progress::{ProgressCounter, ProgressKey, ProgressStore, StoredProgress};
 pub use proof::{ProofError, TrustedHeads, prove_edge, prove_records, prove_tiles};
 pub use provable::{RecordedDeletions, provable_head, provable_heads};
 pub use read_ahead::ReadAhead;
@@ -130,7 +132,9 @@ const UNREADABLE_TRAILER: [u8; TRAILER_BYTES] = [u8::MAX; TRAILER_BYTES];
 pub type TokenData = BTreeMap<[u8; 32], Vec<u8>>;
 
 /// The region's database.
-pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static {
+pub trait Store:
+    AuditLogStore + NoteStore + ProgressStore + StreamStore + Send + Sync + 'static
+{
     /// Saves a batch in one transaction. Each item is saved completely, or not at all if one of its
     /// replay entries exists already. The saved records get consecutive numbers after `base`. If
     /// two items of a batch have the same replay entry, the first is saved. An empty batch saves

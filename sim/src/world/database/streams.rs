@@ -1,12 +1,12 @@
-//! The methods of the simulated database for audit streams.
+//! The methods of the simulated database for audit streams and archives.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use exequatur_audit::{Frontier, LegalHolds, LogTile, SealedRecord, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_store::{
-    FoundLog, LogId, LogSpan, SpanContent, SpanRow, StoreError, StreamPosition, StreamStore,
-    format::Hashes, tip,
+    FoundLog, LogId, LogSpan, ProgressKey, ProgressStore, SpanContent, SpanRow, StoreError,
+    StoredProgress, StreamPosition, StreamStore, format::Hashes, tip,
 };
 use futures_util::future::BoxFuture;
 
@@ -109,6 +109,30 @@ impl StreamStore for Connection {
             let moves = tables.streams.get(&place).map(|known| known.next) == from;
             if moves {
                 tables.streams.insert(place, to);
+            }
+            Ok(moves)
+        })
+    }
+}
+
+impl ProgressStore for Connection {
+    fn progress<'a>(
+        &'a self,
+        key: &'a ProgressKey,
+    ) -> BoxFuture<'a, Result<Option<StoredProgress>, StoreError>> {
+        self.transact(move |tables| Ok(tables.progress.get(key).copied()))
+    }
+
+    fn move_progress<'a>(
+        &'a self,
+        key: &'a ProgressKey,
+        from: Option<u64>,
+        to: StoredProgress,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
+        self.change(move |tables| {
+            let moves = tables.progress.get(key).map(|known| known.reached) == from;
+            if moves {
+                tables.progress.insert(key.clone(), to);
             }
             Ok(moves)
         })

@@ -20,10 +20,11 @@ use exequatur_policy::config::OnLoss;
 use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, FoundLog, Head, IssuedToken,
     LeaseRequest, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
-    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProvenTile, PurgeCounts, RecordId,
-    Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets, StatusList, Store,
-    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
-    StreamStore, TokenData, TrustedHeads, create, open, testing::SqliteWriter,
+    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProgressKey, ProgressStore, ProvenTile,
+    PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets,
+    StatusList, Store, StoreError, StoredEdge, StoredLog, StoredProgress, StoredRecord,
+    StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, TrustedHeads, create,
+    open, testing::SqliteWriter,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -210,6 +211,24 @@ impl AuditLogStore for FaultyStore {
 
     fn fence_log(&self, of: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
         self.real.fence_log(of)
+    }
+}
+
+impl ProgressStore for FaultyStore {
+    fn progress<'a>(
+        &'a self,
+        key: &'a ProgressKey,
+    ) -> BoxFuture<'a, Result<Option<StoredProgress>, StoreError>> {
+        self.real.progress(key)
+    }
+
+    fn move_progress<'a>(
+        &'a self,
+        key: &'a ProgressKey,
+        from: Option<u64>,
+        to: StoredProgress,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
+        self.real.move_progress(key, from, to)
     }
 }
 

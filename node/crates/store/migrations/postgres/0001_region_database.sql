@@ -189,6 +189,17 @@ CREATE TABLE audit_stream (
     PRIMARY KEY (stream, log)
 );
 
+-- How far archives, and the deletion of other regions' users' data, have come in each log. `counter`
+-- says what `reached` counts, and `scope` for which archive or home region. `progress.rs` lists both.
+CREATE TABLE audit_progress (
+    counter BIGINT NOT NULL,
+    scope BYTEA NOT NULL,
+    log BIGINT NOT NULL,
+    reached BIGINT NOT NULL CHECK (reached >= 0),
+    mac BYTEA NOT NULL,
+    PRIMARY KEY (counter, scope, log)
+);
+
 -- Values that may be used only once.
 CREATE TABLE replay (
     key BYTEA NOT NULL PRIMARY KEY,

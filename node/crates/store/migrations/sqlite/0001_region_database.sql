@@ -179,6 +179,17 @@ CREATE TABLE audit_stream (
     PRIMARY KEY (stream, log)
 ) STRICT, WITHOUT ROWID;
 
+-- How far archives, and the deletion of other regions' users' data, have come in each log. `counter`
+-- says what `reached` counts, and `scope` for which archive or home region. `progress.rs` lists both.
+CREATE TABLE audit_progress (
+    counter INTEGER NOT NULL,
+    scope BLOB NOT NULL,
+    log INTEGER NOT NULL,
+    reached INTEGER NOT NULL CHECK (reached >= 0),
+    mac BLOB NOT NULL,
+    PRIMARY KEY (counter, scope, log)
+) STRICT, WITHOUT ROWID;
+
 -- Values that may be used only once.
 CREATE TABLE replay (
     key BLOB NOT NULL PRIMARY KEY,

@@ -5,7 +5,8 @@ use exequatur_audit::Frontier;
 use exequatur_ledger::Revoke;
 
 use crate::{
-    IssuedToken, LogId, Note, OutboxKey, RowKey, RowMac, StatusList, StoredEdge, StreamPosition,
+    IssuedToken, LogId, Note, OutboxKey, ProgressKey, RowKey, RowMac, StatusList, StoredEdge,
+    StreamPosition,
 };
 
 /// Computes the HMACs of rows.
@@ -40,6 +41,13 @@ impl RowMacs {
 
     pub(super) fn edge(&self, kept: &StoredEdge) -> RowMac {
         self.0.mac("audit_edge", &[&kept.log.0.to_be_bytes(), &kept.edge.to_bytes()])
+    }
+
+    pub(super) fn progress(&self, key: &ProgressKey, reached: u64) -> RowMac {
+        let counter = [key.counter as u8];
+        let log = key.log.0.to_be_bytes();
+        self.0
+            .mac("audit_progress", &[&counter, key.scope.as_bytes(), &log, &reached.to_be_bytes()])
     }
 
     pub(super) fn stream(&self, stream: &str, position: StreamPosition) -> RowMac {

@@ -7,6 +7,7 @@
 //! | `outbox`, `status_list`, `audit_edge` | is left out |
 //! | a token in `audit_segment` | counts as revoked |
 //! | `audit_stream` | makes the stream copy the log again |
+//! | `audit_progress` | counts as 0, so the work is done again |
 //! | `audit_log` | prevents the start, if it continues this node's log; halts the writer, if it has a forged end |
 //! | `config_object` | is refused by its reader, which knows its digest |
 //! | `region_note` | is replaced by the last authentic one, and so is an older or a missing one |
@@ -22,6 +23,7 @@ mod logs;
 mod macs;
 mod note_files;
 mod notes;
+mod progress;
 mod streams;
 
 use std::{

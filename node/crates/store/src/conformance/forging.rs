@@ -15,9 +15,9 @@ use super::{
 use crate::{
     AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, CHECK_NOTE_PREFIX,
     ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE,
-    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, REVOKED_KEYS_NOTE,
-    Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredEdge, StoredRow,
-    StreamPosition, StreamStore as _, format::write_tokens,
+    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, ProgressStore as _,
+    REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError,
+    StoredEdge, StoredProgress, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
 };
 
 /// A node that has just started.
@@ -279,6 +279,24 @@ pub(super) async fn stream_with_altered_position_restarts(fixture: &Fixture) {
         assert!(node.store.move_stream("soc", Some(0), StreamPosition::new(log, 2)).await.unwrap());
     }
     assert!(node.reports("audit_stream"));
+}
+
+pub(super) async fn an_altered_or_copied_counter_returns_to_zero(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    let [key, others @ ..] = super::progress::keys();
+    assert!(node.store.move_progress(&key, None, StoredProgress::new(8)).await.unwrap());
+    let row = node.store.progress(&key).await.unwrap().unwrap();
+    assert_eq!((row.reached, node.reports("audit_progress")), (8, false));
+    fixture.execute("UPDATE audit_progress SET reached = 9").await;
+    for other in &others {
+        assert!(database.move_progress(other, None, row).await.unwrap());
+    }
+    for forged in others.iter().chain([&key]) {
+        assert_eq!(node.store.progress(forged).await.unwrap().unwrap().reached, 0, "{forged:?}");
+        assert!(node.store.move_progress(forged, Some(0), StoredProgress::new(2)).await.unwrap());
+    }
+    assert!(node.reports("audit_progress"));
 }
 
 pub(super) async fn a_forged_continuation_of_the_log_is_refused(fixture: &Fixture) {

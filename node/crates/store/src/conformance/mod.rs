@@ -15,6 +15,7 @@ mod opening;
 mod outbox;
 mod packing;
 mod panics;
+mod progress;
 mod proving;
 mod restoring;
 mod retention;
@@ -99,6 +100,8 @@ on_both! {
         fast_clock_cannot_hold_a_lease,
         concurrent_claims_give_each_row_one_owner,
         expired_row_is_hidden_but_sent_until_deleted;
+    progress:
+        a_counter_moves_only_from_its_value;
     packing:
         a_batch_is_one_row_for_each_tile,
         packing_changes_nothing_that_is_read,
@@ -151,6 +154,7 @@ on_both! {
         unreadable_tokens_raise_the_alarm_and_hide_no_others,
         forged_status_lists_are_skipped,
         stream_with_altered_position_restarts,
+        an_altered_or_copied_counter_returns_to_zero,
         a_forged_continuation_of_the_log_is_refused,
         the_end_of_a_log_is_authenticated_from_any_batch_on,
         the_hmac_of_an_end_fits_no_other_tree_or_log,
