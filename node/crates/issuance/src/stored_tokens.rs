@@ -2,8 +2,12 @@
 //! with the token's audit record, and decrypted for introspection and for refresh tokens. It never
 //! leaves the region.
 //!
-//! The plaintext is the number of persons that the data is about, their names, and a JSON object.
-//! The last name is a [`Stamp`], unless 0.2.0 has stored the data.
+//! The plaintext has a [`Stamp`], the persons that the data is about, and the data:
+//!
+//! ```text
+//! seconds u64 | digest of a guest's home region or zeros, 8 bytes | number of names u8
+//! | each name, 32 bytes | JSON object
+//! ```
 
 mod lookups;
 
@@ -43,12 +47,6 @@ pub struct StoredTokens {
 
 /// Says when the login of stored data began, and of which region its user is. An erasure spares later logins,
 /// and another region may erase only its own users.
-///
-/// A stamp has the form of a name, so that 0.2.0 takes it for one that no person has:
-///
-/// ```text
-/// 16 zero bytes | digest of the guest's home region or zeros, 8 bytes | seconds u64
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// [`AuditRecord::began`] of the record that was saved with the data.
@@ -65,25 +63,36 @@ impl Stamp {
         Self { at, home: digest.unwrap_or_default() }
     }
 
-    /// Returns the stamp among the names from [`split_stored`], if they have one.
-    #[must_use]
-    pub fn find(names: &[PersonName]) -> Option<Self> {
-        let (home, at) = names.last()?.0.strip_prefix(&[0; 16])?.split_first_chunk()?;
-        let at = UnixTime::from_seconds(u64::from_be_bytes(at.try_into().ok()?));
-        Some(Self { at, home: *home })
-    }
-
     /// Returns whether the data is of a guest from `home`, or with `None` of a user of this region.
     #[must_use]
     pub fn is_of(self, home: Option<&RegionId>) -> bool {
         self == Self::new(self.at, home)
     }
+}
 
-    fn to_name(self) -> PersonName {
-        let mut name = [0; 32];
-        let content = self.home.into_iter().chain(self.at.seconds().to_be_bytes());
-        name.iter_mut().skip(16).zip(content).for_each(|(byte, value)| *byte = value);
-        PersonName(name)
+/// The plaintext of stored data.
+pub struct StoredContent<'a> {
+    /// The beginning of the login, and the user's region.
+    pub stamp: Stamp,
+    /// The persons that the data is about, as in [`AuditRecord::persons`].
+    pub names: Vec<PersonName>,
+    /// The data, as a JSON object. It is not parsed yet.
+    pub json: &'a [u8],
+}
+
+impl<'a> StoredContent<'a> {
+    /// Splits a plaintext into its fields. Returns `None` if it ends before its last name.
+    #[must_use]
+    pub fn read(content: &'a [u8]) -> Option<Self> {
+        let (at, rest) = content.split_first_chunk()?;
+        let (home, rest) = rest.split_first_chunk()?;
+        let (count, rest) = rest.split_first()?;
+        let (names, json) = rest.split_at_checked(usize::from(*count) * size_of::<PersonName>())?;
+        Some(Self {
+            stamp: Stamp { at: UnixTime::from_seconds(u64::from_be_bytes(*at)), home: *home },
+            names: names.as_chunks().0.iter().copied().map(PersonName).collect(),
+            json,
+        })
     }
 }
 
@@ -178,12 +187,8 @@ impl StoredTokens {
     ) -> Result<StoredToken, StoredTokenError> {
         // The names are encrypted with the data, so that an erasure can find a person's rows, but a
         // reader of the database cannot.
-        let mut persons = record.persons();
-        persons.push(Stamp::new(record.began(), record.guest_home()).to_name());
-        let mut content =
-            Zeroizing::new(vec![u8::try_from(persons.len()).map_err(|_| SealError::Failed)?]);
-        content.extend(persons.iter().flat_map(|name| name.0));
-        serde_json::to_writer(&mut *content, members)?;
+        let stamp = Stamp::new(record.began(), record.guest_home());
+        let content = write_content(stamp, &record.persons(), members)?;
         // The id is bound to the ciphertext, so a writer of the database cannot move one token's
         // data to another token.
         let sealed = self.keys.own.seal_stored(&id, draw(self.entropy.as_ref())?, &content)?;
@@ -232,17 +237,23 @@ impl StoredTokens {
                 self.store.report_row("stored_token");
             }
         })?;
-        let (_, json) = split_stored(&content).ok_or(UnsealError::Malformed)?;
+        let StoredContent { json, .. } =
+            StoredContent::read(&content).ok_or(UnsealError::Malformed)?;
         Ok(Some(serde_json::from_slice(json)?))
     }
 }
 
-/// Splits the plaintext of stored data into the persons that it is about, and its JSON.
-#[must_use]
-pub fn split_stored(content: &[u8]) -> Option<(Vec<PersonName>, &[u8])> {
-    let (count, rest) = content.split_first()?;
-    let (names, json) = rest.split_at_checked(usize::from(*count) * size_of::<PersonName>())?;
-    Some((names.as_chunks().0.iter().copied().map(PersonName).collect(), json))
+/// Returns the plaintext that [`StoredContent::read`] reads.
+fn write_content(
+    stamp: Stamp,
+    names: &[PersonName],
+    members: &Map<String, Value>,
+) -> Result<Zeroizing<Vec<u8>>, StoredTokenError> {
+    let mut content = Zeroizing::new([stamp.at.seconds().to_be_bytes(), stamp.home].concat());
+    content.push(u8::try_from(names.len()).map_err(|_| SealError::Failed)?);
+    content.extend(names.iter().flat_map(|name| name.0));
+    serde_json::to_writer(&mut *content, members)?;
+    Ok(content)
 }
 
 #[cfg(test)]
@@ -250,12 +261,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_found_among_names_and_no_name_is_taken_for_one() {
+    fn content_is_read_as_written_unless_it_is_cut() {
         let home = RegionId::new("us").unwrap();
         let name = PersonName::of_guest(&home, "visitor");
         let stamp = Stamp::new(UnixTime::from_seconds(1_800_000_000), Some(&home));
-        assert_eq!(Stamp::find(&[name, stamp.to_name()]), Some(stamp));
-        assert_eq!(Stamp::find(&[name]), None);
+        let written = write_content(stamp, &[name], &Map::new()).unwrap();
+        let read = StoredContent::read(&written).unwrap();
+        assert_eq!((read.stamp, read.json), (stamp, b"{}".as_slice()));
+        assert!(read.names.iter().eq([&name]));
+        assert!((0..written.len() - 2).all(|end| StoredContent::read(&written[..end]).is_none()));
         assert!(stamp.is_of(Some(&home)) && !stamp.is_of(None));
     }
 }

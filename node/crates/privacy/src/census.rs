@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use exequatur_audit::{EventKind, RecordClass, RecordFacts, Retention, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::stored_login::StoredLogin;
-use exequatur_issuance::stored_tokens::split_stored;
+use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_policy::change::{AffectedData, Count};
 use exequatur_store::StoreError;
 use serde::{Deserialize, de::IgnoredAny};
@@ -132,8 +132,8 @@ impl Custodian {
             after = Some(last.id);
             for row in &rows {
                 let content = self.persons.keys.open_stored(&row.id, &row.sealed);
-                let Some((_, json)) =
-                    content.as_ref().ok().and_then(|content| split_stored(content))
+                let Some(StoredContent { json, .. }) =
+                    content.as_ref().ok().and_then(|content| StoredContent::read(content))
                 else {
                     is_complete = false;
                     continue;

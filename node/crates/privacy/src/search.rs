@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use exequatur_audit::{PersonDigest, PersonRole, PersonalData, RecordFacts, SearchCursor};
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::stored_tokens::split_stored;
+use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_store::{LogId, StoredRecord};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
@@ -153,9 +153,9 @@ impl Custodian {
         found.next = tokens.last().map(|token| SearchCursor::StoredToken(Some(token.id)));
         for token in tokens {
             let content = self.persons.keys.open_stored(&token.id, &token.sealed);
-            match content.as_ref().ok().and_then(|content| split_stored(content)) {
+            match content.as_ref().ok().and_then(|content| StoredContent::read(content)) {
                 None => found.unreadable += 1,
-                Some((names, json))
+                Some(StoredContent { names, json, .. })
                     if names.iter().any(|name| self.persons.digest(name) == *person) =>
                 {
                     // An entry that names the person must be erased, whatever else it has.

@@ -9,7 +9,7 @@ use exequatur_audit::{
     SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::stored_tokens::split_stored;
+use exequatur_issuance::stored_tokens::StoredContent;
 use serde::Deserialize;
 use serde_json::Map;
 
@@ -107,7 +107,8 @@ impl Custodian {
             let content =
                 sealed.and_then(|sealed| self.persons.keys.open_stored(&entry.id, sealed).ok());
             // The entry may have gone since the search. The page then shows that a content is missing.
-            let Some((names, _)) = content.as_ref().and_then(|content| split_stored(content))
+            let Some(StoredContent { names, .. }) =
+                content.as_ref().and_then(|content| StoredContent::read(content))
             else {
                 continue;
             };

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use exequatur_audit::{PersonDigest, Retention, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_issuance::stored_tokens::{Stamp, split_stored};
+use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_store::{StoreError, StoredToken};
-use serde_json::{Map, Value};
 
 use super::{
     notes::{MarkWriter, PassError},
@@ -113,14 +112,9 @@ impl Custodian {
         jobs: &BTreeMap<PersonDigest, Vec<&Job>>,
     ) -> Option<bool> {
         let content = self.persons.keys.open_stored(&row.id, &row.sealed).ok()?;
-        let (names, json) = split_stored(&content)?;
-        let stamp = Stamp::find(&names);
-        Some(names.iter().enumerate().any(|(position, name)| {
-            jobs.get(&self.persons.digest(name)).is_some_and(|jobs| {
-                let members: Map<String, Value> = serde_json::from_slice(json).unwrap_or_default();
-                jobs.iter().any(|job| job.covers_entry(position, stamp, row.expires_at, &members))
-            })
-        }))
+        let StoredContent { stamp, names, .. } = StoredContent::read(&content)?;
+        let of_names = names.iter().filter_map(|name| jobs.get(&self.persons.digest(name)));
+        Some(of_names.flatten().any(|job| job.covers_entry(stamp)))
     }
 
     async fn erase_parts_of(

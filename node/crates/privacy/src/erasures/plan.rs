@@ -8,12 +8,10 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_exchange::stored_login::StoredLogin;
 use exequatur_issuance::stored_tokens::Stamp;
 use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, ErasureProgress};
 use exequatur_policy::{client::REFRESH_FOR_MAX, region_policy::TOKEN_LIFETIME_MAX};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 /// The time by which the clock of another machine of the region is taken to be ahead at most.
 const MACHINES_APART: Ttl = Ttl::from_seconds(5);
@@ -155,32 +153,16 @@ impl Job {
         is_earlier && (matches!(self.home, Home::Own) || is_guest)
     }
 
-    /// Returns whether the erasure covers a stored entry that has the person's name at `position`.
-    pub(crate) fn covers_entry(
-        &self,
-        position: usize,
-        stamp: Option<Stamp>,
-        expires_at: UnixTime,
-        members: &Map<String, Value>,
-    ) -> bool {
-        // Each refresh stores the claims of the login's beginning again.
-        let began = StoredLogin::from_stored(members).and(members.get("began"));
-        let began = began.and_then(Value::as_u64).map(UnixTime::from_seconds);
-        // An entry of 0.2.0 has no stamp, and counts as made as early as it can have been.
-        let is_earlier = match stamp {
-            Some(stamp) => stamp.at <= self.began_until(),
-            None => began.unwrap_or_else(|| expires_at.minus(TOKEN_LIFETIME_MAX)) <= self.until,
-        };
-        let is_of_home = match (&self.home, stamp) {
-            (Home::Own, _) => true,
-            (Home::Other(home), Some(stamp)) => stamp.is_of(Some(home)),
-            (Home::NoneOf(regions), Some(stamp)) => {
+    /// Returns whether the erasure covers a stored entry that has the person's name.
+    pub(crate) fn covers_entry(&self, stamp: Stamp) -> bool {
+        let is_of_home = match &self.home {
+            Home::Own => true,
+            Home::Other(home) => stamp.is_of(Some(home)),
+            Home::NoneOf(regions) => {
                 !stamp.is_of(None) && !regions.iter().any(|region| stamp.is_of(Some(region)))
             }
-            // Guests have no logins, and the first name is the one at the provider.
-            (Home::Other(_) | Home::NoneOf(_), None) => began.is_none() && position > 0,
         };
-        is_of_home && is_earlier
+        is_of_home && stamp.at <= self.began_until()
     }
 }
 
@@ -349,8 +331,8 @@ mod tests {
             for (began, written, expected) in [(last, 3_000, true), (last + 1, last + 1, false)] {
                 let personal = PersonalData { began: Some(at(began)), ..personal(Some("us")) };
                 assert_eq!(job.covers_record(at(written), &personal, digest), expected);
-                let stamp = Some(Stamp::new(at(began), Some(&region("us"))));
-                assert_eq!(job.covers_entry(1, stamp, at(3_300), &Map::new()), expected);
+                let stamp = Stamp::new(at(began), Some(&region("us")));
+                assert_eq!(job.covers_entry(stamp), expected);
             }
         }
     }
@@ -371,18 +353,15 @@ mod tests {
             let job = Job::guest(person, at(100), ordered_by);
             assert_eq!(job.covers_record(at(1), &personal(home), digest), expected, "{job:?}");
             let stamp = Stamp::new(at(1), home.map(region).as_ref());
-            assert_eq!(job.covers_entry(1, Some(stamp), at(9), &Map::new()), expected, "{job:?}");
+            assert_eq!(job.covers_entry(stamp), expected, "{job:?}");
         }
     }
 
     #[test]
-    fn a_stored_entry_is_dated_by_its_stamp_or_else_by_its_end() {
+    fn a_stored_entry_is_dated_by_its_stamp() {
         let job = Job::own(PERSON, at(100), false);
-        let covers = |made: Option<u64>, end| {
-            job.covers_entry(0, made.map(|made| Stamp::new(at(made), None)), at(end), &Map::new())
-        };
-        assert!(covers(Some(100), 400) && !covers(Some(101), 400));
-        assert!(covers(None, 3_700) && !covers(None, 3_701));
+        let covers = |made| job.covers_entry(Stamp::new(at(made), None));
+        assert!(covers(100) && !covers(101));
     }
 
     #[test]
