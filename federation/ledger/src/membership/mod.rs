@@ -24,7 +24,7 @@ pub use judgement::{
 };
 pub use loss::{Loss, Losses};
 pub use new_region::{
-    Applicant, HostFederation, JoinAnswer, NewRegion, RegionInvitation, RegionInvite,
+    Applicant, HostFederation, JoinAnswer, NewRegion, ProviderFile, RegionInvitation, RegionInvite,
     RegionInviteError, RegionRequest, RegionRequestError, fingerprint,
 };
 pub(crate) use node::has_rules;

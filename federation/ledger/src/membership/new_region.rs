@@ -40,6 +40,17 @@ pub struct NewRegion {
     pub users: String,
 }
 
+/// A file that a provider of the inviting region names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderFile {
+    /// The position of the provider among the `[[upstream]]` tables, from 0.
+    pub upstream: u32,
+    /// The key that names the file, such as `ca_file`.
+    pub key: String,
+    /// The certificates of a `ca_file` as PEM, if they fit into the invite. No other file travels.
+    pub certificates: Option<String>,
+}
+
 /// The content of a region's invite.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionInvitation {
@@ -55,6 +66,8 @@ pub struct RegionInvitation {
     pub federation: String,
     /// The providers and claim rules in the region file of the region that invites.
     pub rules: String,
+    /// The files that those providers need.
+    pub provider_files: Vec<ProviderFile>,
     /// The nodes of the federation with their addresses.
     pub nodes: Vec<Registration>,
     /// The time until which the invited region may be admitted.
@@ -314,6 +327,7 @@ mod tests {
             identity: region.identity(),
             federation: "[federation]".to_owned(),
             rules: String::new(),
+            provider_files: Vec::new(),
             nodes: vec![region.registers(1, 0, "192.0.2.1:8445")],
             expires_at: END,
         };

@@ -105,7 +105,7 @@ pub use machine::{
 pub use named_file::NamedFile;
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
 pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
-pub use provider_files::{InvitedRules, invited_rules, with_provider_files};
+pub use provider_files::{InvitedRules, invited_rules, provider_files};
 pub use region_file::region_schema;
 pub use scalar::FileContent;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};

@@ -1,35 +1,22 @@
 //! Tells an invited region which files its providers need, and carries their CA certificates.
 //!
 //! The certificates are public, and add no trust: a signed invite already decides where a provider's
-//! keys come from. They travel in a comment before the rules, because an invite of 0.2.0 has no other
-//! room, and that release ignores the comment.
+//! keys come from.
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use exequatur_ledger::membership::ProviderFile;
 use toml_edit::{DocumentMut, Item, Value};
 
 use super::shared_rules::shared_rules;
 
-/// Begins the first line of an invite's rules. A JSON array of [`ProviderFile`] follows.
-const FILES_LINE: &str = "# files of providers: ";
 /// The key whose file can travel.
 const CA_FILE: &str = "ca_file";
 /// The keys without which a region may get no keys from a provider.
 const KEYS: [&str; 3] = [CA_FILE, "jwks_file", "bearer_token_file"];
-/// The size up to which certificates fill the rules. It is half of an invite, which also has the
+/// The size in bytes of rules and certificates together. It is half of an invite, which also has the
 /// federation document and the nodes.
 const RULES_BYTES_MAX: usize = 32 * 1024;
-
-/// A file that a provider of the inviting region names.
-#[derive(Serialize, Deserialize)]
-struct ProviderFile {
-    /// The position among the `[[upstream]]` tables, from 0.
-    upstream: usize,
-    key: String,
-    /// The certificates of a `ca_file`, as PEM.
-    text: Option<String>,
-}
 
 /// The providers and claim rules for the file of an invited region.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,51 +27,50 @@ pub struct InvitedRules {
     pub authorities: BTreeMap<String, String>,
 }
 
-/// Returns the rules of an invite with the files that the providers in the region file `region` name.
+/// Returns the files that the providers in the region file `region` name, for an invite with `rules`.
 /// `files` has the public files of its revision by path. Only those of a `ca_file` are carried.
 #[must_use]
-pub fn with_provider_files(rules: &str, region: &str, files: &BTreeMap<String, String>) -> String {
+pub fn provider_files(
+    rules: &str,
+    region: &str,
+    files: &BTreeMap<String, String>,
+) -> Vec<ProviderFile> {
     let region = region.parse::<DocumentMut>().unwrap_or_default();
     let upstreams = region.get("upstream").and_then(Item::as_array_of_tables);
     let mut room = RULES_BYTES_MAX.saturating_sub(rules.len());
     let mut named = Vec::new();
-    for (upstream, table) in upstreams.into_iter().flat_map(|tables| tables.iter()).enumerate() {
+    for (upstream, table) in (0..).zip(upstreams.into_iter().flat_map(|tables| tables.iter())) {
         for key in KEYS {
             let Some(path) = table.get(key).and_then(Item::as_str) else { continue };
             let text = files.get(path).filter(|text| key == CA_FILE && text.len() <= room).cloned();
             room -= text.as_ref().map_or(0, String::len);
-            named.push(ProviderFile { upstream, key: key.to_owned(), text });
+            named.push(ProviderFile { upstream, key: key.to_owned(), certificates: text });
         }
     }
-    if named.is_empty() {
-        return rules.to_owned();
-    }
-    // After an empty line, the comment belongs to no table, so `shared_rules` drops it.
-    format!("{FILES_LINE}{}\n\n{rules}", serde_json::json!(named))
+    named
 }
 
 /// Reads the rules of an invite. They come from another machine, so only the tables that regions share
 /// are used, and the names of files are chosen here.
 #[must_use]
-pub fn invited_rules(rules: &str) -> InvitedRules {
+pub fn invited_rules(rules: &str, files: &[ProviderFile]) -> InvitedRules {
     let shared = shared_rules(rules);
-    let line = rules.lines().next().and_then(|line| line.strip_prefix(FILES_LINE));
-    let named = line.and_then(|line| serde_json::from_str::<Vec<ProviderFile>>(line).ok());
     let mut authorities = BTreeMap::new();
-    let (Some(named), Ok(mut tables)) = (named, shared.parse::<DocumentMut>()) else {
+    let Some(mut tables) = shared.parse::<DocumentMut>().ok().filter(|_| !files.is_empty()) else {
         return InvitedRules { text: shared, authorities };
     };
     let mut remarks = String::new();
-    for ProviderFile { upstream, key, text } in named {
+    for ProviderFile { upstream, key, certificates } in files {
+        let upstream = *upstream as usize;
         let upstreams = tables.get_mut("upstream").and_then(Item::as_array_of_tables_mut);
         let Some(table) = upstreams.and_then(|tables| tables.get_mut(upstream)) else { continue };
         let number = upstream + 1;
         if key == CA_FILE {
             let name = format!("provider-{number}-ca.pem");
             let mut value = Value::from(name.as_str());
-            match text {
+            match certificates {
                 Some(text) => {
-                    authorities.insert(name, text);
+                    authorities.insert(name, text.clone());
                 }
                 None => value.decor_mut().set_suffix(" # CHANGE: get it from the inviting region"),
             }
@@ -114,18 +100,19 @@ bearer_token_file = 'token'
 order = ['low']
 ";
 
-    fn invite(authority: &str) -> String {
+    fn invite(authority: &str) -> Vec<ProviderFile> {
         let files = [("/etc/ca.pem", authority), ("token", "a secret")];
         let files = files.map(|(path, text)| (path.to_owned(), text.to_owned()));
-        with_provider_files(&shared_rules(REGION), REGION, &BTreeMap::from(files))
+        provider_files(&shared_rules(REGION), REGION, &BTreeMap::from(files))
     }
 
     #[test]
-    fn only_certificates_travel_and_older_releases_read_the_same_rules() {
-        let rules = invite("one\ntwo\n");
-        assert!(!rules.contains("a secret") && !rules.contains("/etc/"), "{rules}");
-        assert_eq!(shared_rules(&rules), shared_rules(REGION));
-        let InvitedRules { text, authorities } = invited_rules(&rules);
+    fn only_certificates_travel() {
+        let files = invite("one\ntwo\n");
+        let rules = shared_rules(REGION);
+        let sent = format!("{rules}{files:?}");
+        assert!(!sent.contains("a secret") && !sent.contains("/etc/"), "{sent}");
+        let InvitedRules { text, authorities } = invited_rules(&rules, &files);
         assert!(text.contains("'private'\nca_file = \"provider-2-ca.pem\"\n"), "{text}");
         assert!(
             text.contains("CHANGE: in the inviting region, provider 2 has `bearer_token_file`")
@@ -137,16 +124,22 @@ order = ['low']
     #[test]
     fn certificates_that_do_not_fit_are_marked() {
         let InvitedRules { text, authorities } =
-            invited_rules(&invite(&"x".repeat(RULES_BYTES_MAX)));
+            invited_rules(REGION, &invite(&"x".repeat(RULES_BYTES_MAX)));
         assert!(text.contains("ca_file = \"provider-2-ca.pem\" # CHANGE"), "{text}");
         assert!(authorities.is_empty());
     }
 
     #[test]
     fn an_invite_cannot_name_other_keys_or_providers() {
-        let files =
-            r#"[{"upstream":0,"key":"\n[[client]]"},{"upstream":9,"key":"ca_file","text":""}]"#;
-        let found = invited_rules(&format!("{FILES_LINE}{files}\n\n{REGION}"));
+        let files = [
+            ProviderFile { upstream: 0, key: "\n[[client]]".to_owned(), certificates: None },
+            ProviderFile {
+                upstream: 9,
+                key: CA_FILE.to_owned(),
+                certificates: Some(String::new()),
+            },
+        ];
+        let found = invited_rules(REGION, &files);
         assert_eq!(
             found,
             InvitedRules { text: shared_rules(REGION), authorities: BTreeMap::new() }

@@ -97,7 +97,8 @@ impl InvitedFile {
             CliError::new(Exit::Local, text)
         })?;
         let state = if system { SYSTEM_STATE } else { "" };
-        let InvitedRules { text: rules, authorities } = invited_rules(&invitation.rules);
+        let InvitedRules { text: rules, authorities } =
+            invited_rules(&invitation.rules, &invitation.provider_files);
         let (text, client) = if invitation.region.is_tiebreaker() {
             let listen = tiebreaker_listen_part(own_address(invitation))
                 .map_err(|error| CliError::unwritten(path, error))?;

@@ -12,7 +12,7 @@ use exequatur_ledger::membership::{
 use exequatur_platform::clock::within;
 use exequatur_policy::{
     agreement::{Agreements, INVITE_TTL, InvitedRegion, Proposal},
-    config::{shared_rules, with_provider_files, with_users},
+    config::{provider_files, shared_rules, with_users},
 };
 use tokio::time::sleep;
 
@@ -106,12 +106,13 @@ impl AgreementKeeper {
         let known = self.federation.ledger().id().zip(configured.compiled.description.identity);
         let (ledger, identity) =
             known.ok_or_else(|| unchanged("the ledger is not initialized yet"))?;
-        let rules = if region.is_tiebreaker() {
-            String::new()
+        let (rules, provider_files) = if region.is_tiebreaker() {
+            (String::new(), Vec::new())
         } else {
             let content = &configured.content;
             let rules = with_users(&shared_rules(&content.region), &region.users);
-            with_provider_files(&rules, &content.region, &content.files)
+            let files = provider_files(&rules, &content.region, &content.files);
+            (rules, files)
         };
         let invitation = RegionInvitation {
             approval: self
@@ -122,6 +123,7 @@ impl AgreementKeeper {
             identity,
             federation: configured.compiled.federation.canonical(),
             rules,
+            provider_files,
             nodes: self.federation.reachable(),
             region,
             expires_at,
