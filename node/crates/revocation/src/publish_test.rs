@@ -16,7 +16,7 @@ use exequatur_ledger::{freshness::ViewCompleteness, revocation::Revocation};
 use exequatur_platform::{
     blocking::BlockingPool, entropy::SystemEntropy, telemetry::metrics::Metrics,
 };
-use exequatur_store::{Binding, Location, LogId, OpenMode, RowMac, create, open};
+use exequatur_store::{Binding, Location, LogId, OpenMode, RowKey, RowMac, create, open};
 use exequatur_verify::{
     jose::{Algorithm, from_base64url, parse_object},
     status_list::{ARRAY_BYTES_MAX, LIST_SIZE, StatusReference, uri},
@@ -183,7 +183,9 @@ async fn store(directory: &Path) -> Arc<dyn Store> {
     let location = Location::Sqlite { path: directory.join("region.db") };
     let binding = Binding::for_node(RegionId::new("eu-central").unwrap(), LogId(1));
     create(&location, &binding).await.unwrap();
-    open(&location, &binding, OpenMode::Write).await.unwrap()
+    let store = open(&location, &binding, OpenMode::Write).await.unwrap();
+    store.set_live_token_key(RowKey::new(&[1; 32]).live_token_key().unwrap());
+    store
 }
 
 fn signer(directory: &Path) -> Arc<dyn Signer> {

@@ -253,7 +253,7 @@ pub trait Store:
         now: UnixTime,
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>>;
 
-    /// Sets the key of [encrypted tokens](AppendItem::seals_issued), before any token is saved or
+    /// Sets the key that encrypts [issued tokens](AppendItem::issued), before any token is saved or
     /// read. Only the first call has an effect.
     fn set_live_token_key(&self, key: LiveTokenKey);
 
@@ -355,8 +355,6 @@ pub struct AppendItem {
     pub issued: Option<IssuedToken>,
     /// The same token once more for each party that acts for its subject, with that party's digests.
     pub acting: Vec<IssuedToken>,
-    /// True if the token is saved in encrypted form, which nodes of 0.2.0 cannot read.
-    pub seals_issued: bool,
     /// Data of the issued token and its refresh token that is stored separately.
     pub stored_tokens: Vec<StoredToken>,
     /// For a token that was recorded but not delivered: its single-use values become usable again,

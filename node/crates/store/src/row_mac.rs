@@ -28,7 +28,8 @@ impl RowKey {
 
     /// Derives the key that encrypts live tokens. The input of a row's HMAC begins with a length,
     /// so no HMAC equals this key. Returns `None` if the cryptographic library fails.
-    pub(crate) fn live_token_key(&self) -> Option<LiveTokenKey> {
+    #[must_use]
+    pub fn live_token_key(&self) -> Option<LiveTokenKey> {
         LiveTokenKey::new(hmac::sign(&self.0, b"exequatur live tokens").as_ref())
     }
 

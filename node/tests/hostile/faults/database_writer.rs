@@ -125,12 +125,12 @@ fn a_block_that_was_lifted_does_not_return() {
 }
 
 #[test]
-fn a_token_whose_row_names_another_person_is_marked() {
+fn a_forged_row_of_a_token_is_reported_and_marks_no_token() {
     let mut lab = Lab::start();
     let token = lab.issued();
     let another = lab.person().claim("sub", "another").sign(&lab.keys.es);
     let another = lab.issued_by(&lab.exchange(&another));
-    // A writer cannot read the row, but can replace it by one in the plain format of 0.2.0.
+    // A writer cannot read the row, but can replace it by one that is not encrypted.
     let payload = payload_of(&token);
     let status = StatusReference::from_claim(&payload["status"], ISSUER).unwrap();
     let forged = IssuedToken {
@@ -158,7 +158,7 @@ fn a_token_whose_row_names_another_person_is_marked() {
         let array = StatusArray::decode(1, packed, ARRAY_BYTES_MAX).unwrap();
         array.status(status.index.into()) == Some(1)
     };
-    assert!(is_marked(&token) && !is_marked(&another));
+    assert!(!is_marked(&token) && !is_marked(&another));
     assert!(reports(&lab, "audit_segment"));
 }
 

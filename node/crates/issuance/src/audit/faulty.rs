@@ -103,6 +103,7 @@ impl FaultyStore {
         let binding = Binding::for_node(region, log);
         create(&location, &binding).await.unwrap();
         let real = open(&location, &binding, OpenMode::Write).await.unwrap();
+        real.set_live_token_key(RowKey::new(&[1; 32]).live_token_key().unwrap());
         Arc::new(Self {
             real,
             log,

@@ -18,9 +18,9 @@ use tempfile::TempDir;
 use zeroize::Zeroizing;
 
 use crate::{
-    AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId,
-    LoginFiles, OpenError, OpenMode, PersonIndex, ReplayEntry, RowMac, Store, StoreError,
-    StoredToken, create, open,
+    AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, LiveTokenKey, Location, LogClaim,
+    LogId, LoginFiles, OpenError, OpenMode, PersonIndex, ReplayEntry, RowKey, RowMac, Store,
+    StoreError, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -84,7 +84,7 @@ impl Fixture {
     }
 
     pub(super) async fn open(&self) -> Result<Arc<dyn Store>, OpenError> {
-        open(&self.location, &binding("eu-central", 1), OpenMode::Write).await
+        open(&self.location, &binding("eu-central", 1), OpenMode::Write).await.map(with_key)
     }
 
     pub(super) async fn created(&self) -> Arc<dyn Store> {
@@ -94,7 +94,7 @@ impl Fixture {
 
     /// Opens the database for reading, as another process that has read nothing yet.
     pub(super) async fn reader(&self) -> Arc<dyn Store> {
-        open(&self.location, &binding("eu-central", 1), OpenMode::Read).await.unwrap()
+        open(&self.location, &binding("eu-central", 1), OpenMode::Read).await.map(with_key).unwrap()
     }
 
     /// Replaces a column of the segment that begins with a record.
@@ -138,6 +138,16 @@ impl Fixture {
             }
         }
     }
+}
+
+pub(super) fn live_token_key() -> LiveTokenKey {
+    RowKey::new(&[1; 32]).live_token_key().unwrap()
+}
+
+/// Lets a store save and read issued tokens.
+pub(super) fn with_key(store: Arc<dyn Store>) -> Arc<dyn Store> {
+    store.set_live_token_key(live_token_key());
+    store
 }
 
 pub(super) fn binding(region: &str, log: u64) -> Binding {

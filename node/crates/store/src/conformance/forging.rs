@@ -9,15 +9,19 @@ use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use tempfile::TempDir;
 
 use super::{
-    fixture::{Fixture, MAC, append, at, continue_log, issuing, item},
+    fixture::{
+        Fixture, MAC, append, at, binding, continue_log, indexes_found, issuing, item,
+        live_token_key,
+    },
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
     AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, CHECK_NOTE_PREFIX,
     ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE,
-    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, ProgressStore as _,
+    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, OpenMode, ProgressStore as _,
     REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError,
     StoredEdge, StoredProgress, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
+    open,
 };
 
 /// A node that has just started.
@@ -194,13 +198,18 @@ async fn read_tokens(fixture: &Fixture) -> (usize, bool) {
 
 pub(super) async fn sealed_tokens_are_read_only_with_the_key(fixture: &Fixture) {
     let store = Node::new(&fixture.created().await).store;
-    let sealed = |n| AppendItem { seals_issued: true, ..issuing(n) };
-    // A plain row from before the feature level was raised, a short row, and a compressed one.
-    for batch in [vec![issuing(0)], vec![sealed(1)], (2..10).map(sealed).collect()] {
+    // A short row, and a compressed one.
+    for batch in [vec![issuing(0)], (1..10).map(issuing).collect()] {
         append(&store, batch).await;
     }
     assert_eq!(read_tokens(fixture).await, (10, false));
-    assert_eq!(super::fixture::indexes_found(&*fixture.reader().await).await, [0]);
+    let keyless = open(&fixture.location, &binding("eu-central", 1), OpenMode::Read).await.unwrap();
+    assert!(indexes_found(&*keyless).await.is_empty());
+
+    let tokens = store.issued(None, at(0)).await.unwrap();
+    let first = tokens.iter().find(|token| token.index == 0).unwrap();
+    fixture.set_column(0, "live", &write_tokens(&[first]).unwrap()).await;
+    assert_eq!(read_tokens(fixture).await, (9, true), "a row that is not encrypted");
 }
 
 pub(super) async fn an_altered_token_counts_as_revoked(fixture: &Fixture) {
@@ -216,7 +225,8 @@ pub(super) async fn an_altered_token_counts_as_revoked(fixture: &Fixture) {
         IssuedToken { expires_at: at(9), ..token },
         IssuedToken { index: 9, ..token },
     ] {
-        fixture.set_column(0, "live", &write_tokens(&[&altered, &other]).unwrap()).await;
+        let plain = write_tokens(&[&altered, &other]).unwrap();
+        fixture.set_column(0, "live", &live_token_key().seal(&altered, plain).unwrap()).await;
         assert_eq!(read_tokens(fixture).await, (1, true), "{altered:?}");
     }
 }

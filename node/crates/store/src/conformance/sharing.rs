@@ -8,14 +8,16 @@ use sqlx::Connection as _;
 
 use super::{
     failing::{WAITING, connect},
-    fixture::{Fixture, append, at, binding, claim, fill, indexes_found, issuing, item, once},
+    fixture::{
+        Fixture, append, at, binding, claim, fill, indexes_found, issuing, item, once, with_key,
+    },
 };
 use crate::{AppendOutcome, OpenMode, Store, StoreError, create, open, verify};
 
 async fn machine(fixture: &Fixture, log: u64) -> Arc<dyn Store> {
     let binding = binding("eu-central", log);
     create(&fixture.location, &binding).await.unwrap();
-    open(&fixture.location, &binding, OpenMode::Write).await.unwrap()
+    open(&fixture.location, &binding, OpenMode::Write).await.map(with_key).unwrap()
 }
 
 /// Sends a batch that reaches its log only after `meanwhile`, and returns the size of the log.

@@ -38,7 +38,7 @@ type NewsColumns = (i64, i64, i64, Option<i64>, Option<Vec<u8>>);
 #[derive(Default)]
 pub(crate) struct LiveTokens {
     index: Mutex<Index>,
-    /// Without the key, encrypted tokens can be neither saved nor read.
+    /// Without the key, tokens can be neither saved nor read.
     pub(crate) key: OnceLock<LiveTokenKey>,
     /// The number of readings that have begun.
     begun: AtomicU64,

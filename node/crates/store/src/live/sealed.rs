@@ -8,7 +8,7 @@
 //! The nonce is the status list entry of the first token, so this module needs no randomness. A node
 //! that saves lost records again may use a nonce for other content, which GCM-SIV tolerates (RFC 8452).
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
@@ -43,13 +43,13 @@ impl std::fmt::Debug for LiveTokenKey {
     }
 }
 
-/// Returns a column in a plain format. Returns `None` if it is encrypted, and `key` does not open it.
-pub(super) fn open<'c>(key: Option<&LiveTokenKey>, column: &'c [u8]) -> Option<Cow<'c, [u8]>> {
-    let Some((&SEALED, rest)) = column.split_first() else { return Some(column.into()) };
+/// Decrypts a column. Returns `None` if `key` does not open it.
+pub(super) fn open(key: Option<&LiveTokenKey>, column: &[u8]) -> Option<Vec<u8>> {
+    let rest = column.strip_prefix(&[SEALED])?;
     let (nonce, sealed) = rest.split_first_chunk::<NONCE_LEN>()?;
     let mut plain = sealed.to_vec();
     let nonce = Nonce::assume_unique_for_key(*nonce);
     let length = key?.0.open_in_place(nonce, Aad::empty(), &mut plain).ok()?.len();
     plain.truncate(length);
-    Some(plain.into())
+    Some(plain)
 }

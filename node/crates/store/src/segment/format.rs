@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `entries` | a bundle with the [entry](SealedRecord::to_entry) of each record |
 //! | `personal` | a bundle with the salt and the bytes of each personal part; empty for a record without one |
-//! | `live` | a bundle with each issued token; encrypted as a whole from feature level 2 on, with the format byte 2 |
+//! | `live` | a bundle with each issued token; encrypted as a whole, with the format byte 2 |
 //! | `times` | the recording time of each record, in eight bytes |
 //! | `hashes` | the position in the tile and the leaf of each deleted record, or only the root of the tile |
 //!
@@ -111,14 +111,15 @@ pub fn read_personal(column: &[u8]) -> Option<Vec<Option<PersonalPart>>> {
     read_bundle(&read_value(column)?)?.into_iter().map(part).collect()
 }
 
-/// Returns the column `live`, or `None` if the tokens do not fit into a bundle.
+/// Returns the plaintext of the column `live`, or `None` if the tokens do not fit into a bundle.
 #[must_use]
 pub fn write_tokens(tokens: &[&IssuedToken]) -> Option<Vec<u8>> {
     let bundle = write_bundle(tokens.iter().map(|token| write_token(token)))?;
     write_value(&bundle, tokens.len() >= COMPRESSED_FROM)
 }
 
-/// Returns the tokens in a column `live`, or `None` if it is malformed. They are not authenticated.
+/// Returns the tokens in the plaintext of a column `live`, or `None` if it is malformed.
+/// They are not authenticated.
 #[must_use]
 pub fn read_tokens(column: &[u8]) -> Option<Vec<IssuedToken>> {
     read_bundle(&read_value(column)?)?.into_iter().map(read_token).collect()

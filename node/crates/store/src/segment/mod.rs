@@ -106,13 +106,12 @@ impl Segment {
     ///
     /// # Errors
     /// Returns [`StoreError::Refused`] for a record that is too long, a token without a record, or
-    /// a token that must be encrypted without a `key`.
+    /// a token without a `key`.
     pub(crate) fn cut(
         base: &Frontier,
         items: &[&AppendItem],
         key: Option<&LiveTokenKey>,
     ) -> Result<Vec<Self>, StoreError> {
-        let is_sealed = items.iter().any(|item| item.seals_issued);
         if items.iter().any(|item| item.issued.is_some() && item.record.is_none()) {
             return Err(StoreError::Refused { code: "a token has no record".to_owned() });
         }
@@ -135,9 +134,6 @@ impl Segment {
             let live_until = tokens.iter().map(|token| column::from_time(token.expires_at)).max();
             let live = tokens.first().map(|first| {
                 let plain = format::write_tokens(&tokens).ok_or_else(too_long)?;
-                if !is_sealed {
-                    return Ok(plain);
-                }
                 key.and_then(|key| key.seal(first, plain)).ok_or_else(|| StoreError::Refused {
                     code: "live tokens cannot be encrypted".to_owned(),
                 })

@@ -228,9 +228,6 @@ fn audit_item(
     let item =
         AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
     let mut item = item.storing(stored).issuing(authorization);
-    // The stored format changes only once the feature level shows that every node can read it.
-    item.append.seals_issued =
-        shared.revocations.ledger().load().ledger.has_feature(Feature::SealedLiveTokens);
     // The replay entries are in the record's transaction, so only one of two simultaneous requests
     // with the same value gets a token.
     for replay in &authorization.replays {
