@@ -20,9 +20,8 @@ use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_drill::drill_records;
 use exequatur_issuance::{
     audit::{
-        AuditItem, AuditLog, AuditWriter, EndParts, Federation, GrowthError, GrowthProver,
-        LossParts, LossSettings, StreamCopier, StreamParts, audit_streams, open_log,
-        restore_last_checkpoint,
+        AuditItem, AuditLog, AuditWriter, Federation, GrowthError, GrowthProver, LossParts,
+        LossSettings, StreamCopier, StreamParts, audit_streams, open_log, restore_last_checkpoint,
     },
     statement::IncidentReport,
 };
@@ -380,11 +379,7 @@ async fn begin(
     let anchor = lock(&ledger.0).get(&store.log()).copied();
     let (prover, continuity) =
         GrowthProver::open(Arc::clone(store), log.clone(), anchor).await.ok()?;
-    let mut writer = writer.authenticating(EndParts {
-        store: Arc::clone(authenticated),
-        has_feature: Box::new(|| true),
-        has_run: true,
-    });
+    let mut writer = writer.authenticating(Arc::clone(authenticated));
     let parts = LossParts {
         federation: Box::new(ledger.clone()),
         clock: Arc::new(StoppedClock),

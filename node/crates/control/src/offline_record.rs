@@ -15,8 +15,8 @@ use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, n
 use exequatur_platform::{private_file::PrivateFileError, seams::Seams, telemetry::health::Health};
 use exequatur_policy::operator::Person;
 use exequatur_store::{
-    AuditLogStore as _, AuthenticatedStore, EndMark, Head, NoteFiles, OpenError, OpenMode,
-    Store as _, StoreError, StoredEdge, open,
+    AuditLogStore as _, AuthenticatedStore, Head, NoteFiles, OpenError, OpenMode, Store as _,
+    StoreError, open,
 };
 
 /// The reason why an action has no record.
@@ -86,21 +86,12 @@ pub async fn record_offline(
             store.keep_remains(&stored, None).await;
         }
         let is_proven = log.head() == Head::from(&stored.edge) && store.proves_end(&stored).await?;
-        let has_level = stored.is_authentic || store.end_mark() == EndMark::AllLogs;
-        store.authenticate_ends(is_proven && has_level);
+        store.authenticate_ends(is_proven);
         let saved: Result<(), OfflineRecordError> = tokio::select! {
             saved = log.record_only(&record) => saved.map(drop).map_err(Into::into),
             ended = writer.run() => Err(ended.map_or_else(Into::into, |()| RecordError::Unavailable.into())),
         };
-        saved?;
-        if is_proven && !has_level {
-            // The command cannot ask the ledger for the level. Every level knows this kind of proof.
-            let edge = store.audit_tail().await?;
-            if Head::from(&edge) == log.head() {
-                store.keep_audit_edge(StoredEdge::new(stored.log, edge), 0).await?;
-            }
-        }
-        Ok::<(), OfflineRecordError>(())
+        saved
     });
     let recorded = recorded.await;
     store.close().await;

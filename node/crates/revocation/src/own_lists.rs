@@ -51,11 +51,6 @@ impl EarlierLists {
         }
     }
 
-    /// Returns whether the node has completed a start with this directory.
-    pub const fn has_run(&self) -> bool {
-        !self.0.is_empty()
-    }
-
     /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
     /// Returns true if there were any, now or at an earlier start whose loss is not recorded yet.
     pub async fn restore(&self, store: &dyn Store, now: UnixTime) -> Result<bool, StoreError> {

@@ -54,6 +54,6 @@ pub use sealer::{Sealer, SealerParts};
 pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams, stream_position};
 pub use witness::Witness;
 pub use writer::{
-    AuditWriter, BATCH_MAX, EndParts, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
+    AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
     RecordedLoss, RevocationCallback, WriterError, logs_with_losses, open_log,
 };

@@ -7,12 +7,11 @@ use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{FoundRecovery, SealingKeys};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::{
-    audit::{AuditLog, AuditWriter, EndParts, OutboxRow, PersonalKeys, open_log},
+    audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
     secrets::row_key,
     stored_tokens::StoredTokens,
 };
-use exequatur_ledger::Feature;
 use exequatur_membership::{
     ClusterPart, LoadedConfig, location, log_binding, loss_parts, own_address, resolve,
 };
@@ -248,12 +247,7 @@ impl DatabaseParts {
             AnchorTask::open(consensus, signers, store, &audit, seams).await?;
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
-        let raft = Arc::clone(consensus);
-        let mut writer = writer.authenticating(EndParts {
-            store: Arc::clone(authenticated),
-            has_feature: Box::new(move || raft.ledger().has_feature(Feature::AuthenticatedLogEnds)),
-            has_run: earlier.has_run(),
-        });
+        let mut writer = writer.authenticating(Arc::clone(authenticated));
         let revisions = settings.configured.subscribe();
         let parts = loss_parts(revisions, consensus, &outbox, health, seams, recovered_at);
         let own = store.log_state().await?.stored;

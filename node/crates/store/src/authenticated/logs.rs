@@ -14,7 +14,7 @@ use crate::{
 
 impl AuthenticatedStore {
     /// Sets whether later batches save the HMAC of the log's end. It covers all earlier records too, so
-    /// the caller must know that a node has written those. Nodes of feature level 1 cannot read such a row.
+    /// the caller must know that a node has written those.
     pub fn authenticate_ends(&self, is_on: bool) {
         self.database.set_end_key(is_on.then(|| Arc::new(self.macs.0.clone())));
     }

@@ -12,7 +12,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{
-    AuditItem, AuditLog, EndParts, LossParts, LossSettings, PersonalKeys, open_log,
+    AuditItem, AuditLog, LossParts, LossSettings, PersonalKeys, open_log,
 };
 use exequatur_ledger::FinalHead;
 use exequatur_membership::heartbeat::{HeartbeatWriter, RegionLedger as _};
@@ -81,8 +81,7 @@ impl Machine {
         let store: Arc<dyn Store> = Arc::<AuthenticatedStore>::clone(&authenticated);
         let opened = open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal_keys());
         let (log, writer) = opened.await.unwrap();
-        let ends = EndParts { store: authenticated, has_feature: Box::new(|| true), has_run: true };
-        let mut writer = Box::new(writer.authenticating(ends));
+        let mut writer = Box::new(writer.authenticating(authenticated));
         let losses = LossParts {
             federation: Box::new(self.ledger.clone()),
             clock: Arc::clone(&seams.clock),

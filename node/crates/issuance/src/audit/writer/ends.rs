@@ -1,11 +1,8 @@
 //! Keeps the node from continuing, and so from anchoring, records that no node has written.
 //!
 //! A running writer has the log's right edge in memory. A starting one takes it from the database, where
-//! any writer can add records. So from feature level 2 on each batch saves the region's
-//! HMAC of the edge, and the writer halts on an end that nothing proves.
-//!
-//! The node raises the [`EndMark`] in its directory only after the database has an HMAC. So a node that
-//! was killed while the level rose still accepts the records that it wrote at level 1.
+//! any writer can add records. So each batch saves the region's HMAC of the edge, and the writer halts
+//! on an end that nothing proves.
 //!
 //! An older row has a true HMAC too. So the directory also keeps the log's head whenever no anchor is about
 //! to cover it: at a stop, when the database fails, and each second while anchors are overdue. A node whose
@@ -15,9 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_audit::{Continuity, LossEvidence};
 use exequatur_platform::clock::within;
-use exequatur_store::{
-    AppendItem, AuthenticatedStore, EndMark, Head, LogId, StoreError, StoredLog,
-};
+use exequatur_store::{AppendItem, AuthenticatedStore, Head, LogId, StoreError, StoredLog};
 use tokio::time::Instant;
 
 use super::{super::log::AuditFault, AuditWriter, repair::timed};
@@ -29,22 +24,12 @@ const KEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which the writer waits for the disk of its directory. The write goes on afterwards.
 const KEEP_MAX: Duration = Duration::from_secs(1);
 
-/// What a writer needs to authenticate the end of its log.
-pub struct EndParts {
-    /// The store with which the writer was opened.
-    pub store: Arc<AuthenticatedStore>,
-    /// Returns whether the ledger has [`exequatur_ledger::Feature::AuthenticatedLogEnds`].
-    pub has_feature: Box<dyn Fn() -> bool + Send + Sync>,
-    /// False if the node's directory shows no earlier start.
-    pub has_run: bool,
-}
-
 /// What is known about the origin of the records that the database has of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// An HMAC or the anchor proves that a node has written all of them.
     Proven,
-    /// Nothing proves it, but they may be from feature level 1, or can never be anchored.
+    /// Nothing proves it, but the log is shorter than its anchor, so they can never be anchored.
     Unknown,
     /// They lack the HMAC that they would have if the node had written them.
     Forged,
@@ -52,9 +37,7 @@ pub(super) enum Authorship {
 
 /// What a writer knows about the HMAC of its log's end.
 pub(super) struct EndState {
-    parts: EndParts,
-    /// True once the node knows that every node can read the HMAC.
-    has_level: bool,
+    store: Arc<AuthenticatedStore>,
     /// False while a halted writer continues records that it cannot vouch for.
     is_trusted: bool,
     /// True if the database had the HMAC when the writer last wrote or read the row.
@@ -83,30 +66,15 @@ impl Authorship {
 }
 
 impl EndState {
-    /// Notes what the row of the writer's log has.
+    /// Notes what the row of the writer's log has. Later batches save the HMAC.
     pub(super) fn observe(&mut self, stored: &StoredLog) {
         self.is_saved = stored.is_authentic;
-        self.follow_level();
-    }
-
-    /// Begins to save the HMAC if the level has risen. The ledger of a starting node may be behind, so
-    /// an earlier HMAC shows the level too.
-    pub(super) fn follow_level(&mut self) {
-        let EndParts { store, has_feature, .. } = &self.parts;
-        if !self.has_level
-            && (self.is_saved || store.end_mark() == EndMark::AllLogs || has_feature())
-        {
-            self.has_level = true;
-            store.authenticate_ends(self.is_on());
-        }
+        self.store.authenticate_ends(self.is_trusted);
     }
 
     /// Notes that a batch was saved.
-    pub(super) async fn acknowledge(&mut self) {
-        if self.is_on() && !self.is_saved {
-            self.is_saved = true;
-            self.parts.store.raise_end_mark(EndMark::AllLogs).await;
-        }
+    pub(super) const fn acknowledge(&mut self) {
+        self.is_saved |= self.is_trusted;
     }
 
     pub(super) const fn is_trusted(&self) -> bool {
@@ -117,7 +85,7 @@ impl EndState {
     pub(super) fn set_trusted(&mut self, is_trusted: bool) {
         self.is_trusted = is_trusted;
         self.is_saved = false;
-        self.parts.store.authenticate_ends(self.is_on());
+        self.store.authenticate_ends(is_trusted);
     }
 
     /// Returns whether the head of a log with `size` records is to be kept now.
@@ -131,23 +99,14 @@ impl EndState {
         head.due = now + KEEP_INTERVAL;
         true
     }
-
-    const fn is_on(&self) -> bool {
-        self.has_level && self.is_trusted
-    }
 }
 
 impl AuditWriter {
     /// Lets the writer authenticate the end of its log, and check it in [`begin`](Self::begin).
+    /// `store` is the one with which the writer was opened.
     #[must_use]
-    pub fn authenticating(self, parts: EndParts) -> Self {
-        let end = EndState {
-            parts,
-            has_level: false,
-            is_trusted: true,
-            is_saved: false,
-            unanchored: None,
-        };
+    pub fn authenticating(self, store: Arc<AuthenticatedStore>) -> Self {
+        let end = EndState { store, is_trusted: true, is_saved: false, unanchored: None };
         Self { end: Some(end), ..self }
     }
 
@@ -161,7 +120,7 @@ impl AuditWriter {
             return Ok(continuity);
         };
         let anchor = self.anchor(stored.log)?;
-        Ok(Box::pin(end.parts.store.compare_end(stored, anchor, continuity)).await?)
+        Ok(Box::pin(end.store.compare_end(stored, anchor, continuity)).await?)
     }
 
     /// Returns the tree head that callers know to be saved, or `None` for a halted writer, whose
@@ -175,7 +134,7 @@ impl AuditWriter {
     pub(super) async fn keep_end(&self) {
         if let Some((end, (log, head))) = self.end.as_ref().zip(self.acknowledged_end()) {
             // A slow disk must not stop the writer. The write continues after the timeout.
-            let _ = within(KEEP_MAX, end.parts.store.keep_end(log, head)).await;
+            let _ = within(KEEP_MAX, end.store.keep_end(log, head)).await;
         }
     }
 
@@ -186,7 +145,7 @@ impl AuditWriter {
         if let Some(end) = &mut self.end
             && end.is_due(log, head.size, anchored, now)
         {
-            end.parts.store.begin_to_keep_end(log, head);
+            end.store.begin_to_keep_end(log, head);
         }
     }
 
@@ -200,15 +159,14 @@ impl AuditWriter {
             self.end.as_ref().filter(|_| evidence.continuity != Continuity::Different)
         {
             let anchor = self.anchor(stored.log)?;
-            end.parts.store.keep_remains(stored, anchor).await;
+            end.store.keep_remains(stored, anchor).await;
         }
         Ok(())
     }
 
     /// Returns the number of records of a log, without those that the node knows to be from after a loss.
     pub(super) fn records_before_loss(&self, stored: &StoredLog) -> u64 {
-        let kept =
-            self.end.as_ref().and_then(|end| end.parts.store.records_before_loss(stored.log));
+        let kept = self.end.as_ref().and_then(|end| end.store.records_before_loss(stored.log));
         kept.unwrap_or_else(|| stored.edge.size())
     }
 
@@ -219,42 +177,24 @@ impl AuditWriter {
         anchor: Option<Head>,
     ) -> Result<Authorship, AuditFault> {
         let Some(end) = &self.end else { return Ok(Authorship::Unknown) };
-        let store = &end.parts.store;
+        let store = &end.store;
         // Either the ledger or the region's HMAC proves the end. A writer of the database can forge
         // neither.
         if anchor == Some(Head::from(&stored.edge)) || timed(store.proves_end(stored)).await? {
             return Ok(Authorship::Proven);
         }
         if anchor.is_some_and(|anchor| stored.edge.size() < anchor.size) {
-            // This may be a backup from level 1. The record of the loss says how much of it is proven.
+            // This is a loss in any case. The record of the loss says how much of
+            // the log is proven.
             return Ok(Authorship::Unknown);
         }
-        // The mark is in the node's directory, so a writer of the database cannot lower it to make
-        // a missing HMAC look harmless.
-        let is_forged = match store.end_mark() {
-            EndMark::AllLogs => true,
-            EndMark::FirstLog => stored.predecessor.is_none(),
-            EndMark::NoLog if end.parts.has_run || anchor.is_some() => false,
-            // Before the first start only commands write the log, and they save an edge after their
-            // record. A start that was interrupted has saved the empty edge before its records.
-            EndMark::NoLog => {
-                let edges = timed(self.store.audit_edges(stored.log)).await?;
-                edges.iter().all(|kept| kept.edge.size() > 0)
-            }
-        };
-        if !is_forged {
-            return Ok(Authorship::Unknown);
-        }
-        // The next start is no first one, and must halt too.
-        store.raise_end_mark(EndMark::FirstLog).await;
         Ok(Authorship::Forged)
     }
 
-    /// Saves the HMAC of an idle log: after the level has risen, or a failover has lost the HMAC.
+    /// Saves the HMAC of an idle log whose row lacks it, as when only the anchor proves its end.
     pub(super) async fn authenticate_end(&mut self) -> Result<(), AuditFault> {
         let Some(end) = &mut self.end else { return Ok(()) };
-        end.follow_level();
-        if !end.is_on() {
+        if !end.is_trusted {
             return Ok(());
         }
         if !end.is_saved {
@@ -267,20 +207,20 @@ impl AuditWriter {
             appended?;
         }
         end.is_saved = true;
-        // This also repeats a write of the file that has failed.
-        end.parts.store.raise_end_mark(EndMark::AllLogs).await;
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::collections::BTreeMap;
 
     use exequatur_audit::{Gap, LossCause, Salts, seal};
     use exequatur_core::time::UnixTime;
+    use exequatur_ledger::Target;
     use exequatur_platform::{
         blocking::{BlockingExecutor, Job},
+        entropy::EntropyError,
         seams::Seams,
         telemetry::health::Health,
     };
@@ -289,7 +229,7 @@ mod tests {
 
     use super::*;
     use crate::audit::{
-        AuditItem,
+        AuditItem, Federation, LossParts, OutboxRow,
         faulty::{FaultyStore, halting_parts},
         open_log,
         writer_test::keys,
@@ -304,6 +244,20 @@ mod tests {
         }
     }
 
+    /// A ledger whose anchors never change.
+    #[derive(Clone, Default)]
+    struct FixedAnchors(BTreeMap<LogId, (Head, UnixTime)>);
+
+    impl Federation for FixedAnchors {
+        fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
+            self.0.clone()
+        }
+
+        fn cut_off(&self, _: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
+            Ok(Vec::new())
+        }
+    }
+
     /// The tables that have the log.
     const TABLES: [&str; 3] = ["audit_log", "audit_segment", "audit_edge"];
 
@@ -311,15 +265,15 @@ mod tests {
         database: Arc<dyn Store>,
         rows: Arc<FaultyStore>,
         directory: TempDir,
-        has_feature: Arc<AtomicBool>,
+        anchors: FixedAnchors,
     }
 
     impl Machine {
-        async fn new(has_feature: bool) -> Self {
+        async fn new() -> Self {
             let rows = FaultyStore::new().await;
             let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&rows);
             let directory = tempfile::tempdir().unwrap();
-            Self { database, rows, directory, has_feature: Arc::new(has_feature.into()) }
+            Self { database, rows, directory, anchors: FixedAnchors::default() }
         }
 
         fn store(&self) -> Arc<AuthenticatedStore> {
@@ -336,11 +290,9 @@ mod tests {
             store.authenticate_ends(false);
             let entropy = Seams::system().entropy;
             let opened = open_log(Arc::<AuthenticatedStore>::clone(&store), entropy, keys()).await;
-            let level = Arc::clone(&self.has_feature);
-            let has_feature = Box::new(move || level.load(Ordering::Relaxed));
-            let parts = EndParts { store, has_feature, has_run: true };
-            let mut writer = opened.unwrap().1.authenticating(parts);
-            writer.begin(halting_parts(), Continuity::Whole, lacks_start).await.unwrap();
+            let mut writer = opened.unwrap().1.authenticating(store);
+            let parts = LossParts { federation: Box::new(self.anchors.clone()), ..halting_parts() };
+            writer.begin(parts, Continuity::Whole, lacks_start).await.unwrap();
             writer
         }
 
@@ -409,8 +361,8 @@ mod tests {
     }
 
     /// Returns a machine whose log has two records after the backup `old`, and its writer.
-    async fn after_backup(has_feature: bool) -> (Machine, AuditWriter) {
-        let machine = Machine::new(has_feature).await;
+    async fn after_backup() -> (Machine, AuditWriter) {
+        let machine = Machine::new().await;
         let mut writer = machine.start(false).await;
         record_at(&mut writer, 100).await;
         machine.back_up("old").await;
@@ -421,28 +373,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_database_that_goes_back_after_a_stop_has_a_loss_until_it_is_recorded() {
-        // Without an HMAC nothing proves the record that remains.
-        for (has_feature, lost_from) in [(true, 80), (false, 0)] {
-            let (machine, writer) = after_backup(has_feature).await;
+        let (machine, writer) = after_backup().await;
+        writer.close().await;
+        assert_eq!(loss(&machine.start(false).await), None);
+        machine.restore("old").await;
+        // The records of the halted node outnumber the lost ones.
+        for _ in 0..4 {
+            let mut writer = machine.start(false).await;
+            assert_eq!(loss(&writer), Some((LossCause::Unknown, 2)));
+            record_at(&mut writer, 900).await;
             writer.close().await;
-            assert_eq!(loss(&machine.start(false).await), None);
-            machine.restore("old").await;
-            // The records of the halted node outnumber the lost ones.
-            for _ in 0..4 {
-                let mut writer = machine.start(false).await;
-                assert_eq!(loss(&writer), Some((LossCause::Unknown, 2)));
-                record_at(&mut writer, 900).await;
-                writer.close().await;
-            }
-            let gap = accept(&mut machine.start(false).await).await;
-            assert_eq!((gap.lost_records, gap.lost_from.seconds()), (2, lost_from));
-            assert_eq!(loss(&machine.start(false).await), None);
         }
+        let gap = accept(&mut machine.start(false).await).await;
+        assert_eq!((gap.lost_records, gap.lost_from.seconds()), (2, 80));
+        assert_eq!(loss(&machine.start(false).await), None);
     }
 
     #[tokio::test]
     async fn the_database_with_the_missing_records_ends_the_halt() {
-        let (machine, mut writer) = after_backup(true).await;
+        let (machine, mut writer) = after_backup().await;
         writer.close().await;
         record_at(&mut writer, 400).await;
         machine.back_up("whole").await;
@@ -457,7 +406,7 @@ mod tests {
         for (waited, expected) in
             [(ANCHOR_WITHIN / 2, None), (ANCHOR_WITHIN, Some((LossCause::Unknown, 2)))]
         {
-            let (machine, mut writer) = after_backup(true).await;
+            let (machine, mut writer) = after_backup().await;
             let now = Instant::now();
             writer.keep_unanchored_end(now);
             writer.keep_unanchored_end(now + waited);
@@ -468,7 +417,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_head_is_kept_each_second_while_anchors_are_overdue_and_never_else() {
-        let machine = Machine::new(true).await;
+        let machine = Machine::new().await;
         let mut writer = machine.start(false).await;
         let end = writer.end.as_mut().unwrap();
         let start = Instant::now();
@@ -485,44 +434,43 @@ mod tests {
 
     #[tokio::test]
     async fn other_records_in_place_of_the_kept_ones_are_a_change() {
-        let (machine, writer) = after_backup(false).await;
+        let (machine, writer) = after_backup().await;
         writer.close().await;
         machine.restore("old").await;
         for _ in 0..3 {
             forge(&machine).await;
         }
+        // With a true HMAC, only the head in the directory shows the change.
+        let store = machine.store();
+        store.authenticate_ends(true);
+        let base = store.audit_tail().await.unwrap();
+        store.append(&base, vec![AppendItem::default()]).await.unwrap();
         assert_eq!(cause(&machine.start(false).await), Some(LossCause::Changed));
     }
 
     #[tokio::test]
     async fn a_database_that_lacks_the_continuing_log_has_a_loss() {
-        let (machine, _) = after_backup(true).await;
+        let (machine, _) = after_backup().await;
         let mut writer = machine.start(true).await;
         assert_eq!(writer.accept_losses().await, Ok(true));
-        let (other, _) = after_backup(true).await;
+        let (other, _) = after_backup().await;
         let machine = Machine { directory: machine.directory, ..other };
         assert_eq!(loss(&machine.start(false).await), Some((LossCause::Unknown, 0)));
     }
 
     #[tokio::test]
-    async fn a_tail_of_level_1_is_accepted_until_it_has_its_hmac() {
-        let machine = Machine::new(false).await;
+    async fn an_idle_log_gets_its_hmac_back_if_an_edge_proves_its_end() {
+        let machine = Machine::new().await;
         let mut writer = machine.start(false).await;
         record(&mut writer).await;
-        writer.check().await.unwrap();
-        assert_eq!(machine.database.log_state().await.unwrap().stored.end_mac, None);
+        assert!(machine.is_authentic().await);
+        let edge = StoredEdge::new(writer.log, writer.kept.edge().clone());
+        writer.store.keep_audit_edge(edge, 0).await.unwrap();
+        machine.rows.execute("UPDATE audit_log SET end_mac = NULL").await;
 
-        machine.has_feature.store(true, Ordering::Relaxed);
-        // The first of these nodes is killed before it has saved the HMAC.
-        assert_eq!(cause(&machine.start(false).await), None);
         let mut writer = machine.start(false).await;
         assert_eq!(cause(&writer), None);
         writer.check().await.unwrap();
-        assert!(machine.is_authentic().await, "an idle log");
-
-        // A starting node may not have applied the level yet.
-        machine.has_feature.store(false, Ordering::Relaxed);
-        record(&mut machine.start(false).await).await;
         assert!(machine.is_authentic().await);
         forge(&machine).await;
         assert_eq!(cause(&machine.start(false).await), Some(LossCause::Changed));
@@ -530,7 +478,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_halted_writer_never_authenticates_a_forged_tail() {
-        let machine = Machine::new(true).await;
+        let machine = Machine::new().await;
         record(&mut machine.start(false).await).await;
         forge(&machine).await;
         for lacks_start in [true, false] {
@@ -548,7 +496,7 @@ mod tests {
 
     #[tokio::test]
     async fn records_during_a_halt_for_a_loss_do_not_count_as_forged() {
-        let machine = Machine::new(true).await;
+        let machine = Machine::new().await;
         record(&mut machine.start(false).await).await;
         for _ in 0..2 {
             let mut writer = machine.start(true).await;
@@ -562,7 +510,7 @@ mod tests {
         for (has_hmac, has_edge, expected) in
             [(true, false, 1_980), (false, true, 980), (false, false, 0)]
         {
-            let machine = Machine::new(has_hmac).await;
+            let mut machine = Machine::new().await;
             let mut writer = machine.start(false).await;
             // A halted node can have written the last record, behind the loss.
             for (at, event) in
@@ -581,6 +529,12 @@ mod tests {
                     let edge = StoredEdge::new(writer.log, writer.kept.edge().clone());
                     writer.store.keep_audit_edge(edge, 0).await.unwrap();
                 }
+            }
+            if !has_hmac {
+                // Only a log that is shorter than its anchor may lack the HMAC, and not count as forged.
+                machine.rows.execute("UPDATE audit_log SET end_mac = NULL").await;
+                let anchor = Head { size: 9, root: [0; 32] };
+                machine.anchors.0.insert(writer.log, (anchor, UnixTime::default()));
             }
             let gap = accept(&mut machine.start(true).await).await;
             assert_eq!((gap.cause, gap.lost_from.seconds()), (LossCause::Unknown, expected));

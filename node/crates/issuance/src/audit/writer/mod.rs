@@ -35,17 +35,16 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-pub use self::{
-    ends::EndParts,
-    loss::{Federation, LossParts, LossSettings},
-    loss_alarm::{RecordedLoss, logs_with_losses},
-};
 use self::{
     ends::EndState,
     last_loss::LastLoss,
     loss::HaltedLog,
     loss_alarm::LossAlarm,
     repair::{CHECK_INTERVAL, timed},
+};
+pub use self::{
+    loss::{Federation, LossParts, LossSettings},
+    loss_alarm::{RecordedLoss, logs_with_losses},
 };
 use super::{
     OutboxRow,
@@ -369,9 +368,6 @@ impl AuditWriter {
     ) -> Result<Vec<AppendOutcome>, AuditFault> {
         let oldest_value = items.iter().filter_map(|item| item.oldest_value).min();
         let mut items = self.seal(items)?;
-        if let Some(end) = &mut self.end {
-            end.follow_level();
-        }
         let mut appended = self.append(&items).await;
         if matches!(appended, Err(AuditFault::Store(StoreError::Behind))) {
             // The server is another one, or has another end of the log.
@@ -401,7 +397,7 @@ impl AuditWriter {
         self.has_appended = true;
         self.publish();
         if let Some(end) = &mut self.end {
-            end.acknowledge().await;
+            end.acknowledge();
         }
         Ok(outcomes)
     }

@@ -25,7 +25,7 @@ use exequatur_issuance::{
     audit::{AuditItem, RecordError, RecordedValue},
     issuer::{IssueError, SignedAuthorization},
 };
-use exequatur_ledger::{Feature, KeyPurpose};
+use exequatur_ledger::KeyPurpose;
 use exequatur_platform::failpoint;
 use exequatur_policy::region_policy::{RegionPolicy, TokenForm};
 use http::HeaderMap;
