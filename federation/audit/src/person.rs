@@ -90,15 +90,17 @@ pub struct SubjectQuery {
     pub is_guest: bool,
 }
 
-/// The last row that a search has read. It reads the tables in this order, so that records which are
-/// packed meanwhile are found in their tile.
+/// The place at which a search goes on. It reads the audit logs, and then the stored data of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SearchCursor {
-    /// A segment, by its log and its first record.
-    Segment(i64, i64),
-    /// A tile, in the same way.
-    Tile(i64, i64),
+    /// The next tile of an audit log.
+    Record {
+        /// The log, as the signed number by which the database sorts logs.
+        log: i64,
+        /// The number of the tile's first record.
+        seq: u64,
+    },
     /// The stored data of a token, by its id, or the beginning of their table.
     StoredToken(Option<[u8; 32]>),
 }
@@ -287,7 +289,7 @@ impl PersonName {
 
 impl SearchCursor {
     /// The place before all rows.
-    pub const START: Self = Self::Segment(i64::MIN, -1);
+    pub const START: Self = Self::Record { log: i64::MIN, seq: 0 };
 }
 
 impl SubjectPage {

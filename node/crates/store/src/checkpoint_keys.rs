@@ -22,7 +22,7 @@ pub struct CheckpointKeys {
 pub enum Signatures {
     /// A key of the log has signed it, and no signature under a known key is wrong.
     Valid,
-    /// It names none of the log's keys. Its key may be revoked, or 0.2.0 may have dropped it.
+    /// It names none of the log's keys. Its key may be revoked, or missing from the history of keys.
     Unchecked,
     /// No node has saved this note.
     Wrong,

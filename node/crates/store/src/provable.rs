@@ -164,7 +164,7 @@ impl RecordedDeletions {
         self.searched.entry(log).or_default().insert(page);
         let name = log.to_string();
         for (seq, record) in proven {
-            // A node of 0.2.0 may have anchored a forged one. It names nothing, and `audit verify` reports it.
+            // A record that cannot be read names nothing, and `audit verify` reports it.
             let _ = self.named.note(&name, seq, &record.record);
         }
         Ok(())

@@ -451,7 +451,7 @@ impl Survey {
         })
     }
 
-    /// Returns whether there are heartbeats, and none names a log. Logs of 0.2.0 have no heartbeats.
+    /// Returns whether there are heartbeats, and none names a log. A region may have turned them off.
     fn is_unlisted(&self, log: LogId) -> bool {
         let listed: BTreeSet<&String> =
             self.mentions().flat_map(|(_, mentions)| &mentions.listed).collect();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     INDEX_STEP_RECORDS, LogId, PersonIndex, PersonRecords, RecordId, StoreError, StoredRecord,
-    backend::Backend, column,
+    backend::Backend,
 };
 
 /// The number of heads that one statement reads.
@@ -41,25 +41,16 @@ enum Lookup {
     Unsound(Run),
 }
 
-/// Returns the cursor before a tile. 0.2.0 reads all segments of the log from it, those of later logs, and
-/// all tiles. So it misses nothing if it gets the next step.
-fn to_cursor(next: RecordId) -> SearchCursor {
-    SearchCursor::Segment(
-        next.log.0.cast_signed(),
-        (-2_i64).saturating_sub(column::from_seq(next.seq)),
-    )
+/// Returns the cursor before a tile.
+const fn to_cursor(next: RecordId) -> SearchCursor {
+    SearchCursor::Record { log: next.log.0.cast_signed(), seq: next.seq }
 }
 
-/// Returns the tile with which a search goes on, or `None` after the last record. 0.2.0 reads the rows in
-/// another order, so the search begins again after one of its steps.
-fn from_cursor(cursor: SearchCursor) -> Option<RecordId> {
+/// Returns the tile with which a search goes on, or `None` after the last record.
+const fn from_cursor(cursor: SearchCursor) -> Option<RecordId> {
     match cursor {
-        SearchCursor::Segment(log, place @ ..=-2) => {
-            let seq = place.abs_diff(-2);
+        SearchCursor::Record { log, seq } => {
             Some(RecordId { log: LogId(log.cast_unsigned()), seq: seq - seq % TILE_WIDTH })
-        }
-        SearchCursor::Segment(..) | SearchCursor::Tile(..) => {
-            Some(RecordId { log: LogId(i64::MIN.cast_unsigned()), seq: 0 })
         }
         SearchCursor::StoredToken(_) => None,
     }
@@ -269,13 +260,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_that_moves_between_releases_misses_nothing() {
+    fn a_search_goes_on_at_the_beginning_of_a_tile() {
         let next = RecordId { log: LogId(u64::MAX), seq: 512 };
         assert_eq!(from_cursor(to_cursor(next)), Some(next));
-        // 0.2.0 reads the segments after this place.
-        assert_eq!(to_cursor(next), SearchCursor::Segment(-1, -514));
-        for of_earlier_release in [SearchCursor::Segment(7, 0), SearchCursor::Tile(7, -2)] {
-            assert_eq!(from_cursor(of_earlier_release), from_cursor(SearchCursor::START));
-        }
+        assert_eq!(from_cursor(to_cursor(RecordId { seq: 700, ..next })), Some(next));
     }
 }

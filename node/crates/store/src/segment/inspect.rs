@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use exequatur_audit::{EventKind, LegalHolds, RecordClass, RecordFacts, TILE_WIDTH};
+use exequatur_audit::{LegalHolds, RecordClass, RecordFacts, TILE_WIDTH};
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::read_checkpoint;
 use sqlx::AssertSqlSafe;
@@ -226,7 +226,6 @@ impl Selectors {
         let facts = RecordFacts::read(&record.sealed.record, record.recorded_at);
         let column = match facts.class {
             _ if hides_part => Column::PersonalSince,
-            _ if is_unknown_to_0_2(&record.sealed.record) => return None,
             RecordClass::Request => Column::RequestsSince,
             RecordClass::Change if !selects(self.changes_since) => Column::ChangesSince,
             RecordClass::Change | RecordClass::Permanent => return None,
@@ -247,15 +246,4 @@ fn own_time(record: &StoredRecord) -> UnixTime {
         Some(seconds) => UnixTime::from_seconds(seconds),
         None => RecordFacts::read(json, record.recorded_at).at,
     }
-}
-
-/// Returns whether 0.2.0 takes a record for a permanent one, and leaves it out when it rewrites a tile.
-fn is_unknown_to_0_2(json: &[u8]) -> bool {
-    #[derive(serde::Deserialize)]
-    struct Heading<'a> {
-        event: &'a str,
-    }
-    let kind =
-        serde_json::from_slice(json).ok().and_then(|Heading { event }| EventKind::find(event));
-    matches!(kind, Some(EventKind::Heartbeat))
 }
