@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use exequatur_control::recovery::backup::{Backup, BackupError};
 use exequatur_core::region::RegionId;
-use exequatur_keystore::recovery::DOCUMENT_BYTES_MAX;
+use exequatur_keystore::recovery::SHARE_BYTES_MAX;
 use exequatur_platform::{
     error_chain::with_causes,
     private_file::{self, PrivateFileError},
@@ -153,7 +153,7 @@ fn add_erasures(backup: &mut Backup, path: &Path, shares: [&[u8]; 2]) -> Result<
 }
 
 fn read_share(path: &Path) -> Result<Zeroizing<Vec<u8>>, CliError> {
-    let share = private_file::read(path, 1, DOCUMENT_BYTES_MAX);
+    let share = private_file::read(path, 1, SHARE_BYTES_MAX);
     if matches!(share, Err(PrivateFileError::Missing { .. })) {
         let why = "it does not exist: name a share that `exequatur backup` wrote";
         return Err(CliError::unread(path, why));
@@ -161,14 +161,14 @@ fn read_share(path: &Path) -> Result<Zeroizing<Vec<u8>>, CliError> {
     Ok(share?)
 }
 
-/// Reads a share up to its closing brace, because those of release 0.2 end without a line feed.
+/// Reads a share up to its closing brace, because a password manager or a shell may drop its line feed.
 fn next_share(input: &mut dyn BufRead) -> Result<Zeroizing<Vec<u8>>, CliError> {
     let failed = |error: io::Error| {
         CliError::new(Exit::Local, format_args!("standard input cannot be read: {error}"))
     };
     // A buffer that grew would leave copies of the share in memory.
-    let mut share = Zeroizing::new(Vec::with_capacity(DOCUMENT_BYTES_MAX));
-    let mut limited = io::Read::take(&mut *input, DOCUMENT_BYTES_MAX as u64);
+    let mut share = Zeroizing::new(Vec::with_capacity(SHARE_BYTES_MAX));
+    let mut limited = io::Read::take(&mut *input, SHARE_BYTES_MAX as u64);
     limited.read_until(b'}', &mut share).map_err(failed)?;
     while input.fill_buf().map_err(failed)?.first().is_some_and(u8::is_ascii_whitespace) {
         input.consume(1);

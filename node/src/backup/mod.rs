@@ -295,13 +295,9 @@ fn keep_copy(configured: &LoadedConfig, draft: &Draft, secrets: &Secrets) -> Res
 /// Writes what a backup has.
 fn describe(summary: &BackupSummary, out: &mut dyn Write) -> io::Result<()> {
     let BackupSummary { region, shares, made_at, secrets, revision, notes, .. } = summary;
-    let made =
-        made_at.map_or_else(|| "by release 0.2".to_owned(), |at| format!("at {}", rfc3339(at)));
-    writeln!(out, "backup of {region}, made {made}, for the shares {shares}")?;
+    let made_at = rfc3339(*made_at);
+    writeln!(out, "backup of {region}, made at {made_at}, for the shares {shares}")?;
     writeln!(out, "secrets: {}", secrets.join(", "))?;
-    if made_at.is_none() {
-        return Ok(());
-    }
     match revision {
         Some(number) => writeln!(out, "configuration: revision {number}")?,
         None => writeln!(out, "configuration: none, because no node had run yet")?,

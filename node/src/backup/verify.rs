@@ -46,7 +46,7 @@ pub(super) struct Verify {
 struct Report<'a> {
     #[serde(flatten)]
     summary: &'a BackupSummary,
-    age_seconds: Option<u64>,
+    age_seconds: u64,
     /// The number of audit records in an SQLite database.
     audit_records: Option<u64>,
     #[serde(flatten)]
@@ -79,16 +79,14 @@ impl Verify {
         let comparison = self.compare(&runtime, &backup)?;
         let report = Report {
             summary,
-            age_seconds: summary.made_at.map(|at| system_seams().clock.now().since(at)),
+            age_seconds: system_seams().clock.now().since(summary.made_at),
             audit_records,
             lacks: lacks(summary, &comparison),
             comparison,
         };
         output.result(&report, |out| {
             describe(summary, out)?;
-            if let Some(seconds) = report.age_seconds {
-                writeln!(out, "age: {}", format_duration(seconds))?;
-            }
+            writeln!(out, "age: {}", format_duration(report.age_seconds))?;
             writeln!(out, "the whole file opens")?;
             if let Some(records) = audit_records {
                 let records = count_with_noun(records, "audit record");
@@ -166,10 +164,7 @@ fn lacks(summary: &BackupSummary, comparison: &Comparison) -> Vec<String> {
         let revisions = count_with_noun(summary.revisions_without_files, "earlier revision");
         lacks.push(format!("the files of {revisions}, counting candidates"));
     }
-    if summary.made_at.is_none() {
-        let all = "all but the secrets: configuration, federation, agreements, revocations, audit records";
-        lacks.push(all.to_owned());
-    } else if summary.database_bytes.is_none() {
+    if summary.database_bytes.is_none() {
         lacks.push("the audit records and tokens in PostgreSQL".to_owned());
     }
     lacks.push("the key store, with the identity key and the signing keys".to_owned());

@@ -9,16 +9,9 @@ use exequatur_testkit::{keys::Key, wait::wait_for};
 use serde_json::json;
 
 use crate::{
-    Answer, exequatur, exequatur_reading,
+    Answer, exequatur,
     region::{REGION, Region},
 };
-
-/// The shares and the file that `keys back-up` wrote, one after the other.
-const OF_0_2: &str = concat!(
-    r#"{"version":1,"region":"eu-central","copy":"IS_RPTAmkdS2hd_BoND88g","share":"fYMyKYbYKBuE2xenQg3pPOfQqMtNZEoqUED9bDN8VHw"}"#,
-    r#"{"version":1,"region":"eu-central","copy":"IS_RPTAmkdS2hd_BoND88g","share":"x6pzJFFkKW_lAZVyrHTH3HaR91FZ37fKMjn77n7mNTQ"}"#,
-    r#"{"version":1,"region":"eu-central","copy":"IS_RPTAmkdS2hd_BoND88g","sealed":"dyA0zZM5bVk3jkO_LcIetfNxNV-rPWByL67BlAA8wRmbXBk73ve9f8XDHZ17yzH_sOBr_9_eDqlzX-4vQdFJI2B4iqHw87IlPecBiI8o_nsnW08ATr2MQ3A6aaSkm0XGNg-5_TlLTQOqytHzZL3Y7lUsh-gx4v4w8fapHdGQjeX0ELyDVIgBP2DP4NqX0fQbCIt5aJ-OEuAt8jAfLy0QkkxtzvpXxW8LseQMsFrRMHq5vycKzETeKbZkQw"}"#,
-);
 
 fn initialised() -> Region {
     let region = Region::new();
@@ -111,11 +104,7 @@ fn a_backup_and_its_shares_pass_through_the_standard_streams() {
 }
 
 #[test]
-fn a_file_of_keys_back_up_opens_and_has_only_secrets() {
-    let arguments = ["backup", "verify", "-", "--shares", "-", "-", "--config", "none.toml"];
-    let said = exequatur_reading(OF_0_2, arguments).done();
-    assert!(said.contains("secrets: digest1, pairwise, trailer1\n"), "{said}");
-    assert!(said.contains("lacks all but the secrets"), "{said}");
+fn a_guess_at_the_command_leads_to_it() {
     assert!(exequatur(["keys", "back-up"]).failed(1).contains("try `exequatur backup FILE`"));
 }
 

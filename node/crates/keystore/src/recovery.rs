@@ -2,19 +2,18 @@
 //! secrets, every user would get a new `sub`, and revocations by digest would be lost.
 //!
 //! The shared key is random, and is not stored anywhere. It is the exclusive or of two shares, and one share
-//! alone reveals nothing about it. Release 0.2 encrypted one copy of the secrets with each such key, by
-//! AES-256-GCM with a constant nonce.
+//! alone reveals nothing about it.
 
 use exequatur_core::region::RegionId;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
-use exequatur_verify::jose::{base64url, from_base64url};
+use exequatur_verify::jose::base64url;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::{Secret32, Secrets};
 
-/// The maximum size in bytes of a share, or of a copy of release 0.2.
-pub const DOCUMENT_BYTES_MAX: usize = 64 * 1_024;
+/// The maximum size in bytes of a share.
+pub const SHARE_BYTES_MAX: usize = 64 * 1_024;
 
 const VERSION: u8 = 1;
 
@@ -62,17 +61,6 @@ pub enum RecoveryError {
          name this region's backup"
     )]
     Differs { name: String },
-}
-
-/// The file that `keys back-up` of release 0.2 wrote.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SealedCopy {
-    version: u8,
-    region: RegionId,
-    /// The id of the key.
-    copy: String,
-    sealed: String,
 }
 
 /// The content of a share's file.
@@ -135,21 +123,6 @@ impl SharedKey {
             return Ok(());
         }
         Err(RecoveryError::OtherShares { found: self.id.clone(), expected: expected.to_owned() })
-    }
-
-    /// Decrypts a copy of the secrets that release 0.2 wrote.
-    ///
-    /// # Errors
-    /// The file is damaged, or needs other shares.
-    pub fn open_copy(&self, file: &[u8]) -> Result<Secrets, RecoveryError> {
-        let malformed = || RecoveryError::Malformed("the file");
-        let copy = serde_json::from_slice::<SealedCopy>(file).ok();
-        let copy = copy.filter(|copy| copy.version == VERSION).ok_or_else(malformed)?;
-        self.require_id(&copy.copy)?;
-        let body = from_base64url(&copy.sealed).ok_or_else(malformed)?;
-        let context = format!("exequatur recovery {VERSION} {} {}", self.region, self.id);
-        let secrets = Secrets::decrypt(&self.secret, &context, &body);
-        secrets.filter(|_| copy.region == self.region).ok_or(RecoveryError::Undecryptable)
     }
 }
 

@@ -228,7 +228,7 @@ impl Secrets {
         Some(body.to_vec())
     }
 
-    pub(crate) fn decrypt(key: &Secret32, context: &str, body: &[u8]) -> Option<Self> {
+    fn decrypt(key: &Secret32, context: &str, body: &[u8]) -> Option<Self> {
         let mut body = Zeroizing::new(body.to_vec());
         let plain = key.aes_key()?.open_in_place(nonce(), Aad::from(context), &mut body).ok()?;
         let texts: BTreeMap<String, &str> = serde_json::from_slice(plain).ok()?;

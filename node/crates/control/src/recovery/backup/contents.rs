@@ -17,8 +17,8 @@ pub struct BackupSummary {
     pub region: RegionId,
     /// The id of the shares that open it.
     pub shares: String,
-    /// The time at which it was made. It is `None` for a file of release 0.2, which has only secrets.
-    pub made_at: Option<UnixTime>,
+    /// The time at which it was made.
+    pub made_at: UnixTime,
     /// The names of the secrets.
     pub secrets: Vec<String>,
     /// The number of the revision in force, unless no node had run yet.
@@ -45,7 +45,7 @@ pub(super) struct Bytes(pub(super) Vec<u8>);
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Contents {
-    pub(super) made_at: Option<UnixTime>,
+    pub(super) made_at: UnixTime,
     pub(super) revision: Option<Revision>,
     pub(super) revisions_without_files: usize,
     /// The canonical text of the federation document that the machine had applied.

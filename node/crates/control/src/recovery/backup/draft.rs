@@ -116,7 +116,7 @@ impl Draft {
         };
 
         let mut contents = Contents {
-            made_at: Some(now),
+            made_at: now,
             document: document.map(FederationDocument::canonical),
             ..Contents::default()
         };

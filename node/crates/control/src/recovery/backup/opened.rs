@@ -2,14 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead, Read, Write},
+    io::{BufRead, Write},
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_keystore::{
-    Secret32, Secrets,
-    recovery::{DOCUMENT_BYTES_MAX, SharedKey},
-};
+use exequatur_keystore::{Secret32, Secrets, recovery::SharedKey};
 use exequatur_policy::{federation::FederationDocument, revision::RevisionContent};
 use exequatur_store::StoredRegistration;
 
@@ -27,28 +24,22 @@ pub struct Backup {
     document: Option<FederationDocument>,
     pub(super) contents: Contents,
     /// The time of the newest backup whose erasures it has.
-    erasures_until: Option<UnixTime>,
+    erasures_until: UnixTime,
 }
 
 impl Backup {
-    /// Reads a file to its end, also one of `keys back-up` of release 0.2. This blocks. The bytes of an SQLite
-    /// database go to `database`: discard them if this fails. The caller compares the region in the
-    /// [summary](Self::summary) with its own.
+    /// Reads a file to its end. This blocks. The bytes of an SQLite database go to `database`: discard them
+    /// if this fails. The caller compares the region in the [summary](Self::summary) with its own.
     ///
     /// # Errors
-    /// The shares are not the two of this file, or it is damaged, incomplete, forged or no backup.
+    /// The shares are not the two of this file, or it is damaged, incomplete, forged, of another
+    /// release or no backup.
     pub fn open(
         input: &mut dyn BufRead,
         shares: [&[u8]; 2],
         database: &mut dyn Write,
     ) -> Result<Self, BackupError> {
         let shared = SharedKey::combine(shares)?;
-        if input.fill_buf().map_err(BackupError::Read)?.starts_with(b"{") {
-            let mut copy = Vec::new();
-            let read = Read::take(input, DOCUMENT_BYTES_MAX as u64).read_to_end(&mut copy);
-            read.map_err(BackupError::Read)?;
-            return Self::new(&shared, shared.open_copy(&copy)?, Contents::default(), None);
-        }
         let mut chunks = ChunkReader::begin(input, &shared)?;
         let mut secrets = Secrets::default();
         let mut json = Vec::new();
@@ -123,7 +114,7 @@ impl Backup {
     }
 
     /// Returns the time of the newest backup whose erasures it has.
-    pub(in crate::recovery) const fn erasures_until(&self) -> Option<UnixTime> {
+    pub(in crate::recovery) const fn erasures_until(&self) -> UnixTime {
         self.erasures_until
     }
 

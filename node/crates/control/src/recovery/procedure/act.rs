@@ -204,9 +204,8 @@ fn write_journal(
 ) -> Result<Journal, RecoveryFailure> {
     let configured = &findings.configured;
     let summary = request.backup.map(Backup::summary);
-    let backup = summary.and_then(|summary| {
-        Some(UsedBackup { id: summary.shares.clone(), made_at: summary.made_at? })
-    });
+    let backup =
+        summary.map(|summary| UsedBackup { id: summary.shares.clone(), made_at: summary.made_at });
     let earlier = findings.journal.as_ref();
     // The notes in the directory of another installation must not become authentic ones of this region.
     let has_notes = plan.replaces_node && findings.facts.own_node.is_some();

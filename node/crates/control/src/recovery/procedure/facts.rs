@@ -125,8 +125,8 @@ pub enum DatabaseClaim {
 /// A backup, compared with the region.
 #[derive(Clone, Debug, Default)]
 pub struct BackupFacts {
-    /// Its age in seconds, or `None` for a file of release 0.2.
-    pub age: Option<u64>,
+    /// Its age in seconds.
+    pub age: u64,
     /// True if it has a whole SQLite database.
     pub has_database: bool,
     /// What shows that it is of another installation with the same name.

@@ -501,11 +501,8 @@ fn describe_losses(facts: &RegionFacts, plan: &mut RecoveryPlan) {
 fn describe_steps(facts: &RegionFacts, plan: &mut RecoveryPlan) {
     let mut steps = Vec::new();
     if let Some(backup) = &facts.backup {
-        let age = backup.age.map_or_else(
-            || "is of release 0.2 and has only secrets".to_owned(),
-            |age| format!("is {} old", format_duration(age)),
-        );
-        steps.push(format!("restore what the region lacks from the backup, which {age}"));
+        let age = format_duration(backup.age);
+        steps.push(format!("restore what the region lacks from the backup, which is {age} old"));
     }
     if plan.replaces_identity {
         steps.push("make new keys, and seal the secrets with the key store".to_owned());
@@ -649,7 +646,7 @@ fn describe_costs(facts: &RegionFacts, plan: &mut RecoveryPlan) {
 
 /// Names the shares and keys that operators may have given up after the backup.
 fn describe_doubtful_keys(facts: &RegionFacts, plan: &mut RecoveryPlan) {
-    if facts.backup.as_ref().is_some_and(|backup| backup.age.is_some()) {
+    if facts.backup.is_some() {
         plan.advice.push(
             "the two shares have been together on this machine, and may have been replaced since the \
              backup: afterwards, make new ones with `exequatur backup FILE --shares FIRST SECOND`"
@@ -668,7 +665,7 @@ fn describe_doubtful_keys(facts: &RegionFacts, plan: &mut RecoveryPlan) {
 
 /// Names what an older database undoes. Only its own lost records would show those commands.
 fn undone_withdrawals(facts: &RegionFacts) -> String {
-    let age = facts.backup.as_ref().and_then(|backup| backup.age);
+    let age = facts.backup.as_ref().map(|backup| backup.age);
     let since = match age.filter(|_| !facts.has_database) {
         Some(age) => format!("the backup was made, {} ago", format_duration(age)),
         None => "the last commit that the database has".to_owned(),

@@ -210,7 +210,7 @@ impl<'a> Survey<'a> {
         let has_unreadable_secrets = sealed.is_stored && sealed.opened.is_none();
         let interim_nodes = journal.as_ref().map(|journal| journal.interim_nodes.clone());
         let backup_facts = backup.map(|backup| BackupFacts {
-            age: backup.summary().made_at.map(|at| machine.seams().clock.now().since(at)),
+            age: machine.seams().clock.now().since(backup.summary().made_at),
             has_database: backup.summary().database_bytes.is_some(),
             foreign: sealed.conflict.map(|name| format!("its secret `{name}` is another one")),
             lacks_secrets: if sealed.opened.is_some() {
@@ -303,9 +303,7 @@ impl<'a> Survey<'a> {
         }
         self.found.facts.erasures = ErasureFacts {
             count: known.to_orders(true).0.len(),
-            backup_age: backup
-                .and_then(Backup::erasures_until)
-                .map(|at| seams.clock.now().since(at)),
+            backup_age: backup.map(|backup| seams.clock.now().since(backup.erasures_until())),
             unread,
         };
         self.found.erasures = known;

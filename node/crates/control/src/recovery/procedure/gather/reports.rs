@@ -170,8 +170,8 @@ impl Survey<'_> {
         found.document = Some(document);
     }
 
-    /// Returns false if a backup has nothing in common with the federation. One of release 0.2 has too little
-    /// to tell, unless a stand-in keeps a revision.
+    /// Returns false if a backup has nothing in common with the federation. One without a federation document
+    /// has too little to tell, unless a stand-in keeps a revision.
     fn is_same_installation(&self, backup: &Backup, reports: &[(RegionId, RegionReport)]) -> bool {
         let mut deposits =
             reports.iter().filter_map(|(_, report)| report.revision.as_ref()).peekable();

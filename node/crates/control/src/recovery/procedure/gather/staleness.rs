@@ -16,8 +16,7 @@ impl Survey<'_> {
     pub(super) fn compare_with_backup(&mut self, opened: Option<&Secrets>) {
         let Some(backup) = self.request.backup else { return };
         // That recovery has ended the tokens. Unless it had this backup, it could not record what this shows.
-        let times = backup.summary().made_at.zip(self.earlier_loss().map(|earlier| earlier.at));
-        if times.is_some_and(|(made_at, recovered_at)| made_at < recovered_at) {
+        if self.earlier_loss().is_some_and(|earlier| backup.summary().made_at < earlier.at) {
             return;
         }
         for (name, _) in backup.secrets().iter() {
