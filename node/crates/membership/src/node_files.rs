@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use exequatur_consensus::identity::{ClusterDirectory, DirectoryError};
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::{
     config::FILE_BYTES_MAX,
@@ -24,6 +25,8 @@ pub(crate) const SECRETS_FILE: &str = "sealed-secrets";
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum SavedDocumentError {
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     #[error("cannot read this node's copy of the federation document")]
     Unread(#[from] PrivateFileError),
     #[error("`{}` is damaged: remove it, and run `exequatur init`, which takes it from the database", .0.display())]
@@ -37,6 +40,8 @@ pub(crate) fn kept() -> Vec<&'static str> {
 
 /// Returns the federation document in a node's directory, or `None` if it has none.
 pub fn saved_document(directory: &Path) -> Result<Option<FederationDocument>, SavedDocumentError> {
+    // Every command reads this with its configuration, and so ends here before it writes anything.
+    ClusterDirectory::new(directory.to_owned()).check_format()?;
     let Some(bytes) = read(directory, DOCUMENT_FILE)? else { return Ok(None) };
     let parsed = FederationDocument::parse(&String::from_utf8_lossy(&bytes));
     parsed

@@ -148,6 +148,12 @@ pub enum OpenError {
         "the tables of `{location}` belong to another version of `exequatur`: run a version {found}"
     )]
     OtherSchema { location: String, found: &'static str },
+    #[error(
+        "the database `{location}` was written by a release before 0.4.0, and this program opens only \
+         those of 0.4.0 or later. It is unchanged: run the release that wrote it, or set up a new \
+         region with another database in `store.url`"
+    )]
+    ObsoleteFormat { location: String },
     #[error("`{location}` has `synchronous_commit = off`, so records can be lost: set it to `on`")]
     NotSynchronous { location: String },
     /// The URL cannot be used. The error does not show it, because it may contain a password.

@@ -326,6 +326,15 @@ pub(super) fn check_schema(
     Err(OpenError::OtherSchema { location: location.to_owned(), found })
 }
 
+/// Refuses a database from before release 0.4.0, given the names of the columns of `audit_log`. No migration
+/// leads from there, and its number does not tell: those releases had another first migration.
+pub(super) fn check_format(log_columns: &[String], location: &str) -> Result<(), OpenError> {
+    if log_columns.is_empty() || log_columns.iter().any(|name| name == "end_mac") {
+        return Ok(());
+    }
+    Err(OpenError::ObsoleteFormat { location: location.to_owned() })
+}
+
 /// Returns the error of a migration. `failed` converts errors of the database.
 #[expect(clippy::wildcard_enum_match_arm, reason = "MigrateError may grow; the rest is one answer")]
 pub(super) fn not_migrated(

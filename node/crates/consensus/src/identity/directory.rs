@@ -23,6 +23,9 @@ use exequatur_verify::jose::sha256;
 
 use super::{DirectoryError, NodeKey};
 
+/// The file whose name tells the format of all others. Releases before 0.4.0 wrote no such file.
+pub(super) const FORMAT: &str = "format-1";
+const FORMAT_TEXT: &[u8] = b"The name of this file tells Exequatur the format of this directory.\n";
 pub(super) const KEY: &str = "node.key";
 pub(super) const TICKET: &str = "node.ticket";
 pub(super) const GENESIS: &str = "genesis";
@@ -98,10 +101,24 @@ impl ClusterDirectory {
         self.path.join(TICKET)
     }
 
+    /// Refuses the node of a release before 0.4.0. A directory that cannot be read passes, because
+    /// [`Self::contents`] reports that.
+    ///
+    /// # Errors
+    /// Returns [`DirectoryError::ObsoleteFormat`].
+    pub fn check_format(&self) -> Result<(), DirectoryError> {
+        let exists = |name| self.path.join(name).try_exists().ok();
+        // The ticket is written last and looked for first, so a running `init` is not refused.
+        if exists(TICKET) == Some(true) && exists(FORMAT) == Some(false) {
+            return Err(DirectoryError::ObsoleteFormat { path: self.path.clone() });
+        }
+        Ok(())
+    }
+
     /// Examines the directory's path.
     ///
     /// # Errors
-    /// The path is not a directory, or the directory contains other files.
+    /// The path is not a directory, or the directory contains other files or an obsolete node.
     pub fn contents(&self) -> Result<Contents, DirectoryError> {
         let path = self.path.clone();
         let found = match fs::symlink_metadata(&path) {
@@ -120,6 +137,7 @@ impl ClusterDirectory {
         if mode & MODE_SHARED != 0 {
             return Err(DirectoryError::Exposed { path, mode });
         }
+        self.check_format()?;
         self.listed()
     }
 
@@ -133,7 +151,7 @@ impl ClusterDirectory {
                 return Ok(Contents::Node);
             }
             // The key, or temporary files of an interrupted `init`.
-            let unfinished = [KEY, TICKET].iter().any(|ours| name.starts_with(ours));
+            let unfinished = [FORMAT, KEY, TICKET].iter().any(|ours| name.starts_with(ours));
             if !unfinished && !HARMLESS.contains(&name.as_ref()) {
                 strange = Some(name.into_owned());
             }
@@ -167,6 +185,7 @@ impl ClusterDirectory {
             }
         }
         let (key, pkcs8) = NodeKey::generate().ok_or(DirectoryError::KeyNotMade)?;
+        self.write(FORMAT, FORMAT_TEXT)?;
         self.write(KEY, &pkcs8)?;
         Ok(key)
     }

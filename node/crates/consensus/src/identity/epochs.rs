@@ -18,7 +18,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{
     ClusterDirectory, DirectoryError,
-    directory::{DOCUMENT_BYTES_MAX, GENESIS, KEY, MODE_OWNER_ONLY, TICKET},
+    directory::{DOCUMENT_BYTES_MAX, FORMAT, GENESIS, KEY, MODE_OWNER_ONLY, TICKET},
 };
 
 /// The file with the notice of the epoch that the node has followed into.
@@ -171,7 +171,7 @@ impl ClusterDirectory {
         }
         // This file comes first, because it marks an attempt that did not finish.
         next.write(GENESIS_BEFORE, before.bytes())?;
-        for name in [KEY, TICKET].iter().chain(kept) {
+        for name in [FORMAT, KEY, TICKET].iter().chain(kept) {
             if let Some(bytes) = self.read(name, KEPT_BYTES_MAX)? {
                 next.write(name, &bytes)?;
             }

@@ -25,6 +25,7 @@ use tokio::{
 
 use super::{
     choice::{Identity, Status, Timeline, choose, reason_to_leave},
+    classify,
     endpoint::{Endpoint, Rank},
     fault::{Fault, Faults},
     login::{Host, Login},
@@ -34,6 +35,7 @@ use crate::{
     LoginFiles, OpenError, OpenMode, StoreError,
     backend::contain_panic,
     error::{POOL_MODE, READ_ONLY},
+    open::check_format,
 };
 
 /// The time limit for the server to answer a short query, and the default of `connect_timeout` in
@@ -122,10 +124,21 @@ impl Route {
         self.login.location()
     }
 
-    /// Connects to the primary for a command or a start.
+    /// Connects to the primary for a command or a start, and refuses a database from before release 0.4.0.
+    /// Every use of a database begins here, so nothing has been locked or written by then.
     pub(super) async fn open(self: &Arc<Self>) -> Result<Session, OpenError> {
+        const LOG_COLUMNS: &str =
+            "SELECT attname::text FROM pg_attribute WHERE attrelid = to_regclass('audit_log')";
         let session = self.connect_within(FIRST_CONNECT_MAX).await;
-        session.map_err(|faults| faults.into_open_error(&self.login))
+        let mut session = session.map_err(|faults| faults.into_open_error(&self.login))?;
+        let location = self.location();
+        let columns: Vec<String> =
+            sqlx::query_scalar(LOG_COLUMNS)
+                .fetch_all(&mut *session)
+                .await
+                .map_err(|error| OpenError::from_store_error(&location, classify(error)))?;
+        check_format(&columns, &location)?;
+        Ok(session)
     }
 
     /// Connects to the primary for a database that is open.

@@ -17,7 +17,8 @@ use futures_util::future::LocalBoxFuture;
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 
 use super::open::{
-    FILE_MODE, FileLock, exists, has_tables, options, to_open_error, with_added_extension,
+    FILE_MODE, FileLock, exists, has_tables, options, refuse_obsolete, to_open_error,
+    with_added_extension,
 };
 use crate::{Location, OpenError, StoreError, open::check_region};
 
@@ -104,6 +105,7 @@ impl SqliteSnapshot {
     /// The database cannot be read, the copy cannot be written, or another process takes a snapshot.
     pub fn take(database: &Path) -> LocalBoxFuture<'_, Result<Self, OpenError>> {
         Box::pin(async move {
+            refuse_obsolete(database).await?;
             let path = with_added_extension(database, SNAPSHOT);
             let lock = FileLock::take(&path)?;
             // A process that was killed may have left one.
@@ -189,6 +191,7 @@ impl SqliteImage {
         region: &'a RegionId,
     ) -> LocalBoxFuture<'a, Result<Installation, OpenError>> {
         Box::pin(async move {
+            refuse_obsolete(path).await?;
             let _lock = FileLock::take(path)?;
             let image = examine(&mut self.connection, region, IMAGE).await?;
             if let Some(present) = sound_logs(path, region).await? {
@@ -234,7 +237,7 @@ async fn examine(
     location: &str,
 ) -> Result<LogSizes, OpenError> {
     let error = |e| to_open_error(location, e);
-    if !has_tables(connection).await.map_err(error)? {
+    if !has_tables(connection, location).await? {
         return Err(OpenError::Missing { location: location.to_owned() });
     }
     let name = sqlx::query_scalar("SELECT name FROM region").fetch_optional(&mut *connection).await;

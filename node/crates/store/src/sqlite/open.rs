@@ -23,7 +23,7 @@ use crate::{
     live::LiveTokens,
     logs::OwnLog,
     notes,
-    open::{check_region, check_schema, migrator, not_migrated},
+    open::{check_format, check_region, check_schema, migrator, not_migrated},
     secrets::{self, SealedSecrets},
 };
 
@@ -71,11 +71,14 @@ const EXACT: &str = "SELECT log FROM audit_log WHERE log = $1";
 
 /// Implements [`store::check_free`](crate::check_free) for SQLite.
 pub(crate) fn check_free(path: &Path) -> Result<(), OpenError> {
-    if path.try_exists().unwrap_or(true) { FileLock::take(path).map(drop) } else { Ok(()) }
+    // No lock file is created beside a database that may yet be refused.
+    let may_exist = |extension| with_added_extension(path, extension).try_exists().unwrap_or(true);
+    if may_exist("") && may_exist(".lock") { FileLock::take(path).map(drop) } else { Ok(()) }
 }
 
 /// Implements [`store::create`](crate::create) for SQLite.
 pub(crate) async fn create(path: &Path, binding: &Binding) -> Result<(), OpenError> {
+    refuse_obsolete(path).await?;
     let location = path.display().to_string();
     let _lock = FileLock::take(path)?;
     open_private(path)?;
@@ -93,6 +96,7 @@ pub(crate) async fn open(
     binding: &Binding,
     access: OpenMode,
 ) -> Result<SqliteStore, OpenError> {
+    refuse_obsolete(path).await?;
     let location = path.display().to_string();
     if !exists(path)? {
         return Err(missing_file_error(path));
@@ -135,14 +139,16 @@ pub(crate) async fn open(
 
 /// Implements [`store::registered`](crate::registered) for SQLite.
 pub(crate) async fn registered(path: &Path) -> Result<Vec<Vec<u8>>, OpenError> {
-    let error = |e| to_open_error(&path.display().to_string(), e);
+    refuse_obsolete(path).await?;
+    let location = path.display().to_string();
+    let error = |e| to_open_error(&location, e);
     if !exists(path)? {
         return Ok(Vec::new());
     }
     let mut connection = options(path).read_only(true).connect().await.map_err(error)?;
     // An interrupted `init` leaves a file without tables.
     let mut documents = Vec::new();
-    if has_tables(&mut connection).await.map_err(error)? {
+    if has_tables(&mut connection, &location).await? {
         let text = "SELECT document FROM registration WHERE length(document) > 0 ORDER BY node";
         let found = sqlx::query_scalar(text).fetch_all(&mut connection).await;
         documents = found.map_err(error)?;
@@ -156,13 +162,14 @@ pub(crate) async fn newest_secrets(
     path: &Path,
     region: &RegionId,
 ) -> Result<Option<SealedSecrets>, OpenError> {
+    refuse_obsolete(path).await?;
     let location = path.display().to_string();
     let error = |e| to_open_error(&location, e);
     if !exists(path)? {
         return Err(missing_file_error(path));
     }
     let mut connection = options(path).read_only(true).connect().await.map_err(error)?;
-    if !has_tables(&mut connection).await.map_err(error)? {
+    if !has_tables(&mut connection, &location).await? {
         return Err(OpenError::Missing { location });
     }
     let name = sqlx::query_scalar("SELECT name FROM region").fetch_optional(&mut connection).await;
@@ -179,6 +186,7 @@ pub(crate) async fn newest_secrets(
 /// Implements [`store::add_secrets`](crate::add_secrets) for SQLite. A running node keeps its
 /// [`FileLock`], which guards only the log.
 pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool, OpenError> {
+    refuse_obsolete(path).await?;
     let location = path.display().to_string();
     let error = |e| to_open_error(&location, e);
     if !exists(path)? {
@@ -186,7 +194,7 @@ pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool
     }
     let mut connection = writer_options(path).connect().await.map_err(error)?;
     // Only the start of a node may change tables that exist.
-    if !has_tables(&mut connection).await.map_err(error)? {
+    if !has_tables(&mut connection, &location).await? {
         migrate(&mut connection, &location).await?;
     }
     let insert = sqlx::query(secrets::INSERT).bind(row.generation.cast_signed()).bind(&row.sealed);
@@ -197,6 +205,7 @@ pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool
 
 /// Implements [`store::save_note`](crate::save_note) for SQLite.
 pub(crate) async fn save_note(path: &Path, note: &Note, before: u64) -> Result<bool, OpenError> {
+    refuse_obsolete(path).await?;
     let location = path.display().to_string();
     let error = |e| to_open_error(&location, e);
     let mut connection = writer_options(path).connect().await.map_err(error)?;
@@ -211,13 +220,45 @@ pub(crate) async fn save_note(path: &Path, note: &Note, before: u64) -> Result<b
     Ok(saved.rows_affected() == 1)
 }
 
+/// Refuses a database from before release 0.4.0. Call this before a lock or a connection, because both
+/// create files, and a writer changes the journal mode.
+///
+/// A file that is missing, damaged or out of reach passes. The caller then meets the same fault, and knows
+/// what it means: `init` creates the file, and a recovery replaces it.
+pub(super) async fn refuse_obsolete(path: &Path) -> Result<(), OpenError> {
+    // Even a reader creates `-wal` and `-shm`, unless it takes the file as immutable. But then it would
+    // not see the tables in a write-ahead log.
+    let is_whole = matches!(with_added_extension(path, "-wal").try_exists(), Ok(false));
+    let Ok(mut connection) = options(path).read_only(true).immutable(is_whole).connect().await
+    else {
+        return Ok(());
+    };
+    let location = path.display().to_string();
+    let columns = log_columns(&mut connection).await;
+    connection.close().await.map_err(|e| to_open_error(&location, e))?;
+    columns.map_or(Ok(()), |columns| check_format(&columns, &location))
+}
+
+async fn log_columns(connection: &mut SqliteConnection) -> Result<Vec<String>, sqlx::Error> {
+    sqlx::query_scalar("SELECT name FROM pragma_table_info('audit_log')")
+        .fetch_all(connection)
+        .await
+}
+
 pub(super) fn exists(path: &Path) -> Result<bool, PrivateFileError> {
     path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))
 }
 
-pub(super) async fn has_tables(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+/// Returns whether the database has the tables of a region. It refuses obsolete ones, which
+/// [`refuse_obsolete`] may have failed to read.
+pub(super) async fn has_tables(
+    connection: &mut SqliteConnection,
+    location: &str,
+) -> Result<bool, OpenError> {
+    let error = |e| to_open_error(location, e);
+    check_format(&log_columns(connection).await.map_err(error)?, location)?;
     let text = "SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'";
-    sqlx::query_scalar(text).fetch_one(connection).await
+    sqlx::query_scalar(text).fetch_one(connection).await.map_err(error)
 }
 
 impl FileLock {
@@ -360,7 +401,7 @@ async fn check(
 ) -> Result<LogId, OpenError> {
     let error = |e| to_open_error(location, e);
     let mut connection = writer.acquire().await.map_err(error)?;
-    if !has_tables(&mut connection).await.map_err(error)? {
+    if !has_tables(&mut connection, location).await? {
         return Err(OpenError::Missing { location: location.to_owned() });
     }
     let region = sqlx::query_scalar("SELECT name FROM region")

@@ -1,7 +1,7 @@
 //! The encrypted form of a backup, which is written and read in one pass with little memory.
 //!
 //! ```text
-//! "exequatur backup 2\n" | header as JSON | "\n" | chunk | … | chunk of the part `End`
+//! "exequatur backup 3\n" | header as JSON | "\n" | chunk | … | chunk of the part `End`
 //! chunk: part u8 | length u32 | AES-256-GCM of at most 64 KiB
 //! ```
 //!
@@ -33,7 +33,9 @@ use super::BackupError;
 /// The beginning of the first line, in every version.
 const NAME: &[u8] = b"exequatur backup ";
 /// The first line.
-const FIRST_LINE: &[u8] = b"exequatur backup 2\n";
+const FIRST_LINE: &[u8] = b"exequatur backup 3\n";
+/// The first line before release 0.4.0.
+const OBSOLETE_LINE: &[u8] = b"exequatur backup 2\n";
 /// The maximum length of each of the first two lines.
 const LINE_BYTES_MAX: u64 = 1_024;
 /// The maximum size of a chunk's plaintext.
@@ -204,6 +206,8 @@ impl<'i> ChunkReader<'i> {
         if first != FIRST_LINE {
             return Err(if FIRST_LINE.starts_with(&first) {
                 BackupError::Truncated(first.len() as u64)
+            } else if first == OBSOLETE_LINE {
+                BackupError::ObsoleteFormat
             } else if first.starts_with(NAME) {
                 BackupError::OtherRelease("its format")
             } else {

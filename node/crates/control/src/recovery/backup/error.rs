@@ -37,6 +37,11 @@ pub enum BackupError {
     LacksRevision(u64),
     #[error("the database has no authentic key for backups: make one with `--shares FIRST SECOND`")]
     NoKey,
+    #[error(
+        "it was written by a release before 0.4.0, and this program reads only backups of 0.4.0 or \
+         later: open it with the release that wrote it"
+    )]
+    ObsoleteFormat,
     #[error("{0} is of another release: use the release that wrote it, or a later one")]
     OtherRelease(&'static str),
     #[error("it cannot be read")]
