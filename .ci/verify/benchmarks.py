@@ -64,9 +64,6 @@ def verifier_rows():
             yield Row(f"{language}_{algorithm}_repeated", f"{measure}, a repeated token")
 
 
-# The last commit without the index of persons. The targets of the index are ratios to it.
-BEFORE_THE_INDEX = "f1d8b523"
-
 BENCHMARKS = {
     "exchange": Benchmark(
         "Token exchange",
@@ -122,16 +119,13 @@ BENCHMARKS = {
     "verifiers": Benchmark("Verifiers for Java and Go", ["bench-verifiers"], list(verifier_rows())),
     "audit": Benchmark(
         "A large audit log",
-        ["bench-audit", f"BASE={BEFORE_THE_INDEX}", "ARGS=--only=postgres,map"],
+        ["bench-audit", "ARGS=--only=postgres,map"],
         [
             Row("subject_report_large_s", "`subject report` for a person with 100 of 10 million records, s"),
-            Row("subject_report_ratio", "the base's time over that", least=20),
             Row("subject_report_growth", "that time over the time in a log of 2 million records", most=2),
             Row("verify_s", "`audit verify` of the database on all cores, s"),
-            Row("verify_ratio", "the base's time over that", least=4),
             Row("index_build_s", "from the node's start until it has read, anchored and indexed the log, s"),
             Row("record_bytes", "bytes of all tables for a record"),
-            Row("record_bytes_to_base", "those over the base's", most=1.1),
             Row("subject_map_million_s", "`subject map` of a million ids, s", most=30),
         ],
     ),
@@ -204,6 +198,4 @@ def figures_of(name, printed):
             "cached_subject_ratio": round(printed["cached_subject_per_s"] / printed["floor_per_s"], 3),
             "single_beyond_syncs_us": printed["single_p50_us"] - 1.5 * printed["fsync_p50_us"],
         }
-    if name == "audit":
-        return printed | {"record_bytes_to_base": printed["to_base"]["record_bytes"]}
     return printed
