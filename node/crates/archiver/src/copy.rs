@@ -451,7 +451,7 @@ impl LogCopy<'_> {
         }
     }
 
-    /// Replaces `checkpoint`, which standard clients and 0.2.0 read. A locked bucket keeps every version,
+    /// Replaces `checkpoint`, which standard clients read. A locked bucket keeps every version,
     /// so it gets one a day. Returns false if it must wait for the next day.
     async fn renew_checkpoint(&self, signed: &SignedHead) -> Result<bool, ArchiveError> {
         let renewals = Progress::renewals(self.store, &self.archive.to);

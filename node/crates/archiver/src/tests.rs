@@ -640,7 +640,7 @@ async fn an_archive_says_which_records_it_has_got_so_that_their_removal_is_a_gap
         let mut files = archived.files();
         files.retain(|path, _| !path.contains(removed));
         assert!(verify(&files).has_gaps(), "{removed}");
-        // So it is in an archive of 0.2.0.
+        // Without its notes, an archive promises no records.
         files.retain(|path, _| !path.contains("/content/"));
         assert!(!verify(&files).has_gaps(), "{removed}");
     }

@@ -158,8 +158,8 @@ impl HistoryNote<'_> {
     }
 }
 
-/// Adds the region's logs of earlier ledgers that the history lacks, as after 0.2.0, which kept no
-/// history. The checkpoint of such a log names its origin. Anyone who writes to the database can put a
+/// Adds the region's logs of earlier ledgers that the history lacks, as after a loss of its
+/// note. The checkpoint of such a log names its origin. Anyone who writes to the database can put a
 /// checkpoint there, so it counts only with the signature of a key that the region is known to have.
 async fn add_earlier_logs(
     history: &mut KeyHistory,
