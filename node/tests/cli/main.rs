@@ -34,6 +34,7 @@ mod new_region;
 mod pipeline;
 mod recover;
 mod region;
+mod release_0_3_0;
 mod releases;
 mod resource;
 mod retention;

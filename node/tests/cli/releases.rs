@@ -1,4 +1,4 @@
-//! The region of every earlier release opens with this program, and has kept its tokens,
+//! The region of every release from 0.4.0 on opens with this program, and has kept its tokens,
 //! revocations and pseudonyms.
 
 use std::{fs, path::PathBuf, process::Command};
