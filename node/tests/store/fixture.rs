@@ -269,7 +269,7 @@ impl Fixture {
 
 /// Adds a run to the index of persons.
 async fn index(store: &dyn Store, log: LogId, end: u64) {
-    let rules = IndexRules { now: NOW, keep: PERSONAL, is_final: true, review: None };
+    let rules = IndexRules { now: NOW, keep: PERSONAL, review: None };
     let step =
         store.retention().index_step(RecordId { log, seq: 0 }, end, &rules, &persons()).await;
     assert!(matches!(step, Ok(IndexStep::Next(_))), "{step:?}");

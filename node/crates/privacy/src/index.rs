@@ -35,9 +35,11 @@ impl IndexPass {
 
 /// The kind of work that a pass does.
 #[derive(Clone, Copy)]
-struct Work {
-    is_final: bool,
-    reviews: bool,
+enum Work {
+    /// It only indexes new records.
+    Extension,
+    /// It also renews existing runs.
+    Review,
 }
 
 impl Custodian {
@@ -45,19 +47,12 @@ impl Custodian {
     /// other nodes. The last records of a log, which fill no tile, stay without it. Only a new pass looks at
     /// old runs, so only that removes what has expired.
     ///
-    /// `is_final` is true from feature level 2 on, when no node erases without the index.
-    ///
     /// # Errors
     /// The database fails. The pass can go on later.
-    pub async fn review_index(
-        &self,
-        pass: &mut IndexPass,
-        is_final: bool,
-    ) -> Result<(), RetentionError> {
-        let work = Work { is_final, reviews: true };
+    pub async fn review_index(&self, pass: &mut IndexPass) -> Result<(), RetentionError> {
         for found in self.store.retention().indexed_logs().await? {
             if !pass.has_finished(found.log, found.size) {
-                self.index_log(pass, found.log, found.size, work).await?;
+                self.index_log(pass, found.log, found.size, Work::Review).await?;
             }
         }
         Ok(())
@@ -72,9 +67,8 @@ impl Custodian {
         pass: &mut IndexPass,
         log: LogId,
         size: u64,
-        is_final: bool,
     ) -> Result<(), RetentionError> {
-        self.index_log(pass, log, size, Work { is_final, reviews: false }).await
+        self.index_log(pass, log, size, Work::Extension).await
     }
 
     async fn index_log(
@@ -84,15 +78,13 @@ impl Custodian {
         size: u64,
         work: Work,
     ) -> Result<(), RetentionError> {
-        let review = if work.reviews { Some(self.holds().await?.revision) } else { None };
+        let review = match work {
+            Work::Review => Some(self.holds().await?.revision),
+            Work::Extension => None,
+        };
         let mut prevented = 0;
         while prevented < BUSY_MAX {
-            let rules = IndexRules {
-                now: self.clock.now(),
-                keep: self.settings.keep,
-                is_final: work.is_final,
-                review,
-            };
+            let rules = IndexRules { now: self.clock.now(), keep: self.settings.keep, review };
             let from = RecordId { log, seq: pass.positions.get(&log).copied().unwrap_or_default() };
             let began = Instant::now();
             match self.store.retention().index_step(from, size, &rules, &self.persons).await? {

@@ -35,7 +35,7 @@ pub async fn index_own_log(
             continue;
         }
         let Ok(custodian) = source() else { continue };
-        if let Err(error) = custodian.extend_index(&mut pass, log, size, true).await {
+        if let Err(error) = custodian.extend_index(&mut pass, log, size).await {
             warn(&error);
             tokio::time::sleep(REVIEW_INTERVAL).await;
         }
@@ -56,7 +56,7 @@ pub async fn review_index(clock: Arc<dyn Clock>, source: CustodianSource) -> Inf
                 began = clock.monotonic();
             }
             pause = period.min(REVIEW_INTERVAL);
-            if let Err(error) = custodian.review_index(&mut pass, true).await {
+            if let Err(error) = custodian.review_index(&mut pass).await {
                 warn(&error);
                 pause = REVIEW_INTERVAL;
             }

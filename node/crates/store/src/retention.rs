@@ -42,9 +42,6 @@ pub struct IndexRules {
     pub now: UnixTime,
     /// The period of personal parts.
     pub keep: Ttl,
-    /// True if no node can erase parts without their entries any more, as 0.2.0 does. A review then renews the
-    /// runs from before.
-    pub is_final: bool,
     /// The revision of the holds, if existing runs are reviewed: they lose the entries of expired parts, and
     /// the traces of erasures.
     pub review: Option<u64>,

@@ -21,7 +21,7 @@ async fn unindexed(custodian: &Custodian) -> u64 {
 async fn the_index_has_every_name_and_an_erasure_removes_them_all() {
     let lab = Lab::new().await;
     let custodian = &lab.0;
-    custodian.review_index(&mut IndexPass::default(), true).await.unwrap();
+    custodian.review_index(&mut IndexPass::default()).await.unwrap();
     assert_eq!(unindexed(custodian).await, 8);
     let actor = PersonName::at_provider(ISSUER, "user-7");
     let pseudonym = PersonName::of_pseudonym("pseudonym-8");
@@ -44,7 +44,7 @@ async fn the_index_has_every_name_and_an_erasure_removes_them_all() {
     }
 
     lab.1.execute("DELETE FROM audit_index").await;
-    custodian.review_index(&mut IndexPass::default(), true).await.unwrap();
+    custodian.review_index(&mut IndexPass::default()).await.unwrap();
     assert_eq!(unindexed(custodian).await, 8);
     assert_eq!(records(custodian, &guest).await, [(9, PersonRole::Subject)]);
 }

@@ -22,12 +22,8 @@ use super::{
 use crate::{AppendItem, IndexRules, IndexStep, PersonIndex, RecordId, Store};
 
 /// Runs are merged within a day, and nothing is due.
-const RULES: IndexRules = IndexRules {
-    now: at(9_000),
-    keep: Ttl::from_seconds(1_000_000),
-    is_final: true,
-    review: Some(0),
-};
+const RULES: IndexRules =
+    IndexRules { now: at(9_000), keep: Ttl::from_seconds(1_000_000), review: Some(0) };
 
 /// Counts the personal parts that are opened.
 #[derive(Default)]

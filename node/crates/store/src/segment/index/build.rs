@@ -182,10 +182,7 @@ async fn review<'r, B: Backend>(
         let may_have_expired = run.ages.since < column::from_time(earlier.minus(rules.keep))
             || ![i64::MAX, holds].contains(&run.ages.held);
         // The rows tell whether parts are gone. The time does not: there are holds, and clocks that differ.
-        if is_retried
-            || (rules.is_final && !run.is_final)
-            || (may_have_expired && index.state(&run.records).await?.0 != run.ages)
-        {
+        if is_retried || (may_have_expired && index.state(&run.records).await?.0 != run.ages) {
             return Ok(Some(Task::Delete(run.records.clone())));
         }
         // Merging a run with itself cuts its buckets again, so their sizes no longer show where
@@ -205,7 +202,6 @@ const fn new_run(records: Range<u64>, tip: i64, ages: Ages, rules: &IndexRules) 
         tip,
         built_at: rules.now,
         ages,
-        is_final: rules.is_final,
         is_thinned: false,
         fences: Vec::new(),
     }
@@ -268,7 +264,7 @@ async fn merge<B: Backend>(
     group: &[Run],
 ) -> Result<(Range<u64>, Vec<Change>), StoreError> {
     let Some(first) = group.first() else { return Ok((0..0, Vec::new())) };
-    let mut merged = Run { unindexed: Vec::new(), is_final: true, ..first.clone() };
+    let mut merged = Run { unindexed: Vec::new(), ..first.clone() };
     let mut entries = Vec::new();
     for run in group {
         let mut read = index.buckets(&Vec::from_iter(run.buckets())).await?;
@@ -286,7 +282,6 @@ async fn merge<B: Backend>(
         merged.built_at = merged.built_at.max(run.built_at);
         merged.ages.since = merged.ages.since.min(run.ages.since);
         merged.ages.held = merged.ages.held.min(run.ages.held);
-        merged.is_final &= run.is_final || run.is_empty();
     }
     let buckets = merged.cut(&mut entries);
     Ok((merged.records.clone(), index.insertion(&merged, &buckets)?))

@@ -29,8 +29,7 @@ const BUCKET_ENTRIES: usize = 640;
 const EMPTIED: Tag = Tag(u32::MAX);
 
 /// The flags of a head.
-const FINAL: u8 = 1;
-const THINNED: u8 = 2;
+const THINNED: u8 = 1;
 
 /// The part of a digest that the index has. Two names may share it, so a search checks what it finds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,8 +60,6 @@ pub(crate) struct Run {
     pub(super) built_at: UnixTime,
     /// The state of the rows before they were read.
     pub(super) ages: Ages,
-    /// True if it was built when no node could erase parts without their entries any more.
-    pub(super) is_final: bool,
     /// True if an erasure has shortened buckets, whose places say something about the erased tags.
     pub(super) is_thinned: bool,
     /// The first tag of each bucket.
@@ -144,8 +141,7 @@ impl Run {
     }
 
     fn to_bytes(&self) -> Option<Vec<u8>> {
-        let flags =
-            if self.is_final { FINAL } else { 0 } | if self.is_thinned { THINNED } else { 0 };
+        let flags = if self.is_thinned { THINNED } else { 0 };
         let fields: [&[u8]; 7] = [
             &self.records.start.to_be_bytes(),
             &self.id,
@@ -182,7 +178,6 @@ impl Run {
             tip,
             built_at,
             ages: Ages { since, held },
-            is_final: flags & FINAL != 0,
             is_thinned: flags & THINNED != 0,
             fences: fences.iter().map(|tag| Tag(u32::from_be_bytes(*tag))).collect(),
         })
