@@ -89,8 +89,8 @@ impl RegionDrills {
         // A drill that has just ended here has no figures yet, and is still the later one.
         let own_end = own_end.or(commanded_at.map(UnixTime::seconds));
         let last = self.overview.last_drill.as_ref();
-        let later = last.filter(|last| last.began_at.map(UnixTime::seconds) > own_end);
-        let node = later.and_then(|last| last.node.as_ref()).filter(|node| **node != self.own);
+        let later = last.filter(|last| Some(last.began_at.seconds()) > own_end);
+        let node = later.map(|last| &last.node).filter(|node| **node != self.own);
         let Some(node) = node else { return Ok(()) };
         let machine = self.overview.names().label(node);
         let text = format_args!(

@@ -37,12 +37,10 @@ pub struct DrillOutcome {
     pub drill: String,
     /// The verdict of its report.
     pub verdict: String,
-    /// The node that ran it, and has its figures. 0.2.0 names none.
-    #[serde(default)]
-    pub node: Option<String>,
-    /// The time of its beginning. 0.2.0 names none.
-    #[serde(default)]
-    pub began_at: Option<exequatur_core::time::UnixTime>,
+    /// The node that ran it, and has its figures.
+    pub node: String,
+    /// The time of its beginning.
+    pub began_at: exequatur_core::time::UnixTime,
 }
 
 /// The drills of a node. Only one can run at a time.

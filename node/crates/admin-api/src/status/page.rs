@@ -95,7 +95,7 @@ impl Observation {
             "logout_clients": overview.logout_clients,
             "erasures": describe_erasures(&overview.erasures),
             "last_drill": last_drill,
-            "last_drill_on": last_drill.and_then(|drill| Some(names.label(drill.node.as_ref()?))),
+            "last_drill_on": last_drill.map(|drill| names.label(&drill.node)),
         });
         // The extension `.html` makes the library escape every value.
         TEMPLATES.render_named_str("page.html", include_str!("page.html"), Serde(&values))

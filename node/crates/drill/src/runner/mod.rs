@@ -410,8 +410,8 @@ impl DrillRunner {
             ended_at: self.clock.now(),
             drill: figures.drill.clone(),
             verdict: verdict.to_owned(),
-            node: Some(self.consensus.own().node.to_string()),
-            began_at: Some(figures.began_at),
+            node: self.consensus.own().node.to_string(),
+            began_at: figures.began_at,
         }]);
         let figures = serde_json::to_value(figures).unwrap_or_default();
         let event = Event::DrillEnded { drill: drill.as_str(), why, figures };

@@ -274,7 +274,7 @@ impl StreamCopier {
         let saved = stream_position(store, stream, log).await?;
         let first = if log == self.first.log { self.first } else { StreamPosition::new(log, 0) };
         let position = saved.unwrap_or(first);
-        // A stream of 0.2.0 has a position and no note.
+        // A stream with a position notes it too, because a restored database may lack the note.
         note_beginning(store, stream, position).await?;
         if saved.is_none() && !store.move_stream(stream, None, first).await? {
             return Err(StreamError::Moved);
