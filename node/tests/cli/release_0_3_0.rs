@@ -122,7 +122,9 @@ fn its_postgresql_database_is_refused_and_untouched() {
     let region = stopped_region();
     unpack("postgres.tar.gz", &["dump.sql"], &region);
     let mut psql = Command::new("psql");
-    run_to_end(psql.args([&url, "--set=ON_ERROR_STOP=1", "--file"]).arg(region.path("dump.sql")));
+    run_to_end(
+        psql.args([url.as_str(), "--set=ON_ERROR_STOP=1", "--file"]).arg(region.path("dump.sql")),
+    );
     let dump = || {
         let text = run_to_end(Command::new("pg_dump").args(["--inserts", &url]));
         // The lines `\restrict` and `\unrestrict` have a random key.
@@ -161,11 +163,11 @@ fn replace_pairwise(directory: &Path, pairwise: &str) {
     // A node refuses secrets that contradict its own copy.
     fs::remove_file(configured.node_directory().join("sealed-secrets")).unwrap();
     runtime().block_on(async {
-        let stored = StoredSecrets::read(&configured).await.unwrap();
+        let stored = Box::pin(StoredSecrets::read(&configured)).await.unwrap();
         for (name, secret) in stored.open(keys.as_ref()).unwrap().iter() {
             secrets.add(name, secret.clone());
         }
-        stored.replace(&secrets, keys.as_ref(), seams.entropy.as_ref()).await.unwrap();
+        Box::pin(stored.replace(&secrets, keys.as_ref(), seams.entropy.as_ref())).await.unwrap();
     });
 }
 
