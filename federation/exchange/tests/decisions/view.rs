@@ -239,9 +239,8 @@ fn a_logout_ends_earlier_logins_and_their_tokens() {
             view.login(&login, at(NOW + 60))
         };
         assert_eq!(status(NOW - 900, false), RevocationStatus::LoggedOut);
-        // The time of the logout is rounded up by three seconds at most.
         assert_eq!(status(NOW, false), RevocationStatus::LoggedOut);
-        assert_eq!(status(NOW + 4, false), RevocationStatus::Free);
+        assert_eq!(status(NOW + 1, false), RevocationStatus::Free);
         // A named session without the time of its login has ended permanently.
         let named = matches!(target, Target::Session(_));
         let expected = if named { RevocationStatus::LoggedOut } else { RevocationStatus::Free };

@@ -3,16 +3,16 @@
 
 use exequatur_core::fixed::List;
 use exequatur_ledger::{
-    ActivateConfig, AnnounceConfig, Command, ConfigScope, IdentityKey, KeyPurpose, Leave,
+    ActivateConfig, AnnounceConfig, Command, ConfigScope, IdentityKey, Join, KeyPurpose, Leave,
     Objection, Outcome, PENDING_WAIT, PolicyVersion, RegionEntry, RegionState, RevokeKey,
-    RevokeRegion, Target, Tick,
+    RevokeRegion, Target, Tick, membership::NodeTicket,
 };
 
 use super::{
     regions::{ask_return, evacuate, set},
     world::{
-        BLOCK, DAY, LIFT, NOW, World, at, entries, entry, identity, identity_pair, kid, ledger_key,
-        node, policy, publish, refused, region, revoke, signed, ticket,
+        BLOCK, DAY, LIFT, NOW, World, at, description, entries, entry, identity, identity_pair,
+        kid, ledger_key, node, policy, publish, refused, region, revoke, sign, signed, ticket,
     },
 };
 
@@ -87,7 +87,7 @@ fn policy_adds_regions_and_removes_only_empty_ones() {
     // A region without a node does not delay the next policy.
     assert!(!world.ledger.is_active(region(4)));
     switch(&mut world, &[1, 2, 3], 3, &entries(4));
-    let join = exequatur_ledger::Join { ticket: ticket(4, 0) };
+    let join = Join { ticket: ticket(4, 0) };
     assert_eq!(world.propose(1, Command::Join(join)), Outcome::Applied);
     assert_eq!(world.propose(4, Command::Tick(Tick {})), Outcome::Applied);
     for number in 1..=4 {
@@ -112,6 +112,14 @@ fn inconsistent_region_table_is_not_staged() {
     assert_eq!(world.propose(1, stage(policy(2), vec![])), refused(Objection::Invalid));
 }
 
+/// Lets a new node join a region that has got the identity key 77, which has ended its earlier nodes.
+fn join_with_new_identity(world: &mut World, number: u16) {
+    let description = description(number, 1);
+    let signature = sign(&identity_pair(77), &description.signing_bytes());
+    let ticket = NodeTicket { description, signature };
+    assert_eq!(world.propose(3, Command::Join(Join { ticket })), Outcome::Applied);
+}
+
 #[test]
 fn an_identity_key_changes_with_the_policy_and_no_other_way() {
     let mut world = World::new(3, 1);
@@ -124,7 +132,8 @@ fn an_identity_key_changes_with_the_policy_and_no_other_way() {
     world.propose(2, stage(policy(2), changed.clone()));
     world.propose(1, activate(policy(2)));
     assert_eq!(world.propose(3, activate(policy(2))), Outcome::Applied);
-    let old = world.make(2, own(policy(9)));
+    join_with_new_identity(&mut world, 2);
+    let old = world.make_of(2, 1, own(policy(9)));
     assert_eq!(world.apply(&old), refused(Objection::Signature));
     let new = signed(old.header, own(policy(9)), &identity_pair(77));
     assert_eq!(world.apply(&new), Outcome::Applied);
@@ -148,7 +157,8 @@ fn a_revoked_region_comes_back_with_another_identity_key() {
     assert_eq!((row.revoked, row.state), (false, RegionState::Evacuated));
     assert!(row.cutoff.is_some(), "what it issued before stays dead");
     let back = ask_return(1);
-    let header = world.make(1, back.clone()).header;
+    join_with_new_identity(&mut world, 1);
+    let header = world.make_of(1, 1, back.clone()).header;
     let by_itself = signed(header, back.clone(), &identity_pair(77));
     assert_eq!(world.apply(&by_itself), Outcome::Pending);
     assert_eq!(world.propose(2, back), Outcome::Applied);

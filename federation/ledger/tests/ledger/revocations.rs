@@ -153,13 +153,12 @@ fn a_leader_cannot_lift_a_block_of_another_region() {
 
 #[test]
 fn the_latest_event_decides_about_an_account_in_any_order() {
-    let block = |number| Mode::Block(BlockId { number });
-    let lift = |number| Mode::Lift(BlockId { number });
     let mut world = World::new(3, 1);
     let mut accounts = (0..).map(|number| Target::Account(FixedBytes([number; 16])));
-    for (events, ends_blocked) in
-        [([block(1), lift(2), block(3)], true), ([lift(1), block(2), lift(3)], false)]
-    {
+    for (events, ends_blocked) in [
+        ([disabled(1), enabled(2), disabled(3)], true),
+        ([enabled(1), disabled(2), enabled(3)], false),
+    ] {
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let account = accounts.next().unwrap();
             for event in order {
@@ -503,7 +502,7 @@ fn logout_covers_earlier_tokens_and_expires() {
         assert_eq!(world.propose(1, command), Outcome::Applied);
         let end = ended(&world).unwrap();
         assert!(end.covers(position_of(first - 1)) && !end.covers(position_of(first)));
-        assert!((NOW..NOW + 4).contains(&end.ended_at.seconds()), "{end:?}");
+        assert_eq!(end.ended_at, at(NOW));
         // The next logout of the person also ends tokens that were issued in between.
         world.pass(600, 3);
         let second = world.index;
@@ -538,7 +537,7 @@ fn logout_is_limited_to_own_subjects_and_two_days() {
         assert_eq!(world.propose(1, command), outcome, "{hours}");
     }
     let command = revoke(1, PERSON, mode, NOW + 7_200);
-    assert_eq!(world.propose(2, command.clone()), refused(Objection::NotAuthorised));
+    assert_eq!(world.propose(3, command.clone()), refused(Objection::NotAuthorised));
     world.propose(1, set(1, RegionState::Draining, None));
     assert_eq!(world.propose(2, command), Outcome::Applied, "a declared stand-in");
 }
