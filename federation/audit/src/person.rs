@@ -388,7 +388,7 @@ impl ErasureCounts {
                     counts.records += 1;
                     counts.as_actor += u64::from(record.role == PersonRole::Actor);
                 }
-                Some(Retained::Hold(_) | Retained::Crossing) => counts.kept_by_hold += 1,
+                Some(Retained::Hold(_)) => counts.kept_by_hold += 1,
                 Some(Retained::Minimum(_)) => counts.kept_by_minimum += 1,
             }
             counts.homes.extend(record.home.clone());

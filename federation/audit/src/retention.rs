@@ -116,9 +116,6 @@ pub enum Retained {
     Hold(Option<String>),
     /// The minimum period lasts until this time.
     Minimum(UnixTime),
-    /// The record is the only trace of a visit to a region that may still have data of the person. Only
-    /// 0.2.0 keeps a record for that.
-    Crossing,
 }
 
 /// The content of the event `records_pruned`.

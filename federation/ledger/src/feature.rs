@@ -14,10 +14,6 @@ pub enum Feature {
     SealedLiveTokens,
     /// The row of an audit log has the region's HMAC of the log's right edge.
     AuthenticatedLogEnds,
-    /// The ledger keeps the digests of erased persons, and each region says which erasures it has carried out.
-    Erasures,
-    /// The terms of an approval say how long the other region keeps records, and who else gets them.
-    OnwardTransfers,
 }
 
 impl Feature {
@@ -25,10 +21,7 @@ impl Feature {
     #[must_use]
     pub const fn level(self) -> u16 {
         match self {
-            Self::SealedLiveTokens
-            | Self::AuthenticatedLogEnds
-            | Self::Erasures
-            | Self::OnwardTransfers => 1,
+            Self::SealedLiveTokens | Self::AuthenticatedLogEnds => 1,
         }
     }
 }

@@ -34,10 +34,7 @@ pub(super) fn write_onward(
         if !is_open {
             writeln!(out, "No border or stand-in is agreed now. Earlier records may remain.\n")?;
         }
-        match in_force {
-            Some(terms) => write_terms("In force", terms, out)?,
-            None => writeln!(out, "Unknown: {host} has not stated its terms at feature level 2.")?,
-        }
+        write_terms("In force", in_force, out)?;
         if let Some(terms) = unapproved {
             let state = if *is_rejected { "Rejected" } else { "Proposed, and not approved" };
             write_terms(&format!("\n{state} by {home}"), terms, out)?;

@@ -233,7 +233,7 @@ impl<'a> Borders<'a> {
             let agreed = transfers.iter().find(|transfer| {
                 transfer.home.as_str() == entry.home && transfer.host.as_str() == entry.stand_in
             });
-            let terms = agreed.and_then(|transfer| transfer.in_force.as_ref());
+            let terms = agreed.map(|transfer| &transfer.in_force);
             entry.keeps_seconds = terms.map(|terms| terms.keep).or(entry.keeps_seconds);
         }
         self.onward_transfers = Some(transfers);

@@ -119,8 +119,6 @@ impl<'e> Meaning<'e> {
 fn is_failed_logon(error_id: &str) -> bool {
     match RefusalId::find(error_id) {
         Some(id) => id.code() == ErrorCode::InvalidClient || id == INTROSPECTION_UNAUTHENTICATED,
-        // Only records of version 0.2.0 have this refusal.
-        None if error_id == "client_secret_in_body" => true,
         // The admin API counts callers without a role, and operators above their rate.
         None => error_id.starts_with("admin_") && error_id != "admin_rate_limited",
     }

@@ -95,8 +95,8 @@ pub struct OnwardTransfer {
     /// The region that keeps the records.
     pub host: RegionId,
     /// What applies to the records. In their home region this is the host's last statement, or else what
-    /// was approved last. `None` if the host has not said it since feature level 2 began.
-    pub in_force: Option<Keeping>,
+    /// was approved last.
+    pub in_force: Keeping,
     /// The wider terms of the host's revision, if home's approval is missing.
     pub unapproved: Option<Keeping>,
     /// True if operators of the home region have rejected `unapproved`.
@@ -406,7 +406,7 @@ impl Agreements {
             OnwardTransfer {
                 home: here.clone(),
                 host: host.clone(),
-                in_force: Some(stated.unwrap_or(&permission.permitted).clone()),
+                in_force: stated.unwrap_or(&permission.permitted).clone(),
                 unapproved: unapproved.cloned(),
                 is_rejected: unapproved.is_some_and(|terms| self.has_rejected_keeping(host, terms)),
                 is_open: link.is_some_and(|link| link.outgoing().makes_records()),
@@ -418,7 +418,7 @@ impl Agreements {
             OnwardTransfer {
                 home: home.clone(),
                 host: here.clone(),
-                in_force: Some(approved.intersect(&wanted)),
+                in_force: approved.intersect(&wanted),
                 unapproved: (!wanted.is_within(approved)).then(|| wanted.clone()),
                 // The link may not have followed the revision yet.
                 is_rejected: link.is_some_and(|link| {

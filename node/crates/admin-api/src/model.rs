@@ -400,8 +400,6 @@ pub struct ErasureOverview {
     pub unsent: u64,
     /// The time of the oldest of them.
     pub unsent_since: Option<UnixTime>,
-    /// True if they wait for feature level 2.
-    pub waits_for_level: bool,
     /// The reason why the node's last proposal of one has failed.
     pub fault: Option<String>,
     /// The regions in which something is open.
@@ -610,7 +608,7 @@ pub struct NodeSummary {
     pub revision: Option<u64>,
     /// The health checks that fail, each with the time for which that has lasted, in seconds.
     pub failed: BTreeMap<String, u64>,
-    /// Its copies of other regions' rules, from feature level 2 on.
+    /// Its copies of other regions' rules.
     pub copies: BTreeMap<String, CopyOverview>,
     /// The regions that it is a stand-in for, each with the reasons why it could not serve their users.
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,

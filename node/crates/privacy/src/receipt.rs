@@ -44,7 +44,6 @@ pub struct RegionReceipt {
 enum LedgerState {
     Kept,
     WaitsForLedger,
-    WaitsForFeatureLevel,
     /// The node has not reported the state, for this reason.
     Unknown(String),
 }
@@ -116,7 +115,6 @@ impl Receipt {
         let ledger = states.iter().map(|state| match state.as_ref().map(|state| &state.stage) {
             Ok(ErasureStage::InLedger) => LedgerState::Kept,
             Ok(ErasureStage::WaitsForLedger) => LedgerState::WaitsForLedger,
-            Ok(ErasureStage::WaitsForFeatureLevel) => LedgerState::WaitsForFeatureLevel,
             Err(error) => LedgerState::Unknown(error.clone()),
         });
         self.ledger = ledger.max().unwrap_or(LedgerState::WaitsForLedger);
@@ -210,7 +208,7 @@ impl LedgerState {
                  erase by themselves what earlier grants and tokens lead to: within minutes, and a last \
                  time after about an hour. Data of a new login stays."
             }
-            Self::WaitsForLedger | Self::WaitsForFeatureLevel | Self::Unknown(_) => {
+            Self::WaitsForLedger | Self::Unknown(_) => {
                 "A border grant from before the erasure can be redeemed for another minute. Other regions \
                  erase what it leads to only once the ledger has the erasure, or if you repeat the command \
                  after that minute."
@@ -228,11 +226,6 @@ impl LedgerState {
             Self::WaitsForLedger => {
                 "is not in the ledger yet. This region has saved it, and adds it \
                 by itself as soon as the ledger takes it: see `exequatur status`"
-                    .to_owned()
-            }
-            Self::WaitsForFeatureLevel => {
-                "is not in the ledger yet. This region has saved it, and adds \
-                it by itself after `exequatur node raise-level 2`"
                     .to_owned()
             }
             Self::Unknown(fault) => format!(
@@ -339,10 +332,9 @@ mod tests {
         assert_eq!(kept.faults(), Vec::<String>::new());
         assert!(kept.lines().contains(&"us: nothing found as a guest".to_owned()));
         assert!(kept.lines().concat().contains("erase by themselves what earlier grants"));
-        for stage in [ErasureStage::WaitsForLedger, ErasureStage::WaitsForFeatureLevel] {
-            assert!(done(stage).faults().concat().contains("not in the ledger yet"));
-            assert!(!done(stage).lines().concat().contains("by themselves"));
-        }
+        let unsent = done(ErasureStage::WaitsForLedger);
+        assert!(unsent.faults().concat().contains("not in the ledger yet"));
+        assert!(!unsent.lines().concat().contains("by themselves"));
     }
 
     #[test]
@@ -364,7 +356,7 @@ mod tests {
             assert!(open.lines().contains(&"us: unknown".to_owned()));
             assert!(open.faults().concat().contains("incomplete in: us. It continues by itself"));
         }
-        let unsent = receipt(away(), ErasureStage::WaitsForFeatureLevel, RegionErasure::Waiting);
+        let unsent = receipt(away(), ErasureStage::WaitsForLedger, RegionErasure::Waiting);
         assert!(unsent.faults().concat().contains("only if you repeat the command"));
         let confirmed = receipt(away(), ErasureStage::InLedger, RegionErasure::CarriedOut);
         assert_eq!(confirmed.faults(), Vec::<String>::new());

@@ -106,7 +106,7 @@ fn json_output_has_stable_names() {
         "backup": null,
         "provider_subjects_until": {},
         "erasures": {
-            "unsent": 0, "unsent_since": null, "waits_for_level": false, "fault": null, "regions": [],
+            "unsent": 0, "unsent_since": null, "fault": null, "regions": [],
         },
     });
     expected.as_object_mut().unwrap().extend(rest.as_object().unwrap().clone());

@@ -80,7 +80,7 @@ fn wider_terms_wait_for_home_and_close_no_border() {
     world.approve(EU, US).unwrap();
     assert!(is_wide(&world) && awaited(&world).is_none());
     let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
-    assert_eq!(rows[0].in_force, Some(Keeping::from_config(&world.compiled(US))));
+    assert_eq!(rows[0].in_force, Keeping::from_config(&world.compiled(US)));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn wider_terms_from_before_the_border_need_an_approval_too() {
     world.talk();
     assert!(!is_wide(&world) && world.proposal(EU, US).is_some());
     let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
-    assert!(rows[0].in_force.as_ref().unwrap().archives.is_empty());
+    assert!(rows[0].in_force.archives.is_empty());
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn home_sees_the_legal_basis_of_an_archive_and_approves_no_other() {
     assert!(world.proposal(EU, US).unwrap().words.concat().contains(shown));
     world.approve(EU, US).unwrap();
     let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
-    assert!(rows[0].in_force.as_ref().unwrap().describe().concat().contains(shown));
+    assert!(rows[0].in_force.describe().concat().contains(shown));
     world.regions[US].edit("standard-clauses", "consent");
     world.talk();
     assert!(applied(&world).archives[0].withheld.contains("eu-central"));

@@ -130,9 +130,6 @@ pub fn describe_erasures(erasures: &ErasureOverview) -> Vec<String> {
     let mut lines = Vec::new();
     if erasures.unsent > 0 {
         let step = match &erasures.fault {
-            _ if erasures.waits_for_level => {
-                "update every node, and run `exequatur node raise-level 2`".to_owned()
-            }
             Some(fault) => format!("{fault}. The node tries again by itself"),
             None => "the node sends an erasure within a minute".to_owned(),
         };

@@ -36,7 +36,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::guest;
 use exequatur_issuance::audit::AuditLog;
-use exequatur_ledger::{Erasure, ErasureId, Feature, Ledger};
+use exequatur_ledger::{Erasure, ErasureId, Ledger};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     clock::Clock,
@@ -156,7 +156,7 @@ impl Eraser {
         let mut known = (0, false);
         loop {
             let view = consensus.view();
-            let present = (view.ledger.last_erasure(), view.ledger.has_feature(Feature::Erasures));
+            let present = (view.ledger.last_erasure(), view.ledger.id().is_some());
             drop(view);
             if std::mem::replace(&mut known, present) != present {
                 self.wake();

@@ -13,7 +13,7 @@ use exequatur_admin_api::{
 };
 use exequatur_audit::PersonName;
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
-use exequatur_ledger::{ErasureId, Feature};
+use exequatur_ledger::ErasureId;
 use exequatur_platform::{clock::every, telemetry::metrics::Metrics};
 use exequatur_policy::subject::Subject;
 use schemars::JsonSchema;
@@ -44,8 +44,6 @@ pub enum ErasureStage {
     InLedger,
     /// Only this region has it, and proposes it until the ledger accepts it.
     WaitsForLedger,
-    /// Only this region has it, and proposes it once the feature level is 2.
-    WaitsForFeatureLevel,
 }
 
 /// What one region has confirmed of an erasure.
@@ -62,13 +60,9 @@ pub enum RegionErasure {
 }
 
 impl ErasureState {
-    /// Returns whether a confirmation is missing that can arrive soon. Other regions cannot confirm
-    /// an order that waits for the feature level.
-    fn waits(&self, own: &RegionId) -> bool {
-        let is_sent = self.stage != ErasureStage::WaitsForFeatureLevel;
-        self.regions
-            .iter()
-            .any(|(region, done)| *done == RegionErasure::Waiting && (is_sent || region == own))
+    /// Returns whether a confirmation is missing.
+    fn waits(&self) -> bool {
+        self.regions.values().any(|done| *done == RegionErasure::Waiting)
     }
 }
 
@@ -101,11 +95,10 @@ impl Eraser {
         if self.state(id).stage != ErasureStage::InLedger {
             ordered_at = Some(self.release(id).await?.ok_or_else(unknown)?);
         }
-        let own = (self.parts.policy)().region.clone();
         loop {
             let state = self.state(id);
             // The erasure covers its whole second, and must not take a token that follows the reply.
-            let is_complete = !state.waits(&own) && ordered_at != Some(self.parts.clock.now());
+            let is_complete = !state.waits() && ordered_at != Some(self.parts.clock.now());
             if is_complete || Instant::now() >= deadline {
                 return Ok(state);
             }
@@ -138,8 +131,7 @@ impl Eraser {
         let row = ledger.erasure(own, &id);
         let stage = match row {
             Some(_) => ErasureStage::InLedger,
-            None if ledger.has_feature(Feature::Erasures) => ErasureStage::WaitsForLedger,
-            None => ErasureStage::WaitsForFeatureLevel,
+            None => ErasureStage::WaitsForLedger,
         };
         let policy = (self.parts.policy)();
         let regions = policy.region_numbers.iter();
@@ -199,7 +191,6 @@ impl Eraser {
         ErasureOverview {
             unsent: count,
             unsent_since: since,
-            waits_for_level: count > 0 && !ledger.has_feature(Feature::Erasures),
             fault: fault.filter(|_| count > 0),
             regions: regions.filter(|open| open.unconfirmed > 0 || open.held_back > 0).collect(),
         }

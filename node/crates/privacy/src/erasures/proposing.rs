@@ -6,7 +6,7 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::{Command, ErasureId, Feature, Ledger};
+use exequatur_ledger::{Command, ErasureId, Ledger};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_store::{ErasureOrder, ErasureOrders, StoreError};
 
@@ -54,7 +54,8 @@ impl Eraser {
             // If another machine was faster, the next look examines what it has saved.
             notes.replace_orders(store, &orders).await?;
         }
-        if ledger.has_feature(Feature::Erasures) {
+        // A ledger without its genesis does not show what the federation already has.
+        if ledger.id().is_some() {
             self.propose_orders(&released).await;
             self.confirm(&ledger, &notes).await;
         }

@@ -9,7 +9,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_issuance::audit::LogHistory;
-use exequatur_ledger::{Erasure, ErasureRow, Feature, Ledger};
+use exequatur_ledger::{Erasure, ErasureRow, Ledger};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::operator::Operator;
 use exequatur_store::ErasureOrder;
@@ -132,12 +132,12 @@ impl Eraser {
             let now = self.parts.clock.now();
             lock(&self.orders).done.values_mut().flatten().for_each(|revisit| revisit.hasten(now));
         }
-        let has_level = ledger.has_feature(Feature::Erasures);
+        let has_genesis = ledger.id().is_some();
         // An order that the ledger is about to get is carried out as its erasure.
-        let needs_orders = !has_level || lock(&self.orders).fault.is_some();
+        let needs_orders = !has_genesis || lock(&self.orders).fault.is_some();
         let did_orders = needs_orders && self.work_on_orders(&custodian, &unsent).await?;
         let did_rows =
-            has_level && self.work_on_ledger(&custodian, &ledger, &notes, memory).await?;
+            has_genesis && self.work_on_ledger(&custodian, &ledger, &notes, memory).await?;
         Ok(did_orders || did_rows)
     }
 

@@ -213,7 +213,7 @@ fn reasons(
 /// Selects the terms for the users of `home`, by the region that keeps their records.
 fn terms_abroad(transfers: Vec<OnwardTransfer>, home: &RegionId) -> BTreeMap<RegionId, Keeping> {
     let own = transfers.into_iter().filter(|transfer| transfer.home == *home);
-    own.filter_map(|transfer| Some((transfer.host, transfer.in_force?))).collect()
+    own.map(|transfer| (transfer.host, transfer.in_force)).collect()
 }
 
 /// Joins the names that the configuration gives a person with those in the records. Only the records have
@@ -315,7 +315,7 @@ impl Report {
             .into_iter()
             .map(|home| {
                 let row = transfers.iter().find(|row| row.host == here && row.home == *home);
-                (home.clone(), row.and_then(|row| row.in_force.as_ref()))
+                (home.clone(), row.map(|row| &row.in_force))
             })
             .collect();
         let own = self.processing.periods;

@@ -116,11 +116,11 @@ fn a_report_says_to_whom_a_visited_region_passes_its_records_on() {
     let transfer = |home: &str, archive: &str| OnwardTransfer {
         home: region(home),
         host: region("us"),
-        in_force: Some(Keeping {
+        in_force: Keeping {
             archives: serde_json::from_value(json!([{ "name": archive, "jurisdiction": "BR" }]))
                 .unwrap(),
             ..Keeping::BASIC
-        }),
+        },
         unapproved: None,
         is_rejected: false,
         is_open: true,
@@ -145,7 +145,6 @@ fn of_guest(home: &str, by_stand_in: bool) -> Value {
 }
 
 fn terms(home: &str, host: &str, in_force: Keeping) -> OnwardTransfer {
-    let in_force = Some(in_force);
     OnwardTransfer {
         is_rejected: false,
         home: region(home),

@@ -76,8 +76,7 @@ async fn order_erasure(
 pub struct ShowErasure {
     /// The id of the order.
     pub id: String,
-    /// The longest time to wait until no region is `waiting`: at most 10 seconds. Below feature level 2, it
-    /// waits only for this region.
+    /// The longest time to wait until no region is `waiting`: at most 10 seconds.
     #[serde(default)]
     pub wait_seconds: u32,
 }
