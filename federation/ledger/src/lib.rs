@@ -19,7 +19,6 @@ mod entry;
 pub mod envelope;
 mod erasure;
 mod failover;
-mod feature;
 pub mod freshness;
 pub mod identity_text;
 mod issuance;
@@ -70,7 +69,6 @@ pub use erasure::{
     ERASURES_PER_REGION_MAX, Erasure, ErasureId, ErasureProgress, ErasureRow, erasures_in_log,
 };
 pub use failover::{FailoverFacts, FailoverStep, LOST_AFTER, WaitingChange};
-pub use feature::Feature;
 pub use issuance::IssuanceBlock;
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
