@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_drill::Verdict;
+use exequatur_evidence::key_history::AuditKeyOwner;
 use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
-use exequatur_membership::evidence_keys::AuditKeyOwner;
 use exequatur_server::admin::{
     audit::GetKeyHistory, revisions::GetFederationDocument, status::GetStatus,
 };

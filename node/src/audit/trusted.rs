@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 
 use exequatur_archive::{AnchoredSize, KeyList};
+use exequatur_evidence::key_history::{KeyHistory, read_stopped};
 use exequatur_issuance::secrets::row_key;
 use exequatur_ledger::membership::ClusterId;
 use exequatur_membership::{
-    LoadedConfig, Membership, Survivor,
-    evidence_keys::{KeyHistory, read_stopped},
-    open_key_store, saved_document, with_own_identity,
+    LoadedConfig, Membership, Survivor, open_key_store, saved_document, with_own_identity,
 };
 use exequatur_server::{
     admin::{audit::GetKeyHistory, status::GetStatus},

@@ -25,7 +25,6 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{KeyList, KeyRow};
-use exequatur_archiver::Archiver;
 use exequatur_audit::{
     AuditRecord, Continuity, Event, Frontier, Heartbeat, LegalHolds, LogEnd, Pruning, RegionLog,
     Retention, Salts, SealedRecord, TILE_WIDTH, seal,
@@ -34,6 +33,7 @@ use exequatur_core::{
     region::{Jurisdiction, RegionId},
     time::{Ttl, UnixTime},
 };
+use exequatur_evidence::archives::Archiver;
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_ledger::FinalHead;

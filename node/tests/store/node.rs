@@ -3,36 +3,16 @@
 //!
 //! These parts prove what they read. So the assertions here hold in every case, noticed or not.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::{BTreeMap, BTreeSet}, fs, path::{Path, PathBuf}, sync::{Arc, Mutex, atomic::{AtomicU64, Ordering}}, time::Duration};
 
 use exequatur_archive::{Findings, Keys, Verifier};
 use exequatur_audit::{Continuity, EventKind, ExportedEvent, Pruning, PublicRecord};
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_drill::drill_records;
-use exequatur_issuance::{
-    audit::{
-        AuditItem, AuditLog, AuditWriter, Federation, GrowthError, GrowthProver, LossParts,
-        LossSettings, StreamCopier, StreamParts, audit_streams, open_log, restore_last_checkpoint,
-    },
-    statement::IncidentReport,
-};
+use exequatur_evidence::{anchors::{GrowthError, GrowthProver}, checkpoints::restore_last_checkpoint, streams::{StreamCopier, StreamParts, audit_streams}};
+use exequatur_issuance::{audit::{AuditItem, AuditLog, AuditWriter, Federation, LossParts, LossSettings, open_log}, statement::IncidentReport};
 use exequatur_ledger::Target;
-use exequatur_platform::{
-    clock::Clock,
-    entropy::EntropyError,
-    seams::Seams,
-    sync::lock,
-    telemetry::{health::Health, metrics::Metrics},
-};
+use exequatur_platform::{clock::Clock, entropy::EntropyError, seams::Seams, sync::lock, telemetry::{health::Health, metrics::Metrics}};
 use exequatur_policy::config::{Audit, AuditStream, OnLoss, StreamFormat, StreamTarget};
 use exequatur_privacy::Custodian;
 use exequatur_store::{AppendItem, Head, LogId, OutboxRow, RecordedDeletions, TrustedHeads};
@@ -40,14 +20,7 @@ use exequatur_verify::jose::KeyId;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{
-    fixture::{
-        ARCHIVE, ARCHIVED, CHANGES, KID, NOW, OLD, OWN, Opened, PERSONAL, REQUESTS, STREAM,
-        STREAMED, StoppedClock, archiver, at, checkpoint, is_change, is_due, key_list,
-        personal_keys, persons, read_files, region, token,
-    },
-    truth::Truth,
-};
+use super::{fixture::{ARCHIVE, ARCHIVED, CHANGES, KID, NOW, OLD, OWN, Opened, PERSONAL, REQUESTS, STREAM, STREAMED, StoppedClock, archiver, at, checkpoint, is_change, is_due, key_list, personal_keys, persons, read_files, region, token}, truth::Truth};
 
 const EVENTS: &str = "events.jsonl";
 

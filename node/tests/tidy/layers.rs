@@ -9,7 +9,7 @@ const HOMES: [(&str, &[&str]); 14] = [
     // The mock issuer must not become a part of the program `exequatur`.
     ("exequatur_dev", &["node/dev", "node/tests", "node/src/config/export/nginx/long", "sim"]),
     ("exequatur_sim", &["sim"]),
-    ("object_store", &["node/crates/archiver/src", "node/crates/aws/src"]),
+    ("object_store", &["node/crates/evidence/src/archives", "node/crates/aws/src"]),
     ("openraft", &["node/crates/consensus/src/consensus"]),
     // No other code can write an attribute of a span.
     ("opentelemetry", &["node/crates/traces/src"]),

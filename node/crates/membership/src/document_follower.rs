@@ -4,13 +4,13 @@
 //! nodes give each other what they have. A node gets ready for the document that its region has
 //! staged, so that no request fails when the ledger switches.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use exequatur_consensus::{
     consensus::{Consensus, SharedLedger, control::ControlError},
     peer::Regions,
 };
-use exequatur_core::fixed::Digest;
+use exequatur_core::{fixed::Digest, region::RegionNumber};
 use exequatur_ledger::{Ledger, PolicyVersion, StagedPolicy};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
@@ -76,6 +76,16 @@ pub struct DocumentFollower {
 impl From<FederationDocument> for KnownDocument {
     fn from(document: FederationDocument) -> Self {
         Self { policy: document.policy(), document: Arc::new(document) }
+    }
+}
+
+impl KnownDocuments {
+    /// Returns the names of the regions in both documents.
+    #[must_use]
+    pub fn region_names(&self) -> BTreeMap<RegionNumber, String> {
+        // A number is never given to another region, so any version of the document has the right name.
+        let documents = self.next.iter().chain([&self.applied]);
+        documents.flat_map(|known| known.document.region_names()).collect()
     }
 }
 

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_archiver::Archiver;
 use exequatur_audit::{RecordClass, RecordFacts, Retention, TILE_WIDTH};
 use exequatur_core::time::Ttl;
+use exequatur_evidence::archives::Archiver;
 use exequatur_policy::agreement::Keeping;
 use exequatur_store::{LogId, ProgressCounter, ProgressKey, StoredLog, StoredProgress};
 

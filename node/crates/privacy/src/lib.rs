@@ -32,9 +32,9 @@ mod wording;
 use std::{sync::Arc, time::Duration};
 
 use exequatur_admin_api::{AdminError, Cause};
-use exequatur_archiver::UnreadArchive;
 use exequatur_audit::{AuditRecord, Event, Retention};
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_evidence::archives::UnreadArchive;
 use exequatur_issuance::audit::{AuditLog, RecordError};
 use exequatur_platform::{clock::Clock, error_chain::with_causes};
 use exequatur_policy::{config::Audit, region_policy::RegionPolicy};

@@ -7,13 +7,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use exequatur_archiver::Archiver;
 use exequatur_audit::{
     Entry, Event, Frontier, ORDER_MARGIN, Pruning, RecordFacts, Retention, TILE_HEIGHT, TILE_WIDTH,
     TileContent,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_issuance::audit::stream_position;
+use exequatur_evidence::{archives::Archiver, streams::stream_position};
 use exequatur_store::{
     DatabaseLogs, Head, LogId, ProofError, ProvenTile, RecordId, StoreError, StoredLog, advance,
     provable_head, prove_edge,

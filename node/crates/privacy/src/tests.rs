@@ -6,20 +6,22 @@ mod search;
 use std::{collections::BTreeMap, sync::Mutex};
 
 use exequatur_admin_api::{AdminError, Intent, RecordedAction, Recorder};
-use exequatur_archiver::Archiver;
 use exequatur_audit::{
     Action, AuthorizedToken, Guest, LegalHold, PersonName, PersonRole, PersonalActor, PersonalData,
     Pruning, Retained, SubjectPage, SubjectQuery,
 };
 use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_evidence::archives::Archiver;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{
     PersonalReadError, faulty::FaultyStore, open_log, read_personal_parts,
 };
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
-use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
-use exequatur_policy::operator::Operator;
+use exequatur_policy::{
+    config::{AuditStream, OnLoss, StreamFormat, StreamTarget},
+    operator::Operator,
+};
 use exequatur_store::{
     DatabaseLogs, Head, StreamPosition, format::write_entries, read_records, verify,
 };

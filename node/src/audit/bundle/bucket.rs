@@ -7,8 +7,8 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_archiver::{BucketReadError, BucketReader};
 use exequatur_aws::{CredentialSource, DEFAULT_PROFILE, public_endpoint};
+use exequatur_evidence::archives::{BucketReadError, BucketReader};
 use exequatur_policy::{config::Bucket, url::RemoteUrl};
 
 use crate::{

@@ -9,11 +9,11 @@ use std::{
 };
 
 use exequatur_archive::{CHECKPOINT, FilePart, LogPath, Tile};
-use exequatur_archiver::TileReader;
 use exequatur_audit::{
     EventKind, Heartbeat, LogTile, ORDER_MARGIN, Pruning, RecordFacts, RegionLog, TILE_WIDTH,
 };
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_evidence::archives::TileReader;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{LogId, LogReader, StoreError};
 use rangemap::RangeSet;

@@ -8,9 +8,9 @@ use std::{
 };
 
 use exequatur_core::time::Ttl;
+use exequatur_evidence::key_history::{self, KeyHistory};
 use exequatur_issuance::secrets::row_key;
 use exequatur_ledger::membership::ClusterId;
-use exequatur_membership::evidence_keys::{self, KeyHistory};
 use exequatur_server::admin::{
     lost_records::AcknowledgeLostRecords, revocations::RevokeSubject, status::GetOverview,
 };
@@ -464,7 +464,7 @@ impl Operators {
         for machine in self.machines.iter().take(self.shared.regions) {
             let store = machine.database.dump().open(LogId(0), &Arc::default());
             let key = row_key(&machine.keys.secrets()).map_err(WorldError::prepared)?;
-            histories.push(evidence_keys::read(&store, &key).await.map_err(WorldError::prepared)?);
+            histories.push(key_history::read(&store, &key).await.map_err(WorldError::prepared)?);
         }
         Ok(histories)
     }

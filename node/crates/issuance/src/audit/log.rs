@@ -419,7 +419,8 @@ impl AuditLog {
     }
 
     /// Returns the position of the next record.
-    pub(super) fn end(&self) -> StreamPosition {
+    #[must_use]
+    pub fn end(&self) -> StreamPosition {
         let state = self.state.borrow();
         StreamPosition::new(state.history.log, state.head.size)
     }

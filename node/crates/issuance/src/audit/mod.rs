@@ -5,54 +5,36 @@
 //! [`RecordedValue`], and only a [`RecordedValue`] can be signed. [`exequatur_audit`] defines and
 //! seals the records, and [`Store`](exequatur_store::Store) saves them.
 //!
-//! In a federation, a [`Sealer`] anchors the log's heads in the ledger, a [`Witness`] cosigns the
-//! heads of other regions' logs, and a [`HeadKeeper`] saves final checkpoints for auditors.
-//!
 //! The writer keeps its last batches, and saves them again if a failover of the database has lost
 //! them. What it cannot save again, it records as lost.
 //!
-//! A [`StreamCopier`] copies the events of the log for other systems. [`Recheck`] reads the logs again,
-//! slowly, and reports a change.
+//! The crate `exequatur_evidence` anchors, copies, verifies and deletes what the writer has saved.
 
-mod anchor;
 mod counts;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
-mod growth;
-mod head_keeper;
 mod heads;
 mod kept;
 mod log;
 mod other_logs;
 mod personal;
-mod recheck;
 mod refusals;
-mod sealer;
-mod stream;
-mod witness;
 mod writer;
 #[cfg(test)]
 mod writer_test;
 
-pub use anchor::sign_anchor;
 pub use counts::flush_counts;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
-pub use growth::{GrowthError, GrowthProver};
-pub use head_keeper::{HeadKeeper, restore_last_checkpoint};
 pub use heads::NodeHeads;
 pub use log::{
     AuditFault, AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, RecordedValue,
     SavedRecord,
 };
 pub use personal::{PersonalReadError, read_personal_parts};
-pub use recheck::{AcceptError, CheckpointKeySource, Recheck, RecheckParts};
 pub use refusals::{
     COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
-pub use sealer::{Sealer, SealerParts};
-pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams, stream_position};
-pub use witness::Witness;
 pub use writer::{
     AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
     RecordedLoss, RevocationCallback, WriterError, logs_with_losses, open_log,

@@ -8,7 +8,7 @@ use exequatur_admin_api::{
 use exequatur_audit::Action;
 use exequatur_consensus::consensus::{Consensus, control::ControlError};
 use exequatur_core::region::RegionId;
-use exequatur_issuance::audit::Recheck;
+use exequatur_evidence::recheck::Recheck;
 use exequatur_ledger::membership::NodeId;
 use exequatur_policy::operator::Permission;
 use exequatur_verify::jose::base64url;

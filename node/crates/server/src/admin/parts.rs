@@ -5,11 +5,9 @@ use std::sync::Arc;
 use exequatur_admin_api::model::Overview;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::{
-    audit::{AuditLog, Recheck},
-    drills::Drills,
-};
-use exequatur_membership::{LoadedConfig, evidence_keys::KeyHistoryKeeper};
+use exequatur_evidence::{key_history::KeyHistoryKeeper, recheck::Recheck};
+use exequatur_issuance::{audit::AuditLog, drills::Drills};
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::telemetry::health::Health;
 use exequatur_privacy::{CustodianSource, Eraser, SubjectService};
 use futures_util::future::BoxFuture;

@@ -6,11 +6,12 @@ use exequatur_admin_api::{
     AdminEndpoint, AdminListenError, AdminListener, AdminService, RoleSource, ServiceParts,
 };
 use exequatur_control::{Failover, RegionControl};
-use exequatur_issuance::{
-    audit::{CheckpointKeySource, Recheck, RecheckParts},
-    key_rotation::KeyRotator,
+use exequatur_evidence::{
+    key_history::KeyHistoryKeeper,
+    recheck::{CheckpointKeySource, Recheck, RecheckParts},
 };
-use exequatur_membership::{LoadedConfig, admin_socket, evidence_keys::KeyHistoryKeeper, resolve};
+use exequatur_issuance::key_rotation::KeyRotator;
+use exequatur_membership::{LoadedConfig, admin_socket, resolve};
 use exequatur_platform::{net::certificate::PairFiles, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_privacy::SubjectService;
 use exequatur_store::CHECK_NOTE_PREFIX;
@@ -69,10 +70,11 @@ pub(super) fn connect(
     };
     let configured = Arc::clone(&active.settings.configured.borrow());
     let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
+    let documents = active.documents.known();
     let key_history = KeyHistoryKeeper {
         region: active.facade.load().policy().region.clone(),
         consensus: Arc::clone(consensus),
-        documents: active.documents.known(),
+        region_names: Arc::new(move || documents.borrow().region_names()),
         store: Arc::clone(&state.store),
     };
     AdminParts {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use exequatur_audit::Continuity;
 use exequatur_consensus::consensus::Consensus;
-use exequatur_issuance::{
-    audit::{AuditLog, HeadKeeper, Sealer, SealerParts, Witness},
-    keyring::Signers,
+use exequatur_evidence::{
+    anchors::{Sealer, SealerParts},
+    checkpoints::HeadKeeper,
+    witness::Witness,
 };
+use exequatur_issuance::{audit::AuditLog, keyring::Signers};
 use exequatur_platform::seams::Seams;
 use exequatur_store::{Store, StoreError};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use exequatur_archiver::BucketProbes;
 use exequatur_consensus::consensus::Consensus;
-use exequatur_issuance::{
-    audit::{StreamParts, audit_streams},
-    key_rotation::KeyRotator,
+use exequatur_evidence::{
+    archives::BucketProbes,
+    streams::{StreamParts, audit_streams},
 };
+use exequatur_issuance::key_rotation::KeyRotator;
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::{
     seams::Seams,

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::keyring::Signers;
-use exequatur_membership::{
-    evidence_keys::KeyHistoryKeeper,
+use exequatur_evidence::{
     heartbeat::{HeartbeatWriter, NodeLedger},
+    key_history::KeyHistoryKeeper,
 };
+use exequatur_issuance::keyring::Signers;
 use exequatur_platform::failpoint;
 
 use crate::revision::ActiveRevision;
@@ -27,9 +27,10 @@ impl HeartbeatParts {
     ) -> HeartbeatWriter {
         let state = active.shared();
         let region = keys.region.clone();
+        let age = Arc::clone(&state.view_age);
         let ledger = NodeLedger {
             consensus: Arc::clone(&keys.consensus),
-            age: Arc::clone(&state.view_age),
+            known_at: Box::new(move || age.facts().as_of()),
             signers: self.signers,
             keys,
             clock: Arc::clone(&state.clock),

@@ -4,7 +4,6 @@
 mod admin_api;
 mod anchoring;
 mod background_tasks;
-mod checkpoint_watch;
 mod configuration;
 mod erasures;
 mod failover;

@@ -4,19 +4,19 @@
 use std::sync::Arc;
 
 use exequatur_admin_api::{AdminListener, RoleSource};
-use exequatur_archiver::BucketProbes;
 use exequatur_audit::Event;
 use exequatur_consensus::consensus::{Consensus, StandInResponder};
 use exequatur_control::{RegionControl, recovery::backup::BackupWatch};
 use exequatur_drill::{DrillRunner, DrillWatch};
+use exequatur_evidence::{archives::BucketProbes, checkpoints::watch_checkpoints};
 use exequatur_issuance::{drills::Drills, key_rotation::KeyRotator};
 use exequatur_platform::telemetry::{health::Health, operations::operations_router};
 use exequatur_policy::machine::MachineName;
 use tokio::sync::watch;
 
 use super::{
-    admin_api, checkpoint_watch::watch_checkpoints, configuration::ConfigurationTasks, erasures,
-    failover, heartbeat::HeartbeatParts, tasks::Tasks,
+    admin_api, configuration::ConfigurationTasks, erasures, failover, heartbeat::HeartbeatParts,
+    tasks::Tasks,
 };
 use crate::{
     admin::NodeView,

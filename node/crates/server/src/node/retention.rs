@@ -3,10 +3,9 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_admin_api::AdminError;
-use exequatur_archiver::Archiver;
 use exequatur_consensus::consensus::Consensus;
+use exequatur_evidence::{archives::Archiver, key_history::KeyHistoryKeeper};
 use exequatur_issuance::audit::{AuditLog, NodeHeads};
-use exequatur_membership::evidence_keys::KeyHistoryKeeper;
 use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Health};
 use exequatur_privacy::{Custodian, CustodianSource, PersonalReader, RetentionError, interval};
 use exequatur_store::{StoreError, TrustedHeads};
@@ -64,10 +63,11 @@ pub(super) fn archivers(
     Arc::new(move || {
         let state = active.shared();
         let configured = Arc::clone(&active.settings.configured.borrow());
+        let documents = active.documents.known();
         let keeper = KeyHistoryKeeper {
             region: configured.compiled.policy.region.clone(),
             consensus: Arc::clone(&consensus),
-            documents: active.documents.known(),
+            region_names: Arc::new(move || documents.borrow().region_names()),
             store: Arc::clone(&state.store),
         };
         Archiver {

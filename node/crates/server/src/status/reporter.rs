@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use exequatur_admin_api::model::{ArchiveOverview, Overview};
-use exequatur_archiver::BucketProbes;
 use exequatur_control::{AgreementKeeper, recovery::backup::BackupWatch};
+use exequatur_evidence::archives::BucketProbes;
 use exequatur_privacy::Eraser;
 
 use super::{

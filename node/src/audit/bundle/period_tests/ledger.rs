@@ -13,6 +13,10 @@ use exequatur_core::{
     region::RegionNumber,
     time::UnixTime,
 };
+use exequatur_evidence::{
+    heartbeat::{AnchorError, LedgerLogs, RegionLedger, last_checkpoint},
+    key_history::{KeyHistory, KeyHistoryError},
+};
 use exequatur_issuance::audit::{Federation, OutboxRow};
 use exequatur_ledger::{
     AnchorCheckpoint, BatchBuilder, Bearer, Command, Cosign, Cosignature, FinalHead, Genesis,
@@ -20,10 +24,6 @@ use exequatur_ledger::{
     LedgerKey, LogName, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Signature,
     Target, TreeHead, checkpoint_body, cosignature_message,
     membership::{Build, LEVELS, NodeDescription, NodeId, NodeTicket},
-};
-use exequatur_membership::{
-    evidence_keys::{KeyHistory, KeyHistoryError},
-    heartbeat::{AnchorError, LedgerLogs, RegionLedger, last_checkpoint},
 };
 use exequatur_platform::{clock::Clock, entropy::EntropyError, sync::lock};
 use exequatur_store::{Head, LogId, TrustedHeads};

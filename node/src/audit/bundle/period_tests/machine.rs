@@ -4,18 +4,20 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_archiver::Archiver;
 use exequatur_audit::{Continuity, EventKind, Growth, Heartbeat};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
+};
+use exequatur_evidence::{
+    archives::Archiver,
+    heartbeat::{HeartbeatWriter, RegionLedger as _},
 };
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{
     AuditItem, AuditLog, LossParts, LossSettings, PersonalKeys, open_log,
 };
 use exequatur_ledger::FinalHead;
-use exequatur_membership::heartbeat::{HeartbeatWriter, RegionLedger as _};
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{Audit, OnLoss};
 use exequatur_privacy::{Custodian, PersonalReader};

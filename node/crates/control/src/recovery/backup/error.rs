@@ -2,9 +2,9 @@
 
 use std::io;
 
+use exequatur_evidence::key_history::KeyHistoryError;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::recovery::RecoveryError;
-use exequatur_membership::evidence_keys::KeyHistoryError;
 use exequatur_platform::entropy::EntropyError;
 use exequatur_store::StoreError;
 

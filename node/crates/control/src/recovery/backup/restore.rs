@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
+use exequatur_evidence::key_history::{self, KeyHistory};
 use exequatur_issuance::secrets::row_key;
 use exequatur_ledger::membership::Registration;
-use exequatur_membership::evidence_keys::{self, KeyHistory};
 use exequatur_store::{
     AppendItem, ClaimStage, EVIDENCE_KEYS_NOTE, Lease, LogClaim, Note, OUTBOX_PAGE, OutboxKey,
     OutboxRow, OutboxState, REVOKED_KEYS_NOTE, Restoration, RowKey, RowMac, Store, StoreError,
@@ -67,7 +67,7 @@ impl Backup {
             if saved.name.as_bytes() == EVIDENCE_KEYS_NOTE {
                 let history: KeyHistory = serde_json::from_slice(&saved.value.0)
                     .map_err(|_| BackupError::OtherRelease("its history of keys"))?;
-                evidence_keys::merge(store, rows, &history).await?;
+                key_history::merge(store, rows, &history).await?;
                 continue;
             }
             let row = stored.iter().find(|row| row.name == saved.name.as_bytes());

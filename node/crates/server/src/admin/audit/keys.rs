@@ -1,7 +1,7 @@
 //! The request for the public keys that verify audit logs.
 
 use exequatur_admin_api::{AdminError, AdminRequest, Authorized, Route};
-use exequatur_membership::evidence_keys::{KeyHistory, KeyHistoryKeeper};
+use exequatur_evidence::key_history::{KeyHistory, KeyHistoryKeeper};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::operator::Permission;
 use schemars::JsonSchema;

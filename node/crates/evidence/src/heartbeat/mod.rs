@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use exequatur_audit::{AuditRecord, Event, Heartbeat, LogList, LogSighting};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_issuance::audit::{AuditLog, logs_with_losses, restore_last_checkpoint};
+use exequatur_issuance::audit::{AuditLog, logs_with_losses};
 use exequatur_platform::{
     clock::{Clock, within},
     error_chain::with_causes,
@@ -22,8 +22,10 @@ use exequatur_platform::{
 use exequatur_store::{CHECK_NOTE_PREFIX, Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::checkpoints::restore_last_checkpoint;
+
 pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
-use crate::evidence_keys::{KeyHistory, KeyHistoryError};
+use crate::key_history::{KeyHistory, KeyHistoryError};
 
 /// The interval at which the settings are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

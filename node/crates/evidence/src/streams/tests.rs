@@ -4,6 +4,11 @@ use std::{fs, path::PathBuf};
 
 use exequatur_audit::{AuditRecord, Event, EventKind, Pruning};
 use exequatur_exchange::seal::ReaderKey;
+use exequatur_issuance::audit::{
+    AuditItem, AuditWriter, PersonalKeys,
+    faulty::{FaultyStore, WriterHead},
+    open_log,
+};
 use exequatur_platform::{
     blocking::BlockingPool, clock::testing::HandClock, entropy::SystemEntropy,
 };
@@ -13,14 +18,7 @@ use futures_util::future::join_all;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{
-    super::{
-        AuditItem, AuditWriter, PersonalKeys,
-        faulty::{FaultyStore, WriterHead},
-        open_log,
-    },
-    *,
-};
+use super::*;
 
 /// A log with a stream into a file.
 struct Lab {

@@ -2,18 +2,17 @@
 
 use exequatur_consensus::identity::{LedgerSignError, sign_for_ledger};
 use exequatur_core::fixed::{FixedBytes, List};
+use exequatur_issuance::keyring::{Signers, thumbprint};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, TreeHead, checkpoint_body,
 };
-
-use crate::keyring::{Signers, thumbprint};
 
 /// Signs a tree head with the region's audit key. `proof` is the consistency proof from the log's
 /// last anchor (RFC 6962 section 2.1.2). Returns `None` if the node has no audit key.
 ///
 /// # Errors
 /// The key store fails.
-pub async fn sign_anchor(
+pub(crate) async fn sign_anchor(
     signers: &Signers,
     ledger: LedgerId,
     name: LogName,

@@ -20,7 +20,7 @@ use exequatur_store::{DatabaseLogs, Head, LogId, Store, prove_records};
 use futures_util::future::try_join_all;
 use rangemap::RangeSet;
 
-use crate::{
+use super::{
     ArchiveError, DAY_SECONDS, STEP_RECORDS, TileReader,
     destination::{Destination, DestinationError},
     heads::{Prover, SignedHead},
@@ -31,23 +31,23 @@ use crate::{
 const CONTENT_TEXT: &str = "The archive has this content from this record on.\n";
 
 /// The copying of one log to one archive.
-pub(crate) struct LogCopy<'a> {
-    pub(crate) store: &'a dyn Store,
-    pub(crate) prover: &'a Prover<'a>,
-    pub(crate) archive: &'a AuditArchive,
-    pub(crate) to: &'a Destination,
+pub(super) struct LogCopy<'a> {
+    pub(super) store: &'a dyn Store,
+    pub(super) prover: &'a Prover<'a>,
+    pub(super) archive: &'a AuditArchive,
+    pub(super) to: &'a Destination,
     /// True for a bucket, in which a file that is replaced may stay as a version.
-    pub(crate) keeps_versions: bool,
-    pub(crate) log: LogId,
-    pub(crate) path: LogPath,
-    pub(crate) now: UnixTime,
+    pub(super) keeps_versions: bool,
+    pub(super) log: LogId,
+    pub(super) path: LogPath,
+    pub(super) now: UnixTime,
     /// The part of the log in which the archive may lack records that were withheld.
-    pub(crate) gaps: Range<u64>,
+    pub(super) gaps: Range<u64>,
 }
 
 /// What an archive has at a path.
 #[derive(PartialEq, Eq)]
-pub(crate) enum Found {
+pub(super) enum Found {
     File(Vec<u8>),
     /// The file exists, but is in cold storage.
     Cold,
@@ -68,7 +68,7 @@ struct ProvenTiles {
 impl LogCopy<'_> {
     /// Copies what is new up to the head in `note`, of a log with `rows` records. Returns false if
     /// `checkpoint` must wait for another day.
-    pub(crate) async fn run(&self, note: &str, rows: u64) -> Result<bool, ArchiveError> {
+    pub(super) async fn run(&self, note: &str, rows: u64) -> Result<bool, ArchiveError> {
         let signed = self.prover.prove(self.log, note).await?;
         let size = signed.head.size;
         let progress = Progress::records(self.store, &self.archive.to);
@@ -484,7 +484,7 @@ impl LogCopy<'_> {
 }
 
 /// Reads a file. A file in cold storage cannot be read, but is no error of the archive.
-pub(crate) async fn look(to: &Destination, path: &str) -> Result<Found, DestinationError> {
+pub(super) async fn look(to: &Destination, path: &str) -> Result<Found, DestinationError> {
     match to.read(path).await {
         Ok(file) => Ok(file.map_or(Found::Nothing, Found::File)),
         Err(error) if is_cold(&error) => Ok(Found::Cold),
@@ -493,7 +493,7 @@ pub(crate) async fn look(to: &Destination, path: &str) -> Result<Found, Destinat
 }
 
 /// Writes a file unless it exists. One that exists must be the same, if it can still be read.
-pub(crate) async fn create(
+pub(super) async fn create(
     to: &Destination,
     path: String,
     file: &[u8],

@@ -12,7 +12,7 @@ mod destination;
 mod position;
 mod report;
 #[cfg(test)]
-mod stream_test;
+mod tests;
 
 use std::{
     collections::BTreeMap,
@@ -32,6 +32,7 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
+use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::{
     blocking::{self, BlockingExecutor, JobError},
     clock::Clock,
@@ -47,9 +48,7 @@ use exequatur_store::{
 use rangemap::RangeSet;
 use tokio::time::{sleep, timeout};
 
-use super::AuditLog;
-use destination::Destination;
-use position::note_beginning;
+use self::{destination::Destination, position::note_beginning};
 
 pub use position::stream_position;
 pub use report::StreamReport;

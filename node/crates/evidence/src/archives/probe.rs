@@ -21,7 +21,7 @@ use exequatur_providers::Egress;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 
-use crate::{
+use super::{
     Archiver,
     destination::{Description, Destination, DestinationError, element},
 };
@@ -242,7 +242,7 @@ mod tests {
     use exequatur_policy::config::Encryption;
 
     use super::*;
-    use crate::fake_bucket::{Behaviour, FakeBucket};
+    use crate::archives::fake_bucket::{Behaviour, FakeBucket};
 
     const VERSIONED: &str = "x-amz-version-id: 1\r\n";
     const LOCKED: &str = "x-amz-version-id: 1\r\nx-amz-object-lock-mode: COMPLIANCE\r\n\

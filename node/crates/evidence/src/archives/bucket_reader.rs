@@ -13,7 +13,7 @@ use exequatur_policy::config::Bucket;
 use exequatur_providers::Egress;
 use futures_util::future::join_all;
 
-use crate::destination::{Destination, DestinationError, describe_code};
+use super::destination::{Destination, DestinationError, describe_code};
 
 /// The number of files that are fetched at once.
 const READ_AHEAD: usize = 16;
@@ -142,7 +142,7 @@ fn following<'a>(paths: &'a [String], folder: &str, path: &str) -> Vec<&'a str> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fake_bucket::{Behaviour, FakeBucket};
+    use crate::archives::fake_bucket::{Behaviour, FakeBucket};
 
     fn tile(level: &str, index: usize) -> String {
         format!("eu/0123456789abcdef/tile/{level}/{index:03}")

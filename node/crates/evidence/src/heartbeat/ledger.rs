@@ -13,16 +13,18 @@ use exequatur_core::{
     fixed::FixedBytes,
     time::{Ttl, UnixTime},
 };
-use exequatur_issuance::{audit::sign_anchor, keyring::Signers};
+use exequatur_issuance::keyring::Signers;
 use exequatur_ledger::{
     Bearer, FinalHead, Ledger, LogName, Objection, Outcome, Rejection, TreeHead,
 };
 use exequatur_platform::clock::Clock;
-use exequatur_revocation::ViewAge;
 use exequatur_store::{Head, LogId};
 use futures_util::future::BoxFuture;
 
-use crate::evidence_keys::{KeyHistory, KeyHistoryError, KeyHistoryKeeper};
+use crate::{
+    anchors::sign_anchor,
+    key_history::{KeyHistory, KeyHistoryError, KeyHistoryKeeper},
+};
 
 /// The time for which the last checkpoint of a log waits for the witnesses in service. An archive cannot
 /// replace a checkpoint that it has.
@@ -107,8 +109,8 @@ pub enum AnchorError {
 pub struct NodeLedger {
     /// Raft.
     pub consensus: Arc<Consensus>,
-    /// The age of the node's view of the ledger.
-    pub age: Arc<ViewAge>,
+    /// Returns the time, by the node's clock, up to which its view of the ledger is known to be current.
+    pub known_at: Box<dyn Fn() -> Option<UnixTime> + Send + Sync>,
     /// The signers. The one for audit keys signs the heads.
     pub signers: Signers,
     /// The history of keys.
@@ -126,7 +128,7 @@ impl NodeLedger {
 impl RegionLedger for NodeLedger {
     fn logs(&self) -> LedgerLogs {
         // INVARIANT: read the age before the ledger, which is then at least as current.
-        let known_at = self.age.facts().as_of();
+        let known_at = (self.known_at)();
         LedgerLogs::of(&self.consensus.ledger(), self.consensus.own(), known_at)
     }
 

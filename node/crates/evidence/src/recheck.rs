@@ -19,6 +19,7 @@ use std::{
 
 use exequatur_audit::{AuditRecord, Continuity, Event, Loss, LossEvidence};
 use exequatur_core::time::UnixTime;
+use exequatur_issuance::audit::{AuditFault, AuditLog, RecordError};
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     clock::Clock,
@@ -34,8 +35,6 @@ use exequatur_store::{
 use exequatur_verify::jose::base64url;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::sleep};
-
-use super::{AuditFault, AuditLog, RecordError};
 
 /// A step is followed by a pause of this multiple of its time, so that a pass takes 2 % of a core at most.
 const PAUSE_FACTOR: u32 = 49;
@@ -476,6 +475,11 @@ fn hurried(pause: Duration) -> Duration {
 mod tests {
     use exequatur_audit::{Salts, seal};
     use exequatur_exchange::seal::ReaderKey;
+    use exequatur_issuance::audit::{
+        AuditWriter, PersonalKeys,
+        faulty::{FaultyStore, halting_parts},
+        open_log,
+    };
     use exequatur_ledger::FinalHead;
     use exequatur_platform::{
         clock::SystemClock,
@@ -487,11 +491,6 @@ mod tests {
     use exequatur_verify::jose::base64_padded;
 
     use super::*;
-    use crate::audit::{
-        AuditWriter, PersonalKeys,
-        faulty::{FaultyStore, halting_parts},
-        open_log,
-    };
 
     #[derive(Default)]
     struct Ledger(std::sync::Mutex<BTreeMap<LogId, Head>>);

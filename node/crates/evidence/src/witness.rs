@@ -10,6 +10,7 @@ use exequatur_consensus::{
     identity::{LedgerSignError, sign_for_ledger},
 };
 use exequatur_core::fixed::List;
+use exequatur_issuance::keyring::{Signers, thumbprint};
 use exequatur_ledger::{
     Command, Cosign, Cosignature, HeadToCosign, KeyPurpose, LogName, Objection, Outcome, Rejection,
     cosignature_message,
@@ -18,8 +19,6 @@ use exequatur_platform::{
     clock::{Clock, every},
     failpoint,
 };
-
-use crate::keyring::{Signers, thumbprint};
 
 /// The interval at which marked heads are cosigned. With a shorter one, a witness of many logs would
 /// propose more commands with fewer cosignatures.

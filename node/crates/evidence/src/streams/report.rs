@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
+use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::{clock::Clock, sync::lock, telemetry::health::HealthCheck};
 use tokio::time::sleep;
 
-use super::{super::AuditLog, Fault, Progress, StreamParts};
+use super::{Fault, Progress, StreamParts};
 
 /// The interval at which streams are compared with the log.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

@@ -15,41 +15,41 @@ use exequatur_policy::config::{ArchiveTarget, Bucket};
 use exequatur_providers::Egress;
 use tempfile::TempDir;
 
-use crate::destination::Destination;
+use super::destination::Destination;
 
-pub(crate) const SECRET: &str = "the-secret";
+pub(super) const SECRET: &str = "the-secret";
 /// The number of files on a page of a list.
 const PAGE: usize = 2;
 
 #[derive(Default)]
-pub(crate) struct Behaviour {
-    pub(crate) ignores_condition: bool,
+pub(super) struct Behaviour {
+    pub(super) ignores_condition: bool,
     /// Further headers of each file, each with its line break.
-    pub(crate) headers: &'static str,
+    pub(super) headers: &'static str,
     /// The status and the body of the response to `?retention`.
-    pub(crate) retention: (u16, &'static str),
+    pub(super) retention: (u16, &'static str),
 }
 
 #[derive(Default)]
-pub(crate) struct State {
-    pub(crate) behaviour: Behaviour,
+pub(super) struct State {
+    pub(super) behaviour: Behaviour,
     /// The files by their keys.
-    pub(crate) files: BTreeMap<String, String>,
+    pub(super) files: BTreeMap<String, String>,
     /// The status and the body of every response.
-    pub(crate) refusal: Option<(u16, String)>,
+    pub(super) refusal: Option<(u16, String)>,
     /// The request line and the headers of each request.
     requests: Vec<String>,
 }
 
 /// The bucket `logs`, with an archive in its folder `a`.
-pub(crate) struct FakeBucket {
-    pub(crate) settings: Bucket,
+pub(super) struct FakeBucket {
+    pub(super) settings: Bucket,
     directory: TempDir,
     state: Arc<Mutex<State>>,
 }
 
 impl FakeBucket {
-    pub(crate) fn start(behaviour: Behaviour) -> Self {
+    pub(super) fn start(behaviour: Behaviour) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let settings = Bucket {
             name: "logs".to_owned(),
@@ -76,21 +76,21 @@ impl FakeBucket {
         Self { settings, directory, state }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 
     /// Returns the request line and the headers of each request with this method.
-    pub(crate) fn requests(&self, method: &str) -> Vec<String> {
+    pub(super) fn requests(&self, method: &str) -> Vec<String> {
         self.state().requests.iter().filter(|head| head.starts_with(method)).cloned().collect()
     }
 
-    pub(crate) fn egress(&self) -> Egress<'_> {
+    pub(super) fn egress(&self) -> Egress<'_> {
         let directory = self.directory.path();
         Egress { directory, proxy: None, ca_file: None, ca_pem: None, bearer_token: None }
     }
 
-    pub(crate) fn open(&self) -> Destination {
+    pub(super) fn open(&self) -> Destination {
         Destination::open(&ArchiveTarget::Bucket(self.settings.clone()), self.egress()).unwrap()
     }
 }

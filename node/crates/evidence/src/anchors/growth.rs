@@ -8,13 +8,12 @@
 use std::sync::Arc;
 
 use exequatur_audit::{Continuity, Frontier, Growth, TILE_WIDTH};
+use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::failpoint;
 use exequatur_store::{
     DatabaseLogs, Head, LEAVES_PAGE, LogId, ProofError, Store, StoreError, StoredEdge, advance,
     prove_edge,
 };
-
-use super::AuditLog;
 
 /// The maximum number of records for one anchor. Their leaves have 2 MiB. If the log grew by more
 /// while the federation was unreachable, several anchors follow each other.
@@ -180,11 +179,12 @@ impl GrowthProver {
 #[cfg(test)]
 mod tests {
     use exequatur_audit::{Salts, seal};
+    use exequatur_exchange::seal::ReaderKey;
+    use exequatur_issuance::audit::{PersonalKeys, faulty::FaultyStore, open_log};
     use exequatur_platform::entropy::SystemEntropy;
     use exequatur_store::AppendItem;
 
     use super::*;
-    use crate::audit::{faulty::FaultyStore, open_log, writer_test::keys};
 
     /// Returns a database with 700 records, whose rows agree with its tree also if one is `changed`.
     async fn database(changed: Option<u64>) -> Arc<dyn Store> {
@@ -201,7 +201,8 @@ mod tests {
     /// Returns a prover that reads `store`, and whose writer has the true tree.
     async fn prover_of(store: Arc<dyn Store>) -> GrowthProver {
         let entropy = Arc::new(SystemEntropy::default());
-        let (log, _) = open_log(database(None).await, entropy, keys()).await.unwrap();
+        let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));
+        let (log, _) = open_log(database(None).await, entropy, keys).await.unwrap();
         let (prover, _) = GrowthProver::open(store, log, None).await.unwrap();
         GrowthProver { step: 300, ..prover }
     }

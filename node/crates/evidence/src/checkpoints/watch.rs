@@ -76,8 +76,8 @@ impl Coverage {
     }
 }
 
-/// Updates the metrics and the health check as long as the node runs.
-pub(super) async fn watch_checkpoints(
+/// Updates the metrics and the health check `audit_checkpoints`. This function never returns.
+pub async fn watch_checkpoints(
     store: Arc<dyn Store>,
     audit: AuditLog,
     consensus: Arc<Consensus>,

@@ -27,7 +27,7 @@ const RETRY_WITHIN: Duration = Duration::from_secs(10);
 /// The number of bytes after which the body of a response about a file is no longer read.
 const DESCRIPTION_BYTES_MAX: usize = 16 << 10;
 
-pub(crate) struct Destination {
+pub(super) struct Destination {
     files: Box<dyn ObjectStore>,
     /// It is `None` for a folder.
     server: Option<Server>,
@@ -45,15 +45,15 @@ struct Server {
 }
 
 /// A server's response about a file.
-pub(crate) struct Description {
+pub(super) struct Description {
     headers: HeaderMap,
     /// The beginning of the body.
-    pub(crate) body: String,
+    pub(super) body: String,
 }
 
 /// The reason why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DestinationError {
+pub(super) enum DestinationError {
     #[error("there are no credentials for the bucket")]
     Credentials(#[from] CredentialsError),
     #[error(transparent)]
@@ -82,7 +82,7 @@ impl HttpConnector for Connector {
 
 impl Destination {
     /// Reads the files that the settings name. It does not connect.
-    pub(crate) fn open(to: &ArchiveTarget, egress: Egress<'_>) -> Result<Self, DestinationError> {
+    pub(super) fn open(to: &ArchiveTarget, egress: Egress<'_>) -> Result<Self, DestinationError> {
         match to {
             ArchiveTarget::Bucket(bucket) => {
                 let source = CredentialSource::configured(&bucket.credentials, egress.directory);
@@ -99,7 +99,7 @@ impl Destination {
     }
 
     /// Opens a bucket with the credentials of `source`, whatever its settings name.
-    pub(crate) fn open_bucket(
+    pub(super) fn open_bucket(
         bucket: &Bucket,
         source: &CredentialSource,
         egress: Egress<'_>,
@@ -144,7 +144,7 @@ impl Destination {
 
     /// Returns the stored bytes of a file, whatever its `Content-Encoding` is, or `None` if there is no
     /// such file.
-    pub(crate) async fn read(&self, path: &str) -> Result<Option<Vec<u8>>, DestinationError> {
+    pub(super) async fn read(&self, path: &str) -> Result<Option<Vec<u8>>, DestinationError> {
         let Some(found) = self.get(path).await? else { return Ok(None) };
         if found.meta.size > FILE_BYTES_MAX {
             let reason = "it is longer than any file of an archive".to_owned();
@@ -156,7 +156,7 @@ impl Destination {
     /// Reads like [`Self::read`], but truncates an oversized file to a length that is still over
     /// the limit. A verifier holds that against the file's own log, and not against the whole
     /// bucket.
-    pub(crate) async fn read_beginning(
+    pub(super) async fn read_beginning(
         &self,
         path: &str,
     ) -> Result<Option<Vec<u8>>, DestinationError> {
@@ -188,7 +188,7 @@ impl Destination {
 
     /// Returns the sorted paths, from the archive's root, of all files below a folder such as
     /// `REGION/LOG/heads/`. The empty prefix is the root. A folder that does not exist has no files.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<String>, DestinationError> {
+    pub(super) async fn list(&self, prefix: &str) -> Result<Vec<String>, DestinationError> {
         let unlisted = |error: Error| failed(if prefix.is_empty() { "/" } else { prefix }, &error);
         let mut found = self.files.list(Some(&Path::from(prefix)));
         let mut paths = Vec::new();
@@ -200,7 +200,7 @@ impl Destination {
     }
 
     /// Writes a file unless it exists. Returns what the file has then.
-    pub(crate) async fn create(
+    pub(super) async fn create(
         &self,
         path: &str,
         file: &[u8],
@@ -223,7 +223,7 @@ impl Destination {
     }
 
     /// Writes a file on the condition that it does not exist. Returns false if the store refuses that.
-    pub(crate) async fn write_if_absent(
+    pub(super) async fn write_if_absent(
         &self,
         path: &str,
         file: Vec<u8>,
@@ -236,7 +236,7 @@ impl Destination {
     }
 
     /// Writes a file, also in place of another one.
-    pub(crate) async fn replace(&self, path: &str, file: Vec<u8>) -> Result<(), DestinationError> {
+    pub(super) async fn replace(&self, path: &str, file: Vec<u8>) -> Result<(), DestinationError> {
         self.put(path, file, PutMode::Overwrite).await.map_err(|error| failed(path, &error))
     }
 
@@ -252,7 +252,7 @@ impl Destination {
 
     /// Sends `GET` for a file of a bucket, with a query such as `?retention` or an empty one. The library
     /// has no such request, and drops the headers of Object Lock. `path` is not percent-encoded.
-    pub(crate) async fn describe(
+    pub(super) async fn describe(
         &self,
         path: &str,
         query: &str,
@@ -286,14 +286,14 @@ impl Destination {
 }
 
 impl Description {
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
 impl DestinationError {
     /// Returns the server's error code.
-    pub(crate) fn code(&self) -> Option<&str> {
+    pub(super) fn code(&self) -> Option<&str> {
         let Self::Refused { code, .. } = self else { return None };
         code.as_deref()
     }
@@ -363,12 +363,12 @@ fn failed(path: &str, error: &(dyn StdError + 'static)) -> DestinationError {
 }
 
 /// Returns the text of the first element of this name in a response of S3.
-pub(crate) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = body.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
-pub(crate) fn describe_code(code: Option<&str>) -> String {
+pub(super) fn describe_code(code: Option<&str>) -> String {
     code.map_or_else(|| "no error code".to_owned(), |code| format!("the code `{code}`"))
 }
 
@@ -414,7 +414,7 @@ fn next_step(status: u16, code: Option<&str>) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fake_bucket::{Behaviour, FakeBucket, SECRET};
+    use crate::archives::fake_bucket::{Behaviour, FakeBucket, SECRET};
 
     const LOG: &str = "eu/0123456789abcdef";
 

@@ -9,12 +9,11 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_consensus::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::{Cosigning, FinalHead, LogName, default_quorum};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_store::{DatabaseLogs, Head, LogId, ProofError, Store, StoreError, prove_records};
 use tokio::time::{Instant, timeout};
-
-use super::AuditLog;
 
 /// The time for which every final checkpoint is kept. Afterwards, the first one of each hour remains.
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);

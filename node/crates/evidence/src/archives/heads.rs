@@ -12,10 +12,10 @@ use exequatur_store::{
     advance, prove_edge, prove_records,
 };
 
-use crate::{ArchiveError, STEP_RECORDS};
+use super::{ArchiveError, STEP_RECORDS};
 
 /// What a node knows of its region's logs without the database.
-pub(crate) struct Prover<'a> {
+pub(super) struct Prover<'a> {
     store: &'a dyn Store,
     trusted: &'a dyn TrustedHeads,
     keys: Vec<KnownKey>,
@@ -29,17 +29,17 @@ struct KnownKey {
 }
 
 /// A head that a key of its log has signed.
-pub(crate) struct SignedHead {
-    pub(crate) head: Head,
+pub(super) struct SignedHead {
+    pub(super) head: Head,
     /// The note, with only the signatures that were verified.
-    pub(crate) note: String,
-    pub(crate) signatures: usize,
+    pub(super) note: String,
+    pub(super) signatures: usize,
     /// False if all keys of the log that have signed it are revoked.
-    pub(crate) has_valid_key: bool,
+    pub(super) has_valid_key: bool,
 }
 
 impl<'a> Prover<'a> {
-    pub(crate) fn new(
+    pub(super) fn new(
         store: &'a dyn Store,
         trusted: &'a dyn TrustedHeads,
         region: &str,
@@ -56,7 +56,7 @@ impl<'a> Prover<'a> {
     }
 
     /// Verifies each signature of a note. Returns `None` if none is by a key of the log.
-    pub(crate) fn signed(&self, log: LogId, note: &str) -> Option<SignedHead> {
+    pub(super) fn signed(&self, log: LogId, note: &str) -> Option<SignedHead> {
         let (_, head) = read_checkpoint(note)?;
         let (body, lines) = note.split_once("\n\n")?;
         let log = log.to_string();
@@ -87,7 +87,7 @@ impl<'a> Prover<'a> {
     ///
     /// The ledger has no log of an earlier ledger, and no rows lead to an anchor whose records the
     /// database has lost. The signature alone then proves the head, so its key must not be revoked.
-    pub(crate) async fn prove(&self, log: LogId, note: &str) -> Result<SignedHead, ArchiveError> {
+    pub(super) async fn prove(&self, log: LogId, note: &str) -> Result<SignedHead, ArchiveError> {
         let Some(signed) = self.signed(log, note) else {
             self.store.report_row("final_head");
             return Err(ArchiveError::Unsigned(log));
@@ -108,7 +108,7 @@ impl<'a> Prover<'a> {
     }
 
     /// Checks that a tree is the beginning of another one.
-    pub(crate) async fn check_prefix(
+    pub(super) async fn check_prefix(
         &self,
         log: LogId,
         first: &Head,
@@ -130,7 +130,7 @@ impl<'a> Prover<'a> {
 
     /// Reads all logs of the region for the deletions that proven records name. A node deletes only after
     /// a final checkpoint covers that record. What cannot be proven names nothing.
-    pub(crate) async fn deletions(&self) -> Result<Deletions, ArchiveError> {
+    pub(super) async fn deletions(&self) -> Result<Deletions, ArchiveError> {
         let logs = DatabaseLogs(self.store);
         let mut deletions = Deletions::default();
         for stored in self.store.audit_logs().await? {

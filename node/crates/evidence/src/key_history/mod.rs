@@ -13,7 +13,10 @@ mod tests;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_consensus::consensus::Consensus;
-use exequatur_core::{fixed::FixedBytes, region::RegionId};
+use exequatur_core::{
+    fixed::FixedBytes,
+    region::{RegionId, RegionNumber},
+};
 use exequatur_ledger::Ledger;
 use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_store::{EVIDENCE_KEYS_NOTE, Note, REVOKED_KEYS_NOTE, RowKey, Store, StoreError};
@@ -23,7 +26,6 @@ use tokio::{
 };
 
 pub use self::history::{AuditKeyOwner, KeyHistory};
-use crate::KnownDocuments;
 
 /// The interval at which the ledger is polled for new keys.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -187,8 +189,8 @@ pub struct KeyHistoryKeeper {
     pub region: RegionId,
     /// Raft, whose ledger has the present keys and logs.
     pub consensus: Arc<Consensus>,
-    /// The federation documents, which have the names of the regions.
-    pub documents: watch::Receiver<KnownDocuments>,
+    /// Returns the names of the regions, from the federation documents that the node has now.
+    pub region_names: Arc<dyn Fn() -> BTreeMap<RegionNumber, String> + Send + Sync>,
     /// The node's [`AuthenticatedStore`](exequatur_store::AuthenticatedStore).
     pub store: Arc<dyn Store>,
 }
@@ -282,11 +284,6 @@ impl KeyHistoryKeeper {
     }
 
     fn history_of(&self, ledger: &Ledger, before: Option<&Ledger>) -> KeyHistory {
-        let KnownDocuments { applied, next } = self.documents.borrow().clone();
-        // A number is never given to another region, so any version of the document has the right name.
-        let documents = next.iter().chain([&applied]);
-        let names: BTreeMap<_, _> =
-            documents.flat_map(|known| known.document.region_names()).collect();
-        KeyHistory::of_ledger(ledger, before, &names)
+        KeyHistory::of_ledger(ledger, before, &(self.region_names)())
     }
 }

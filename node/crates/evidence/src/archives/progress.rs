@@ -8,7 +8,7 @@ use exequatur_store::{LogId, ProgressCounter, ProgressKey, Store, StoreError, St
 use exequatur_verify::jose::{base64url, sha256};
 
 /// A number for each log, which only grows.
-pub(crate) struct Progress<'a> {
+pub(super) struct Progress<'a> {
     store: &'a dyn Store,
     counter: ProgressCounter,
     scope: String,
@@ -16,22 +16,22 @@ pub(crate) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     /// The size of the newest head that a place has got.
-    pub(crate) fn records(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+    pub(super) fn records(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
         Self::new(store, ProgressCounter::ArchivedRecords, to)
     }
 
     /// The day since 1970 on which the files for standard clients were last renewed.
-    pub(crate) fn renewals(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+    pub(super) fn renewals(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
         Self::new(store, ProgressCounter::RenewalDay, to)
     }
 
     /// The size of the newest head up to which records of other regions' users may have been withheld.
-    pub(crate) fn withheld(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+    pub(super) fn withheld(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
         Self::new(store, ProgressCounter::WithheldRecords, to)
     }
 
     /// The size up to which the place has got those records afterwards.
-    pub(crate) fn supplied(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
+    pub(super) fn supplied(store: &'a dyn Store, to: &ArchiveTarget) -> Self {
         Self::new(store, ProgressCounter::SuppliedRecords, to)
     }
 
@@ -48,17 +48,17 @@ impl<'a> Progress<'a> {
         Self { store, counter, scope: base64url(&sha256(place.as_bytes())) }
     }
 
-    pub(crate) fn key(&self, log: LogId) -> ProgressKey {
+    pub(super) fn key(&self, log: LogId) -> ProgressKey {
         ProgressKey { counter: self.counter, scope: self.scope.clone(), log }
     }
 
     /// Returns the number, or 0 if there is no authentic one.
-    pub(crate) async fn read(&self, log: LogId) -> Result<u64, StoreError> {
+    pub(super) async fn read(&self, log: LogId) -> Result<u64, StoreError> {
         Ok(self.store.progress(&self.key(log)).await?.map_or(0, |row| row.reached))
     }
 
     /// Raises the number, unless another node has done so.
-    pub(crate) async fn raise(&self, log: LogId, to: u64) -> Result<(), StoreError> {
+    pub(super) async fn raise(&self, log: LogId, to: u64) -> Result<(), StoreError> {
         let key = self.key(log);
         loop {
             let from = self.store.progress(&key).await?.map(|row| row.reached);

@@ -13,6 +13,7 @@ use exequatur_consensus::{
     identity::LedgerSignError,
 };
 use exequatur_core::fixed::FixedBytes;
+use exequatur_issuance::{audit::AuditLog, keyring::Signers};
 use exequatur_ledger::{LedgerId, LogName, Objection, Outcome, Rejection, TreeHead};
 use exequatur_platform::{
     clock::{Clock, next_tick},
@@ -21,8 +22,7 @@ use exequatur_platform::{
 use exequatur_store::{Head, LogId, Store, StoreError};
 use tokio::time::{timeout, timeout_at};
 
-use super::{AuditLog, GrowthError, GrowthProver, sign_anchor};
-use crate::keyring::Signers;
+use super::{GrowthError, GrowthProver, sign_anchor};
 
 /// The maximum time that a record waits for its anchor while the federation responds.
 const INTERVAL: Duration = Duration::from_secs(2);

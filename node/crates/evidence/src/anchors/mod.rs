@@ -1,0 +1,14 @@
+//! Anchors: signed tree heads of an audit log in the federation's ledger. Every region checks that an
+//! anchor continues the one before it, so a region cannot rewrite anchored records unnoticed.
+//!
+//! The [`Sealer`] anchors this node's log. Its [`GrowthProver`] decides which tree may be signed.
+
+mod command;
+mod growth;
+mod sealer;
+
+pub(crate) use self::command::sign_anchor;
+pub use self::{
+    growth::{GrowthError, GrowthProver},
+    sealer::{Sealer, SealerParts},
+};

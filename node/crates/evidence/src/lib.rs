@@ -1,0 +1,25 @@
+//! A region's evidence: all that happens to an audit record after the writer in
+//! [`exequatur_issuance::audit`] has saved it. No request for a token waits for this crate.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`anchors`] | puts signed tree heads of this node's log into the ledger |
+//! | [`witness`] | cosigns the tree heads of other regions |
+//! | [`checkpoints`] | saves cosigned tree heads for auditors, and reports when none arrive |
+//! | [`key_history`] | keeps every public key that has signed or cosigned a log |
+//! | [`heartbeat`] | records which logs the region has, and ends the log of a removed machine |
+//! | [`recheck`] | the background pass: reads the logs again, and reports a change |
+//! | [`streams`] | copies events to files and standard output, for log collectors |
+//! | [`archives`] | copies the logs to a folder or a bucket |
+//!
+//! The formats and the pure rules are in [`exequatur_audit`] and [`exequatur_archive`]. The rows and
+//! their proofs are in [`exequatur_store`].
+
+pub mod anchors;
+pub mod archives;
+pub mod checkpoints;
+pub mod heartbeat;
+pub mod key_history;
+pub mod recheck;
+pub mod streams;
+pub mod witness;
