@@ -3,24 +3,53 @@
 //!
 //! These parts prove what they read. So the assertions here hold in every case, noticed or not.
 
-use std::{collections::{BTreeMap, BTreeSet}, fs, path::{Path, PathBuf}, sync::{Arc, Mutex, atomic::{AtomicU64, Ordering}}, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use exequatur_archive::{Findings, Keys, Verifier};
 use exequatur_audit::{Continuity, EventKind, ExportedEvent, Pruning, PublicRecord};
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_drill::drill_records;
-use exequatur_evidence::{anchors::{GrowthError, GrowthProver}, checkpoints::restore_last_checkpoint, streams::{StreamCopier, StreamParts, audit_streams}};
-use exequatur_issuance::{audit::{AuditItem, AuditLog, AuditWriter, Federation, LossParts, LossSettings, open_log}, statement::IncidentReport};
+use exequatur_evidence::{
+    anchors::{GrowthError, GrowthProver},
+    checkpoints::restore_last_checkpoint,
+    retention::Pruner,
+    streams::{StreamCopier, StreamParts, audit_streams},
+};
+use exequatur_issuance::{
+    audit::{AuditItem, AuditLog, AuditWriter, Federation, LossParts, LossSettings, open_log},
+    statement::IncidentReport,
+};
 use exequatur_ledger::Target;
-use exequatur_platform::{clock::Clock, entropy::EntropyError, seams::Seams, sync::lock, telemetry::{health::Health, metrics::Metrics}};
+use exequatur_platform::{
+    clock::Clock,
+    entropy::EntropyError,
+    seams::Seams,
+    sync::lock,
+    telemetry::{health::Health, metrics::Metrics},
+};
 use exequatur_policy::config::{Audit, AuditStream, OnLoss, StreamFormat, StreamTarget};
-use exequatur_privacy::Custodian;
 use exequatur_store::{AppendItem, Head, LogId, OutboxRow, RecordedDeletions, TrustedHeads};
 use exequatur_verify::jose::KeyId;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{fixture::{ARCHIVE, ARCHIVED, CHANGES, KID, NOW, OLD, OWN, Opened, PERSONAL, REQUESTS, STREAM, STREAMED, StoppedClock, archiver, at, checkpoint, is_change, is_due, key_list, personal_keys, persons, read_files, region, token}, truth::Truth};
+use super::{
+    fixture::{
+        ARCHIVE, ARCHIVED, CHANGES, KID, NOW, OLD, OWN, Opened, PERSONAL, REQUESTS, STREAM,
+        STREAMED, StoppedClock, archiver, at, checkpoint, is_change, is_due, key_list,
+        personal_keys, persons, read_files, region, token,
+    },
+    truth::Truth,
+};
 
 const EVENTS: &str = "events.jsonl";
 
@@ -199,12 +228,12 @@ impl Node {
     async fn prune(&mut self, truth: &mut Truth<'_>) {
         let archives =
             archiver(&self.opened.store, Arc::<Heads>::clone(&self.heads), &self.directory);
-        let custodian = Custodian {
+        let pruner = Pruner {
             store: Arc::clone(&self.opened.store),
             audit: self.heads.log.clone(),
             heads: Arc::<Heads>::clone(&self.heads),
             clock: Arc::new(StoppedClock),
-            persons: persons(),
+            persons: Arc::new(persons()),
             settings: Audit {
                 guests: [].into(),
                 keep: PERSONAL,
@@ -234,7 +263,7 @@ impl Node {
             }
         };
         tokio::select! {
-            _ = Box::pin(custodian.prune(&archives)) => {}
+            _ = Box::pin(pruner.prune(&archives)) => {}
             () = Box::pin(sealing) => {}
         }
         truth.learn().await;

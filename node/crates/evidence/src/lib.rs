@@ -11,6 +11,7 @@
 //! | [`recheck`] | the background pass: reads the logs again, and reports a change |
 //! | [`streams`] | copies events to files and standard output, for log collectors |
 //! | [`archives`] | copies the logs to a folder or a bucket |
+//! | [`retention`] | deletes records after their periods, and keeps the legal holds |
 //!
 //! The formats and the pure rules are in [`exequatur_audit`] and [`exequatur_archive`]. The rows and
 //! their proofs are in [`exequatur_store`].
@@ -20,6 +21,9 @@ pub mod archives;
 pub mod checkpoints;
 pub mod heartbeat;
 pub mod key_history;
+#[cfg(test)]
+mod no_names;
 pub mod recheck;
+pub mod retention;
 pub mod streams;
 pub mod witness;

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
+use exequatur_evidence::retention::RetentionError;
 use exequatur_store::{Note, Store, StoreError};
 use tokio::time::sleep;
 
-use crate::{Custodian, RetentionError};
+use crate::Custodian;
 
 /// The interval at which each machine calls [`announced_erasure`].
 pub const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use exequatur_audit::{EventKind, RecordClass, RecordFacts, Retention, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_evidence::retention::RetentionError;
 use exequatur_exchange::stored_login::StoredLogin;
 use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_policy::change::{AffectedData, Count};
@@ -15,7 +16,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Custodian, RetentionError};
+use crate::Custodian;
 
 /// The time limit for reading records. Stored logins have a limit of the same length.
 const COUNTING_MAX: Duration = Duration::from_secs(2);

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::Retention;
+use exequatur_evidence::retention::RetentionError;
 use exequatur_store::LogId;
 
 use crate::{
-    Custodian, RetentionError,
+    Custodian,
     search::{Findings, FoundRecord},
 };
 

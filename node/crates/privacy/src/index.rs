@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_audit::TILE_WIDTH;
+use exequatur_evidence::retention::{RetentionError, legal_holds};
 use exequatur_store::{IndexRules, IndexStep, LogId, RecordId};
 use tokio::time::{Instant, sleep};
 
-use crate::{Custodian, RetentionError};
+use crate::Custodian;
 
 /// Background work rests three times as long as a step has taken, but no longer than this. On a busy machine
 /// most of a step is waiting, and the index must still keep up with the log.
@@ -79,7 +80,7 @@ impl Custodian {
         work: Work,
     ) -> Result<(), RetentionError> {
         let review = match work {
-            Work::Review => Some(self.holds().await?.revision),
+            Work::Review => Some(legal_holds(self.store.as_ref()).await?.revision),
             Work::Extension => None,
         };
         let mut prevented = 0;

@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_evidence::retention::{RetentionError, interval};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::{
     clock::{Clock, every},
@@ -10,7 +11,7 @@ use exequatur_platform::{
 };
 use exequatur_store::{INDEX_STEP_RECORDS, Store};
 
-use crate::{CustodianSource, RetentionError, index::IndexPass, interval};
+use crate::{CustodianSource, index::IndexPass};
 
 /// The interval at which the node looks at the size of its log, which it has in memory.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

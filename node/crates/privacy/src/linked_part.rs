@@ -1,9 +1,10 @@
 //! Reads the personal part of one record, to which an earlier search has led.
 
 use exequatur_audit::PersonalData;
+use exequatur_evidence::retention::RetentionError;
 use exequatur_store::{RecordId, StoreError, StoredRecord};
 
-use crate::{Custodian, RetentionError};
+use crate::Custodian;
 
 impl Custodian {
     /// Returns a record with its personal part, or `None` if there is no such record, if the part was

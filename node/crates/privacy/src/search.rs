@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use exequatur_audit::{PersonDigest, PersonRole, PersonalData, RecordFacts, SearchCursor};
 use exequatur_core::time::UnixTime;
+use exequatur_evidence::retention::RetentionError;
 use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_store::{LogId, StoredRecord};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use crate::{Custodian, RetentionError, persons::names_in};
+use crate::{Custodian, persons::names_in};
 
 /// The time after which a step reads no more rows.
 const STEP: Duration = Duration::from_secs(1);

@@ -9,12 +9,13 @@ use exequatur_audit::{
     SubjectPage, SubjectQuery, SubjectRecord,
 };
 use exequatur_core::time::UnixTime;
+use exequatur_evidence::retention::RetentionError;
 use exequatur_issuance::stored_tokens::StoredContent;
 use serde::Deserialize;
 use serde_json::Map;
 
 use crate::{
-    Custodian, RetentionError,
+    Custodian,
     search::{FoundEntry, FoundRecord},
 };
 

@@ -26,6 +26,7 @@ use tokio::{
 };
 
 pub use self::history::{AuditKeyOwner, KeyHistory};
+use crate::archives::KeySource;
 
 /// The interval at which the ledger is polled for new keys.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -205,6 +206,20 @@ impl KeyHistoryKeeper {
         history.add(&self.in_ledger());
         add_earlier_logs(&mut history, self.store.as_ref(), &self.region).await?;
         Ok(history)
+    }
+
+    /// Returns the source of the keys that archives carry.
+    #[must_use]
+    pub fn into_key_source(self) -> KeySource {
+        Box::new(move || {
+            let keeper = self.clone();
+            Box::pin(async move {
+                let history = keeper.current().await.map_err(|error| with_causes(&error))?;
+                // A node that has not received the ledger yet has no log to archive.
+                let id = keeper.consensus.ledger().id();
+                Ok(id.map(|id| history.key_list(&id.cluster, &[])).unwrap_or_default())
+            })
+        })
     }
 
     /// Saves each key and log that the ledger shows. This method never returns.

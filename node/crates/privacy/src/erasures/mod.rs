@@ -34,6 +34,7 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
+use exequatur_evidence::retention::RetentionError;
 use exequatur_exchange::guest;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_ledger::{Erasure, ErasureId, Ledger};
@@ -53,7 +54,7 @@ use self::{
     notes::Notes,
     plan::{Revisit, is_ripe},
 };
-use crate::{CustodianSource, PolicySource, RetentionError};
+use crate::{CustodianSource, PolicySource};
 
 /// The interval at which the notes are read, for what other machines have done.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_evidence::retention::RetentionError;
 use exequatur_issuance::audit::{AuditLog, LogHistory};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_store::{
@@ -11,7 +12,6 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::plan::Mark;
-use crate::RetentionError;
 
 /// The lease of the working machine: another one takes over if the mark does not change for this
 /// time.

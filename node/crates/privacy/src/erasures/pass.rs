@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use exequatur_audit::{PersonDigest, Retention, TILE_WIDTH};
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_evidence::retention::{RetentionError, entry_facts};
 use exequatur_issuance::stored_tokens::StoredContent;
 use exequatur_store::{StoreError, StoredToken};
 
@@ -11,7 +12,7 @@ use super::{
     notes::{MarkWriter, PassError},
     plan::{Job, LogEnds, Outcome},
 };
-use crate::{Custodian, RetentionError, prune};
+use crate::Custodian;
 
 /// The age that records which were saved again are taken to have, if their tile cannot be read.
 const SAVED_AGAIN_WITHIN: Ttl = Ttl::from_seconds(86_400);
@@ -73,7 +74,7 @@ impl Custodian {
             let entries = (from - from % TILE_WIDTH..).zip(content.entries().unwrap_or_default());
             let times = entries
                 .filter(|(seq, _)| *seq >= from)
-                .filter_map(|(_, entry)| Some(prune::facts(entry)?.at));
+                .filter_map(|(_, entry)| Some(entry_facts(entry)?.at));
             oldest = times.filter(|at| before.is_late(*at)).chain(oldest).min();
         }
         Ok((ends, oldest))

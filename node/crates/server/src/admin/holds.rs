@@ -6,6 +6,7 @@ use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Done, Recorded, RecordedRequest, Route,
 };
 use exequatur_audit::{Action, LegalHold};
+use exequatur_evidence::retention::{legal_holds, set_hold};
 use exequatur_policy::{client::ClientId, operator::Permission};
 use exequatur_privacy::{CustodianSource, retention_error};
 use schemars::JsonSchema;
@@ -35,7 +36,8 @@ async fn list_holds(
     custodian: CustodianSource,
     _: Authorized<ListHolds>,
 ) -> Result<BTreeMap<String, LegalHold>, AdminError> {
-    Ok(custodian()?.holds().await.map_err(retention_error)?.by_name)
+    let store = custodian()?.store;
+    Ok(legal_holds(store.as_ref()).await.map_err(retention_error)?.by_name)
 }
 
 /// Adds a legal hold. It is in force on all machines of the region when the reply comes.
@@ -81,9 +83,10 @@ async fn add_hold(
     (custodian, facade): (CustodianSource, ActiveFacade),
     request: Recorded<AddHold>,
 ) -> Result<AddedHold, AdminError> {
-    let (AddHold { name, hold, .. }, action) = request.into_parts();
+    let (AddHold { name, hold, .. }, _action) = request.into_parts();
     let client = hold.client.as_deref().map(ClientId::new);
-    custodian()?.set_hold(&action, &name, Some(hold)).await.map_err(retention_error)?;
+    let store = custodian()?.store;
+    set_hold(store.as_ref(), &name, Some(hold)).await.map_err(retention_error)?;
     let facade = facade.load();
     let mut served = std::iter::once(&facade).chain(facade.stand_ins());
     let knows_client =
@@ -125,6 +128,7 @@ async fn release_hold(
     custodian: CustodianSource,
     request: Recorded<ReleaseHold>,
 ) -> Result<Done, AdminError> {
-    custodian()?.set_hold(request.action(), &request.name, None).await.map_err(retention_error)?;
+    let store = custodian()?.store;
+    set_hold(store.as_ref(), &request.name, None).await.map_err(retention_error)?;
     Ok(Done {})
 }

@@ -54,7 +54,7 @@ pub(super) fn connect(
     let eraser = Arc::clone(eraser);
     let state = active.shared();
     let heads = trusted_heads(consensus, &state.audit);
-    let custodian = custodians(active, consensus);
+    let custodian = custodians(active);
     let overview: OverviewSource = Arc::new({
         let reporter = Arc::clone(reporter);
         move || {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_evidence::{
     archives::BucketProbes,
+    retention::apply_periods,
     streams::{StreamParts, audit_streams},
 };
 use exequatur_issuance::key_rotation::KeyRotator;
@@ -19,7 +20,7 @@ use exequatur_revocation::ViewReport;
 
 use super::{
     maintenance,
-    retention::{ArchiverSource, apply_periods, archivers, custodians, trusted_heads},
+    retention::{ActiveRetention, ArchiverSource, archivers, custodians, trusted_heads},
     tasks::Tasks,
 };
 use crate::{facade::forget_personal_data, revision::ActiveRevision};
@@ -35,7 +36,7 @@ pub(super) fn region_tasks(
 ) -> Tasks {
     let state = active.shared();
     let store = &state.store;
-    let custodians = custodians(active, consensus);
+    let custodians = custodians(active);
     let archivers = archivers(active, consensus);
     let configured = Arc::clone(&active.settings.configured.borrow());
     let mut parts = Tasks::default();
@@ -59,12 +60,12 @@ pub(super) fn region_tasks(
     maintenance::start(&mut parts, active, health, seams);
     let endpoints = active.facade.clone();
     parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
-    parts.forever(apply_periods(
-        Arc::clone(active),
-        Arc::clone(&custodians),
+    let retention = ActiveRetention {
+        active: Arc::clone(active),
+        custodians: Arc::clone(&custodians),
         archivers,
-        Arc::clone(health),
-    ));
+    };
+    parts.forever(apply_periods(Box::new(retention), Arc::clone(&state.clock), Arc::clone(health)));
     parts.forever(index_own_log(Arc::clone(store), state.audit.clone(), Arc::clone(&custodians)));
     parts.forever(review_index(Arc::clone(&state.clock), custodians));
     parts.forever(measure_index(Arc::clone(store), Arc::clone(&state.metrics)));

@@ -25,7 +25,7 @@ pub(super) fn start(
         recorder: state.recorder(),
         clock: Arc::clone(&state.clock),
         entropy: Arc::clone(&state.entropy),
-        custodian: custodians(active, consensus),
+        custodian: custodians(active),
         consensus: Arc::clone(consensus),
         policy: active.facade.policy_source(),
         health: Arc::clone(health),

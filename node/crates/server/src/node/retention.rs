@@ -1,21 +1,21 @@
-//! Erases personal parts and deletes records when they are due.
+//! Connects erasure, deletion and archives to the revision in force.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use exequatur_admin_api::AdminError;
 use exequatur_consensus::consensus::Consensus;
-use exequatur_evidence::{archives::Archiver, key_history::KeyHistoryKeeper};
+use exequatur_evidence::{
+    archives::Archiver,
+    key_history::KeyHistoryKeeper,
+    retention::{Pruner, RetentionSource},
+};
 use exequatur_issuance::audit::{AuditLog, NodeHeads};
-use exequatur_platform::{clock::every, error_chain::with_causes, telemetry::health::Health};
-use exequatur_privacy::{Custodian, CustodianSource, PersonalReader, RetentionError, interval};
-use exequatur_store::{StoreError, TrustedHeads};
+use exequatur_policy::config::Audit;
+use exequatur_privacy::{Custodian, CustodianSource, PersonalReader};
+use exequatur_store::TrustedHeads;
+use futures_util::future::BoxFuture;
 
 use crate::revision::ActiveRevision;
-
-/// The interval at which the settings are read.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest pause after a failure.
-const RETRY_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the part that copies the logs to the archives of the revision in force.
 pub(super) type ArchiverSource = Arc<dyn Fn() -> Archiver + Send + Sync>;
@@ -26,11 +26,7 @@ pub(super) fn trusted_heads(consensus: &Arc<Consensus>, log: &AuditLog) -> Arc<d
 }
 
 /// Connects the part that erases and deletes records to the revision in force.
-pub(super) fn custodians(
-    active: &Arc<ActiveRevision>,
-    consensus: &Arc<Consensus>,
-) -> CustodianSource {
-    let heads = trusted_heads(consensus, &active.shared().audit);
+pub(super) fn custodians(active: &Arc<ActiveRevision>) -> CustodianSource {
     let active = Arc::clone(active);
     Arc::new(move || {
         let state = active.shared();
@@ -43,7 +39,6 @@ pub(super) fn custodians(
         Ok(Custodian {
             store: Arc::clone(&state.store),
             audit: state.audit.clone(),
-            heads: Arc::clone(&heads),
             clock: Arc::clone(&state.clock),
             persons: PersonalReader::new(facade.personal_keys().clone()),
             settings,
@@ -79,75 +74,38 @@ pub(super) fn archivers(
             proxy: configured.compiled.settings.proxy.clone(),
             clock: Arc::clone(&state.clock),
             heads: Arc::clone(&heads),
-            keys: Box::new(move || {
-                let keeper = keeper.clone();
-                Box::pin(async move {
-                    let history = keeper.current().await.map_err(|error| with_causes(&error))?;
-                    // A node that has not received the ledger yet has no log to archive.
-                    let id = keeper.consensus.ledger().id();
-                    Ok(id.map(|id| history.key_list(&id.cluster, &[])).unwrap_or_default())
-                })
-            }),
+            keys: keeper.into_key_source(),
         }
     })
 }
 
-/// Applies the periods as long as the node runs. The first run waits too, because the machine's clock may
-/// be wrong after a start.
-pub(super) async fn apply_periods(
-    active: Arc<ActiveRevision>,
-    custodians: CustodianSource,
-    archivers: ArchiverSource,
-    health: Arc<Health>,
-) -> Infallible {
-    let mut look = every(LOOK_INTERVAL);
-    let clock = &active.shared().clock;
-    let mut ran_at = clock.monotonic();
-    let mut pause_max = Duration::MAX;
-    let mut revisions = active.settings.configured.subscribe();
-    loop {
-        look.tick().await;
-        revisions.mark_unchanged();
-        let Some(settings) = active.approved_audit() else { continue };
-        let pause = interval(&settings);
-        if clock.monotonic() < ran_at + pause.min(pause_max) {
-            continue;
-        }
-        let Some(custodian) = custodians().ok().filter(|custodian| custodian.past.is_some()) else {
-            continue;
-        };
-        let archives = archivers();
-        let outcome = tokio::select! {
-            biased;
-            // The next revision may have longer periods, or another archive.
-            Ok(()) = revisions.changed() => continue,
-            outcome = erase_and_prune(&custodian, &archives) => outcome,
-        };
-        // This is no failure. The next run begins without the usual pause, and reads the holds
-        // again.
-        if matches!(outcome, Err(RetentionError::Store(StoreError::HoldsChanged))) {
-            continue;
-        }
-        ran_at = clock.monotonic();
-        pause_max = if outcome.is_ok() { Duration::MAX } else { RETRY_MAX };
-        let health_check = health.optional_check("audit_retention", outcome.is_err());
-        if let (Err(error), Some(health_check)) = (outcome, health_check) {
-            let error = with_causes(&error);
-            tracing::warn!(error, "cannot delete old audit data: the node tries again");
-            health_check.degraded(format!("old audit data is not deleted: {error}"));
-        }
-    }
+/// Gives the task that applies the retention periods the revision in force.
+pub(super) struct ActiveRetention {
+    pub(super) active: Arc<ActiveRevision>,
+    pub(super) custodians: CustodianSource,
+    pub(super) archivers: ArchiverSource,
 }
 
-async fn erase_and_prune(custodian: &Custodian, archives: &Archiver) -> Result<(), RetentionError> {
-    if let records @ 1.. = custodian.erase_expired().await? {
-        tracing::info!(records, "erased expired personal data from the audit log");
+impl RetentionSource for ActiveRetention {
+    fn settings(&self) -> Option<Audit> {
+        self.active.approved_audit()
     }
-    // Also if nothing was due: the last attempt may have failed, and expired tokens were deleted since.
-    // A failure does not keep records from being deleted.
-    let purged = custodian.store.retention().purge_erased().await;
-    if let records @ 1.. = custodian.prune(archives).await? {
-        tracing::info!(records, "deleted expired records of the audit log");
+
+    fn prepare(&self) -> Option<(Pruner, Archiver)> {
+        let Custodian { store, audit, clock, persons, settings, past } =
+            (self.custodians)().ok()?;
+        let archiver = (self.archivers)();
+        let heads = Arc::clone(&archiver.heads);
+        let persons = Arc::new(persons);
+        Some((Pruner { store, audit, heads, clock, persons, settings, past }, archiver))
     }
-    Ok(purged?)
+
+    fn next_revision(&self) -> BoxFuture<'static, ()> {
+        let mut revisions = self.active.settings.configured.subscribe();
+        Box::pin(async move {
+            if revisions.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
 }

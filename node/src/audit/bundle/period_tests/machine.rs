@@ -12,6 +12,7 @@ use exequatur_core::{
 use exequatur_evidence::{
     archives::Archiver,
     heartbeat::{HeartbeatWriter, RegionLedger as _},
+    retention::Pruner,
 };
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{
@@ -20,7 +21,7 @@ use exequatur_issuance::audit::{
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{Audit, OnLoss};
-use exequatur_privacy::{Custodian, PersonalReader};
+use exequatur_privacy::PersonalReader;
 use exequatur_store::{
     AppendItem, AuthenticatedStore, DatabaseLogs, Head, LEAVES_PAGE, NoteFiles, ProofError, RowKey,
     Store, StoreError, StoredEdge, TrustedHeads as _, advance, prove_records,
@@ -246,14 +247,14 @@ impl Process {
     }
 
     /// Returns the parts that delete requests after `keep`, and changes after twice that time.
-    pub(super) fn custodian(&self, keep: u32) -> (Custodian, Archiver) {
+    pub(super) fn pruner(&self, keep: u32) -> (Pruner, Archiver) {
         let HeartbeatWriter { region, store, log, clock, .. } = &self.heartbeats;
-        let custodian = Custodian {
+        let pruner = Pruner {
             store: Arc::clone(store),
             audit: log.clone(),
             heads: Arc::new(self.ledger.clone()),
             clock: Arc::clone(clock),
-            persons: PersonalReader::new(personal_keys()),
+            persons: Arc::new(PersonalReader::new(personal_keys())),
             settings: Audit {
                 guests: [].into(),
                 keep: Ttl::from_seconds(keep),
@@ -277,7 +278,7 @@ impl Process {
             heads: Arc::new(self.ledger.clone()),
             keys: Box::new(|| pending().boxed()),
         };
-        (custodian, archiver)
+        (pruner, archiver)
     }
 }
 

@@ -372,12 +372,12 @@ impl Region {
 
     async fn prune(&mut self, machine: usize, keep: u32) {
         let Some(process) = &self.machines[machine].process else { return };
-        let (custodian, archiver) = process.custodian(keep);
+        let (pruner, archiver) = process.pruner(keep);
         let mut log = process.log().clone();
         let now = self.clock.now();
         self.due_before = self.due_before.max(now.minus(Ttl::from_seconds(keep)));
-        custodian.store.retention().pack(now).await.unwrap();
-        let mut pruning = Box::pin(custodian.prune(&archiver));
+        pruner.store.retention().pack(now).await.unwrap();
+        let mut pruning = Box::pin(pruner.prune(&archiver));
         // The pruner rests while its record gets a checkpoint, so its first look finds that.
         loop {
             let size = log.head().size;

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 
 use exequatur_audit::{RecordClass, RecordFacts, Retention, TILE_WIDTH};
 use exequatur_core::time::Ttl;
-use exequatur_evidence::archives::Archiver;
 use exequatur_policy::agreement::Keeping;
 use exequatur_store::{LogId, ProgressCounter, ProgressKey, StoredLog, StoredProgress};
 
-use crate::{Custodian, RetentionError, prune::facts};
+use super::{Pruner, RetentionError, prune::entry_facts};
+use crate::archives::Archiver;
 
 /// The number of tiles that are read before the position is saved.
 const STEP_TILES: u64 = 256;
@@ -91,14 +91,14 @@ impl Sweep {
     }
 }
 
-impl Custodian {
+impl Pruner {
     fn sweeps(&self, rules: &Retention, class: Option<RecordClass>) -> Vec<Sweep> {
         let guests = self.settings.guests.iter();
         guests.filter_map(|(home, approved)| Sweep::new(rules, home, approved, class)).collect()
     }
 
     /// Erases the personal parts of other regions' users after the approved period.
-    pub(crate) async fn erase_guests(&self, rules: &Retention) -> Result<(), RetentionError> {
+    pub(super) async fn erase_guests(&self, rules: &Retention) -> Result<(), RetentionError> {
         for sweep in self.sweeps(rules, None) {
             for stored in self.store.audit_logs().await? {
                 let log = stored.log;
@@ -107,7 +107,10 @@ impl Custodian {
                     let step = self.read_step(&sweep, log, from, stored.edge.size()).await?;
                     if !step.due.is_empty() {
                         let due: BTreeSet<u64> = step.due.iter().copied().collect();
-                        self.store.retention().erase_parts(log, &due, rules, &self.persons).await?;
+                        self.store
+                            .retention()
+                            .erase_parts(log, &due, rules, self.persons.as_ref())
+                            .await?;
                     }
                     self.save_step(&sweep, log, from, &step).await?;
                     next = step.next;
@@ -118,7 +121,7 @@ impl Custodian {
     }
 
     /// Deletes the records of other regions' users after the approved periods, and returns their number.
-    pub(crate) async fn prune_guests(
+    pub(super) async fn prune_guests(
         &self,
         stored: &StoredLog,
         rules: &Retention,
@@ -200,7 +203,7 @@ impl Custodian {
             let content = self.store.tile(log, first / TILE_WIDTH).await?.content;
             let entries = (first..).zip(content.entries().unwrap_or_default());
             let records: Vec<(u64, RecordFacts)> =
-                entries.filter_map(|(seq, entry)| Some((seq, facts(entry)?))).collect();
+                entries.filter_map(|(seq, entry)| Some((seq, entry_facts(entry)?))).collect();
             // One record from a wrong clock must not end the sweep.
             if !records.is_empty() && records.iter().all(|(_, record)| sweep.is_young(record)) {
                 break;

@@ -12,7 +12,6 @@ use exequatur_audit::{
     TileContent,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_evidence::{archives::Archiver, streams::stream_position};
 use exequatur_store::{
     DatabaseLogs, Head, LogId, ProofError, ProvenTile, RecordId, StoreError, StoredLog, advance,
     provable_head, prove_edge,
@@ -20,7 +19,8 @@ use exequatur_store::{
 use rangemap::RangeSet;
 use tokio::time::sleep;
 
-use crate::{Custodian, RetentionError};
+use super::{Pruner, RetentionError};
+use crate::{archives::Archiver, streams::stream_position};
 
 /// The time without a record after which any node prunes the log of another one.
 const ABANDONED_AFTER: Ttl = Ttl::from_seconds(300);
@@ -31,14 +31,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The number of looks after which it gives up. A checkpoint takes at most 20 s.
 const LOOKS_MAX: u32 = 240;
 
-impl Custodian {
+impl Pruner {
     /// Deletes what is due in this node's log, and in those that no node writes. Returns the number of
     /// records.
     ///
     /// # Errors
     /// The first fault. A log that fails holds back no other.
     pub async fn prune(&self, archives: &Archiver) -> Result<u64, RetentionError> {
-        let rules = self.rules(self.past.ok_or(RetentionError::Clock)?).await?;
+        let rules = self.rules().await?;
         let mut deleted = 0;
         let mut fault = None;
         for stored in self.store.audit_logs().await? {
@@ -94,7 +94,7 @@ impl Custodian {
 
     /// Returns the head that proves a log's records, and the number of the first one that must stay for a
     /// checkpoint, an archive or a stream.
-    pub(crate) async fn deletable(
+    pub(super) async fn deletable(
         &self,
         log: LogId,
         archives: &Archiver,
@@ -126,7 +126,7 @@ impl Custodian {
     }
 
     /// Proves tiles, by their first records in ascending order. Returns them with their records that are due.
-    pub(crate) async fn select(
+    pub(super) async fn select(
         &self,
         log: LogId,
         firsts: &[u64],
@@ -144,7 +144,7 @@ impl Custodian {
             if tree.size() < first {
                 let (_, before) = self.add_tile(log, first - TILE_WIDTH, &mut tree).await?;
                 let last = before.entries().and_then(|entries| entries.last());
-                predecessor_at = last.and_then(facts).map(|facts| facts.at);
+                predecessor_at = last.and_then(entry_facts).map(|facts| facts.at);
             }
             let (tile, content) = self.add_tile(log, first, &mut tree).await?;
             tiles.push(tile);
@@ -153,7 +153,7 @@ impl Custodian {
                 continue;
             };
             for (seq, entry) in (first..).zip(entries) {
-                let facts = facts(entry);
+                let facts = entry_facts(entry);
                 if facts.as_ref().is_some_and(|facts| may_delete(facts, predecessor_at, rules)) {
                     due.insert(seq..seq + 1);
                 }
@@ -182,7 +182,7 @@ impl Custodian {
     }
 
     /// Records that records are deleted, and waits until that is anchored and in a saved checkpoint.
-    pub(crate) async fn announce(
+    pub(super) async fn announce(
         &self,
         log: LogId,
         records: &RangeSet<u64>,
@@ -221,7 +221,9 @@ impl Custodian {
     }
 }
 
-pub(crate) fn facts(entry: &Entry) -> Option<RecordFacts> {
+/// Returns what the rules need to know of a record, or `None` if the record was deleted.
+#[must_use]
+pub fn entry_facts(entry: &Entry) -> Option<RecordFacts> {
     entry.record().map(|sealed| RecordFacts::from_sealed(sealed, UnixTime::default()))
 }
 
