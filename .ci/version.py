@@ -37,8 +37,6 @@ MANIFESTS = [
 # In the pages, a version is a copy only as part of the name of a file, an image or a module. Elsewhere it says which
 # release behaves in some way, and must stay.
 PAGES = [(pages, r"\bexequatur(?:[a-z_-]*[_:-]|\.example/\S*@v){}") for pages in ["node/docs/*.md", "node/sdk/*/*.md"]]
-# This page names the packages of two particular releases.
-UPDATE_PAGE = TOP / "node/docs/update.md"
 
 RUST_SOURCE = ("Cargo.toml", r'^rust-version = "{}"$')
 RUST = [
@@ -51,7 +49,7 @@ RUST = [
 def find(files, around, number=NUMBER):
     """Returns each file that has the pattern, with the matches. Their first group is the version."""
     pattern = re.compile(around.replace("{}", f"({number})"), re.MULTILINE)
-    paths = [path for path in sorted(TOP.glob(files)) if path != UPDATE_PAGE and "node_modules" not in path.parts]
+    paths = [path for path in sorted(TOP.glob(files)) if "node_modules" not in path.parts]
     found = {path: matches for path in paths if (matches := list(pattern.finditer(path.read_text())))}
     if not found:
         sys.exit(f"version: `{files}` has no text like `{around}`: restore it, or change the list in .ci/version.py")
