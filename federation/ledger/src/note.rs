@@ -126,19 +126,6 @@ impl VerifierKey {
         Some(format!("{}+{:08x}+{}", self.name, u32::from_be_bytes(id), base64_padded(&encoded)))
     }
 
-    /// Adds the line of the type `0x02` to a checkpoint that this P-256 key has signed only in its own type,
-    /// as 0.2.0 has saved it. That is the same signature, so it needs no private key. Any other note stays.
-    pub fn add_ecdsa_line(&self, note: &mut String) {
-        if self.check_log_signatures(note) != [Some(true), None] || !note.ends_with('\n') {
-            return;
-        }
-        let signature = self.find_signature(Role::Log, note).map(|(_, signature)| signature);
-        let signature = signature.and_then(|signature| <[u8; 64]>::try_from(signature).ok());
-        if let Some(((id, _), signature)) = ecdsa::encode_key(&self.key).zip(signature) {
-            note.push_str(&signature_line(&self.name, id, &ecdsa::to_der(&signature)));
-        }
-    }
-
     /// Returns true for the key of a witness, and false for that of a log.
     #[must_use]
     pub fn is_witness(&self) -> bool {
@@ -446,10 +433,6 @@ mod tests {
         ] {
             let note = format!("{BODY}\n{}", lines.concat());
             assert_eq!((key.has_signed(&note), key.is_forged_in(&note)), (has_signed, is_forged));
-            let mut completed = note.clone();
-            key.add_ecdsa_line(&mut completed);
-            let added = if lines == [own, ""] { LINE } else { "" };
-            assert_eq!(completed, note + added);
         }
     }
 

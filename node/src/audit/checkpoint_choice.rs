@@ -1,4 +1,4 @@
-//! Chooses the checkpoint of a log that `audit export` hands out, and prepares it for other programs.
+//! Chooses the checkpoint of a log that `audit export` hands out.
 
 use std::collections::BTreeSet;
 
@@ -44,11 +44,11 @@ impl CheckpointChoice {
         record: Option<u64>,
     ) -> Result<Option<ChosenCheckpoint>, StoreError> {
         let read = async |record: Option<u64>| logs.final_head(log, record).await;
-        let Some(mut head) = search(read, record, self.quorum.unwrap_or(0)).await? else {
+        let Some(head) = search(read, record, self.quorum.unwrap_or(0)).await? else {
             return Ok(None);
         };
         let signatures = self.keys.judge(log, head.size, &head.note);
-        let demanded = self.quorum.or(complete(&mut head.note, &self.list).map(default_quorum));
+        let demanded = self.quorum.or(count_witnesses(&head.note, &self.list).map(default_quorum));
         Ok(Some(ChosenCheckpoint { head, signatures, demanded }))
     }
 }
@@ -111,15 +111,13 @@ async fn search(
     Ok(found)
 }
 
-/// Adds the standard line to a checkpoint that 0.2.0 has signed with P-256. Returns the number of regions
-/// that could cosign it, or `None` if none of the keys has signed it.
-fn complete(note: &mut String, keys: &KeyList) -> Option<usize> {
-    let (region, key) = keys.keys.iter().find_map(|row| {
-        let key = VerifierKey::parse(&row.key).filter(|key| key.has_signed(note))?;
-        Some((&row.region, key))
-    })?;
-    key.add_ecdsa_line(note);
-    let others = keys.keys.iter().filter(|row| row.log.is_none() && row.region != *region);
+/// Returns the number of regions that could cosign a checkpoint, or `None` if none of the keys has signed it.
+fn count_witnesses(note: &str, keys: &KeyList) -> Option<usize> {
+    let signer = keys
+        .keys
+        .iter()
+        .find(|row| VerifierKey::parse(&row.key).is_some_and(|key| key.has_signed(note)))?;
+    let others = keys.keys.iter().filter(|row| row.log.is_none() && row.region != signer.region);
     Some(others.map(|row| &row.region).collect::<BTreeSet<_>>().len())
 }
 

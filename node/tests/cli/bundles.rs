@@ -510,15 +510,9 @@ mod long {
     }
 
     #[test]
-    fn an_export_completes_a_p256_checkpoint_of_0_2_0_and_obeys_the_quorum() {
+    fn an_export_has_the_p256_checkpoint_and_obeys_the_quorum() {
         let audited = Audited::with_p256();
         let note = audited.run("audit export checkpoint").done();
-        let (saved_by_0_2_0, _) = note.trim_end().rsplit_once('\n').unwrap();
-        audited.region.file("old.note", &format!("{saved_by_0_2_0}\n"));
-        let replace = "import sqlite3; sqlite3.connect('region.db', isolation_level=None).execute(\
-                       'UPDATE final_head SET note = ? WHERE size = (SELECT max(size) FROM final_head)', \
-                       [open('old.note', 'rb').read()])";
-        audited.shell(&format!("python3 -c \"{replace}\""));
         assert_eq!(audited.run("audit export checkpoint --quorum 0").done(), note);
         let written = audited.run("audit export --out old.tar --output json").json();
         assert_eq!(written["warnings"], Value::Null);
