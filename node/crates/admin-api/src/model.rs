@@ -615,7 +615,7 @@ pub struct NodeSummary {
     /// True if its disk has no space for entries of the ledger.
     pub is_disk_full: bool,
     /// The regions whose users it serves now.
-    pub serves_for: Option<BTreeSet<String>>,
+    pub serves_for: BTreeSet<String>,
     /// The regions that it takes over from without an operator, each with the time in seconds for which
     /// that region must be lost.
     pub failover_after: BTreeMap<String, u32>,

@@ -355,10 +355,7 @@ impl Failover {
         if let Some(fault) = self.stand_in_faults(ledger, (home, stand_in), &summaries).first() {
             return Some(fault.explain(&home_name, &name));
         }
-        // A node of 0.2.0 says only that it is ready, which the faults have shown.
-        let serves = |summary: &NodeSummary| {
-            summary.serves_for.as_ref().is_none_or(|homes| homes.contains(&home_name))
-        };
+        let serves = |summary: &NodeSummary| summary.serves_for.contains(&home_name);
         let mut in_rotation = summaries.iter().filter(|summary| summary.abilities().issues);
         (!in_rotation.all(serves)).then(|| {
             format!(

@@ -88,6 +88,7 @@ impl FailoverNode for Node {
             let fault = *lock(&federation.stand_in_fault);
             Some(NodeSummary {
                 stand_in_faults: [(home.name.to_string(), fault.into_iter().collect())].into(),
+                serves_for: [home.name.to_string()].into(),
                 failover_after: [(home.name.to_string(), 1)].into(),
                 ..NodeSummary::default()
             })

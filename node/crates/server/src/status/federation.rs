@@ -3,7 +3,7 @@
 //! notices it, not only the leader.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     convert::Infallible,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -139,11 +139,10 @@ impl FederationWatch {
         // The readiness of a stand-in depends on what this node can do.
         let own = self.consensus.own();
         state.presence.record_own(own.node, own.region, summary.abilities());
-        let serves_for = summary.serves_for.insert(BTreeSet::new());
         for other in facade.stand_ins() {
             let home = other.policy().region.to_string();
             let status = other.stand_in_status();
-            serves_for.extend((status == StandInStatus::Serving).then(|| home.clone()));
+            summary.serves_for.extend((status == StandInStatus::Serving).then(|| home.clone()));
             let after = other.policy().failover_after;
             summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
             summary.copies.extend(other.copy_overview().map(|copy| (home.clone(), copy)));
