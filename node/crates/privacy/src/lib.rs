@@ -1,5 +1,11 @@
 //! Finds, reports and erases one person's data. Requests about persons are recorded before they take
 //! effect. The periods and the legal holds are those of [`exequatur_evidence::retention`].
+//!
+//! - [`SubjectService`] carries out one step of a report or an erasure, here or in another region.
+//! - [`Eraser`] saves an order, and makes every region repeat it whenever its database has gone back.
+//! - [`Report`] and [`Receipt`] join the answers of all regions, and say what is incomplete.
+//! - [`PseudonymSearch`] leads from a `sub` to a person, and [`SubjectMapping`] from ids to `sub`.
+//! - [`Custodian`] reads and erases the rows, by an index that [`index_own_log`] and [`review_index`] keep.
 
 mod accounts;
 mod caches;
