@@ -104,11 +104,11 @@ class Connections(unittest.TestCase):
 
     def test_a_token_of_a_lost_region_gets_401_if_its_stand_in_serves(self):
         home, other, answer = self.lose_home()
-        self.assertEqual(answer(), "unavailable", "an evacuated region still publishes")
+        self.assertEqual(answer(), "alice", "an evacuated region still publishes")
         home.answers[METADATA] = 502, {}, b""
         for status, expected in {204: "stand_in_serves", 503: "unavailable", 404: "unavailable"}.items():
             other.answers["/for/eu/in-service"] = status, {}, b""
-            self.assertEqual(answer(), "unavailable", status)
+            self.assertEqual(answer(), expected, status)
         home.asked.clear()
         self.assertEqual(answer(Verifier(home.url, home.region.audience)), "unavailable")
         self.assertEqual([path for path, _ in home.asked], [METADATA])
