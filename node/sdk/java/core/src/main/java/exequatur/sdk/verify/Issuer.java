@@ -158,7 +158,8 @@ final class Issuer {
    */
   synchronized void takeKeys(byte[] tokenSet, byte[] listSet, long now) {
     Map<String, PublishedKey> ofTokens = PublishedKey.readSet(tokenSet, keys.ofTokens, "a token");
-    Map<String, PublishedKey> ofLists = PublishedKey.readSet(listSet, keys.ofLists, "a status list");
+    Map<String, PublishedKey> ofLists =
+        PublishedKey.readSet(listSet, keys.ofLists, "a status list");
     keys = new Keys(ofTokens, ofLists, now);
   }
 
