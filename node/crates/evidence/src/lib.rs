@@ -12,6 +12,7 @@
 //! | [`streams`] | copies events to files and standard output, for log collectors |
 //! | [`archives`] | copies the logs to a folder or a bucket |
 //! | [`retention`] | deletes records after their periods, and keeps the legal holds |
+//! | [`reading`] | reads the logs for the admin API, one operator at a time |
 //!
 //! The formats and the pure rules are in [`exequatur_audit`] and [`exequatur_archive`]. The rows and
 //! their proofs are in [`exequatur_store`].
@@ -23,6 +24,7 @@ pub mod heartbeat;
 pub mod key_history;
 #[cfg(test)]
 mod no_names;
+pub mod reading;
 pub mod recheck;
 pub mod retention;
 pub mod streams;

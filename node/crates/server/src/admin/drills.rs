@@ -9,6 +9,7 @@ use exequatur_audit::Action;
 use exequatur_consensus::consensus::{Consensus, StandInQuestion, control::ControlError};
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrillRecordsError;
+use exequatur_evidence::reading::AuditLogs;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::drill::{Drill, DrillPlan, ProbeCall};
 use exequatur_policy::operator::Permission;
@@ -17,9 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{
-    audit::logs::AuditLogs, disclosures::check_not_halted, node_view::NodeView, parts::AdminParts,
-};
+use super::{disclosures::check_not_halted, node_view::NodeView, parts::AdminParts};
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| Arc::clone(&parts.view)).read(plan_drill).record(begin_drill);

@@ -35,7 +35,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub(crate) use self::{
-    audit::logs::AuditLogs,
     key_store::KeyStoreAccess,
     node_view::NodeView,
     parts::{AdminParts, OverviewSource},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use exequatur_admin_api::model::Overview;
 use exequatur_consensus::consensus::Consensus;
 use exequatur_control::{Failover, RegionControl};
-use exequatur_evidence::{key_history::KeyHistoryKeeper, recheck::Recheck};
+use exequatur_evidence::{key_history::KeyHistoryKeeper, reading::AuditLogs, recheck::Recheck};
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::telemetry::health::Health;
@@ -13,9 +13,7 @@ use exequatur_privacy::{CustodianSource, Eraser, SubjectService};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::{
-    audit::logs::AuditLogs, key_store::KeyStoreAccess, node_view::NodeView, revoker::Revoker,
-};
+use super::{key_store::KeyStoreAccess, node_view::NodeView, revoker::Revoker};
 use crate::facade::ActiveFacade;
 
 /// Asks every node, and returns what works.

@@ -8,6 +8,7 @@ use exequatur_admin_api::{
 use exequatur_control::{Failover, RegionControl};
 use exequatur_evidence::{
     key_history::KeyHistoryKeeper,
+    reading::AuditLogs,
     recheck::{CheckpointKeySource, Recheck, RecheckParts},
 };
 use exequatur_issuance::key_rotation::KeyRotator;
@@ -23,7 +24,7 @@ use super::{
     tasks::Tasks,
 };
 use crate::{
-    admin::{self, AdminParts, AuditLogs, KeyStoreAccess, NodeView, OverviewSource, Revoker},
+    admin::{self, AdminParts, KeyStoreAccess, NodeView, OverviewSource, Revoker},
     facade::SharedState,
     status::{FederationWatch, Reporter},
 };
@@ -93,7 +94,6 @@ pub(super) fn connect(
             Arc::clone(&state.store),
             state.audit.clone(),
             Arc::clone(&heads),
-            active.facade.clone(),
             Arc::clone(&state.clock),
         )),
         overview,

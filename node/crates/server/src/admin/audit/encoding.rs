@@ -15,6 +15,9 @@ use exequatur_verify::jose::{base64url, from_base64url};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
+/// The size of the records after which a page ends early, so that it fits into a reply.
+pub(super) const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 /// Bytes, written in base64url without padding.
 pub struct Base64(pub(super) Vec<u8>);
 

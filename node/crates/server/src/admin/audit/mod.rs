@@ -6,58 +6,51 @@
 
 mod encoding;
 mod keys;
-pub(super) mod logs;
-mod resumable;
 mod rows;
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use exequatur_admin_api::{
     AdminError, AdminRequest, Api, Authorized, Cause, Lane, Recorded, RecordedRequest, Route,
 };
 use exequatur_audit::Action;
 use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_evidence::reading::{AuditLogs, ReadingError};
 use exequatur_issuance::{
     audit::{PersonalReadError, read_personal_parts},
     statement::IncidentError,
 };
+use exequatur_ledger::KeyThumbprint;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::operator::Permission;
 use exequatur_store::{LogId, LogNumber, LogReader, StoreError, VerifyError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::time::timeout;
 
-use self::logs::{AuditLogs, PAGE_BYTES_MAX, PendingIncident};
-use super::parts::AdminParts;
-
+use self::encoding::PAGE_BYTES_MAX;
 pub use self::encoding::{
     Base64, EncodedCheckpoint, EncodedEntry, EncodedLog, EncodedPlace, EncodedRecord, EncodedTile,
     EncodedTileContent, LogAnswer, PageEntry, PersonalPartState, Tree,
 };
 pub use self::keys::GetKeyHistory;
-pub use self::logs::SignIncidentReport;
 pub use self::rows::{AuditRows, FindAuditLogs, FoundAuditLogs, GetAuditRows};
+use super::parts::AdminParts;
+use crate::facade::ActiveFacade;
 
 /// The maximum number of records whose personal parts one request reads.
 const PERSONAL_RECORDS_MAX: usize = 10_000;
-/// The time for which one request waits for the search for a period.
-const PERIOD_WAIT: Duration = Duration::from_secs(5);
-/// The time for which one request waits for an incident report.
-const INCIDENT_WAIT: Duration = Duration::from_secs(5);
-/// The time without a request after which an incident report counts as abandoned.
-const INCIDENT_ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| Arc::clone(&parts.logs))
-        .read(list_audit_logs)
         .read(get_audit_records)
         .read(get_audit_tile)
         .read(rows::get_audit_rows)
         .read(rows::find_audit_logs)
         .read(find_audit_period)
-        .read(get_checkpoint)
+        .read(get_checkpoint);
+    api.with(|parts| (Arc::clone(&parts.logs), parts.facade.clone()))
+        .read(list_audit_logs)
         .read(sign_incident_report)
         .record(read_personal_data);
     api.with(|parts| parts.key_history.clone()).read(keys::get_key_history);
@@ -93,11 +86,11 @@ pub struct AuditLogList {
 }
 
 async fn list_audit_logs(
-    logs: Arc<AuditLogs>,
+    (logs, facade): (Arc<AuditLogs>, ActiveFacade),
     _: Authorized<ListAuditLogs>,
 ) -> Result<AuditLogList, AdminError> {
     let all = logs.in_turn(logs.reader().logs()).await.map_err(AdminError::local)?;
-    let facade = logs.facade.load();
+    let facade = facade.load();
     Ok(AuditLogList {
         region: facade.policy().region.clone(),
         issuer: facade.policy().issuer.clone(),
@@ -209,11 +202,7 @@ async fn find_audit_period(
     request: Authorized<FindAuditPeriod>,
 ) -> Result<Range<u64>, AdminError> {
     let FindAuditPeriod { log, from, before } = request.into_inner();
-    let log = LogId::from(log);
-    let store = Arc::clone(&logs.store);
-    let search = async move { store.records_between(log, from..before).await };
-    let records = logs.period.resume((log, from..before), PERIOD_WAIT, search).await?;
-    records.map_err(AdminError::local)
+    logs.find_period(log.into(), from..before).await.map_err(reading_error)
 }
 
 /// Returns a final checkpoint of a log, or `null` if there is none yet.
@@ -244,6 +233,18 @@ async fn get_checkpoint(
     Ok(head.map_err(AdminError::local)?.map(Into::into))
 }
 
+/// Returns a signed report of the tokens that a log has of one key. The node verifies and counts the whole
+/// log itself, because it must not sign figures that an operator has sent. That may take minutes: repeat
+/// the request until the reply has a statement. The node makes one report at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SignIncidentReport {
+    /// The log.
+    pub log: LogNumber,
+    /// The key's thumbprint (RFC 7638).
+    pub kid: KeyThumbprint,
+}
+
 impl AdminRequest for SignIncidentReport {
     type Reply = IncidentStatement;
     const ROUTE: Route = Route::post("/v1/audit/incident");
@@ -258,40 +259,14 @@ pub struct IncidentStatement {
 }
 
 async fn sign_incident_report(
-    logs: Arc<AuditLogs>,
+    (logs, facade): (Arc<AuditLogs>, ActiveFacade),
     request: Authorized<SignIncidentReport>,
 ) -> Result<IncidentStatement, AdminError> {
-    let request = request.into_inner();
-    let all = logs.in_turn(logs.reader().logs()).await.map_err(AdminError::local)?;
-    let log = LogId::from(request.log);
-    if !all.iter().any(|summary| summary.log == log) {
-        let text = format_args!("the region has no log {log}: see `exequatur audit show --logs`");
-        return Err(AdminError::refused(text));
-    }
-    let mut slot = logs.incident.lock().await;
-    let now = logs.clock.monotonic();
-    // An abandoned report must neither block others, nor be handed out when it is hours old.
-    slot.take_if(|pending| now.saturating_sub(pending.asked_at) > INCIDENT_ABANDONED_AFTER);
-    let pending = slot.get_or_insert_with(|| PendingIncident::begin(&logs, request));
-    if pending.request != request {
-        let text = "the node is making another incident report: try again when it is done";
-        return Err(AdminError::new(Cause::InProgress, text));
-    }
-    pending.asked_at = now;
-    let Ok(Some(ended)) = timeout(INCIDENT_WAIT, pending.task.join_next()).await else {
-        return Ok(IncidentStatement { statement: None });
-    };
-    *slot = None;
-    let report = ended.map_err(|_| AdminError::local("the reading of the log was interrupted"))?;
-    let report = report.map_err(|error| match error {
-        IncidentError::Unanchored(_) => AdminError::local(error),
-        IncidentError::Verify(VerifyError::Store(error)) => AdminError::local(error),
-        IncidentError::Verify(error) => AdminError::refused(format_args!(
-            "the node signs no report of a log that was changed ({}): run `exequatur audit verify`",
-            with_causes(&error)
-        )),
-    })?;
-    let issuer = logs.facade.load().issuer();
+    let SignIncidentReport { log, kid } = request.into_inner();
+    let iss = facade.load().policy().issuer.clone();
+    let report = logs.incident_report(log.into(), kid, iss).await.map_err(reading_error)?;
+    let Some(report) = report else { return Ok(IncidentStatement { statement: None }) };
+    let issuer = facade.load().issuer();
     let signed = issuer.sign_incident(&report).await;
     let signed = signed.map_err(|error| AdminError::local(with_causes(&error)))?;
     Ok(IncidentStatement { statement: Some(signed.as_str().to_owned()) })
@@ -350,12 +325,11 @@ pub struct PersonalParts {
 }
 
 async fn read_personal_data(
-    logs: Arc<AuditLogs>,
+    (logs, facade): (Arc<AuditLogs>, ActiveFacade),
     request: Recorded<ReadPersonalData>,
 ) -> Result<PersonalParts, AdminError> {
-    let keys = logs.facade.load().personal_keys().clone();
-    let reading =
-        read_personal_parts(logs.store.as_ref(), &keys, request.log.into(), &request.records);
+    let keys = facade.load().personal_keys().clone();
+    let reading = read_personal_parts(logs.reader().0, &keys, request.log.into(), &request.records);
     let parts = logs.in_turn(reading).await.map_err(|error| match &error {
         PersonalReadError::Changed { .. }
         | PersonalReadError::NoRecord { .. }
@@ -370,4 +344,24 @@ async fn read_personal_data(
         PersonalReadError::Store(_) => AdminError::local(with_causes(&error)),
     })?;
     Ok(PersonalParts { parts })
+}
+
+fn reading_error(error: ReadingError) -> AdminError {
+    match error {
+        ReadingError::OtherReport | ReadingError::Searching => {
+            AdminError::new(Cause::InProgress, error)
+        }
+        ReadingError::UnknownLog(_) => AdminError::refused(error),
+        ReadingError::Store(error)
+        | ReadingError::Incident(IncidentError::Verify(VerifyError::Store(error))) => {
+            AdminError::local(error)
+        }
+        ReadingError::Incident(IncidentError::Verify(error)) => AdminError::refused(format_args!(
+            "the node signs no report of a log that was changed ({}): run `exequatur audit verify`",
+            with_causes(&error)
+        )),
+        ReadingError::Incident(IncidentError::Unanchored(_))
+        | ReadingError::ReportInterrupted
+        | ReadingError::SearchInterrupted => AdminError::local(error),
+    }
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use exequatur_admin_api::{AdminError, AdminRequest, Authorized, Lane, Route};
 use exequatur_audit::{SealedRecord, TILE_WIDTH};
 use exequatur_core::fixed::{Digest, FixedBytes};
+use exequatur_evidence::reading::AuditLogs;
 use exequatur_policy::operator::Permission;
 use exequatur_store::{
     Column, FoundLog, Head, LogNumber, LogReader as _, LogSpan, RecordId, SPAN_TILES_MAX,
@@ -14,10 +15,7 @@ use exequatur_store::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Base64, PageEntry, Tree,
-    logs::{AuditLogs, PAGE_BYTES_MAX},
-};
+use super::encoding::{Base64, PAGE_BYTES_MAX, PageEntry, Tree};
 
 /// Returns every log of which any table of the database has a row, also a damaged one.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use exequatur_admin_api::{AdminError, Cause};
 use tokio::{
     sync::Mutex,
     task::JoinSet,
     time::{Instant, timeout},
 };
+
+use super::error::ReadingError;
 
 /// The time without a repetition after which work neither blocks other requests nor answers one.
 const ABANDONED_AFTER: Duration = Duration::from_secs(15);
@@ -31,19 +32,17 @@ impl<K: PartialEq, T: Send + 'static> Resumable<K, T> {
     /// Begins `work` unless it runs for the same request, and waits for its result for at most `wait`.
     ///
     /// # Errors
-    /// [`Cause::InProgress`] if this work or that of another request has not ended.
+    /// [`ReadingError::Searching`] if this work or that of another request has not ended.
     pub(super) async fn resume(
         &self,
         request: K,
         wait: Duration,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, AdminError> {
-        let unfinished =
-            || AdminError::new(Cause::InProgress, "the node still searches a log: send this again");
+    ) -> Result<T, ReadingError> {
         let mut slot = self.0.lock().await;
         slot.take_if(|pending| pending.left_at.elapsed() > ABANDONED_AFTER);
         if slot.as_ref().is_some_and(|pending| pending.request != request) {
-            return Err(unfinished());
+            return Err(ReadingError::Searching);
         }
         // The task leaves the slot, so that it ends if this request is cancelled.
         let mut task = slot.take().map(|pending| pending.task).unwrap_or_default();
@@ -52,9 +51,9 @@ impl<K: PartialEq, T: Send + 'static> Resumable<K, T> {
         }
         let Ok(ended) = timeout(wait, task.join_next()).await else {
             *slot = Some(Pending { request, task, left_at: Instant::now() });
-            return Err(unfinished());
+            return Err(ReadingError::Searching);
         };
-        ended.and_then(Result::ok).ok_or_else(|| AdminError::local("the search was interrupted"))
+        ended.and_then(Result::ok).ok_or(ReadingError::SearchInterrupted)
     }
 }
 
@@ -72,9 +71,9 @@ mod tests {
         let searches = Resumable::<char, u8>::default();
         let (end, ended) = oneshot::channel();
         let first = searches.resume('a', Duration::ZERO, async { ended.await.unwrap() }).await;
-        assert_eq!(first.unwrap_err().cause, Cause::InProgress);
+        assert!(matches!(first, Err(ReadingError::Searching)));
         let other = searches.resume('b', LONG, ready(2)).await;
-        assert_eq!(other.unwrap_err().cause, Cause::InProgress);
+        assert!(matches!(other, Err(ReadingError::Searching)));
         end.send(1).unwrap();
         assert_eq!(searches.resume('a', LONG, ready(3)).await.unwrap(), 1);
         assert_eq!(searches.resume('b', LONG, ready(2)).await.unwrap(), 2);
