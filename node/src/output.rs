@@ -6,7 +6,8 @@ use std::{
 };
 
 use clap::ValueEnum;
-pub(crate) use exequatur_admin_api::status::text::{count_with_noun, format_duration};
+pub(crate) use exequatur_admin_api::status::text::format_duration;
+pub(crate) use exequatur_platform::text::count_with_noun;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::Serialize;
 

@@ -2,15 +2,13 @@
 //! note.
 
 use clap::Args;
+use exequatur_evidence::auditing::{AuditError, CheckpointChoice, why_unchecked};
 use exequatur_store::{LogId, Signatures};
 use serde_json::json;
 
 use super::{
     super::{CliError, Exit, Output},
-    Log,
-    checkpoint_choice::{CheckpointChoice, why_unchecked},
-    trusted::Trusted,
-    verify::tampering_error,
+    Log, trusted,
 };
 use crate::{operator::warn, output::count_with_noun};
 
@@ -48,7 +46,7 @@ impl Checkpoint {
         self.log.read(async |logs, log| {
             logs.final_head(log, self.record).await?.map(drop).ok_or_else(|| self.missing(log))
         })?;
-        let trusted = Trusted::read(self.log.connection());
+        let trusted = trusted::read(self.log.connection());
         let choice = CheckpointChoice::new(&trusted, self.quorum);
         let (log, found) = self
             .log
@@ -60,11 +58,12 @@ impl Checkpoint {
                 warn(&format!("the signature was not verified: {}", why_unchecked(&trusted)));
             }
             Signatures::Wrong => {
-                return Err(tampering_error(format_args!(
+                let error = AuditError::tampering(format_args!(
                     "the saved checkpoint of size {} has a wrong signature. `exequatur audit verify \
                      --log {log}` says whether records were changed too, and how to repair it",
                     chosen.head.size
-                )));
+                ));
+                return Err(CliError::from_audit(error));
             }
         }
         if let Some(shortage) = chosen.shortage(log) {

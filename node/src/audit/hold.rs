@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use exequatur_audit::LegalHold;
 use exequatur_core::time::Ttl;
+use exequatur_evidence::auditing::{Moment, period};
 use exequatur_platform::clock::rfc3339;
 use exequatur_server::admin::holds::{AddHold, ListHolds, ReleaseHold};
 use serde_json::json;
 
-use super::period::{Moment, period};
 use crate::{CliError, Exit, Output, connection::Connection, revoke::ReasonArguments};
 
 #[derive(Debug, Subcommand)]
@@ -60,7 +60,7 @@ impl HoldCommand {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
             Self::Add(Add { from, to, client, change }) => {
-                let period = period(Some(*from), *to)?;
+                let period = period(Some(*from), *to).map_err(CliError::from_audit)?;
                 let to = to.map(|_| period.end.minus(Ttl::from_seconds(1)));
                 change.send(
                     Some(&LegalHold { from: period.start, to, client: client.clone() }),

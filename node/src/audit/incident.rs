@@ -1,28 +1,26 @@
 //! `exequatur audit incident`: writes a signed report of the tokens that were issued under one key.
 
-use std::{num::NonZeroU64, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_core::{fixed::Digest, time::UnixTime};
+use exequatur_core::time::UnixTime;
+use exequatur_evidence::{auditing::AuditError, statements::Statement};
 use exequatur_issuance::statement::IncidentReport;
 use exequatur_ledger::KeyThumbprint;
 use exequatur_server::admin::audit::SignIncidentReport;
 use exequatur_store::{Head, LogId};
 use exequatur_verify::jose::{KeyId, base64url};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{
     super::{
-        CliError, Exit, Output,
+        CliError, Output,
         keys::{refuse_existing, thumbprint, write},
         output::spinner,
         run::system_seams,
     },
     Log,
     signed_file::signing_region,
-    statement,
-    verify::verify_error,
 };
 
 #[derive(Debug, Args)]
@@ -48,15 +46,6 @@ pub(crate) struct Incident {
     /// Write the signed report to this file, which must not exist.
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
-}
-
-/// The members of a signed report that say when and how far the log was read.
-#[derive(Deserialize)]
-struct Position {
-    iat: UnixTime,
-    records: u64,
-    root: Digest,
-    later_records: Option<NonZeroU64>,
 }
 
 #[derive(Serialize)]
@@ -120,7 +109,7 @@ impl Incident {
         self.log.read(async |logs, log| {
             let _progress = spinner("reading the log");
             let report = IncidentReport::read(logs, log, kid, until, issuer, now).await;
-            report.map_err(|error| verify_error(&error))
+            report.map_err(|error| CliError::from_audit(AuditError::unverified(&error)))
         })
     }
 
@@ -137,23 +126,12 @@ impl Incident {
 
     /// Checks the signature of the node's report, and counts the same records again.
     fn check_statement(&self, signed: &str) -> Result<IncidentReport, CliError> {
-        let differs = || {
-            let text = "the report that the node has signed differs from what its log gives, so it was \
-                        not written. Records may have been deleted meanwhile: run the command again";
-            CliError::new(Exit::Refused, text)
-        };
-        let (jws, key) = statement::verify(signed)?;
-        let mut said = jws.payload().clone();
-        said.remove("key");
-        let said = Value::Object(said);
-        let Position { iat, records, root, later_records } =
-            Position::deserialize(&said).map_err(|_| differs())?;
-        let report = self.summarise(Some(Head { size: records, root: root.0 }), iat)?;
-        // Only the node knows how far the log reached when it counted.
-        let report = IncidentReport { later_records, ..report };
+        let statement = Statement::verify(signed).map_err(CliError::from_audit)?;
+        let position = statement.incident_position().map_err(CliError::from_audit)?;
+        let head = Head { size: position.records, root: position.root.0 };
+        let counted = self.summarise(Some(head), position.iat)?;
         let (region, _) = self.log.region_and_issuer()?;
-        let is_same =
-            json!(report) == said && signing_region(self.log.connection(), key)? == region;
-        if is_same { Ok(report) } else { Err(differs()) }
+        let signer = signing_region(self.log.connection(), statement.kid)?;
+        statement.check_incident(counted, &signer, &region).map_err(CliError::from_audit)
     }
 }

@@ -1,25 +1,26 @@
 //! `exequatur audit`: reads the region's audit logs, from its database or through a node. Each verb has
 //! its own file. Only `acknowledge-lost-records`, `hold` and `new-origin` change something. They ask the
-//! node to do it.
+//! node to do it. The searches, exports and verdicts are in [`exequatur_evidence`].
 
 mod acknowledge_lost_records;
-mod bundle;
-mod chain;
+mod anchors;
+mod bucket;
 mod checkpoint;
-mod checkpoint_choice;
+mod database;
+mod error;
 mod evidence;
+mod export;
 mod filter;
 mod hold;
 mod incident;
 mod logs;
 mod new_origin;
-mod period;
 mod personal;
 mod remote;
 mod show;
 mod signed_file;
 mod source;
-mod statement;
+mod trust;
 mod trusted;
 mod verifier_keys;
 mod verify;
@@ -103,7 +104,7 @@ pub(super) struct Export {
     #[command(subcommand)]
     part: Option<Part>,
     #[command(flatten)]
-    bundle: bundle::Bundle,
+    bundle: export::Bundle,
 }
 
 #[derive(Debug, Subcommand)]

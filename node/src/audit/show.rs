@@ -3,26 +3,23 @@
 use std::fmt::Display;
 
 use clap::Args;
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::time::UnixTime;
+use exequatur_evidence::auditing::Search;
 use exequatur_platform::clock::rfc3339;
-use exequatur_store::{LogId, LogReader, LogRecord, PAGE_RECORDS_MAX, read_records};
-use serde::{Deserialize, Serialize};
+use exequatur_store::{LogId, LogReader, LogRecord, read_records};
+use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    super::{CliError, Exit, Output, output::progress_bar},
-    Log, chain,
+    super::{CliError, Exit, Output},
+    Log,
     filter::Filter,
     logs, personal,
+    source::PROGRESS,
 };
 
 /// Maximum number of records to show at once, about 20 MiB.
 const SHOWN_MAX: u64 = 10_000;
-/// The maximum time between the first and the last record of a request.
-const REQUEST_MAX: Ttl = Ttl::from_seconds(120);
-/// The maximum time between the first and the last token of a chain of calls. No token outlives the
-/// first one, and an access token is valid for an hour at most.
-const CHAIN_MAX: Ttl = Ttl::from_seconds(3_720);
 /// The members of a record that the text form shows, in this order.
 const MEMBERS: [&str; 29] = [
     "client",
@@ -91,12 +88,6 @@ pub(crate) struct Show {
     logs: bool,
 }
 
-/// The part of a record that names its request.
-#[derive(Deserialize)]
-struct RecordRequest {
-    request_id: Option<String>,
-}
-
 /// A record that is shown.
 struct Found {
     log: LogId,
@@ -134,8 +125,10 @@ impl Show {
         }
         let mut has_earlier = false;
         let found: Vec<Found> = if let Some(txn) = &self.txn {
-            let tree = chain::tree(self.records_of_chain(txn)?).into_iter();
-            tree.map(|(depth, log, record)| Found { log, record, depth: Some(depth) }).collect()
+            let tree = self.log.search(async |search, logs| search.of_chain(logs, txn).await)?;
+            tree.into_iter()
+                .map(|(depth, log, record)| Found { log, record, depth: Some(depth) })
+                .collect()
         } else if self.filter.is_set() {
             let newest;
             (newest, has_earlier) = self.filter.newest(&self.log, self.last.try_into()?)?;
@@ -193,69 +186,12 @@ impl Show {
         if let (Some(from), Some(count)) = (self.from, self.count) {
             return Ok(read_records(logs, log, from..from.saturating_add(count)).await?);
         }
-        let tail = logs.tail(log).await?;
-        match &self.request_id {
-            Some(id) => {
-                let is_of = |record: &LogRecord| has_request_id(record, id);
-                search(logs, log, tail.size(), REQUEST_MAX, None, is_of).await
-            }
-            None => {
-                Ok(read_records(logs, log, tail.size().saturating_sub(self.last)..tail.size())
-                    .await?)
-            }
+        if let Some(id) = &self.request_id {
+            return Ok(Search { logs, progress: PROGRESS }.of_request(log, id).await?);
         }
+        let size = logs.tail(log).await?.size();
+        Ok(read_records(logs, log, size.saturating_sub(self.last)..size).await?)
     }
-
-    /// Returns the records of a chain of calls. Each node may have issued some of its tokens.
-    fn records_of_chain(&self, txn: &str) -> Result<Vec<(LogId, LogRecord)>, CliError> {
-        let mut found: Vec<(LogId, LogRecord)> = Vec::new();
-        self.log.read_each(async |logs, log| {
-            let known = found.last().map(|(_, record)| record.recorded_at);
-            let size = logs.tail(log).await?.size();
-            let is_of = |record: &LogRecord| chain::belongs_to_chain(record, txn);
-            let records = search(logs, log, size, CHAIN_MAX, known, is_of).await?;
-            found.extend(records.into_iter().map(|record| (log, record)));
-            Ok(())
-        })?;
-        Ok(found)
-    }
-}
-
-fn has_request_id(record: &LogRecord, id: &str) -> bool {
-    let read = serde_json::from_slice::<RecordRequest>(&record.sealed.record);
-    read.is_ok_and(|read| read.request_id.as_deref() == Some(id))
-}
-
-/// Returns the records that belong together by `is_meant`. The search begins at the end of the log,
-/// and stops at records that are older than the last one by more than `span`. `known` is the time
-/// of one that another log has.
-async fn search(
-    logs: &dyn LogReader,
-    log: LogId,
-    mut end: u64,
-    span: Ttl,
-    known: Option<UnixTime>,
-    is_meant: impl Fn(&LogRecord) -> bool,
-) -> Result<Vec<LogRecord>, CliError> {
-    let mut found: Vec<LogRecord> = Vec::new();
-    let progress = progress_bar("searching");
-    progress.set_length(end);
-    while end > 0 {
-        let start = end.saturating_sub(u64::from(PAGE_RECORDS_MAX));
-        let mut page = read_records(logs, log, start..end).await?;
-        let oldest = page.first().map(|record| record.recorded_at);
-        page.retain(&is_meant);
-        page.append(&mut found);
-        found = page;
-        let begun =
-            found.last().map(|record| record.recorded_at).or(known).map(|at| at.minus(span));
-        if begun.is_some() && oldest < begun {
-            break;
-        }
-        progress.inc(end - start);
-        end = start;
-    }
-    Ok(found)
 }
 
 /// Returns the text form of a record: time, event, and the members that say who did what, and why.

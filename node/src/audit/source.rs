@@ -3,20 +3,27 @@
 //! does not depend on what the node says.
 
 use clap::Args;
+use exequatur_evidence::auditing::{
+    AuditError, LedgerView, LogSelection, LogSource, Progress, Reading, Search, Trusted,
+};
 use exequatur_membership::{location, log_binding, node_id};
 use exequatur_server::admin::audit::{FindAuditLogs, ListAuditLogs};
 use exequatur_store::{
     Binding, DatabaseLogs, LogId, LogReader, LogSummary, OpenError, OpenMode, ReadAhead, Store,
-    open,
+    StoreError, open,
 };
 
-use super::{remote::RemoteLogs, verify::tampering_error};
+use super::{anchors, database::with_any_log, remote::RemoteLogs, trusted};
 use crate::{
-    CliError, Exit,
+    CliError,
     connection::{Connection, within_rate},
     outcome::call_error,
+    output::{progress_bar, spinner},
     run::runtime,
 };
+
+/// Draws progress on standard error, if that is a terminal.
+pub(super) const PROGRESS: Progress = Progress { bar: progress_bar, spinner };
 
 /// Arguments that select a log.
 #[derive(Debug, Args)]
@@ -68,7 +75,8 @@ impl Log {
             let listed = listed.map_err(|error| call_error(&error, None))?;
             let log = self.log.unwrap_or_else(|| listed.own.into());
             if !listed.logs.into_iter().map(LogSummary::from).any(|summary| summary.log == log) {
-                return Err(unknown_log(&format!("`{}`", listed.region), log));
+                let error = AuditError::unknown_log(&format!("`{}`", listed.region), log);
+                return Err(CliError::from_audit(error));
             }
             let logs = RemoteLogs::new(&node);
             let outcome = then(&logs, log).await;
@@ -77,40 +85,21 @@ impl Log {
         })
     }
 
-    /// Lets `then` read a database that may lack any log. It also gets the number of the node's own log,
-    /// if the database has that. `anchored` has the logs that must exist.
-    pub(super) fn inspect<T>(
-        &self,
-        anchored: &[LogId],
-        then: impl AsyncFnOnce(&dyn LogReader, Option<LogId>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
-        if !self.connection.is_local() {
-            let own = self.connection.send(&FindAuditLogs {})?.own;
-            return runtime()?.block_on(async {
-                let node = self.connection.connect().await?;
-                let logs = RemoteLogs::new(&node);
-                let outcome = then(&logs, Some(own.into())).await;
-                logs.finish().map_err(|error| call_error(&error, None))?;
-                outcome
-            });
-        }
-        with_any_log(&self.connection, anchored, async |store, own| {
-            then(&ReadAhead::new(&DatabaseLogs(store)), own).await
-        })
+    /// Returns the selected logs for an export or a verification.
+    pub(super) fn selection(&self) -> LogSelection<'_> {
+        LogSelection { source: self, only: self.log, progress: PROGRESS }
     }
 
-    /// Lets `then` read each log of the region, the node's own first, or only the selected one.
-    pub(super) fn read_each(
+    /// Lets `then` search all logs of the region, the node's own first, or only the selected one.
+    pub(super) fn search<T>(
         &self,
-        mut then: impl AsyncFnMut(&dyn LogReader, LogId) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+        then: impl AsyncFnOnce(Search<'_>, &[LogId]) -> Result<T, StoreError>,
+    ) -> Result<T, CliError> {
         self.read(async |logs, first| {
-            then(logs, first).await?;
             let others = if self.log.is_some() { Vec::new() } else { logs.logs().await? };
-            for other in others.iter().filter(|other| other.log != first) {
-                then(logs, other.log).await?;
-            }
-            Ok(())
+            let mut selected = vec![first];
+            selected.extend(others.iter().map(|other| other.log).filter(|log| *log != first));
+            Ok(then(Search { logs, progress: PROGRESS }, &selected).await?)
         })
     }
 
@@ -129,7 +118,8 @@ impl Log {
         runtime()?.block_on(async {
             let store = match (open(&place, &binding, OpenMode::Read).await, self.log) {
                 (Err(OpenError::NoLog { location }), Some(log)) => {
-                    return Err(unknown_log(&format!("`{location}`"), log));
+                    let error = AuditError::unknown_log(&format!("`{location}`"), log);
+                    return Err(CliError::from_audit(error));
                 }
                 (opened, _) => opened?,
             };
@@ -140,53 +130,34 @@ impl Log {
     }
 }
 
-/// Opens the database of this machine for reading, although it may lack the node's own log. The arguments
-/// are as for [`Log::inspect`].
-pub(super) fn with_any_log<T>(
-    connection: &Connection,
-    anchored: &[LogId],
-    then: impl AsyncFnOnce(&dyn Store, Option<LogId>) -> Result<T, CliError>,
-) -> Result<T, CliError> {
-    let configured = connection.files().load_or_copy()?;
-    let place = location(&configured.compiled.settings, &configured.directory);
-    let region = &configured.compiled.policy.region;
-    let own = log_binding(region, node_id(&configured)?);
-    runtime()?.block_on(async {
-        let mut opened = open(&place, &own, OpenMode::Read).await;
-        let own = opened.as_ref().ok().map(|store| store.log());
-        // Opening a database needs the row of a log, and any log will do.
-        for log in anchored {
-            if matches!(opened, Err(OpenError::NoLog { .. })) {
-                let other = Binding::exactly(region.clone(), *log);
-                opened = open(&place, &other, OpenMode::Read).await;
-            }
-        }
-        if matches!(opened, Err(OpenError::NoLog { .. })) && !anchored.is_empty() {
-            return Err(tampering_error("the database has none of the anchored logs"));
-        }
-        let store = opened.map_err(|error| {
-            let is_here = matches!(
-                error,
-                OpenError::Url(_)
-                    | OpenError::File(_)
-                    | OpenError::UserFile(_)
-                    | OpenError::PasswordFile(_)
-                    | OpenError::OtherRegion { .. }
-            );
-            if is_here { CliError::local(&error) } else { CliError::remote(&error) }
-        })?;
-        let outcome = then(store.as_ref(), own).await;
-        store.close().await;
-        outcome
-    })
-}
+impl LogSource for Log {
+    fn region(&self) -> Result<String, AuditError> {
+        Ok(self.region_and_issuer()?.0)
+    }
 
-pub(super) fn unknown_log(place: &str, log: LogId) -> CliError {
-    let text = format_args!(
-        "{place} has no audit log {log}: `exequatur audit show --logs` lists the logs. If `exequatur \
-         status` lists this one, it was lost or deleted"
-    );
-    CliError::new(Exit::Local, text)
+    fn trusted(&self) -> Trusted {
+        trusted::read(&self.connection)
+    }
+
+    fn ledger(&self) -> Result<LedgerView, AuditError> {
+        Ok(anchors::read(&self.connection)?)
+    }
+
+    fn open(&self, anchored: &[LogId], reading: &mut dyn Reading) -> Result<(), AuditError> {
+        if self.connection.is_local() {
+            return Ok(with_any_log(&self.connection, anchored, async |store, own| {
+                reading.run(&ReadAhead::new(&DatabaseLogs(store)), own).await;
+                Ok(())
+            })?);
+        }
+        let own = self.connection.send(&FindAuditLogs {})?.own;
+        Ok(runtime()?.block_on(async {
+            let node = self.connection.connect().await?;
+            let logs = RemoteLogs::new(&node);
+            reading.run(&logs, Some(own.into())).await;
+            logs.finish().map_err(|error| call_error(&error, None))
+        })?)
+    }
 }
 
 fn log_id(text: &str) -> Result<LogId, String> {

@@ -4,7 +4,7 @@ use clap::Args;
 use exequatur_archive::{KeyList, KeyRow};
 use serde::Serialize;
 
-use super::trusted::Trusted;
+use super::trusted;
 use crate::{CliError, Exit, Output, connection::Connection, operator::warn};
 
 #[derive(Debug, Args)]
@@ -41,7 +41,8 @@ struct PrintedKeys<'a> {
 
 impl VerifierKeys {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let listed = Trusted::read(&self.connection).keys?.list(&self.trust_revoked_region);
+        let keys = trusted::read(&self.connection).keys.map_err(CliError::from_audit)?;
+        let listed = keys.list(&self.trust_revoked_region);
         if self.connection.is_stopped() {
             warn("the node is stopped, so the list lacks the keys and revocations since then");
         }

@@ -1,19 +1,14 @@
 //! `exequatur audit verify`: verifies the logs in the database, a bundle, or a signed statement.
 
-use std::{
-    fmt::Display,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use exequatur_platform::error_chain::with_causes;
-use exequatur_store::VerifyError;
 
 use super::{
     super::{CliError, Exit, Output},
-    Log,
-    bundle::Trust,
-    signed_file, verify_logs,
+    Log, signed_file,
+    trust::{Trust, write_verdict},
+    verify_logs,
 };
 
 #[derive(Debug, Args)]
@@ -88,9 +83,12 @@ impl Verify {
                     return Err(CliError::new(Exit::Local, text));
                 }
                 let only = self.log.named();
-                let verdict = self.trust.verify(bundle, only, &self.checkpoint, &mut |_| {})?;
-                output.result(&verdict, |out| verdict.write(out))?;
-                verdict.check_gaps()
+                let check = self.trust.check(bundle)?;
+                let verdict = check
+                    .verify(only, &self.checkpoint, &mut |_| {})
+                    .map_err(CliError::from_audit)?;
+                output.result(&verdict, |out| write_verdict(&verdict, out))?;
+                verdict.check_gaps().map_err(CliError::from_audit)
             }
             Some(path)
                 if is_bundle(path) || !self.checkpoint.is_empty() || self.log.named().is_some() =>
@@ -105,27 +103,6 @@ impl Verify {
             }
         }
     }
-}
-
-pub(super) fn verify_error(error: &VerifyError) -> CliError {
-    if let VerifyError::Store(error) = error {
-        return CliError::remote(error);
-    }
-    if matches!(error, VerifyError::AnchorDeleted { .. }) {
-        return CliError::new(
-            Exit::Remote,
-            format_args!("{error}: give a later checkpoint, or verify an archive"),
-        );
-    }
-    tampering_error(with_causes(error))
-}
-
-pub(super) fn tampering_error(how: impl Display) -> CliError {
-    let text = format_args!(
-        "the audit log was changed: {how}. Keep a copy of the database, and find out who has written \
-         to it. A backup may have the true records"
-    );
-    CliError::new(Exit::Refused, text)
 }
 
 fn is_bundle(path: &Path) -> bool {

@@ -17,7 +17,14 @@ const HOMES: [(&str, &[&str]); 14] = [
     ("opentelemetry_sdk", &["node/crates/traces/src"]),
     ("prost", RPC),
     ("redb", &["node/crates/consensus/src/consensus"]),
-    ("sqlx", &["node/crates/store/src", "node/tests/store", "node/src/audit/bundle/period_tests"]),
+    (
+        "sqlx",
+        &[
+            "node/crates/store/src",
+            "node/tests/store",
+            "node/crates/evidence/src/bundles/period_tests",
+        ],
+    ),
     ("tonic", RPC),
     ("tonic_prost", RPC),
 ];

@@ -1,6 +1,8 @@
 //! A region's evidence: all that happens to an audit record after the writer in
 //! [`exequatur_issuance::audit`] has saved it. No request for a token waits for this crate.
 //!
+//! In a running node:
+//!
 //! | module | purpose |
 //! |---|---|
 //! | [`anchors`] | puts signed tree heads of this node's log into the ledger |
@@ -14,11 +16,22 @@
 //! | [`retention`] | deletes records after their periods, and keeps the legal holds |
 //! | [`reading`] | reads the logs for the admin API, one operator at a time |
 //!
+//! In the command `exequatur audit`:
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`auditing`] | searches the logs in the database, and verifies them against their anchors |
+//! | [`bundles`] | exports a period with its proofs, and verifies a bundle or an archive |
+//! | [`report`] | counts the proven records of a bundle for auditors |
+//! | [`statements`] | verifies what a region has signed about a drill or an incident |
+//!
 //! The formats and the pure rules are in [`exequatur_audit`] and [`exequatur_archive`]. The rows and
 //! their proofs are in [`exequatur_store`].
 
 pub mod anchors;
 pub mod archives;
+pub mod auditing;
+pub mod bundles;
 pub mod checkpoints;
 pub mod heartbeat;
 pub mod key_history;
@@ -26,6 +39,8 @@ pub mod key_history;
 mod no_names;
 pub mod reading;
 pub mod recheck;
+pub mod report;
 pub mod retention;
+pub mod statements;
 pub mod streams;
 pub mod witness;

@@ -18,3 +18,4 @@ pub mod sync;
 pub mod telemetry;
 #[cfg(feature = "testing")]
 pub mod test_certificates;
+pub mod text;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_admin_api::status::text::count_with_noun;
 use exequatur_audit::ErasureCounts;
 use exequatur_core::region::RegionId;
+use exequatur_platform::text::count_with_noun;
 use exequatur_policy::revision::SearchScope;
 use serde::Serialize;
 

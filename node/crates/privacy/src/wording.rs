@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
-use exequatur_admin_api::status::text::count_with_noun;
+use exequatur_platform::text::count_with_noun;
 
 /// The advice for items that cannot be read.
 pub(crate) const UNREADABLE: &str = "some items cannot be read, and may be the person's: in that region, \

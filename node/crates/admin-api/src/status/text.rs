@@ -1,13 +1,11 @@
 //! The sentences that `exequatur status` and the status page share.
 
-use std::{
-    fmt::Display,
-    io::{self, Write},
-};
+use std::io::{self, Write};
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
+use exequatur_platform::text::count_with_noun;
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
     machine::MachineNames,
@@ -459,22 +457,4 @@ pub fn format_duration(seconds: u64) -> String {
     let mut units = [(86_400, "days"), (3_600, "h"), (60, "min")].into_iter();
     let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
     format!("{} {unit}", seconds / size)
-}
-
-/// Returns a number with its noun: `1 client`, `2 clients`.
-#[must_use]
-pub fn count_with_noun<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
-    let plural = if number == N::from(1) { "" } else { "s" };
-    format!("{number} {noun}{plural}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn count_of_one_is_singular() {
-        let texts = [0_u64, 1, 2].map(|number| count_with_noun(number, "request"));
-        assert_eq!(texts, ["0 requests", "1 request", "2 requests"]);
-    }
 }

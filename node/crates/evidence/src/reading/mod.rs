@@ -16,7 +16,7 @@ use exequatur_issuance::{
 use exequatur_ledger::KeyThumbprint;
 use exequatur_platform::clock::Clock;
 use exequatur_store::{
-    DatabaseLogs, LogId, LogReader, RecordedDeletions, Store, StoreError, TrustedHeads,
+    DatabaseLogs, LogId, LogReader as _, RecordedDeletions, Store, StoreError, TrustedHeads,
 };
 use exequatur_verify::jose::{KeyId, base64url};
 use tokio::{sync::Mutex, task::JoinSet, time::timeout};

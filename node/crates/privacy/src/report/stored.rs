@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_admin_api::status::text::count_with_noun;
 use exequatur_audit::{PersonRole, StoredClaims, StoredKind};
 use exequatur_core::time::UnixTime;
-use exequatur_platform::clock::rfc3339;
+use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use serde_json::Value;
 
 /// The claims whose value is a Unix time (RFC 7519, and OpenID Connect Core 1.0).

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_admin_api::status::text::{count_with_noun, format_duration};
+use exequatur_admin_api::status::text::format_duration;
 use exequatur_audit::{PersonRole, RecordPeriods, Retained, SubjectPage, SubjectRecord};
 use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_platform::clock::rfc3339;
+use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 
 use super::{Reason, RegionReport, Report, destination, stored};
 use crate::{

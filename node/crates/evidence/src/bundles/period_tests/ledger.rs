@@ -13,10 +13,6 @@ use exequatur_core::{
     region::RegionNumber,
     time::UnixTime,
 };
-use exequatur_evidence::{
-    heartbeat::{AnchorError, LedgerLogs, RegionLedger, last_checkpoint},
-    key_history::{KeyHistory, KeyHistoryError},
-};
 use exequatur_issuance::audit::{Federation, OutboxRow};
 use exequatur_ledger::{
     AnchorCheckpoint, BatchBuilder, Bearer, Command, Cosign, Cosignature, FinalHead, Genesis,
@@ -29,6 +25,11 @@ use exequatur_platform::{clock::Clock, entropy::EntropyError, sync::lock};
 use exequatur_store::{Head, LogId, TrustedHeads};
 use exequatur_verify::jose::{from_base64url, sha256};
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
+
+use crate::{
+    heartbeat::{AnchorError, LedgerLogs, RegionLedger, last_checkpoint},
+    key_history::{KeyHistory, KeyHistoryError},
+};
 
 /// The region whose periods are judged.
 pub(super) const REGION: &str = "eu-central";

@@ -1,15 +1,12 @@
 //! `exequatur audit evidence`: makes a report for auditors from a bundle.
 
-mod figures;
-mod report;
-
-use std::{collections::BTreeSet, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_core::time::Ttl;
+use exequatur_evidence::report::Report;
 
-use self::report::{Collector, Promise};
-use super::bundle::Trust;
+use super::trust::{Trust, write_verdict};
 use crate::{
     CliError, Exit, Format, Output,
     keys::{refuse_existing, write},
@@ -57,47 +54,16 @@ impl Evidence {
             return Err(CliError::new(Exit::Local, text));
         }
         self.out.as_deref().map(refuse_existing).transpose()?;
-        let mut collector = Collector::default();
-        let mut verdict =
-            self.trust.verify(&self.bundle, None, &[], &mut |record| collector.add(record))?;
-        // The records of a log are counted before its end is verified. So count again without refused logs.
-        let mut left_out = BTreeSet::new();
-        while !verdict.findings.refused.iter().all(|log| left_out.contains(&log.path)) {
-            left_out.extend(verdict.findings.refused.iter().map(|log| log.path.clone()));
-            collector = Collector::default();
-            verdict = self.trust.verify(&self.bundle, None, &[], &mut |record| {
-                if !left_out.contains(record.log) {
-                    collector.add(record);
-                }
-            })?;
-        }
-        if left_out.len() != verdict.findings.refused.len() {
-            let text = "the bundle has changed while it was read: verify a copy of it";
-            return Err(CliError::new(Exit::Local, text));
-        }
-        let report = collector.finish(verdict, system_seams().clock.now());
+        let check = self.trust.check(&self.bundle)?;
+        let report = Report::of_bundle(&check, system_seams().clock.as_ref())
+            .map_err(CliError::from_audit)?;
         if let Some(path) = &self.out {
             write(path, report.to_html()?.as_bytes())?;
         }
         output.result(&report, |out| {
-            report.verification.write(out)?;
+            write_verdict(&report.verification, out)?;
             self.out.iter().try_for_each(|path| writeln!(out, "wrote `{}`", path.display()))
         })?;
-        report.verification.check_trust()?;
-        let faults = [self.find_overdue_drills(&report.promises), report.verification.shortfall()];
-        let text =
-            faults.into_iter().flatten().reduce(|drills, gaps| format!("{drills}. Also, {gaps}"));
-        text.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
-    }
-
-    fn find_overdue_drills(&self, promises: &[Promise]) -> Option<String> {
-        let within = self.drills_within?;
-        let is_overdue = |promise: &&Promise| {
-            promise.age_seconds.is_none_or(|age| age > within.seconds().into())
-        };
-        let overdue: Vec<&str> =
-            promises.iter().filter(is_overdue).map(|promise| promise.drill).collect();
-        (!overdue.is_empty())
-            .then(|| format!("not passed lately: {}. Plan a drill", overdue.join(", ")))
+        report.outcome(self.drills_within).map_err(CliError::from_audit)
     }
 }

@@ -10,17 +10,8 @@ use exequatur_ledger::FinalHead;
 use exequatur_store::{LogId, LogReader, LogReport, Signatures, Verdict};
 
 use super::selection::{SelectionError, unread};
-use crate::{
-    CliError, Exit,
-    audit::{
-        Log,
-        checkpoint_choice::{CheckpointChoice, why_unchecked},
-        source::unknown_log,
-        trusted::Trusted,
-        verify::tampering_error,
-        verify_logs::examine,
-    },
-    output::spinner,
+use crate::auditing::{
+    AuditError, CheckpointChoice, Failure, LogSelection, Trusted, examine, why_unchecked,
 };
 
 /// The logs of a bundle, and those that it cannot have.
@@ -66,7 +57,7 @@ enum Flaw {
 
 /// A change that is not recorded.
 pub(super) struct Change {
-    pub(super) error: CliError,
+    pub(super) error: AuditError,
     /// False if the period is proven without that log.
     pub(super) is_needed: bool,
 }
@@ -75,11 +66,11 @@ impl Plan {
     /// Chooses a checkpoint of each selected log. `trusted` must be older than the rows, or a log that grows
     /// would seem cut.
     pub(super) fn new(
-        source: &Log,
+        source: LogSelection<'_>,
         trusted: &Trusted,
         quorum: Option<usize>,
         period: &Range<UnixTime>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, AuditError> {
         let choice = CheckpointChoice::new(trusted, quorum);
         let anchored: Vec<LogId> = trusted.anchored.keys().copied().collect();
         let mut plan = Self::default();
@@ -87,16 +78,17 @@ impl Plan {
             let mut sizes: BTreeMap<LogId, Option<u64>> =
                 anchored.iter().map(|log| (*log, None)).collect();
             sizes.extend(logs.found_logs().await?.into_iter().map(|found| (found.log, found.size)));
-            if let Some(named) = source.named() {
+            if let Some(named) = source.only {
                 sizes.retain(|log, _| *log == named);
                 if sizes.is_empty() {
-                    return Err(unknown_log("the region", named));
+                    return Err(AuditError::unknown_log("the region", named));
                 }
             }
             for (log, size) in sizes {
                 let anchored = trusted.anchored.get(&log).copied().unwrap_or(0);
                 let is_cut = size.unwrap_or(0) < anchored;
                 if size.is_some() || !is_cut {
+                    let _progress = source.progress.spinner("finding the period");
                     let added = plan.add(logs, &choice, log, is_cut, period).await;
                     added.or_else(|error| plan.leave_out(error))?;
                 }
@@ -118,7 +110,7 @@ impl Plan {
     ///
     /// # Errors
     /// The error is about no single log.
-    pub(super) fn leave_out(&mut self, error: SelectionError) -> Result<(), CliError> {
+    pub(super) fn leave_out(&mut self, error: SelectionError) -> Result<(), AuditError> {
         let SelectionError::Mismatch { log, how } = error else { return Err(error.into()) };
         self.logs.remove(&log);
         self.uncovered.remove(&log);
@@ -131,10 +123,10 @@ impl Plan {
     /// that the operator has asked for, or `None` if there is no bundle.
     pub(super) fn find_change(
         &mut self,
-        source: &Log,
+        source: LogSelection<'_>,
         trusted: &Trusted,
         asked: Option<&Completeness>,
-    ) -> Result<Option<Change>, CliError> {
+    ) -> Result<Option<Change>, AuditError> {
         let needs = |log: LogId| asked.is_none_or(|asked| is_wanting(asked, log));
         let flawed = self.flawed.iter().filter(|(log, flawed)| match flawed.flaw {
             Flaw::Mismatch => needs(**log),
@@ -152,7 +144,7 @@ impl Plan {
         {
             let reason = match verdict {
                 Verdict::Changed { how, is_recorded: false } => {
-                    let error = tampering_error(format_args!("{how} (log {log})"));
+                    let error = AuditError::tampering(format_args!("{how} (log {log})"));
                     changes.push(Change { error, is_needed: needs(log) });
                     format!("it was changed: {how}")
                 }
@@ -173,13 +165,13 @@ impl Plan {
     }
 
     /// Returns the error for a bundle that lacks a log, if it does.
-    pub(super) fn first_flaw(&self, outcome: &str) -> Option<CliError> {
+    pub(super) fn first_flaw(&self, outcome: &str) -> Option<AuditError> {
         let (log, FlawedLog { reason, .. }) = self.flawed.first_key_value()?;
         let text = format_args!(
             "{outcome}, because log {log} cannot be exported: {reason}. Check it with `exequatur audit \
              verify --log {log}`"
         );
-        Some(CliError::new(Exit::Degraded, text))
+        Some(AuditError::new(Failure::Degraded, text))
     }
 
     async fn add(
@@ -190,7 +182,6 @@ impl Plan {
         is_cut: bool,
         period: &Range<UnixTime>,
     ) -> Result<(), SelectionError> {
-        let _progress = spinner("finding the period");
         let chosen = choice.find(logs, log, None).await.map_err(unread(log))?;
         let records = logs.records_between(log, period.clone()).await.map_err(unread(log))?;
         let size = chosen.as_ref().map_or(0, |chosen| chosen.head.size);

@@ -1,21 +1,13 @@
-//! Reads the files of an archive from `s3://BUCKET/PREFIX`.
+//! The options with which a command reaches an archive at `s3://BUCKET/PREFIX`.
 
-use std::{
-    cell::RefCell,
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use exequatur_aws::{CredentialSource, DEFAULT_PROFILE, public_endpoint};
-use exequatur_evidence::archives::{BucketReadError, BucketReader};
+use exequatur_evidence::bundles::BucketPlace;
 use exequatur_policy::{config::Bucket, url::RemoteUrl};
 
-use crate::{
-    CliError, Exit,
-    connection::variable,
-    run::{Runtime, runtime},
-};
+use crate::{CliError, Exit, connection::variable};
 
 /// How a bucket is reached. The variables are those of the AWS SDKs and Tools Reference Guide.
 #[derive(Debug, Args)]
@@ -42,20 +34,6 @@ pub(super) struct BucketAccess {
     s3_ca_file: Option<String>,
 }
 
-/// A blocking reader of a bucket, because the verifier is synchronous.
-pub(super) struct BucketFiles {
-    url: String,
-    reader: RefCell<BucketReader>,
-    /// The first reason why the verifier has not seen the archive as it was listed.
-    failure: RefCell<Option<CliError>>,
-    runtime: Runtime,
-}
-
-/// Returns the text after `s3://`, if an argument names a bucket.
-pub(super) fn bucket_place(argument: &Path) -> Option<&str> {
-    argument.to_str()?.strip_prefix("s3://")
-}
-
 /// Returns the value of the first of these variables that is set.
 fn first_variable(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| variable(name)).map(|value| value.to_string_lossy().into_owned())
@@ -71,20 +49,15 @@ impl BucketAccess {
             || self.s3_ca_file.is_some()
     }
 
-    /// Lists the files at a place of the form `BUCKET/PREFIX`.
-    pub(super) fn open(&self, place: &str) -> Result<BucketFiles, CliError> {
-        let url = format!("s3://{place}");
-        let bucket = self.settings(place)?;
-        let source = self.credential_source()?;
-        let runtime = runtime()?;
-        let reader = runtime.block_on(BucketReader::open(&bucket, &source));
-        let reader = RefCell::new(reader.map_err(|error| unread(&url, &error))?);
-        if reader.borrow().paths().is_empty() {
-            let text =
-                format_args!("`{url}` has no files: give the same place as in `to` of the archive");
-            return Err(CliError::new(Exit::Local, text));
-        }
-        Ok(BucketFiles { url, reader, failure: RefCell::default(), runtime })
+    /// Returns the bucket that an argument names, or `None` if it is the path of a file or a folder.
+    pub(super) fn place(&self, argument: &Path) -> Result<Option<BucketPlace>, CliError> {
+        let Some(place) = argument.to_str().and_then(|text| text.strip_prefix("s3://")) else {
+            return Ok(None);
+        };
+        Ok(Some(BucketPlace {
+            bucket: self.settings(place)?,
+            credentials: self.credential_source()?,
+        }))
     }
 
     fn settings(&self, place: &str) -> Result<Bucket, CliError> {
@@ -136,60 +109,5 @@ impl BucketAccess {
         let profile =
             first_variable(&["AWS_PROFILE"]).unwrap_or_else(|| DEFAULT_PROFILE.to_owned());
         Ok(CredentialSource::File { path, profile })
-    }
-}
-
-impl BucketFiles {
-    pub(super) fn paths(&self) -> Vec<String> {
-        self.reader.borrow().paths().to_vec()
-    }
-
-    /// Returns the first `limit` bytes of a file that was listed.
-    pub(super) fn read(&self, path: &str, limit: u64) -> io::Result<Option<Vec<u8>>> {
-        // The verdict is void after a failure, and each further request might wait for its time limit.
-        if self.failure.borrow().is_some() {
-            return Err(io::Error::other("an earlier file of the bucket could not be read"));
-        }
-        let read = self.runtime.block_on(self.reader.borrow_mut().read(path));
-        match read {
-            Ok(Some(mut file)) => {
-                file.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
-                Ok(Some(file))
-            }
-            Ok(None) => {
-                let text = format_args!(
-                    "`{path}` has left `{}` since the files were listed, as it does when a lifecycle \
-                     rule expires it: run the command again, which judges the archive without it",
-                    self.url
-                );
-                self.failure.replace(Some(CliError::new(Exit::Remote, text)));
-                Ok(None)
-            }
-            Err(error) => {
-                self.failure.replace(Some(unread(&self.url, &error)));
-                Err(io::Error::other(error))
-            }
-        }
-    }
-
-    /// Fails if a file could not be read. What the verifier has concluded is then no verdict.
-    pub(super) fn check(&self) -> Result<(), CliError> {
-        self.failure.take().map_or(Ok(()), Err)
-    }
-}
-
-fn unread(url: &str, error: &BucketReadError) -> CliError {
-    match error {
-        BucketReadError::Local(_) => {
-            CliError::new(Exit::Local, format_args!("`{url}` cannot be read: {error}"))
-        }
-        BucketReadError::Remote(_) => {
-            let text = format_args!(
-                "`{url}` cannot be read, so nothing is verified: {error}. Check the server, the endpoint, \
-                 the region and the credentials, which need `s3:ListBucket` and `s3:GetObject`. Files in cold \
-                 storage must be restored first"
-            );
-            CliError::new(Exit::Remote, text)
-        }
     }
 }

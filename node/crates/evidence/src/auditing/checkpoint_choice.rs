@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use exequatur_archive::KeyList;
 use exequatur_ledger::{FinalHead, VerifierKey, default_quorum};
+use exequatur_platform::text::count_with_noun;
 use exequatur_store::{CheckpointKeys, LogId, LogReader, Signatures, StoreError};
 
 use super::trusted::Trusted;
-use crate::output::count_with_noun;
 
 /// The number of records in the first part of a log that is searched. Each earlier part is twice as long.
 const FIRST_SEARCH: u64 = 16;
 
 /// What the operator demands of a checkpoint, and the region's public keys.
-pub(super) struct CheckpointChoice {
+pub struct CheckpointChoice {
     quorum: Option<usize>,
     /// Both are empty if the keys cannot be read.
     list: KeyList,
@@ -21,23 +21,29 @@ pub(super) struct CheckpointChoice {
 }
 
 /// A checkpoint for an auditor.
-pub(super) struct ChosenCheckpoint {
-    pub(super) head: FinalHead,
+pub struct ChosenCheckpoint {
+    /// The checkpoint, with its signed note.
+    pub head: FinalHead,
     /// The verdict on the saved note.
-    pub(super) signatures: Signatures,
+    pub signatures: Signatures,
     /// The number of cosignatures that verifiers demand, or `None` if the keys of the log are unknown.
-    pub(super) demanded: Option<usize>,
+    pub demanded: Option<usize>,
 }
 
 impl CheckpointChoice {
-    pub(super) fn new(trusted: &Trusted, quorum: Option<usize>) -> Self {
+    /// Demands `quorum` cosignatures, or none.
+    #[must_use]
+    pub fn new(trusted: &Trusted, quorum: Option<usize>) -> Self {
         let list = trusted.keys.as_ref().map(|keys| keys.list(&[])).unwrap_or_default();
         Self { quorum, list, keys: trusted.checkpoint_keys().unwrap_or_default() }
     }
 
     /// Returns the newest saved checkpoint with the demanded cosignatures, or the first such one that
     /// covers `record`.
-    pub(super) async fn find(
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn find(
         &self,
         logs: &dyn LogReader,
         log: LogId,
@@ -55,7 +61,8 @@ impl CheckpointChoice {
 
 impl ChosenCheckpoint {
     /// Returns a warning if verifiers demand more cosignatures than the checkpoint has.
-    pub(super) fn shortage(&self, log: LogId) -> Option<String> {
+    #[must_use]
+    pub fn shortage(&self, log: LogId) -> Option<String> {
         let found = self.head.cosignatures();
         let demanded = self.demanded.filter(|demanded| *demanded > found)?;
         Some(format!(
@@ -67,7 +74,8 @@ impl ChosenCheckpoint {
 }
 
 /// Says why a checkpoint is [`Signatures::Unchecked`], as a clause.
-pub(super) fn why_unchecked(trusted: &Trusted) -> String {
+#[must_use]
+pub fn why_unchecked(trusted: &Trusted) -> String {
     match &trusted.keys {
         Ok(_) => "the key of the checkpoint is revoked, or unknown to this region".to_owned(),
         Err(error) => format!("the region's public keys cannot be read ({error})"),

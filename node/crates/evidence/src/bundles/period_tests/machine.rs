@@ -9,11 +9,6 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_evidence::{
-    archives::Archiver,
-    heartbeat::{HeartbeatWriter, RegionLedger as _},
-    retention::Pruner,
-};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{
     AuditItem, AuditLog, LossParts, LossSettings, PersonalKeys, open_log,
@@ -21,7 +16,6 @@ use exequatur_issuance::audit::{
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{Audit, OnLoss};
-use exequatur_privacy::PersonalReader;
 use exequatur_store::{
     AppendItem, AuthenticatedStore, DatabaseLogs, Head, LEAVES_PAGE, NoteFiles, ProofError, RowKey,
     Store, StoreError, StoredEdge, TrustedHeads as _, advance, prove_records,
@@ -33,6 +27,12 @@ use tokio::task::JoinSet;
 use super::{
     database::Database,
     ledger::{MachineLedger, REGION},
+};
+use crate::{
+    archives::Archiver,
+    heartbeat::{HeartbeatWriter, RegionLedger as _},
+    no_names::NoNames,
+    retention::Pruner,
 };
 
 const DAY: Ttl = Ttl::from_seconds(86_400);
@@ -254,7 +254,7 @@ impl Process {
             audit: log.clone(),
             heads: Arc::new(self.ledger.clone()),
             clock: Arc::clone(clock),
-            persons: Arc::new(PersonalReader::new(personal_keys())),
+            persons: Arc::new(NoNames),
             settings: Audit {
                 guests: [].into(),
                 keep: Ttl::from_seconds(keep),

@@ -1,24 +1,27 @@
-//! Periods of time on the command line. Both ends belong to a period.
+//! Periods of time as an auditor names them. Both ends belong to a period.
 
 use std::ops::Range;
 
 use exequatur_core::time::UnixTime;
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
-use super::super::{CliError, Exit};
+use super::error::{AuditError, Failure};
 
 const DAY_SECONDS: u64 = 86_400;
 
 /// A day or a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Moment {
+pub struct Moment {
     start: u64,
     seconds: u64,
 }
 
 impl Moment {
     /// Reads a day in UTC, or a time of RFC 3339.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    ///
+    /// # Errors
+    /// The text is neither. The error shows both forms.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let day = || text.parse::<Date>().and_then(|day| day.to_zoned(TimeZone::UTC)).ok();
         let read = match text.len() {
             10 => day().map(|day| (day.timestamp(), DAY_SECONDS)),
@@ -34,28 +37,29 @@ impl Moment {
 }
 
 /// Returns the seconds from the start of one moment to the end of another. A missing end is open.
-pub(super) fn period(
-    from: Option<Moment>,
-    to: Option<Moment>,
-) -> Result<Range<UnixTime>, CliError> {
+///
+/// # Errors
+/// The period ends before it begins.
+pub fn period(from: Option<Moment>, to: Option<Moment>) -> Result<Range<UnixTime>, AuditError> {
     with_defaults(from, to, &(0..u64::MAX))
 }
 
 /// Returns the period of a bundle with the ends that were given instead of its own, or `None` if there
 /// is no period at all.
-pub(super) fn period_within(
+pub(crate) fn period_within(
     from: Option<Moment>,
     to: Option<Moment>,
     claimed: Option<Range<UnixTime>>,
-) -> Result<Option<Range<UnixTime>>, CliError> {
+) -> Result<Option<Range<UnixTime>>, AuditError> {
     match (claimed, from, to) {
         (Some(claimed), ..) => {
             with_defaults(from, to, &(claimed.start.seconds()..claimed.end.seconds())).map(Some)
         }
         (None, _, Some(_)) => period(from, to).map(Some),
-        (None, Some(_), None) => {
-            Err(CliError::new(Exit::Local, "the bundle names no end for the period: add `--to`"))
-        }
+        (None, Some(_), None) => Err(AuditError::new(
+            Failure::Local,
+            "the bundle names no end for the period: add `--to`",
+        )),
         (None, None, None) => Ok(None),
     }
 }
@@ -64,7 +68,7 @@ fn with_defaults(
     from: Option<Moment>,
     to: Option<Moment>,
     defaults: &Range<u64>,
-) -> Result<Range<UnixTime>, CliError> {
+) -> Result<Range<UnixTime>, AuditError> {
     let start = from.map_or(defaults.start, |first| first.start);
     let end = to.map_or(defaults.end, |last| last.start + last.seconds);
     if start >= end {
@@ -73,7 +77,7 @@ fn with_defaults(
         } else {
             "that time is outside the bundle's period: give both `--from` and `--to`"
         };
-        return Err(CliError::new(Exit::Local, text));
+        return Err(AuditError::new(Failure::Local, text));
     }
     Ok(UnixTime::from_seconds(start)..UnixTime::from_seconds(end))
 }

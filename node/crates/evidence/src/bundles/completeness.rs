@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use exequatur_archive::{Completeness, Findings, Obstacle, PeriodVerdict, RegionCompleteness};
 use exequatur_audit::ORDER_MARGIN;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_platform::clock::rfc3339;
+use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 
-use super::name_records;
-use crate::output::count_with_noun;
+use super::wording::name_records;
 
 const SECOND: Ttl = Ttl::from_seconds(1);
 

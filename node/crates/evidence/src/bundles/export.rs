@@ -1,4 +1,4 @@
-//! `exequatur audit export`: writes the records of a period with their proofs into a tar file.
+//! Writes the records of a period with their proofs into a tar file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,38 +6,26 @@ use std::{
     io::{self, BufWriter, Seek as _, Write as _},
     ops::Range,
     os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
-use clap::Args;
 use exequatur_archive::{
     Completeness, Fault, Findings, Keys, LogFindings, LogPath, Obstacle, PERIOD, PeriodCheck,
     PeriodVerdict, README, Verifier, VerifyError,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_platform::{clock::rfc3339, error_chain::with_causes};
+use exequatur_platform::{clock::rfc3339, error_chain::with_causes, text::count_with_noun};
 use exequatur_store::{LogId, LogReader};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::{
     completeness::{describe, describe_obstacle, shortfall},
-    describe_records,
     files::BundleFiles,
     plan::Plan,
     selection::{OPEN_END, Selection, SelectionError},
 };
-use crate::{
-    CliError, Exit, Output,
-    audit::{
-        Log,
-        period::{Moment, period},
-        trusted::Trusted,
-    },
-    keys::unwritten,
-    output::{count_with_noun, progress_bar},
-    run::system_seams,
-};
+use crate::auditing::{AuditError, Failure, LogSelection, Moment, Progress, Trusted, period};
 
 const README_TEXT: &str = "\
 These are audit logs of Exequatur, as C2SP tiles. Verify them with public keys from another region:
@@ -50,57 +38,53 @@ from a disk or from any web server.
 Records name no user, but they are pseudonymous personal data, and they name operators.
 ";
 
-#[derive(Debug, Args)]
-pub(crate) struct Bundle {
-    #[command(flatten)]
-    log: Log,
-    /// The bundle, a tar file. It must not exist.
-    #[arg(long, value_name = "FILE", required = true)]
-    out: Option<PathBuf>,
-    /// The first day in UTC (`2026-10-01`) or second (`2026-10-01T08:00:00Z`). The default is the
-    /// beginning of the logs, or without `--to` the end of the last loss after which a period is proven.
-    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
-    from: Option<Moment>,
-    /// The last day or second. The default is the latest time up to which the logs prove that the
-    /// period is complete.
-    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
-    to: Option<Moment>,
-    /// Write only checkpoints and hashes, for readers who must not see the records.
-    #[arg(long)]
-    hashes_only: bool,
-    /// Take the newest checkpoint of each log that at least this many other regions have cosigned, and
-    /// leave out a log that has none. The default is the newest checkpoint.
-    #[arg(long, value_name = "N")]
-    quorum: Option<usize>,
+/// What an operator asks of a bundle.
+pub struct BundleExport<'a> {
+    /// The logs. Only a bundle of all logs names a period.
+    pub logs: LogSelection<'a>,
+    /// The beginning of the period. `None` is the beginning of the logs, or without `to` the end of the last
+    /// loss after which a period is proven.
+    pub from: Option<Moment>,
+    /// The end of the period, or `None` for the latest one that can be proven.
+    pub to: Option<Moment>,
+    /// True for only checkpoints and hashes.
+    pub hashes_only: bool,
+    /// The number of cosignatures that a checkpoint needs, or `None` for the newest checkpoint.
+    pub quorum: Option<usize>,
 }
 
+/// What a bundle that was written has and lacks.
 #[derive(Default, Serialize)]
-struct ExportOutput {
-    logs: Vec<LogFindings>,
+pub struct ExportOutput {
+    /// What it has of each log.
+    pub logs: Vec<LogFindings>,
     /// The records that may belong to the period, and that no checkpoint covers.
-    left_out: Vec<LeftOut>,
+    pub left_out: Vec<LeftOut>,
     /// The logs that are left out for a fault, each with that fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    unusable_logs: BTreeMap<String, String>,
+    pub unusable_logs: BTreeMap<String, String>,
     /// The verdict on the period that the bundle names. Without verified signatures it is never a good one.
-    completeness: Option<Completeness>,
+    pub completeness: Option<Completeness>,
     /// Without `--to`: why the period does not reach further, or why there is none.
-    limited_by: Vec<Obstacle>,
+    pub limited_by: Vec<Obstacle>,
     /// What verifiers may miss in the checkpoints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// The sentences that follow the verdict, or stand for it.
     #[serde(skip)]
-    remarks: Vec<String>,
+    pub remarks: Vec<String>,
     /// Why the bundle is not what was asked for.
     #[serde(skip)]
-    failure: Option<CliError>,
+    pub failure: Option<AuditError>,
 }
 
+/// The last records of a log, which no checkpoint covers.
 #[derive(Serialize)]
-struct LeftOut {
-    log: String,
-    records: Range<u64>,
+pub struct LeftOut {
+    /// The id of the log, in 16 hexadecimal digits.
+    pub log: String,
+    /// The numbers of the records.
+    pub records: Range<u64>,
 }
 
 struct BundleWriter<'a> {
@@ -130,66 +114,46 @@ struct Draft<'a> {
     asked: Completeness,
 }
 
-impl Bundle {
-    pub(crate) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        // The parser of the arguments requires it.
-        let path = self.out.as_deref().unwrap_or(Path::new(""));
+impl ExportOutput {
+    /// Returns the verdict on the period in sentences, or none if the bundle names no period.
+    #[must_use]
+    pub fn conclusion(&self) -> Vec<String> {
+        self.completeness.iter().flat_map(|found| describe(found, &Findings::default())).collect()
+    }
+}
+
+impl BundleExport<'_> {
+    /// Writes the bundle to a new file that only its owner can read.
+    ///
+    /// # Errors
+    /// No bundle was written. For one that falls short, see [`ExportOutput::failure`].
+    pub fn run(&self, path: &Path, now: UnixTime) -> Result<ExportOutput, AuditError> {
         let period = period(self.from, self.to)?;
-        let now = system_seams().clock.now();
         if period.start > now {
             let text = format_args!(
                 "the period begins at {}, and it is only {}: give an earlier `--from`",
                 rfc3339(period.start),
                 rfc3339(now)
             );
-            return Err(CliError::new(Exit::Local, text));
+            return Err(AuditError::new(Failure::Local, text));
         }
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-        let file = file.map_err(|error| unwritten(path, &error))?;
+        let file = file.map_err(|error| AuditError::unwritten(path, &error))?;
         let written = self.write(path, &file, period);
         // A partial file must not be taken for a bundle, and would block the next attempt.
-        let written = written.inspect_err(|_| drop(fs::remove_file(path)))?;
-        output.result(&written, |out| {
-            writeln!(out, "wrote `{}`", path.display())?;
-            for log in &written.logs {
-                let has = describe_records(log).unwrap_or_else(|| "only hashes".to_owned());
-                writeln!(out, "  {}: {has}", log.path)?;
-            }
-            for (log, reason) in &written.unusable_logs {
-                writeln!(out, "left out: log {log}: {reason}")?;
-            }
-            for LeftOut { log, records } in &written.left_out {
-                let count = count_with_noun(records.end - records.start, "record");
-                let why = match self.cosignatures() {
-                    Some(demanded) => format!("no checkpoint with {demanded} covers"),
-                    None => {
-                        "no checkpoint covers. A checkpoint needs up to a minute, and a leader of \
-                             the ledger"
-                            .to_owned()
-                    }
-                };
-                writeln!(out, "left out: the last {count} of log {log}, which {why}")?;
-            }
-            for warning in &written.warnings {
-                writeln!(out, "warning: {warning}")?;
-            }
-            if let Some(completeness) = &written.completeness {
-                writeln!(out, "{}", describe(completeness, &Findings::default()).join("\n"))?;
-            }
-            written.remarks.iter().try_for_each(|remark| writeln!(out, "{remark}"))
-        })?;
-        written.failure.map_or(Ok(()), Err)
+        written.inspect_err(|_| drop(fs::remove_file(path)))
     }
 
     /// Names what `--quorum` demands, if that is anything.
-    fn cosignatures(&self) -> Option<String> {
+    #[must_use]
+    pub fn cosignatures(&self) -> Option<String> {
         let quorum = self.quorum.filter(|quorum| *quorum > 0)?;
         Some(count_with_noun(quorum as u64, "cosignature"))
     }
 
     /// Returns whether the bundle has the records of all logs.
     const fn can_prove_period(&self) -> bool {
-        !self.hashes_only && self.log.named().is_none()
+        !self.hashes_only && self.logs.only.is_none()
     }
 
     /// Writes the bundle, and reads it again to compare it with its checkpoints and to judge its period.
@@ -198,12 +162,12 @@ impl Bundle {
         path: &Path,
         file: &File,
         period: Range<UnixTime>,
-    ) -> Result<ExportOutput, CliError> {
-        let (region, _) = self.log.region_and_issuer()?;
-        let trusted = Trusted::read(self.log.connection());
+    ) -> Result<ExportOutput, AuditError> {
+        let region = self.logs.source.region()?;
+        let trusted = self.logs.source.trusted();
         let known = trusted.keys.as_ref().ok();
         let keys = known.map(|keys| Keys::from_lists(&[keys.list(&[])])).transpose()?;
-        let mut plan = Plan::new(&self.log, &trusted, self.quorum, &period)?;
+        let mut plan = Plan::new(self.logs, &trusted, self.quorum, &period)?;
         let export = Export { path, file, region, period, trusted, keys };
         let mut draft = None;
         // Each failure takes a log out of the plan.
@@ -214,13 +178,13 @@ impl Bundle {
             }
         }
         let asked = draft.as_ref().map(|draft| &draft.asked);
-        let change = plan.find_change(&self.log, &export.trusted, asked)?;
+        let change = plan.find_change(self.logs, &export.trusted, asked)?;
         if let Some(change) = change.as_ref().filter(|change| change.is_needed) {
             let text = format_args!(
                 "no bundle was written, because {}. `--log` exports each other log by itself",
                 change.error
             );
-            return Err(CliError::new(Exit::Refused, text));
+            return Err(AuditError::new(Failure::Refused, text));
         }
         let Some(Draft { mut bundle, runs, findings, asked }) = draft else {
             return Err(plan
@@ -234,7 +198,7 @@ impl Bundle {
             let file = serde_json::to_vec(&completeness.period)?;
             bundle.add(&format!("{}/{PERIOD}", export.region), &file)?;
         }
-        bundle.finish().map_err(|error| unwritten(path, &error))?;
+        bundle.finish().map_err(|error| AuditError::unwritten(path, &error))?;
 
         let invalid = find_invalid_deletion(&findings);
         let lacks_log = plan.first_flaw("the bundle is not whole");
@@ -256,14 +220,14 @@ impl Bundle {
         let unexplained = find_unexplained(&findings, &runs).filter(|_| counts_gaps);
         let shortfall = unverified.or(unproven).or(unexplained);
         written.failure = (change.map(|change| change.error))
-            .or_else(|| invalid.map(|text| CliError::new(Exit::Refused, text)))
-            .or_else(|| shortfall.map(|text| CliError::new(Exit::Degraded, text)))
+            .or_else(|| invalid.map(|text| AuditError::new(Failure::Refused, text)))
+            .or_else(|| shortfall.map(|text| AuditError::new(Failure::Degraded, text)))
             .or(lacks_log);
         written.logs = findings.logs;
         Ok(written)
     }
 
-    fn no_checkpoint(&self) -> CliError {
+    fn no_checkpoint(&self) -> AuditError {
         let text = match self.cosignatures() {
             Some(demanded) => format!(
                 "no log has a checkpoint with {demanded}: try again when the witnesses are back, or \
@@ -275,7 +239,7 @@ impl Bundle {
                     .to_owned()
             }
         };
-        CliError::new(Exit::Local, text)
+        AuditError::new(Failure::Local, text)
     }
 
     /// Returns an output with what the plan leaves out.
@@ -302,7 +266,7 @@ impl Bundle {
         export: &Export<'_>,
         asked: Completeness,
         written: &mut ExportOutput,
-    ) -> Result<Option<String>, CliError> {
+    ) -> Result<Option<String>, AuditError> {
         if !self.can_prove_period() {
             let why = if self.hashes_only {
                 "it has no records."
@@ -353,7 +317,7 @@ impl Bundle {
         &self,
         export: &Export<'_>,
         open: Completeness,
-    ) -> Result<(Option<Completeness>, Vec<Obstacle>), CliError> {
+    ) -> Result<(Option<Completeness>, Vec<Obstacle>), AuditError> {
         let start = open.period.start;
         let limited_by = limits(open);
         let end = limited_by.iter().filter_map(Obstacle::latest_end).min();
@@ -372,17 +336,17 @@ impl Bundle {
         export: &Export<'a>,
         plan: &Plan,
     ) -> Result<Draft<'a>, SelectionError> {
-        let mut bundle = BundleWriter::begin(export.path, export.file)?;
+        let mut bundle = BundleWriter::begin(export.path, export.file, self.logs.progress)?;
         // Nearly all files are the records and the leaves of the period's tiles.
         let tiles: u64 = plan.logs.values().map(|log| log.tiles).sum();
         bundle.progress.inc_length(if self.hashes_only { tiles } else { 2 * tiles });
         let planned: Vec<LogId> = plan.logs.keys().copied().collect();
-        let selected = self.log.inspect(&planned, async |logs, _| {
+        let selected = self.logs.inspect(&planned, async |logs, _| {
             Ok(self.select(logs, &mut bundle, export, plan).await)
         });
         bundle.progress.finish_and_clear();
         let runs = selected??;
-        bundle.tar.get_mut().flush().map_err(|error| unwritten(export.path, &error))?;
+        bundle.tar.get_mut().flush().map_err(|error| AuditError::unwritten(export.path, &error))?;
         let (findings, asked) = self.check(export, export.period.clone())?;
         Ok(Draft { bundle, runs, findings, asked })
     }
@@ -419,7 +383,7 @@ impl Bundle {
         period: Range<UnixTime>,
     ) -> Result<(Findings, Completeness), SelectionError> {
         let mut check = PeriodCheck::new(period);
-        let files = BundleFiles::open(export.path)?;
+        let files = BundleFiles::open(export.path, self.logs.progress)?;
         let findings = Verifier::default().verify(&files, &mut |record| check.note(record));
         let findings = findings.map_err(|error| self.blame(error))?;
         let completeness = check.decide(&findings, export.keys.as_ref());
@@ -496,15 +460,17 @@ fn find_unexplained(findings: &Findings, runs: &BTreeMap<LogPath, Range<u64>>) -
 
 impl<'a> BundleWriter<'a> {
     /// Empties the file, and adds the README.
-    fn begin(path: &'a Path, mut file: &'a File) -> Result<Self, CliError> {
-        file.set_len(0).and_then(|()| file.rewind()).map_err(|error| unwritten(path, &error))?;
+    fn begin(path: &'a Path, mut file: &'a File, progress: Progress) -> Result<Self, AuditError> {
+        file.set_len(0)
+            .and_then(|()| file.rewind())
+            .map_err(|error| AuditError::unwritten(path, &error))?;
         let tar = tar::Builder::new(BufWriter::new(file));
-        let mut bundle = Self { path, tar, progress: progress_bar("writing") };
+        let mut bundle = Self { path, tar, progress: progress.bar("writing") };
         bundle.add(README, README_TEXT.as_bytes())?;
         Ok(bundle)
     }
 
-    fn add(&mut self, path: &str, content: &[u8]) -> Result<(), CliError> {
+    fn add(&mut self, path: &str, content: &[u8]) -> Result<(), AuditError> {
         let mut header = tar::Header::new_ustar();
         header.set_size(content.len() as u64);
         header.set_mode(0o644);
@@ -512,7 +478,7 @@ impl<'a> BundleWriter<'a> {
         header.set_gid(0);
         self.progress.inc(1);
         let added = self.tar.append_data(&mut header, path, content);
-        added.map_err(|error| unwritten(self.path, &error))
+        added.map_err(|error| AuditError::unwritten(self.path, &error))
     }
 
     fn finish(self) -> io::Result<()> {

@@ -13,12 +13,14 @@ use exequatur_audit::{
     EventKind, Heartbeat, LogTile, ORDER_MARGIN, Pruning, RecordFacts, RegionLog, TILE_WIDTH,
 };
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_evidence::archives::TileReader;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{LogId, LogReader, StoreError};
 use rangemap::RangeSet;
 
-use crate::{CliError, Exit};
+use crate::{
+    archives::TileReader,
+    auditing::{AuditError, Failure},
+};
 
 /// The end of a period that reaches to the checkpoints.
 pub(super) const OPEN_END: UnixTime = UnixTime::from_seconds(u64::MAX);
@@ -30,7 +32,7 @@ const RECENT: Ttl = Ttl::from_seconds(7_200);
 const RECENT_TILES: usize = 4;
 
 /// Takes the path and the content of a file.
-pub(super) type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), CliError>;
+pub(super) type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), AuditError>;
 
 /// The reason why the files of a bundle are not whole.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub(super) enum SelectionError {
         log: LogId,
         how: String,
     },
-    Other(CliError),
+    Other(AuditError),
 }
 
 /// The files of a bundle so far.
@@ -448,17 +450,17 @@ pub(super) fn unread(log: LogId) -> impl Fn(StoreError) -> SelectionError {
     }
 }
 
-impl From<CliError> for SelectionError {
-    fn from(error: CliError) -> Self {
+impl From<AuditError> for SelectionError {
+    fn from(error: AuditError) -> Self {
         Self::Other(error)
     }
 }
 
-impl From<SelectionError> for CliError {
+impl From<SelectionError> for AuditError {
     fn from(error: SelectionError) -> Self {
         match error {
             SelectionError::Mismatch { log, how } => Self::new(
-                Exit::Refused,
+                Failure::Refused,
                 format_args!(
                     "log {log} cannot be exported: {how}. Run `exequatur audit verify --log {log}`"
                 ),
@@ -531,7 +533,7 @@ mod tests {
         async fn export(&self, period: Range<u64>) -> (PeriodVerdict, usize) {
             let period = UnixTime::from_seconds(period.start)..UnixTime::from_seconds(period.end);
             let mut files = BTreeMap::<String, Vec<u8>>::new();
-            let mut sink = |path: &str, file: &[u8]| -> Result<(), CliError> {
+            let mut sink = |path: &str, file: &[u8]| -> Result<(), AuditError> {
                 assert!(files.insert(path.to_owned(), file.to_vec()).is_none(), "{path}");
                 Ok(())
             };

@@ -11,11 +11,8 @@ use std::{
 use exequatur_archive::{LogPath, Repository, region_of, stored_regions};
 use indicatif::ProgressBar;
 
-use super::bucket::{BucketAccess, BucketFiles, bucket_place};
-use crate::{
-    CliError, Exit,
-    output::{progress_bar, spinner},
-};
+use super::bucket::{BucketFiles, BucketPlace};
+use crate::auditing::{AuditError, Failure, Progress};
 
 /// A tar file, a folder or a bucket.
 pub(super) struct BundleFiles {
@@ -43,9 +40,9 @@ impl From<io::Error> for ListError {
 }
 
 impl BundleFiles {
-    pub(super) fn open(root: &Path) -> Result<Self, CliError> {
+    pub(super) fn open(root: &Path, display: Progress) -> Result<Self, AuditError> {
         let is_folder = root.is_dir();
-        let progress = progress_bar("verifying");
+        let progress = display.bar("verifying");
         let mut files = Self {
             root: root.to_owned(),
             is_folder,
@@ -54,25 +51,29 @@ impl BundleFiles {
             links: BTreeSet::new(),
             progress,
         };
-        let listing = spinner("listing the files");
+        let listing = display.spinner("listing the files");
         let listed = if is_folder { files.list_folder() } else { files.list_tar() };
         drop(listing);
         match listed {
             Ok(()) => files.progress.set_length(files.places.len() as u64),
-            Err(ListError::Unread(error)) => return Err(CliError::unread(root, error)),
+            Err(ListError::Unread(error)) => return Err(AuditError::unread(root, error)),
             Err(ListError::Malformed(why)) => return Err(refused(root, &why)),
         }
         Ok(files)
     }
 
     /// Opens a tar file, a folder, or `s3://BUCKET/PREFIX`.
-    pub(super) fn open_any(root: &Path, access: &BucketAccess) -> Result<Self, CliError> {
-        let Some(place) = bucket_place(root) else { return Self::open(root) };
-        let listing = spinner("listing the files");
-        let bucket = access.open(place)?;
+    pub(super) fn open_any(
+        root: &Path,
+        place: Option<&BucketPlace>,
+        display: Progress,
+    ) -> Result<Self, AuditError> {
+        let Some(place) = place else { return Self::open(root, display) };
+        let listing = display.spinner("listing the files");
+        let bucket = BucketFiles::open(root.display().to_string(), place)?;
         drop(listing);
         let places: BTreeMap<_, _> = bucket.paths().into_iter().map(|path| (path, 0..0)).collect();
-        let progress = progress_bar("verifying");
+        let progress = display.bar("verifying");
         progress.set_length(places.len() as u64);
         Ok(Self {
             root: root.to_owned(),
@@ -85,7 +86,7 @@ impl BundleFiles {
     }
 
     /// Fails if a file of a bucket could not be read, which says nothing against the archive.
-    pub(super) fn check_bucket(&self) -> Result<(), CliError> {
+    pub(super) fn check_bucket(&self) -> Result<(), AuditError> {
         self.bucket.as_ref().map_or(Ok(()), BucketFiles::check)
     }
 
@@ -94,7 +95,7 @@ impl BundleFiles {
     }
 
     /// Fails if a folder or a bucket has nothing of any region. That is a wrong argument, and shows no change.
-    pub(super) fn check_place(&self) -> Result<(), CliError> {
+    pub(super) fn check_place(&self) -> Result<(), AuditError> {
         let is_tar = !self.is_folder && self.bucket.is_none();
         if is_tar || !stored_regions(self).is_empty() {
             return Ok(());
@@ -109,7 +110,7 @@ impl BundleFiles {
             "`{}` has no log, which would have files such as `REGION/LOG/checkpoint`. {hint}",
             self.root.display()
         );
-        Err(CliError::new(Exit::Local, text))
+        Err(AuditError::new(Failure::Local, text))
     }
 
     /// Leaves out the files of all other regions, and returns the names of those.
@@ -122,7 +123,7 @@ impl BundleFiles {
     }
 
     /// Leaves out the files of all logs but one and of other regions, and returns the folders of those logs.
-    pub(super) fn select(&mut self, log: &str) -> Result<Vec<String>, CliError> {
+    pub(super) fn select(&mut self, log: &str) -> Result<Vec<String>, AuditError> {
         let folder = |path: &str| LogPath::split(path).map(|(folder, _)| folder);
         let folders: BTreeSet<LogPath> =
             self.places.keys().filter_map(|path| folder(path)).collect();
@@ -132,7 +133,7 @@ impl BundleFiles {
             let found = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
             let text =
                 format_args!("`{}` has no log {log}. Its logs: {found}", self.root.display());
-            return Err(CliError::new(Exit::Local, text));
+            return Err(AuditError::new(Failure::Local, text));
         }
         self.places.retain(|path, _| folder(path).is_none_or(|folder| folder.log == log));
         self.links
@@ -226,6 +227,6 @@ impl Repository for BundleFiles {
     }
 }
 
-pub(super) fn refused(bundle: &Path, why: &str) -> CliError {
-    CliError::new(Exit::Refused, format_args!("`{}` proves nothing: {why}", bundle.display()))
+pub(super) fn refused(bundle: &Path, why: &str) -> AuditError {
+    AuditError::new(Failure::Refused, format_args!("`{}` proves nothing: {why}", bundle.display()))
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use super::figures::{Controls, DRILL_CONTROLS, LOG_CONTROLS, Table, Tally, weight};
-use crate::audit::bundle::Verdict;
+use crate::bundles::Verdict;
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
@@ -29,15 +29,17 @@ pub(super) struct Collector {
     unknown_records: u64,
 }
 
+/// The figures of a period. Its JSON form is the output of `exequatur audit evidence`.
 #[derive(Serialize)]
-pub(super) struct Report {
+pub struct Report {
     /// The first second of the period, if it has one.
     from: Option<String>,
     /// Its last second. Without one, it reaches to the checkpoints of the bundle.
     to: Option<String>,
     /// The time from which ages are counted: the end of the period, or that of the report if earlier.
     as_of: String,
-    pub(super) verification: Verdict,
+    /// What the bundle proves.
+    pub verification: Verdict,
     log_controls: Controls,
     /// The number of records that this release does not understand. No figure includes them.
     unknown_records: u64,
@@ -174,7 +176,10 @@ impl Traffic {
 
 impl Report {
     /// Returns the report as a page that needs no script and no other file.
-    pub(super) fn to_html(&self) -> Result<String, minijinja::Error> {
+    ///
+    /// # Errors
+    /// The template does not fit the figures, which is a fault of this program.
+    pub fn to_html(&self) -> Result<String, minijinja::Error> {
         let mut templates = Environment::new();
         templates.set_undefined_behavior(UndefinedBehavior::Strict);
         // The extension `.html` makes the library escape every value.

@@ -18,7 +18,7 @@ use super::{
     ledger::REGION,
     region::{Region, Token},
 };
-use crate::CliError;
+use crate::auditing::AuditError;
 
 /// The number of seconds with a missing token that are tried as periods of one bundle.
 const PROBES_MAX: usize = 12;
@@ -133,9 +133,9 @@ async fn export(
     store: &dyn Store,
     period: &Range<UnixTime>,
     checkpoints: &[Option<Pick>],
-) -> Result<Files, CliError> {
+) -> Result<Files, AuditError> {
     let mut files = Files::new();
-    let mut sink = |path: &str, file: &[u8]| -> Result<(), CliError> {
+    let mut sink = |path: &str, file: &[u8]| -> Result<(), AuditError> {
         files.insert(path.to_owned(), file.to_vec());
         Ok(())
     };

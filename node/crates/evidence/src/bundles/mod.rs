@@ -1,0 +1,24 @@
+//! Bundles: the audit logs of a region as files, which anyone can verify with public keys alone.
+//!
+//! A [`BundleExport`] plans the logs, selects their tiles, and writes a tar file. A [`BundleCheck`] reads
+//! such a file or an archive, and returns a [`Verdict`]. Both block, as [`crate::auditing`] does.
+
+mod bucket;
+mod completeness;
+mod export;
+mod files;
+#[cfg(test)]
+mod period_tests;
+mod plan;
+mod selection;
+mod verdict;
+mod verify;
+mod wording;
+
+pub use self::{
+    bucket::BucketPlace,
+    export::{BundleExport, ExportOutput, LeftOut},
+    verdict::Verdict,
+    verify::{BundleCheck, read_keys},
+    wording::describe_records,
+};

@@ -1,0 +1,54 @@
+//! The phrases that verdicts and exports share.
+
+use std::ops::Range;
+
+use exequatur_archive::LogFindings;
+use exequatur_platform::{clock::rfc3339, text::count_with_noun};
+
+/// The command that prints the keys.
+pub(super) const COMMAND: &str = "`exequatur audit export keys --output json`";
+
+pub(super) fn name_logs(region: &str) -> String {
+    format!("the logs of {region}")
+}
+
+pub(super) fn describe_checkpoint(log: &LogFindings) -> String {
+    let signed = format!("the region has signed a log of {}", count_with_noun(log.size, "record"));
+    let all = count_with_noun(log.witnesses, "region");
+    let Some(latest) = log.cosigners.values().max() else {
+        return match log.witnesses {
+            0 => format!("{signed}; no witness has cosigned it"),
+            _ => format!("{signed}; cosigned by 0 of {all}"),
+        };
+    };
+    let names = log.cosigners.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+    let count = log.cosigners.len();
+    format!("{signed}; cosigned by {count} of {all}: {names}, last at {}", rfc3339(*latest))
+}
+
+/// Names the records that a bundle has of a log, if there are any.
+#[must_use]
+pub fn describe_records(log: &LogFindings) -> Option<String> {
+    Some(format!(
+        "{}, from {} to {}",
+        name_ranges(&log.proven),
+        rfc3339(log.first_at?),
+        rfc3339(log.last_at?)
+    ))
+}
+
+/// Names each range, unless deletions have left many.
+pub(super) fn name_ranges(ranges: &[Range<u64>]) -> String {
+    if let [first, _, _, .., last] = ranges {
+        let count: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+        return format!("{count} of the {}", name_records(&(first.start..last.end)));
+    }
+    ranges.iter().map(name_records).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn name_records(records: &Range<u64>) -> String {
+    match records.end - records.start {
+        1 => format!("record {}", records.start),
+        _ => format!("records {} to {}", records.start, records.end - 1),
+    }
+}
