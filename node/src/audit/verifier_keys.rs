@@ -34,7 +34,7 @@ pub(crate) struct VerifierKeys {
 struct PrintedKeys<'a> {
     #[serde(flatten)]
     list: &'a KeyList,
-    /// They are a member of their own, because verifiers of 0.2.0 refuse a list with such a key in `keys`.
+    /// The P-256 keys a second time, in the form that other programs read. `keys` has each key once.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ecdsa_keys: Vec<KeyRow>,
 }

@@ -175,7 +175,7 @@ fn describe_in_archive(obstacle: &Obstacle) -> Option<String> {
     Some(match obstacle {
         Obstacle::NoRoster { known_at: None } => format!(
             "the archive has no heartbeat, so it does not show which logs the region has. An archive of \
-             hashes has none, and 0.2.0 writes none. {WAIT}. {WITHHELD}."
+             hashes has none. {WAIT}. {WITHHELD}."
         ),
         Obstacle::NoRoster { known_at: Some(at) } => format!(
             "the latest heartbeat names the region's logs as of {}, and the period needs one from \
@@ -230,8 +230,8 @@ pub(super) fn describe_obstacle(obstacle: &Obstacle, ended: &BTreeMap<String, Un
     match obstacle {
         Obstacle::NoRoster { known_at: None } => {
             "the bundle has no heartbeat, so it does not show which logs the region has. A node writes one \
-             every `audit.heartbeat`, by default 4 minutes, and 0.2.0 writes none. Export the period \
-             again, with a later release, when a checkpoint covers one."
+             every `audit.heartbeat`, by default 4 minutes. Export the period \
+             again when a checkpoint covers one."
                 .to_owned()
         }
         Obstacle::NoRoster { known_at: Some(at) } => format!(

@@ -27,7 +27,7 @@ pub(super) const OPEN_END: UnixTime = UnixTime::from_seconds(u64::MAX);
 /// The time in which a running node writes a heartbeat.
 const HEARTBEAT_WITHIN: Ttl = Ttl::from_seconds(300);
 /// How far the search for a recent heartbeat or deletion goes back from the end of a log, in time and
-/// in tiles. A node deletes once an hour, and only in full tiles. A log of 0.2.0 has no heartbeat at all.
+/// in tiles. A node deletes once an hour, and only in full tiles.
 const RECENT: Ttl = Ttl::from_seconds(7_200);
 const RECENT_TILES: usize = 4;
 
@@ -188,7 +188,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Adds a heartbeat from after the period. The first one names no log that began later. The newest
-    /// one knows of more logs that have ended, and is the only one for a period of 0.2.0.
+    /// one knows of more logs that have ended, and serves if no heartbeat closely follows the period.
     pub(super) async fn add_roster(&mut self) -> Result<(), SelectionError> {
         let after = self.period.end.plus(ORDER_MARGIN);
         for (id, tiles) in self.later_tiles() {
