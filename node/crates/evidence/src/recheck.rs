@@ -25,7 +25,8 @@ use exequatur_platform::{
     clock::Clock,
     error_chain::with_causes,
     failpoint,
-    private_file::{self, PrivateFileError, Replacement},
+    local_file::{LocalFile, WriteMode},
+    private_file::PrivateFileError,
     telemetry::{health::HealthCheck, metrics::CheckMeters},
 };
 use exequatur_store::{
@@ -54,7 +55,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The size of the largest survey that is saved. All nodes keep all notes in memory.
 const SAVED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The file with the time of the machine's first start, in seconds since 1970 and eight bytes.
-const FIRST_START_FILE: &str = "audit-check-since";
+const FIRST_START_FILE: LocalFile =
+    LocalFile { name: "audit-check-since", length: 8..=8, write_mode: WriteMode::Always };
 
 /// Returns the keys of the region's checkpoints, or `None` if they cannot be read now.
 pub type CheckpointKeySource =
@@ -251,8 +253,8 @@ impl Recheck {
     /// database could delete the note and restart the node, and no pass would ever be overdue.
     async fn first_start(&self) -> UnixTime {
         let now = self.parts.clock.now();
-        let path = self.parts.directory.join(FIRST_START_FILE);
-        let job = move || read_or_save(&path, now).map_err(|error| with_causes(&error));
+        let directory = self.parts.directory.clone();
+        let job = move || read_or_save(&directory, now).map_err(|error| with_causes(&error));
         let found = blocking::run(Arc::clone(&self.parts.blocking), job).await;
         found.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
             // A full disk must not stop the pass.
@@ -446,19 +448,13 @@ fn select_logs(
     std::iter::once(own).chain(share).collect()
 }
 
-/// Returns the time in a file, which gets `now` if it is missing.
-fn read_or_save(path: &Path, now: UnixTime) -> Result<UnixTime, PrivateFileError> {
-    match private_file::read(path, size_of::<u64>(), size_of::<u64>()) {
-        Ok(bytes) => {
-            let seconds = bytes.first_chunk().copied().map_or(0, u64::from_be_bytes);
-            Ok(UnixTime::from_seconds(seconds))
-        }
-        Err(PrivateFileError::Missing { .. }) => {
-            Replacement::begin(path)?.commit(&now.seconds().to_be_bytes())?;
-            Ok(now)
-        }
-        Err(error) => Err(error),
-    }
+/// Returns the time in [`FIRST_START_FILE`], which gets `now` if it is missing.
+fn read_or_save(directory: &Path, now: UnixTime) -> Result<UnixTime, PrivateFileError> {
+    let Some(bytes) = FIRST_START_FILE.read(directory)? else {
+        FIRST_START_FILE.write(directory, &now.seconds().to_be_bytes())?;
+        return Ok(now);
+    };
+    Ok(UnixTime::from_seconds(bytes.first_chunk().copied().map_or(0, u64::from_be_bytes)))
 }
 
 fn pause_after(step: Duration) -> Duration {
@@ -686,8 +682,7 @@ mod tests {
     #[tokio::test]
     async fn without_a_note_the_age_counts_from_the_first_start() {
         let (region, _writer) = Region::new().await;
-        let path = region.directory.path().join(FIRST_START_FILE);
-        read_or_save(&path, UnixTime::from_seconds(1)).unwrap();
+        read_or_save(region.directory.path(), UnixTime::from_seconds(1)).unwrap();
         let (task, _) = region.start().await;
         assert!(task.parts.meters.age_seconds.get() > 86_400);
     }

@@ -44,7 +44,7 @@ use crate::{
     key_store::open_key_store,
     machine::MemberMachine,
     new_region::{Joining, NewRegionFault, saved_invite, with_invitation},
-    node_files::{self, INVITE_FILE, save_document},
+    node_files::{INVITE_FILE, save_document},
     registry::{RegisterError, Registry},
 };
 
@@ -250,7 +250,7 @@ impl FoundingGuard {
         let before = membership.set_aside(keys, ledger)?;
         let identity = initialise_identity(&membership, keys, entropy).await?;
         if let Some(invite) = &invite {
-            node_files::write(&configured.node_directory(), INVITE_FILE, &invite.seal())?;
+            INVITE_FILE.write(&configured.node_directory(), &invite.seal())?;
         }
         save_document(&configured.node_directory(), &configured.compiled.federation)?;
         // This is read before `create_log`, which creates the database. An existing database may

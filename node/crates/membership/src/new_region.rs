@@ -33,7 +33,7 @@ use crate::{
     identity::{IdentityError, Membership, open_identity_with},
     known_regions::KnownRegions,
     machine::MemberMachine,
-    node_files::{self, INVITE_FILE, save_document},
+    node_files::{INVITE_FILE, save_document},
     registry::{RegisterError, Registry, addresses, reachable_at},
 };
 
@@ -119,7 +119,7 @@ pub struct Joining {
 pub(crate) fn saved_invite(
     configured: &LoadedConfig,
 ) -> Result<Option<RegionInvite>, NewRegionFault> {
-    let frame = node_files::read(&configured.node_directory(), INVITE_FILE)?;
+    let frame = INVITE_FILE.read(&configured.node_directory())?;
     frame.map(|frame| RegionInvite::open(&frame).map_err(NewRegionFault::Damaged)).transpose()
 }
 
@@ -306,7 +306,7 @@ impl Joining {
         // The invite is removed last. After a crash before that, the node asks again and repeats
         // these steps.
         save_document(&configured.node_directory(), &configured.compiled.federation)?;
-        node_files::remove(&configured.node_directory(), INVITE_FILE)?;
+        INVITE_FILE.remove(&configured.node_directory())?;
         Ok(configured)
     }
 }

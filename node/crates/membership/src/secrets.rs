@@ -13,7 +13,7 @@ use exequatur_store::{Location, OpenError, SealedSecrets, add_secrets, newest_se
 use crate::{
     configured::{LoadedConfig, location},
     identity::node_id,
-    node_files::{self, SECRETS_FILE},
+    node_files::SECRETS_FILE,
 };
 
 /// The newest generation of the region's secrets that this machine can find.
@@ -103,14 +103,13 @@ impl<'c> StoredSecrets<'c> {
     }
 
     fn new(configured: &'c LoadedConfig, row: Option<SealedSecrets>) -> Result<Self, SecretsError> {
-        let file = node_files::read(&configured.node_directory(), SECRETS_FILE)?;
-        let copy =
-            file.as_deref().and_then(<[u8]>::split_first_chunk).map(|(generation, sealed)| {
-                SealedSecrets {
-                    generation: u64::from_be_bytes(*generation),
-                    sealed: sealed.to_vec(),
-                }
-            });
+        let file = SECRETS_FILE.read(&configured.node_directory())?;
+        let copy = file.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(
+            |(generation, sealed)| SealedSecrets {
+                generation: u64::from_be_bytes(*generation),
+                sealed: sealed.to_vec(),
+            },
+        );
         let generation =
             |sealed: &Option<SealedSecrets>| sealed.as_ref().map(|secrets| secrets.generation);
         // A database that was restored may lack the newest generation, or any.
@@ -147,7 +146,7 @@ impl<'c> StoredSecrets<'c> {
         {
             return Err(SecretsError::Diverged {
                 name,
-                copy: self.configured.node_directory().join(SECRETS_FILE),
+                copy: SECRETS_FILE.path(&self.configured.node_directory()),
             });
         }
         Ok(secrets)
@@ -212,7 +211,7 @@ impl<'c> StoredSecrets<'c> {
             tracing::warn!(generation, "the database lacked the newest secrets: saved them again");
         } else if node_id(self.configured).is_ok() {
             let bytes = [generation.to_be_bytes().as_slice(), &newest.sealed].concat();
-            node_files::write(&directory, SECRETS_FILE, &bytes)?;
+            SECRETS_FILE.write(&directory, &bytes)?;
         }
         Ok(())
     }

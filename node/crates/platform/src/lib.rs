@@ -8,6 +8,7 @@ pub mod error_chain;
 pub mod failpoints;
 pub mod host;
 pub mod installation;
+pub mod local_file;
 pub mod login;
 pub mod memory;
 pub mod net;

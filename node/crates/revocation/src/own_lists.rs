@@ -13,7 +13,8 @@ use exequatur_platform::{
     blocking,
     entropy::{EntropyError, draw},
     error_chain::with_causes,
-    private_file::{self, PrivateFileError, Replacement},
+    local_file::{LocalFile, WriteMode},
+    private_file::PrivateFileError,
     seams::Seams,
 };
 use exequatur_store::{RowMac, StatusList, Store, StoreError};
@@ -22,7 +23,11 @@ use exequatur_verify::status_list::ListId;
 use crate::{CreatedList, decoys::DecoySeed};
 
 /// The file with the last status lists of the node.
-pub const LISTS_FILE: &str = "status-lists";
+pub const LISTS_FILE: LocalFile = LocalFile {
+    name: "status-lists",
+    length: 0..=NOTED_MAX * size_of::<u64>(),
+    write_mode: WriteMode::Always,
+};
 /// The number of lists that are noted.
 const NOTED_MAX: usize = 16;
 /// The number of attempts to draw an unused id of 64 bits. They all fail only if random numbers repeat.
@@ -44,11 +49,8 @@ pub struct EarlierLists(Vec<[u8; 8]>);
 impl EarlierLists {
     /// Reads the file in the node's directory.
     pub fn read(directory: &Path) -> Result<Self, PrivateFileError> {
-        match private_file::read(&directory.join(LISTS_FILE), 0, NOTED_MAX * size_of::<u64>()) {
-            Ok(bytes) => Ok(Self(bytes.as_chunks().0.to_vec())),
-            Err(PrivateFileError::Missing { .. }) => Ok(Self(Vec::new())),
-            Err(error) => Err(error),
-        }
+        let bytes = LISTS_FILE.read(directory)?.unwrap_or_default();
+        Ok(Self(bytes.as_chunks().0.to_vec()))
     }
 
     /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
@@ -76,7 +78,7 @@ impl EarlierLists {
         let Self(mut lists) = Self::read(directory)?;
         lists.push(list.bits().to_be_bytes());
         lists.drain(..lists.len().saturating_sub(NOTED_MAX));
-        Replacement::begin(&directory.join(LISTS_FILE))?.commit(lists.as_flattened())
+        LISTS_FILE.write(directory, lists.as_flattened())
     }
 }
 

@@ -4,7 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use exequatur_membership::LoadedConfig;
-use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
+use exequatur_platform::{
+    local_file::{LocalFile, WriteMode},
+    private_file::PrivateFileError,
+};
 use exequatur_policy::{
     config::{MergeError, with_machine_settings},
     revision::{Fingerprint, RevisionContent},
@@ -13,10 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use super::RevisionBundle;
 
-/// The name of the file in the state directory.
-const FILE: &str = "revision.json";
-/// The maximum size of the file.
-const BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The file in the state directory.
+const FILE: LocalFile = LocalFile {
+    name: "revision.json",
+    length: 1..=256 * 1024 * 1024,
+    write_mode: WriteMode::Always,
+};
 
 /// The last revision that a node has loaded, and the files with which it has started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,14 +40,14 @@ impl SavedRevision {
     /// Returns the path of the file in a state directory.
     #[must_use]
     pub fn path(state: &Path) -> PathBuf {
-        state.join(FILE)
+        FILE.path(state)
     }
 
     /// Reads the copy in a state directory. Returns `None` if there is no usable one: the database
     /// has the original.
     #[must_use]
     pub fn read(state: &Path) -> Option<Self> {
-        serde_json::from_slice(&private_file::read(&Self::path(state), 1, BYTES_MAX).ok()?).ok()
+        serde_json::from_slice(&FILE.read(state).ok().flatten()?).ok()
     }
 
     /// Returns the region file of the revision, with the last machine settings that worked.
@@ -66,6 +71,6 @@ impl SavedRevision {
 
     pub(super) fn write(&self, state: &Path) -> Result<(), PrivateFileError> {
         let bytes = serde_json::to_vec(self).unwrap_or_default();
-        Replacement::begin(&Self::path(state))?.commit(&bytes)
+        FILE.write(state, &bytes)
     }
 }

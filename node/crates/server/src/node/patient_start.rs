@@ -40,7 +40,7 @@ async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node, StartErro
     check_file_access(&configured)?;
     check_mounts(&configured)?;
     // Every complete start writes this file.
-    let has_run = configured.node_directory().join(LISTS_FILE).exists();
+    let has_run = LISTS_FILE.path(&configured.node_directory()).exists();
     let listener = Arc::new(WaitingListener::default());
     let attempt = || {
         let host = Host::new(seams.clone()).replacing(Arc::clone(&listener));

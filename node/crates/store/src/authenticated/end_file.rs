@@ -20,14 +20,16 @@ use std::{
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     error_chain::with_causes,
-    private_file::{self, PrivateFileError, Replacement},
+    local_file::{LocalFile, WriteMode},
+    private_file::PrivateFileError,
     sync::lock,
 };
 
 use crate::{Head, LogId};
 
-/// The name of the file in the node's directory.
-pub(super) const END_FILE: &str = "log-end";
+/// The file in the node's directory.
+pub(super) const END_FILE: LocalFile =
+    LocalFile { name: "log-end", length: BYTES_MIN..=BYTES_MAX, write_mode: WriteMode::WithSpare };
 
 const BYTES_MIN: usize = 8;
 const BYTES_MAX: usize = 104;
@@ -65,7 +67,7 @@ pub(super) struct KeptEnd {
 }
 
 pub(super) struct EndFile {
-    path: PathBuf,
+    directory: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
     /// Each write takes the latest content from here, so the order of writes does not matter.
     wanted: Mutex<EndNote>,
@@ -81,19 +83,19 @@ impl EndFile {
         directory: &Path,
         blocking: Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let path = directory.join(END_FILE);
-        let note = match private_file::read(&path, BYTES_MIN, BYTES_MAX) {
-            Ok(bytes) => EndNote::decode(&bytes).ok_or_else(|| PrivateFileError::WrongLength {
-                path: path.clone(),
-                got: bytes.len(),
-                min: BYTES_MAX,
-                max: BYTES_MAX,
-            })?,
-            Err(PrivateFileError::Missing { .. }) => EndNote::default(),
-            Err(error) => return Err(error),
+        let note = match END_FILE.read(directory)? {
+            Some(bytes) => {
+                EndNote::decode(&bytes).ok_or_else(|| PrivateFileError::WrongLength {
+                    path: END_FILE.path(directory),
+                    got: bytes.len(),
+                    min: BYTES_MAX,
+                    max: BYTES_MAX,
+                })?
+            }
+            None => EndNote::default(),
         };
         Ok(Self {
-            path,
+            directory: directory.to_owned(),
             blocking,
             wanted: Mutex::new(note),
             saved: Mutex::new(note),
@@ -145,8 +147,7 @@ impl EndFile {
     fn write(&self) {
         let mut has_failed = lock(&self.has_failed);
         let Some(note) = self.unsaved() else { return };
-        let written =
-            Replacement::begin(&self.path).and_then(|file| file.commit_with_spare(&note.encode()));
+        let written = END_FILE.write(&self.directory, &note.encode());
         match &written {
             Ok(()) => *lock(&self.saved) = note,
             Err(error) if !*has_failed => tracing::error!(

@@ -18,7 +18,8 @@ use std::{
 use exequatur_platform::{
     blocking::{self, BlockingExecutor},
     error_chain::with_causes,
-    private_file::{self, PrivateFileError, Replacement},
+    local_file::{LocalFile, WriteMode},
+    private_file::PrivateFileError,
     sync::lock,
 };
 
@@ -53,7 +54,8 @@ pub struct NoteFiles {
 
 struct NoteFile {
     name: &'static [u8],
-    path: PathBuf,
+    file: LocalFile,
+    directory: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
     at_start: Option<Note>,
     /// The lowest revision that is later than the one in the file.
@@ -72,7 +74,7 @@ impl NoteFiles {
         blocking: &Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
         let open = |(name, file): (&'static [u8], &'static str)| {
-            NoteFile::open(name, directory.join(file), Arc::clone(blocking)).map(Arc::new)
+            NoteFile::open(name, local_file(file), directory, Arc::clone(blocking)).map(Arc::new)
         };
         let end = Arc::new(EndFile::open(directory, Arc::clone(blocking))?);
         let copies = COPIES.into_iter().map(open).collect::<Result<_, _>>()?;
@@ -81,7 +83,7 @@ impl NoteFiles {
 
     /// Returns the names of the files. A directory that replaces the node's must take them over.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        COPIES.into_iter().map(|(_, file)| file).chain([END_FILE])
+        COPIES.into_iter().map(|(_, file)| file).chain([END_FILE.name])
     }
 
     /// Saves a note in a node's directory, for a command that has changed it. Nothing is saved if the note
@@ -93,7 +95,7 @@ impl NoteFiles {
         let Some((_, file)) = COPIES.iter().find(|(name, _)| *name == note.name) else {
             return Ok(());
         };
-        match write_file(&directory.join(file), note) {
+        match local_file(file).write(directory, &encode(note)) {
             Err(PrivateFileError::Busy { .. }) => Ok(()),
             written => written,
         }
@@ -122,28 +124,32 @@ async fn keep_in(file: &Arc<NoteFile>, note: &Note) {
     }
 }
 
-fn write_file(path: &Path, note: &Note) -> Result<(), PrivateFileError> {
-    let bytes = [note.revision.to_be_bytes().as_slice(), &note.value].concat();
-    Replacement::begin(path)?.commit(&bytes)
+const fn local_file(name: &'static str) -> LocalFile {
+    LocalFile { name, length: size_of::<u64>()..=BYTES_MAX, write_mode: WriteMode::Always }
+}
+
+fn encode(note: &Note) -> Vec<u8> {
+    [note.revision.to_be_bytes().as_slice(), &note.value].concat()
 }
 
 impl NoteFile {
     fn open(
         name: &'static [u8],
-        path: PathBuf,
+        file: LocalFile,
+        directory: &Path,
         blocking: Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let at_start = match private_file::read(&path, size_of::<u64>(), BYTES_MAX) {
-            Ok(bytes) => bytes.split_first_chunk().map(|(revision, value)| Note {
+        let at_start = file.read(directory)?.and_then(|bytes| {
+            let (revision, value) = bytes.split_first_chunk()?;
+            Some(Note {
                 name: name.to_vec(),
                 revision: u64::from_be_bytes(*revision),
                 value: value.to_vec(),
-            }),
-            Err(PrivateFileError::Missing { .. }) => None,
-            Err(error) => return Err(error),
-        };
+            })
+        });
         let next = at_start.as_ref().map_or(0, |note| note.revision.saturating_add(1)).into();
-        Ok(Self { name, path, blocking, at_start, next, has_failed: Mutex::default() })
+        let directory = directory.to_owned();
+        Ok(Self { name, file, directory, blocking, at_start, next, has_failed: Mutex::default() })
     }
 
     fn lacks(&self, note: &Note) -> bool {
@@ -156,7 +162,7 @@ impl NoteFile {
         if !self.lacks(note) {
             return;
         }
-        let written = write_file(&self.path, note);
+        let written = self.file.write(&self.directory, &encode(note));
         match &written {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
             Err(error) if !*has_failed => tracing::error!(
