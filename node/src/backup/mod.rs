@@ -23,7 +23,7 @@ use exequatur_keystore::{
 };
 use exequatur_membership::{LoadedConfig, location, log_binding, node_id, saved_document};
 use exequatur_platform::{clock::rfc3339, entropy::Entropy, private_file, seams::Seams};
-use exequatur_store::{Location, Note, NoteFiles, OpenMode, SqliteSnapshot, open, save_note};
+use exequatur_store::{Location, NoteFiles, NoteRow, OpenMode, SqliteSnapshot, open, save_note};
 
 pub(crate) use self::input::BackupInput;
 use crate::{
@@ -189,7 +189,7 @@ fn read_region(
     let directory = configured.node_directory();
     let document = saved_document(&directory)?;
     // The copies are read before the database, which therefore has all that they name.
-    let own_notes: Vec<Note> =
+    let own_notes: Vec<NoteRow> =
         NoteFiles::open(&directory, &seams.blocking)?.at_start().cloned().collect();
     // The ledger is read before the database too. Its newest erasures are still among the orders there.
     let own = document.as_ref().and_then(|document| document.regions.get(region));

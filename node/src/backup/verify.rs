@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_control::recovery::backup::{Backup, BackupSummary};
+use exequatur_control::{
+    HeadNote,
+    recovery::backup::{Backup, BackupSummary},
+};
 use exequatur_issuance::secrets::row_key;
 use exequatur_keystore::recovery::RecoveryError;
 use exequatur_membership::{LoadedConfig, StoredSecrets, location, log_binding, node_id};
 use exequatur_platform::error_chain::with_causes;
-use exequatur_policy::revision::RevisionPointer;
-use exequatur_store::{HEAD_NOTE, OpenMode, open};
+use exequatur_store::{Note as _, OpenMode, open};
 use serde::Serialize;
 
 use super::{BackupInput, describe};
@@ -140,14 +142,11 @@ async fn revision_in_force(
 ) -> Result<Option<u64>, CliError> {
     let place = location(&configured.compiled.settings, &configured.directory);
     let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
+    let key = row_key(backup.secrets())?;
     let store = open(&place, &binding, OpenMode::Read).await?;
-    let notes = store.notes().await;
+    let head = HeadNote::of_region(&*store).with_key(&key).get().await;
     store.close().await;
-    let Some(row) = notes?.into_iter().find(|note| note.name == HEAD_NOTE) else { return Ok(None) };
-    let note = row_key(backup.secrets())?.open_note(&row);
-    let note =
-        note.ok_or_else(|| CliError::new(Exit::Local, "the note `head` is not authentic"))?;
-    Ok(Some(serde_json::from_slice::<RevisionPointer>(&note.value)?.number))
+    Ok(head?.map(|head| head.value.0.number))
 }
 
 fn lacks(summary: &BackupSummary, comparison: &Comparison) -> Vec<String> {

@@ -41,9 +41,9 @@ use exequatur_platform::{clock::Clock, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget, AuditArchive};
 use exequatur_privacy::PersonalReader;
 use exequatur_store::{
-    AppendItem, AuthenticatedStore, Binding, EndMark, HOLDS_NOTE, Head, IndexRules, IndexStep,
-    LOG_LIST_NOTE, LogId, Note, NoteFiles, OpenMode, ProvenTile, RecordId, RowKey, STREAMS_NOTE,
-    Store, StoredEdge, StreamPosition, TrustedHeads, open,
+    AppendItem, AuthenticatedStore, Binding, EndMark, Head, IndexRules, IndexStep, LogId,
+    NoteFiles, NoteKind, NoteRow, OpenMode, ProvenTile, RecordId, RowKey, Store, StoredEdge,
+    StreamPosition, TrustedHeads, open,
 };
 use exequatur_verify::jose::{base64_padded, sha256};
 use rangemap::RangeSet;
@@ -207,8 +207,8 @@ impl Fixture {
             self.anchor(&**store, log, size).await;
         }
         let beginnings = json!({ (STREAM): { (OWN.to_string()): 700, (OLD.to_string()): 260 } });
-        write_note(&**store, STREAMS_NOTE, 1, &beginnings).await;
-        for name in [HOLDS_NOTE, LOG_LIST_NOTE] {
+        write_note(&**store, NoteKind::Streams.name(), 1, &beginnings).await;
+        for name in [NoteKind::Holds.name(), NoteKind::LogList.name()] {
             write_note(&**store, name, 1, &json!({})).await;
         }
         for (log, next) in [(OWN, 700), (OLD, 260)] {
@@ -226,7 +226,7 @@ impl Fixture {
             self.anchor(store, log, size).await;
         }
         assert!(store.move_stream(STREAM, Some(700), StreamPosition::new(OWN, 740)).await.unwrap());
-        for name in [HOLDS_NOTE, LOG_LIST_NOTE] {
+        for name in [NoteKind::Holds.name(), NoteKind::LogList.name()] {
             write_note(store, name, 2, &json!({})).await;
         }
         let rules = Retention {
@@ -356,8 +356,8 @@ fn record(log: LogId, seq: u64) -> SealedRecord {
 }
 
 async fn write_note(store: &dyn Store, name: &[u8], revision: u64, value: &Value) {
-    let note = Note { name: name.to_vec(), revision, value: value.to_string().into() };
-    assert!(store.write_note(note).await.unwrap());
+    let note = NoteRow { name: name.to_vec(), revision, value: value.to_string().into() };
+    assert!(store.replace_note(note, revision - 1).await.unwrap());
 }
 
 fn origin(log: LogId) -> String {

@@ -37,7 +37,9 @@ use exequatur_platform::{
     telemetry::{health::Health, metrics::Metrics},
 };
 use exequatur_policy::config::{Audit, AuditStream, OnLoss, StreamFormat, StreamTarget};
-use exequatur_store::{AppendItem, Head, LogId, OutboxRow, RecordedDeletions, TrustedHeads};
+use exequatur_store::{
+    AppendItem, Head, LogId, NoteQuery, OutboxRow, RecordedDeletions, TrustedHeads,
+};
 use exequatur_verify::jose::KeyId;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -191,6 +193,8 @@ impl Node {
             Box::pin(self.report_incident(truth, reported)).await,
             Box::pin(self.find_drills()).await,
         ];
+        // The turn of `watch_notes`. If it fails, so do the parts that need a note.
+        let _ = self.opened.store.notes(NoteQuery::Small).await;
         outcomes.into_iter().filter_map(Result::err).collect()
     }
 

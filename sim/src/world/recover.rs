@@ -21,7 +21,7 @@ use exequatur_membership::{
     Joining, LoadedConfig, MemberMachine, log_binding, node_id, saved_document,
 };
 use exequatur_platform::clock::Clock as _;
-use exequatur_store::{Binding, Note, NoteFiles, NoteStore as _, OpenError, Store};
+use exequatur_store::{Binding, NoteFiles, NoteRow, NoteStore as _, OpenError, Store};
 use tokio::time::{sleep, timeout};
 
 use super::{keys::Keys, machine::SimulatedHost, region::Region, trace::Trace};
@@ -135,7 +135,7 @@ pub(super) async fn back_up(
     };
     let directory = configured.node_directory();
     let document = saved_document(&directory)?;
-    let own_notes: Vec<Note> =
+    let own_notes: Vec<NoteRow> =
         NoteFiles::open(&directory, &seams.blocking)?.at_start().cloned().collect();
     let log = log_binding(name, node_id(&configured)?).log;
     let store = region.database.open_for_reading(log, &region.is_cut_off);

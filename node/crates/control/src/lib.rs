@@ -45,8 +45,9 @@ pub use recovery::{
 pub use region::RegionControl;
 pub use reserved_files::{ReservedFiles, real_path, reserved_names};
 pub use revisions::{
-    BundleError, CheckedRevision, Consent, Installation, NotedMachine, Observations, OfflinePlan,
-    RevisionBundle, RevisionParts, Revisions, RevisionsHandle, SavedRevision, StartingRevision,
+    BundleError, CheckedRevision, Consent, HeadNote, Installation, NotedMachine, Observations,
+    OfflinePlan, RevisionBundle, RevisionParts, Revisions, RevisionsHandle, SavedRevision,
+    StartingRevision,
 };
 pub use sealed_store::{SealedStore, SealingKeys};
 pub use secret_uses::SecretUses;

@@ -30,8 +30,8 @@ use exequatur_platform::{
     telemetry::{health::HealthCheck, metrics::CheckMeters},
 };
 use exequatur_store::{
-    Anchors, CheckpointKeys, DatabaseLogs, Head, LogId, LogReport, Note, RecordId, Step, Store,
-    StoreError, StoredLog, Survey, TrustedHeads, Verdict,
+    Anchors, CheckpointKeys, DatabaseLogs, Head, LogId, LogReport, Note, NoteChange, NoteKind,
+    RecordId, Step, Store, StoreError, StoredLog, Survey, TrustedHeads, Verdict,
 };
 use exequatur_verify::jose::base64url;
 use serde::{Deserialize, Serialize};
@@ -64,8 +64,8 @@ pub type CheckpointKeySource =
 
 /// What the background pass uses of a node.
 pub struct RecheckParts {
-    /// The name of this node's note. It stays the same when the node begins another log.
-    pub note: Vec<u8>,
+    /// The id of this node, which names its note. It stays the same when the node begins another log.
+    pub node: String,
     /// The database, whose notes are authenticated.
     pub store: Arc<dyn Store>,
     /// This node's log.
@@ -120,6 +120,23 @@ struct State {
     /// The monotonic time of the last save.
     #[serde(skip)]
     saved_at: Duration,
+}
+
+/// The bytes of the state of a background pass. They are empty once its node is removed.
+#[derive(Default)]
+pub(crate) struct CheckNote(pub(crate) Vec<u8>);
+
+impl Note for CheckNote {
+    const KIND: NoteKind = NoteKind::AuditCheck;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(self.0.clone())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self(bytes.to_vec()))
+    }
 }
 
 impl Recheck {
@@ -240,7 +257,8 @@ impl Recheck {
     async fn load(&self) -> Result<Option<UnixTime>, StoreError> {
         let mut slot = self.state.lock().await;
         if slot.is_none() {
-            let saved = self.read_note().await?.and_then(|note| State::from_bytes(&note.value));
+            let note = CheckNote::of_node(&*self.parts.store, &self.parts.node).get().await?;
+            let saved = note.and_then(|note| State::from_bytes(&note.value.0));
             let checked_since = self.first_start().await;
             *slot = Some(saved.unwrap_or_else(|| State { checked_since, ..State::default() }));
         }
@@ -332,20 +350,16 @@ impl Recheck {
 
     /// Shows the state, and saves it.
     async fn save(&self, state: &mut State) -> Result<(), StoreError> {
-        let RecheckParts { note, store, clock, .. } = &self.parts;
+        let RecheckParts { node, store, clock, .. } = &self.parts;
         self.show(state);
         state.saved_at = clock.monotonic();
-        let known = self.read_note().await?.map_or(0, |note| note.revision);
-        // After a restore, other nodes write back the note with the greatest revision. With the time as
-        // the revision, that is the latest one.
-        let revision = clock.now().seconds().max(known.saturating_add(1));
-        let note = Note { name: note.clone(), revision, value: state.to_bytes() };
-        store.replace_note(note, known).await?.then_some(()).ok_or(StoreError::Behind)
-    }
-
-    async fn read_note(&self) -> Result<Option<Note>, StoreError> {
-        let notes = self.parts.store.notes().await?;
-        Ok(notes.into_iter().find(|note| note.name == self.parts.note))
+        CheckNote::of_node(&**store, node)
+            .update(|found| {
+                let mut note = found.unwrap_or_default();
+                note.value = CheckNote(state.to_bytes());
+                NoteChange::Save(note.advance_to(clock.now()), ())
+            })
+            .await
     }
 
     /// Sleeps, and keeps the age in the metrics up to date.
@@ -530,7 +544,7 @@ mod tests {
         async fn start(&self) -> (Recheck, Health) {
             let health = Health::new();
             let task = Recheck::new(RecheckParts {
-                note: b"audit check 1".to_vec(),
+                node: "1".to_owned(),
                 store: Arc::clone(&self.store),
                 log: self.log.clone(),
                 heads: Arc::<Ledger>::clone(&self.ledger),

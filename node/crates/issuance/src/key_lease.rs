@@ -18,7 +18,7 @@ use exequatur_platform::{
     clock::{Clock, within},
     sync::lock,
 };
-use exequatur_store::{KEY_LEASE_NOTE, Note, Store, StoreError};
+use exequatur_store::{Note, NoteChange, NoteKind, Store, StoreError, Versioned};
 
 /// The time limit for the database. The replacement of a revoked key may wait for it.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -35,6 +35,22 @@ pub(crate) struct KeyLease {
 #[must_use]
 pub(crate) struct HeldLease(u64);
 
+/// The note, which has no value.
+struct LeaseNote;
+
+impl Note for LeaseNote {
+    const KIND: NoteKind = NoteKind::KeyLease;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    fn decode(_: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self)
+    }
+}
+
 impl KeyLease {
     pub(crate) fn new(database: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         Self { database, clock, seen: Mutex::default() }
@@ -46,20 +62,18 @@ impl KeyLease {
         &self,
         patience: Duration,
     ) -> Result<Option<HeldLease>, StoreError> {
-        let attempt = async {
-            let notes = self.database.notes().await?;
-            let note = notes.iter().find(|note| note.name == KEY_LEASE_NOTE);
+        let lease = LeaseNote::of_region(&*self.database);
+        let attempt = lease.update(|note| {
             let found = note.map_or(0, |note| note.revision);
             // Each change raises the revision, so a takeover adds two: the lease stays held, and
             // the release by its former holder fails.
             let is_held = found & 1 == 1;
             if is_held && self.unchanged_for(found) < patience {
-                return Ok(None);
+                return NoteChange::Keep(None);
             }
             let next = found.saturating_add(if is_held { 2 } else { 1 });
-            let is_taken = self.database.replace_note(lease_note(next), found).await?;
-            Ok::<_, StoreError>(is_taken.then_some(HeldLease(next)))
-        };
+            NoteChange::Save(Versioned { revision: next, value: LeaseNote }, Some(HeldLease(next)))
+        });
         let late = |_| StoreError::Unavailable { code: "no answer in time".to_owned() };
         within(ANSWER_MAX, attempt).await.map_err(late)?
     }
@@ -67,7 +81,9 @@ impl KeyLease {
     /// Frees the lease, unless another node has taken it over. If the database fails, the next node takes
     /// it over.
     pub(crate) async fn release(&self, held: HeldLease) {
-        let freeing = self.database.replace_note(lease_note(held.0.saturating_add(1)), held.0);
+        let lease = LeaseNote::of_region(&*self.database);
+        let free = Versioned { revision: held.0, value: LeaseNote }.advance();
+        let freeing = lease.replace(held.0, &free);
         if !matches!(within(ANSWER_MAX, freeing).await, Ok(Ok(_))) {
             tracing::debug!("cannot free the lease for creating keys: it expires");
         }
@@ -81,8 +97,4 @@ impl KeyLease {
         *seen = Some((revision, since));
         now.saturating_sub(since)
     }
-}
-
-fn lease_note(revision: u64) -> Note {
-    Note { name: KEY_LEASE_NOTE.to_vec(), revision, value: Vec::new() }
 }

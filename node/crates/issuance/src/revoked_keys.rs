@@ -2,7 +2,6 @@
 //! and a ledger that was founded again does not know that it was revoked.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -11,13 +10,31 @@ use std::{
 };
 
 use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::KeyThumbprint;
 use exequatur_platform::clock::within;
-use exequatur_store::{Note, REVOKED_KEYS_NOTE, Store, StoreError};
+use exequatur_store::{Note, NoteChange, NoteKind, Store, StoreError, Versioned};
 
 use crate::keyring::KeyRing;
 
 /// The time limit for the database.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// The thumbprints of the region's revoked keys. The note has their 32 bytes one after the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RevokedKeysNote(pub Vec<KeyThumbprint>);
+
+impl Note for RevokedKeysNote {
+    const KIND: NoteKind = NoteKind::RevokedKeys;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(self.0.iter().flat_map(|kid| kid.0).collect())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self(bytes.as_chunks().0.iter().copied().map(FixedBytes).collect()))
+    }
+}
 
 /// Exchanges revoked keys between a key ring and the database.
 pub struct RevokedKeys {
@@ -46,31 +63,20 @@ impl RevokedKeys {
     }
 
     async fn exchange(&self) -> Result<(), StoreError> {
-        loop {
-            let note = self
-                .database
-                .notes()
-                .await?
-                .into_iter()
-                .find(|note| note.name == REVOKED_KEYS_NOTE);
-            let (revision, mut value) =
-                note.map(|note| (note.revision, note.value)).unwrap_or_default();
-            let listed: BTreeSet<_> = value.as_chunks().0.iter().copied().map(FixedBytes).collect();
-            self.ring.set_revoked(listed);
+        let cell = RevokedKeysNote::of_region(&*self.database);
+        let add_new = |found: Option<Versioned<RevokedKeysNote>>| {
+            let mut note = found.unwrap_or_default();
+            self.ring.set_revoked(note.value.0.iter().copied().collect());
             self.is_loaded.store(true, Ordering::Relaxed);
             let new = self.ring.newly_revoked();
             if new.is_empty() {
-                return Ok(());
+                return NoteChange::Keep(false);
             }
-            value.extend(new.into_iter().flat_map(|kid| kid.0));
-            // Another node may be first, so the next round reads the result.
-            self.database
-                .write_note(Note {
-                    name: REVOKED_KEYS_NOTE.to_vec(),
-                    revision: revision.saturating_add(1),
-                    value,
-                })
-                .await?;
-        }
+            note.value.0.extend(new);
+            NoteChange::Save(note.advance(), true)
+        };
+        // The ring takes only what the database has, so another round follows each write.
+        while cell.update(add_new).await? {}
+        Ok(())
     }
 }

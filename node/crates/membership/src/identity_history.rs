@@ -21,11 +21,31 @@ use exequatur_ledger::{
     membership::{NodeId, Registration},
 };
 use exequatur_platform::sync::lock;
-use exequatur_store::{Note, Store, StoreError, StoredRegistration};
+use exequatur_store::{Note, NoteChange, NoteKind, Store, StoreError, StoredRegistration};
 
 use crate::known_regions::KnownRegions;
 
-const NOTE: &[u8] = b"identity keys";
+/// The identity keys in the note, each with its region.
+#[derive(Default)]
+struct IdentityKeysNote(BTreeSet<(RegionNumber, IdentityKey)>);
+
+impl Note for IdentityKeysNote {
+    const KIND: NoteKind = NoteKind::IdentityKeys;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        let lines = self.0.iter().map(|(region, key)| format!("{} {key}\n", region.number()));
+        Ok(lines.flat_map(String::into_bytes).collect())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        let parse = |line: &str| {
+            let (region, key) = line.split_once(' ')?;
+            Some((RegionNumber::new(region.parse().ok()?)?, IdentityKey::parse(key).ok()?))
+        };
+        Ok(Self(String::from_utf8_lossy(bytes).lines().filter_map(parse).collect()))
+    }
+}
 
 /// The identity keys that nodes of this region have applied, as far as this node has read them.
 #[derive(Default)]
@@ -81,38 +101,30 @@ impl IdentityHistory {
     }
 
     async fn add(&self, store: &dyn Store, regions: &KnownRegions) -> Result<(), StoreError> {
-        while !self.missing_lines(regions).is_empty() {
-            let mut note = self.read(store).await?;
-            let missing = self.missing_lines(regions);
-            if !missing.is_empty() {
-                note.revision = note.revision.saturating_add(1);
-                note.value.extend_from_slice(missing.as_bytes());
-                // If another node was first, the next round reads its note.
-                if store.write_note(note).await? {
-                    return self.read(store).await.map(drop);
-                }
-            }
+        let applied: BTreeSet<_> =
+            regions.0.iter().map(|(region, (_, key))| (*region, *key)).collect();
+        if applied.is_subset(&lock(&self.keys)) {
+            return Ok(());
         }
+        IdentityKeysNote::of_region(store)
+            .update(|found| {
+                let mut note = found.unwrap_or_default();
+                lock(&self.keys).extend(&note.value.0);
+                if applied.is_subset(&note.value.0) {
+                    return NoteChange::Keep(());
+                }
+                note.value.0.extend(&applied);
+                NoteChange::Save(note.advance(), ())
+            })
+            .await?;
+        lock(&self.keys).extend(applied);
         Ok(())
     }
 
-    fn missing_lines(&self, regions: &KnownRegions) -> String {
-        let keys = lock(&self.keys);
-        let applied = regions.0.iter().map(|(region, (_, key))| (*region, *key));
-        let missing = applied.filter(|applied| !keys.contains(applied));
-        missing.map(|(region, key)| format!("{} {key}\n", region.number())).collect()
-    }
-
     /// Reads the note, and remembers its keys.
-    async fn read(&self, store: &dyn Store) -> Result<Note, StoreError> {
-        let note = store.notes().await?.into_iter().find(|note| note.name == NOTE);
-        let note =
-            note.unwrap_or_else(|| Note { name: NOTE.to_vec(), revision: 0, value: Vec::new() });
-        let parse = |line: &str| {
-            let (region, key) = line.split_once(' ')?;
-            Some((RegionNumber::new(region.parse().ok()?)?, IdentityKey::parse(key).ok()?))
-        };
-        lock(&self.keys).extend(String::from_utf8_lossy(&note.value).lines().filter_map(parse));
-        Ok(note)
+    async fn read(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let note = IdentityKeysNote::of_region(store).get().await?.unwrap_or_default();
+        lock(&self.keys).extend(note.value.0);
+        Ok(())
     }
 }

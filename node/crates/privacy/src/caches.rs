@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use exequatur_evidence::retention::RetentionError;
-use exequatur_store::{Note, Store, StoreError};
+use exequatur_store::{Note, NoteChange, NoteKind, Store, StoreError};
 use tokio::time::sleep;
 
 use crate::Custodian;
@@ -15,16 +15,29 @@ pub const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a machine is given for that call.
 const READING_MARGIN: Duration = Duration::from_millis(500);
 
-/// The name of the note whose revision grows with each erasure.
-const CACHES_NOTE: &[u8] = b"caches";
+/// The note whose revision grows with each erasure.
+#[derive(Default)]
+struct CachesNote;
+
+impl Note for CachesNote {
+    const KIND: NoteKind = NoteKind::Caches;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    fn decode(_: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self)
+    }
+}
 
 /// Returns a number that changes with each announced erasure. It is 0 before the first one.
 ///
 /// # Errors
 /// The database fails.
 pub async fn announced_erasure(store: &dyn Store) -> Result<u64, StoreError> {
-    let notes = store.small_notes().await?;
-    Ok(notes.iter().find(|note| note.name == CACHES_NOTE).map_or(0, |note| note.revision))
+    Ok(CachesNote::of_region(store).get().await?.unwrap_or_default().revision)
 }
 
 impl Custodian {
@@ -37,17 +50,12 @@ impl Custodian {
     /// # Errors
     /// The database fails. The call can be repeated.
     pub async fn announce_erasure(&self) -> Result<(), RetentionError> {
-        let store = self.store.as_ref();
-        let before = announced_erasure(store).await?;
+        let now = self.clock.now();
         // A failover may take the note back. A mere count would then repeat a revision that some machines
         // have seen, and they would keep their caches.
-        let revision = self.clock.now().seconds().max(before.saturating_add(1));
-        let note = Note { name: CACHES_NOTE.into(), revision, value: Vec::new() };
-        // Another machine's announcement serves as well, because it follows this one's deletions too.
-        if !store.replace_note(note, before).await? && announced_erasure(store).await? == before {
-            let code = "the note `caches` has changed while it was saved".to_owned();
-            return Err(StoreError::Unavailable { code }.into());
-        }
+        CachesNote::of_region(&*self.store)
+            .update(|found| NoteChange::Save(found.unwrap_or_default().advance_to(now), ()))
+            .await?;
         sleep(ANNOUNCEMENT_INTERVAL + READING_MARGIN).await;
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! The notes about erasures of persons: the orders that the ledger may not have yet, and the mark of
-//! how far the region has carried out those of the ledger.
+//! The note with the erasures of persons that the ledger may not have yet.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,19 +6,9 @@ use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{Erasure, ErasureId};
 use serde::{Deserialize, Serialize};
 
-use crate::StoreError;
+use crate::{Note, NoteKind, StoreError};
 
-/// The name of the note with the region's [`ErasureOrders`]. Each machine has a copy in a file.
-pub const ERASURES_NOTE: &[u8] = b"erasures";
-
-/// The name of the note that says which erasures of the ledger are carried out in this database.
-///
-/// Unlike every other note it is neither copied nor repaired, and no backup may save it apart from the
-/// audit records: it must go back whenever they do. It exists from feature level 2 on, because a node of
-/// 0.2.0 would repair it.
-pub const ERASURE_MARK_NOTE: &[u8] = b"erasure mark";
-
-/// The value of [`ERASURES_NOTE`]: a JSON array, oldest order first.
+/// The region's orders of erasures: a JSON array, oldest order first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ErasureOrders(pub Vec<ErasureOrder>);
@@ -41,22 +30,20 @@ pub struct ErasureOrder {
     pub is_recovered: bool,
 }
 
+impl Note for ErasureOrders {
+    const KIND: NoteKind = NoteKind::Erasures;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::json!(self).to_string().into_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map_err(|_| Self::KIND.format_error())
+    }
+}
+
 impl ErasureOrders {
-    /// Reads the value of the note, without its HMAC.
-    ///
-    /// # Errors
-    /// [`StoreError::Damaged`] if this release cannot read it.
-    pub fn from_bytes(value: &[u8]) -> Result<Self, StoreError> {
-        serde_json::from_slice(value)
-            .map_err(|_| StoreError::damaged("this release cannot read the note `erasures`"))
-    }
-
-    /// Returns the value of the note.
-    #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
-        serde_json::json!(self).to_string().into_bytes()
-    }
-
     /// Adds the orders that this list lacks, as from a backup.
     pub fn merge(&mut self, others: impl IntoIterator<Item = ErasureOrder>) {
         let mut all: BTreeMap<_, _> = others.into_iter().map(|order| (order.id, order)).collect();

@@ -63,7 +63,7 @@ pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use checkpoint_keys::{CheckpointKeys, Signatures};
 pub use deletions::DeletionCheck;
-pub use erasure_orders::{ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders};
+pub use erasure_orders::{ErasureOrder, ErasureOrders};
 pub use error::{AdvisoryLockError, CopyError, OpenError, StoreError};
 pub use live::LiveTokenKey;
 pub use log_number::LogNumber;
@@ -72,8 +72,7 @@ pub use logs::{
     ServerIdentity, StoredLog,
 };
 pub use notes::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, CHECK_NOTE_PREFIX, EVIDENCE_KEYS_NOTE, HEAD_NOTE, KEY_LEASE_NOTE,
-    LOG_LIST_NOTE, Note, NoteStore, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
+    Note, NoteCell, NoteChange, NoteKind, NoteQuery, NoteRow, NoteStore, Versioned, watch_notes,
 };
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, add_secrets, check_free, copy,
@@ -91,7 +90,7 @@ pub use read_ahead::ReadAhead;
 pub use reader::{DatabaseLogs, LogReader, LogRecord, LogSummary, PersonalState};
 pub use recorded_loss::{Anchors, LossRecord};
 pub use retention::{
-    HOLDS_NOTE, INDEX_STEP_RECORDS, IndexRules, IndexStep, IndexedLog, PersonIndex, PersonRecords,
+    HoldsNote, INDEX_STEP_RECORDS, IndexRules, IndexStep, IndexedLog, PersonIndex, PersonRecords,
     ProvenTile, RetentionStore,
 };
 pub use row_mac::{RowKey, RowMac};

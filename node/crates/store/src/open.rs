@@ -19,7 +19,7 @@ use sqlx::{
 };
 
 use super::{
-    AdvisoryLock, CopyError, FoundingLock, Note, OpenError, SealedSecrets, Store,
+    AdvisoryLock, CopyError, FoundingLock, NoteRow, OpenError, SealedSecrets, Store,
     error::OLDER_TABLES, postgres, sqlite,
 };
 
@@ -215,7 +215,7 @@ pub fn add_secrets<'a>(
 /// The database cannot be written.
 pub fn save_note<'a>(
     location: &'a Location,
-    note: &'a Note,
+    note: &'a NoteRow,
     before: u64,
 ) -> LocalBoxFuture<'a, Result<bool, OpenError>> {
     Box::pin(async move {

@@ -11,8 +11,8 @@ use exequatur_ledger::FinalHead;
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
 use crate::{
-    FoundLog, HOLDS_NOTE, LogId, LogSpan, Note, RecordId, Store, StoreError, StoredLog,
-    StoredRecord,
+    FoundLog, HoldsNote, LogId, LogSpan, Note as _, NoteRow, RecordId, Store, StoreError,
+    StoredLog, StoredRecord,
 };
 
 /// The audit logs of one region. Nothing that it returns has been verified.
@@ -161,8 +161,7 @@ impl LogReader for DatabaseLogs<'_> {
 
     fn span(&self, log: LogId, tiles: Range<u64>) -> BoxFuture<'_, Result<LogSpan, StoreError>> {
         Box::pin(async move {
-            let notes = self.0.small_notes().await?;
-            let holds = notes.iter().find(|note| note.name == HOLDS_NOTE).map(read_holds);
+            let holds = HoldsNote::of_region(self.0).row().await?.as_ref().map(read_holds);
             self.0.span(log, tiles, &holds.unwrap_or_default()).await
         })
     }
@@ -194,7 +193,7 @@ impl LogReader for DatabaseLogs<'_> {
 
 /// Reads the note of the legal holds. A process without the region's keys finds an HMAC after the
 /// JSON, which it cannot check. A note that cannot be read excuses no row.
-fn read_holds(note: &Note) -> LegalHolds {
+fn read_holds(note: &NoteRow) -> LegalHolds {
     let mut values = serde_json::Deserializer::from_slice(&note.value).into_iter();
     let by_name = values.next().and_then(Result::ok).unwrap_or_default();
     LegalHolds { revision: note.revision, by_name }

@@ -1,9 +1,9 @@
 //! What happens to records after they were saved: packing, erasure and deletion, and the search for
 //! one person's data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_audit::{PersonDigest, PersonalPart, Retention, SearchCursor};
+use exequatur_audit::{LegalHold, PersonDigest, PersonalPart, Retention, SearchCursor};
 use exequatur_core::time::{Ttl, UnixTime};
 use futures_util::future::BoxFuture;
 use rangemap::RangeSet;
@@ -11,20 +11,34 @@ use sqlx::AssertSqlSafe;
 use zeroize::Zeroizing;
 
 use crate::{
-    LogId, RecordId, StoreError, StoredRecord, StoredToken,
+    LogId, Note, NoteKind, RecordId, StoreError, StoredRecord, StoredToken,
     backend::{Backend, Value::Bytes, log, page, seq, time},
     column,
     segment::{DUE_TILES, Rewriter, find_person, index_step, indexed_logs, pack},
 };
-
-/// The name of the note with the holds.
-pub const HOLDS_NOTE: &[u8] = b"holds";
 
 /// The largest number of records that one step of work on the index decrypts.
 pub const INDEX_STEP_RECORDS: u64 = 4_096;
 
 /// The number of ids in a statement that deletes stored data.
 const DELETED_AT_ONCE: usize = 64;
+
+/// The region's legal holds: a JSON object with their names as keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HoldsNote(pub BTreeMap<String, LegalHold>);
+
+impl Note for HoldsNote {
+    const KIND: NoteKind = NoteKind::Holds;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::json!(self.0).to_string().into_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map(Self).map_err(|_| Self::KIND.format_error())
+    }
+}
 
 /// Reads the personal parts of records, with keys that the database does not have.
 pub trait PersonIndex: Send + Sync {
@@ -90,8 +104,8 @@ pub struct ProvenTile {
 
 /// Packs, erases and deletes audit records. The Merkle tree of a log never changes.
 ///
-/// Each method that takes `rules` fails with [`StoreError::HoldsChanged`] as soon as the note
-/// [`HOLDS_NOTE`] has another revision than their holds.
+/// Each method that takes `rules` fails with [`StoreError::HoldsChanged`] as soon as the
+/// [`HoldsNote`] has another revision than their holds.
 pub trait RetentionStore: Send + Sync {
     /// Packs the records of all logs into tiles if they and their tokens are from before a time, and
     /// deletes such tokens from the other rows. Returns the number of new tiles.

@@ -1,6 +1,6 @@
 //! The values that the simulated database keeps for all nodes of a region.
 
-use exequatur_store::{Note, NoteStore, SealedSecrets, StoreError};
+use exequatur_store::{NoteQuery, NoteRow, NoteStore, SealedSecrets, StoreError};
 use futures_util::future::BoxFuture;
 
 use super::Connection;
@@ -30,11 +30,13 @@ impl NoteStore for Connection {
         })
     }
 
-    fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
-        self.transact(|tables| Ok(tables.notes.values().cloned().collect()))
+    fn notes(&self, which: NoteQuery) -> BoxFuture<'_, Result<Vec<NoteRow>, StoreError>> {
+        self.transact(move |tables| {
+            Ok(tables.notes.values().filter(|note| which.covers(&note.name)).cloned().collect())
+        })
     }
 
-    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: NoteRow, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         self.change(move |tables| {
             let revision = tables.notes.get(&note.name).map_or(0, |known| known.revision);
             let follows = revision == before;

@@ -6,7 +6,7 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AdmittedBatch, AppendItem, AppendResult, IssuedToken, LogId, Note, OutboxKey, ProgressKey,
+    AdmittedBatch, AppendItem, AppendResult, IssuedToken, LogId, NoteRow, OutboxKey, ProgressKey,
     PurgeCounts, RecordId, Restoration, RestoreOutcome, RowKey, RowMac, ServerIdentity, StatusList,
     StoreError, StoredEdge, StoredProgress, StoredRecord, StoredToken, StreamPosition, admit,
     admit_again,
@@ -29,7 +29,7 @@ pub(super) struct Tables {
     pub(super) stored_tokens: BTreeMap<[u8; 32], StoredToken>,
     pub(super) streams: BTreeMap<(String, LogId), StreamPosition>,
     pub(super) progress: BTreeMap<ProgressKey, StoredProgress>,
-    pub(super) notes: BTreeMap<Vec<u8>, Note>,
+    pub(super) notes: BTreeMap<Vec<u8>, NoteRow>,
     pub(super) objects: BTreeMap<[u8; 32], Vec<u8>>,
     /// The signed documents of nodes. That of a removed node is empty.
     pub(super) registrations: BTreeMap<u64, Vec<u8>>,

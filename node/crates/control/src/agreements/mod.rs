@@ -42,7 +42,7 @@ use exequatur_policy::{
     },
     revision::Fingerprint,
 };
-use exequatur_store::{AGREEMENTS_NOTE, Note};
+use exequatur_store::{Note, NoteKind, StoreError, Versioned};
 use exequatur_verify::jose::base64url;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
@@ -203,10 +203,26 @@ fn unchanged(cause: impl std::fmt::Display) -> AdminError {
     AdminError::local(format!("the agreements cannot be changed now: {cause}"))
 }
 
+/// The JSON of [`Agreements`], encrypted under the [id](note_id) of the note's revision.
+struct AgreementsNote(Vec<u8>);
+
+impl Note for AgreementsNote {
+    const KIND: NoteKind = NoteKind::Agreements;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(self.0.clone())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self(bytes.to_vec()))
+    }
+}
+
 /// Returns the id under which a revision of the note is encrypted, so that the ciphertext of one
 /// revision cannot be passed off as another.
 pub(crate) fn note_id(revision: u64) -> Fingerprint {
-    Fingerprint::new(&[AGREEMENTS_NOTE, &revision.to_be_bytes()].concat())
+    Fingerprint::new(&[AgreementsNote::KIND.name(), &revision.to_be_bytes()].concat())
 }
 
 impl AgreementKeeper {
@@ -310,10 +326,10 @@ impl AgreementKeeper {
     /// Reads the note, and serves by it unless this node has `known` a later one. Returns the
     /// revision that the database has.
     async fn read(&self, known: &mut u64) -> Result<u64, SealedError> {
-        let notes = with_deadline(NOTE_MAX, self.sealed.store.small_notes()).await?;
-        let note = notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE);
+        let cell = AgreementsNote::of_region(&*self.sealed.store);
+        let note = with_deadline(NOTE_MAX, cell.get()).await?;
         let stored = note.as_ref().map_or(0, |note| note.revision);
-        if let Some(Note { revision, value, .. }) =
+        if let Some(Versioned { revision, value: AgreementsNote(value) }) =
             // A database that has gone back must not restore an approval that was withdrawn since.
             note.filter(|note| note.revision >= (*known).max(1))
         {
@@ -472,9 +488,9 @@ impl AgreementKeeper {
         let revision = stored.max(known).saturating_add(1);
         let value =
             self.sealed.seal(note_id(revision), &serde_json::to_vec(agreements).map_err(local)?)?;
-        let note = Note { name: AGREEMENTS_NOTE.to_vec(), revision, value };
-        let is_saved =
-            with_deadline(NOTE_MAX, self.sealed.store.replace_note(note, stored)).await?;
+        let note = Versioned { revision, value: AgreementsNote(value) };
+        let cell = AgreementsNote::of_region(&*self.sealed.store);
+        let is_saved = with_deadline(NOTE_MAX, cell.replace(stored, &note)).await?;
         Ok(is_saved.then_some(revision))
     }
 

@@ -9,9 +9,9 @@ use exequatur_policy::{
     agreement::{Agreements, Proposal, Renewal},
     federation::FederationDocument,
 };
-use exequatur_store::{AGREEMENTS_NOTE, Note};
+use exequatur_store::{Note as _, Versioned};
 
-use super::{AgreementKeeper, NOTE_MAX, note_id, operators::describe};
+use super::{AgreementKeeper, AgreementsNote, NOTE_MAX, note_id, operators::describe};
 use crate::sealed_store::{SealedStore, with_deadline};
 
 /// The reason why a recovered region's approvals were not renewed. Nothing was changed.
@@ -52,13 +52,13 @@ pub async fn renew_own_agreements(
     old: IdentityKey,
     new: IdentityKey,
 ) -> Result<Vec<RegionId>, RenewalError> {
-    let notes = with_deadline(NOTE_MAX, sealed.store.notes()).await;
-    let notes = notes.map_err(|error| unavailable(&error))?;
-    let Some(stored) = notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE) else {
+    let cell = AgreementsNote::of_region(&*sealed.store);
+    let stored = with_deadline(NOTE_MAX, cell.get()).await;
+    let Some(stored) = stored.map_err(|error| unavailable(&error))? else {
         return Ok(Vec::new());
     };
     let bytes =
-        sealed.open(note_id(stored.revision), &stored.value).ok_or(RenewalError::Unreadable)?;
+        sealed.open(note_id(stored.revision), &stored.value.0).ok_or(RenewalError::Unreadable)?;
     let before: Agreements = serde_json::from_slice(&bytes).map_err(|error| unavailable(&error))?;
     let mut next = before.clone();
     let regions = next.renew_own(region, old, new);
@@ -68,8 +68,8 @@ pub async fn renew_own_agreements(
     let revision = stored.revision.saturating_add(1);
     let bytes = serde_json::to_vec(&next).map_err(|error| unavailable(&error))?;
     let value = sealed.seal(note_id(revision), &bytes).map_err(|error| unavailable(&error))?;
-    let note = Note { name: AGREEMENTS_NOTE.to_vec(), revision, value };
-    let is_saved = with_deadline(NOTE_MAX, sealed.store.replace_note(note, stored.revision)).await;
+    let note = Versioned { revision, value: AgreementsNote(value) };
+    let is_saved = with_deadline(NOTE_MAX, cell.replace(stored.revision, &note)).await;
     is_saved.map_err(|error| unavailable(&error))?.then_some(regions).ok_or(RenewalError::Changed)
 }
 

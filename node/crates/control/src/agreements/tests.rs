@@ -5,7 +5,7 @@ use exequatur_audit::Action;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{IdentityKey, membership::fingerprint};
 use exequatur_policy::{agreement::Proposal, revision::Fingerprint};
-use exequatur_store::{AGREEMENTS_NOTE, Note, NoteStore as _, StoreError};
+use exequatur_store::{NoteKind, NoteQuery, NoteRow, NoteStore as _, StoreError};
 
 use super::{
     AgreementKeeper, AgreementParts, RenewalError, ServedRevision as _, note_id,
@@ -156,12 +156,18 @@ async fn a_forged_note_is_replaced_by_what_the_machine_knows() {
     Box::pin(border.open()).await;
     let store = &border.eu.store;
     let stored = || async {
-        store.notes().await.unwrap().into_iter().find(|note| note.name == AGREEMENTS_NOTE).unwrap()
+        store
+            .notes(NoteQuery::All)
+            .await
+            .unwrap()
+            .into_iter()
+            .find(|note| note.name == NoteKind::Agreements.name())
+            .unwrap()
     };
     let forged = loop {
         let note = stored().await;
         let before = note.revision;
-        if store.replace_note(Note { revision: before + 1, ..note }, before).await.unwrap() {
+        if store.replace_note(NoteRow { revision: before + 1, ..note }, before).await.unwrap() {
             break before + 1;
         }
     };
@@ -181,8 +187,8 @@ async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
     // The lock waits for a change in progress, and keeps the other region's statements out.
     let _stopped = keeper.revision.lock().await;
     let stored = || async {
-        let notes = eu.store.notes().await.unwrap();
-        notes.into_iter().find(|note| note.name == AGREEMENTS_NOTE).unwrap()
+        let notes = eu.store.notes(NoteQuery::All).await.unwrap();
+        notes.into_iter().find(|note| note.name == NoteKind::Agreements.name()).unwrap()
     };
     let old = keeper.sealed.identity().unwrap();
     let new = IdentityKey::Ed25519(FixedBytes([7; 32]));
@@ -195,7 +201,7 @@ async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
     assert_eq!(stored().await.revision, note.revision);
 
     let before = note.revision;
-    assert!(eu.store.replace_note(Note { revision: before + 1, ..note }, before).await.unwrap());
+    assert!(eu.store.replace_note(NoteRow { revision: before + 1, ..note }, before).await.unwrap());
     assert!(matches!(renew().await, Err(RenewalError::Unreadable)));
 }
 

@@ -15,7 +15,9 @@ use exequatur_consensus::{consensus::DataDirectory, identity::ClusterDirectory};
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::Erasure;
 use exequatur_platform::{blocking::BlockingExecutor, error_chain::with_causes};
-use exequatur_store::{ERASURES_NOTE, ErasureOrder, ErasureOrders, Note, NoteFiles, Store};
+use exequatur_store::{
+    ErasureOrder, ErasureOrders, Note as _, NoteFiles, NoteKind, NoteRow, Store, Versioned,
+};
 use serde::{Deserialize, Serialize};
 
 use super::RecoveryFailure;
@@ -42,10 +44,10 @@ impl KnownErasures {
 
     /// Adds the orders of an authentic note. Returns false if this release cannot read them.
     #[must_use]
-    pub(super) fn add_note(&mut self, note: &Note) -> bool {
+    pub(super) fn add_note(&mut self, note: &NoteRow) -> bool {
         // The revision 0 is a node's memory that there was no such note.
         note.revision == 0
-            || ErasureOrders::from_bytes(&note.value).map(|read| self.orders.merge(read.0)).is_ok()
+            || ErasureOrders::decode(&note.value).map(|read| self.orders.merge(read.0)).is_ok()
     }
 
     /// Adds what a node's directory has, and those that it has replaced. They may be damaged, rolled back or
@@ -68,7 +70,7 @@ impl KnownErasures {
             faults.extend(found.faults);
             match NoteFiles::open(path, blocking) {
                 Ok(copies) => {
-                    let copy = copies.at_start().find(|note| note.name == ERASURES_NOTE);
+                    let copy = copies.copy_of(NoteKind::Erasures);
                     if copy.is_some_and(|note| !self.add_note(note)) {
                         faults.push(format!("the file `erasures` in `{}`", path.display()));
                     }
@@ -94,9 +96,8 @@ impl KnownErasures {
         store: &dyn Store,
         is_ledger_lost: bool,
     ) -> Result<(), RecoveryFailure> {
-        let note = store.notes().await?.into_iter().find(|note| note.name == ERASURES_NOTE);
-        let present = note.as_ref().map(|note| ErasureOrders::from_bytes(&note.value));
-        let present = present.transpose()?.unwrap_or_default();
+        let cell = ErasureOrders::of_region(store);
+        let Versioned { revision, value: present } = cell.get().await?.unwrap_or_default();
         let mut orders = present.clone();
         orders.merge(self.to_orders(is_ledger_lost).0);
         // Nodes drop an order some days after a ledger has got it, and that may have been another ledger.
@@ -107,10 +108,7 @@ impl KnownErasures {
         if orders == present {
             return Ok(());
         }
-        let before = note.map_or(0, |note| note.revision);
-        let revision = before.saturating_add(1);
-        let note = Note { name: ERASURES_NOTE.to_vec(), revision, value: orders.to_bytes() };
-        if store.replace_note(note, before).await? {
+        if cell.replace(revision, &Versioned { revision, value: orders }.advance()).await? {
             return Ok(());
         }
         Err("another process has changed the erasures: stop all nodes, and run the command again"

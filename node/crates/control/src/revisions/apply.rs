@@ -25,13 +25,13 @@ use exequatur_policy::{
     },
     rollout::{BUCKETS, StopLimits},
 };
-use exequatur_store::StoreError;
+use exequatur_store::{Note as _, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{
     Revisions,
     archive::encode,
-    bundle::pointer_note,
+    bundle::{HeadNote, pointer_note},
     machines::MachineState,
     plan::{ComparedPlan, refused},
     queue::{gave_way, unless},
@@ -258,10 +258,9 @@ impl Revisions {
         head: &RevisionPointer,
     ) -> Result<Option<u64>, StoreError> {
         let note = pointer_note(before, head);
-        let revision = note.revision;
-        let is_saved =
-            with_deadline(MACHINES_MAX, self.parts.sealed.store.replace_note(note, before)).await?;
-        Ok(is_saved.then_some(revision))
+        let cell = HeadNote::of_region(&*self.parts.sealed.store);
+        let is_saved = with_deadline(MACHINES_MAX, cell.replace(before, &note)).await?;
+        Ok(is_saved.then_some(note.revision))
     }
 
     /// Opens the peer port of these machine settings, and goes on with them.

@@ -11,7 +11,7 @@ use exequatur_ledger::{IdentityKey, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::revision::{Fingerprint, RevisionContent, RevisionHeader, RevisionPointer};
-use exequatur_store::{HEAD_NOTE, Note};
+use exequatur_store::{Note, NoteKind, NoteRow, StoreError, Versioned};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -97,26 +97,35 @@ pub(super) fn unavailable(error: impl std::error::Error + 'static) -> BundleErro
     BundleError::Unavailable(with_causes(&error))
 }
 
-/// Returns the revision pointer, with the revision of its note.
-async fn read_pointer(sealed: &SealedStore) -> Result<Option<(u64, RevisionPointer)>, BundleError> {
-    let notes = with_deadline(ANSWER_MAX, sealed.store.notes()).await.map_err(unavailable)?;
-    let Some(note) = notes.iter().find(|note| note.name == HEAD_NOTE) else { return Ok(None) };
-    Ok(Some((note.revision, parse_pointer(note)?)))
+/// The note `head`: the pointer to the revision in force, as JSON.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeadNote(pub RevisionPointer);
+
+impl Note for HeadNote {
+    const KIND: NoteKind = NoteKind::Head;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        serde_json::to_vec(&self.0).map_err(|_| Self::KIND.format_error())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map(Self).map_err(|_| Self::KIND.format_error())
+    }
 }
 
-fn parse_pointer(note: &Note) -> Result<RevisionPointer, BundleError> {
-    serde_json::from_slice(&note.value).map_err(|error| {
-        BundleError::Unavailable(format!("the note `head` is of another release: {error}"))
-    })
+/// Returns the revision pointer, with the revision of its note.
+async fn read_pointer(sealed: &SealedStore) -> Result<Option<(u64, RevisionPointer)>, BundleError> {
+    let note = with_deadline(ANSWER_MAX, HeadNote::of_region(&*sealed.store).get()).await;
+    Ok(note.map_err(unavailable)?.map(|note| (note.revision, note.value.0)))
 }
 
 /// Returns the note for a revision pointer that replaces the one whose note has the revision
 /// `before`.
-pub(super) fn pointer_note(before: u64, head: &RevisionPointer) -> Note {
-    Note {
-        name: HEAD_NOTE.to_vec(),
+pub(super) fn pointer_note(before: u64, head: &RevisionPointer) -> Versioned<HeadNote> {
+    Versioned {
         revision: (before + 1).max(head.number << TRIAL_BITS),
-        value: serde_json::to_vec(head).unwrap_or_default(),
+        value: HeadNote(head.clone()),
     }
 }
 
@@ -178,8 +187,12 @@ impl RevisionBundle {
 
     /// Reads the revision that the note `head` names. The caller has authenticated the note, so the store may
     /// be one that cannot write.
-    pub(crate) async fn read_named(sealed: &SealedStore, note: &Note) -> Result<Self, BundleError> {
-        Self::read_at(sealed, &parse_pointer(note)?, usize::MAX).await
+    pub(crate) async fn read_named(
+        sealed: &SealedStore,
+        note: &NoteRow,
+    ) -> Result<Self, BundleError> {
+        let HeadNote(head) = HeadNote::decode(&note.value).map_err(unavailable)?;
+        Self::read_at(sealed, &head, usize::MAX).await
     }
 
     async fn read_at(
@@ -352,7 +365,8 @@ impl CheckedRevision {
         let (revision, is_signed_again) = self.write_headers(sealed, &identity).await?;
         let before = head.map_or(0, |(note, _)| note);
         let note = pointer_note(before, &RevisionPointer { number, revision, trial: None });
-        let replaced = with_deadline(ANSWER_MAX, sealed.store.replace_note(note, before)).await;
+        let cell = HeadNote::of_region(&*sealed.store);
+        let replaced = with_deadline(ANSWER_MAX, cell.replace(before, &note)).await;
         let installed = Installation::Installed { is_signed_again };
         replaced.map_err(unavailable)?.then_some(installed).ok_or(BundleError::Outrun)
     }

@@ -16,12 +16,10 @@ use exequatur_policy::{
     machine::{MachineName, MachineNames},
     revision::{Fingerprint, MachineSettings},
 };
-use exequatur_store::Note;
+use exequatur_store::{Note, NoteKind, NoteRow, StoreError, Versioned};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The beginning of the name of a machine's note. The id of its node follows.
-const PREFIX: &str = "machine ";
 /// The interval at which a note is renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// The silence after which a machine counts as stopped.
@@ -76,6 +74,19 @@ pub(super) struct MachineNote {
     pub(super) last_drill: Option<DrillOutcome>,
 }
 
+impl Note for MachineNote {
+    const KIND: NoteKind = NoteKind::Machine;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        serde_json::to_vec(self).map_err(|_| Self::KIND.format_error())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map_err(|_| Self::KIND.format_error())
+    }
+}
+
 /// What the last note of a machine says of it. That outlasts the machine, and a restart of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -107,20 +118,26 @@ impl Machines {
     }
 
     /// Takes the notes of machines from all notes of the database.
-    pub(super) fn read(&mut self, notes: &[Note], now: UnixTime) {
-        for Note { name, revision, value } in notes {
-            let node = str::from_utf8(name).ok().and_then(|name| name.strip_prefix(PREFIX));
-            let Some(node) = node else { continue };
-            let known = self.notes.get(node).map(|known| known.revision);
-            if known == Some(*revision) {
+    pub(super) fn read(&mut self, notes: &[NoteRow], now: UnixTime) {
+        for NoteRow { name, revision, value } in notes {
+            let Some(Ok(node)) = MachineNote::KIND.node_in(name).map(str::from_utf8) else {
                 continue;
+            };
+            if self.notes.get(node).is_none_or(|known| known.revision != *revision) {
+                // A note that cannot be read still shows that its machine runs.
+                let value = MachineNote::decode(value).unwrap_or_default();
+                self.insert(node.to_owned(), Versioned { revision: *revision, value }, now);
             }
-            let note: MachineNote = serde_json::from_slice(value).unwrap_or_default();
-            // The first one may be that of a machine that stopped long ago, so its time counts once.
-            let is_recent = known.is_some() || now.since(note.at) <= STOPPED_AFTER.as_secs();
-            let seen = is_recent.then(Instant::now);
-            self.notes.insert(node.to_owned(), SeenNote { revision: *revision, seen, note });
         }
+    }
+
+    /// Takes a new note of a machine.
+    pub(super) fn insert(&mut self, node: String, note: Versioned<MachineNote>, now: UnixTime) {
+        let Versioned { revision, value: note } = note;
+        // The first one may be that of a machine that stopped long ago, so its time counts once.
+        let is_recent =
+            self.notes.contains_key(&node) || now.since(note.at) <= STOPPED_AFTER.as_secs();
+        self.notes.insert(node, SeenNote { revision, seen: is_recent.then(Instant::now), note });
     }
 
     /// Returns the other machines that run.
@@ -190,9 +207,9 @@ impl Machines {
         self.notes.values().filter_map(|known| known.note.last_drill.clone())
     }
 
-    /// Returns this machine's next note if it is due. Without other machines, only what must
-    /// outlast a restart is worth a note.
-    pub(super) fn due_note(&self, note: &MachineNote, is_shared: bool) -> Option<Note> {
+    /// Returns the revision of this machine's last note if `note` is due in its place. Without other
+    /// machines, only what must outlast a restart is worth a note.
+    pub(super) fn revision_to_replace(&self, note: &MachineNote, is_shared: bool) -> Option<u64> {
         let last = self.notes.get(&self.own);
         let is_old = last.and_then(|last| last.seen).is_none_or(|at| at.elapsed() >= RENEW_EVERY);
         let nothing = MachineNote::default();
@@ -203,10 +220,6 @@ impl Machines {
             || note.contacts.has_news_since(&before.contacts)
             || before.last_drill != note.last_drill
             || is_shared && before.state != note.state;
-        is_due.then(|| Note {
-            name: format!("{PREFIX}{}", self.own).into_bytes(),
-            revision: last.map_or(0, |last| last.revision) + 1,
-            value: serde_json::to_vec(note).unwrap_or_default(),
-        })
+        is_due.then(|| last.map_or(0, |last| last.revision))
     }
 }

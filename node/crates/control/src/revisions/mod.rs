@@ -60,7 +60,7 @@ use exequatur_policy::{
         secret_fingerprint,
     },
 };
-use exequatur_store::{HEAD_NOTE, StoreError};
+use exequatur_store::{Note as _, NoteQuery, StoreError, Versioned};
 use exequatur_verify::jose::base64url;
 use tokio::{sync::watch as latest, time::Instant};
 
@@ -76,7 +76,7 @@ use crate::{
     sealed_store::{SealedError, SealedStore, with_deadline},
 };
 pub use apply::Consent;
-pub use bundle::{BundleError, CheckedRevision, Installation, RevisionBundle};
+pub use bundle::{BundleError, CheckedRevision, HeadNote, Installation, RevisionBundle};
 pub use handle::RevisionsHandle;
 pub use machines::NotedMachine;
 pub use offline::OfflinePlan;
@@ -357,14 +357,10 @@ impl Revisions {
     }
 
     async fn read_notes(&mut self) -> Result<(), StoreError> {
-        let notes = with_deadline(NOTE_MAX, self.parts.sealed.store.small_notes()).await?;
+        let notes =
+            with_deadline(NOTE_MAX, self.parts.sealed.store.notes(NoteQuery::Small)).await?;
         self.machines.read(&notes, self.parts.seams.clock.now());
-        let head = notes.iter().find(|note| note.name == HEAD_NOTE);
-        let head = head.map(|note| Ok((note.revision, serde_json::from_slice(&note.value)?)));
-        self.head =
-            head.transpose().map_err(|error: serde_json::Error| StoreError::Unavailable {
-                code: format!("the note `head` is of another release: {error}"),
-            })?;
+        self.head = HeadNote::find_in(&notes)?.map(|note| (note.revision, note.value.0));
         Ok(())
     }
 
@@ -636,9 +632,15 @@ impl Revisions {
             contacts: lock(contacts).clone(),
             last_drill: drills.last_outcome(),
         };
-        let Some(note) = self.machines.due_note(&note, store.is_shared()) else { return };
-        match with_deadline(NOTE_MAX, store.write_note(note.clone())).await {
-            Ok(true) => self.machines.read(&[note], at),
+        let Some(before) = self.machines.revision_to_replace(&note, store.is_shared()) else {
+            return;
+        };
+        let own = self.machines.own.clone();
+        let note = Versioned { revision: before, value: note }.advance();
+        let cell = MachineNote::of_node(&**store, &own);
+        let saved = with_deadline(NOTE_MAX, cell.replace(before, &note)).await;
+        match saved {
+            Ok(true) => self.machines.insert(own, note, at),
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "cannot write this machine's note"),
         }

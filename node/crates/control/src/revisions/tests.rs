@@ -8,7 +8,7 @@ use exequatur_audit::Action;
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::sync::lock;
 use exequatur_policy::{config::StandInCopy, operator::Permission, rollout::StopLimits};
-use exequatur_store::{HEAD_NOTE, Note, NoteStore as _};
+use exequatur_store::{NoteKind, NoteQuery, NoteRow, NoteStore as _};
 
 use super::Revisions;
 use crate::{
@@ -31,8 +31,15 @@ fn shadow(source: Source) -> ApplyRequest {
     ApplyRequest { trial: Some((0, limits)), ..ApplyRequest::new(source) }
 }
 
-async fn head(region: &Region) -> Note {
-    region.store.notes().await.unwrap().into_iter().find(|note| note.name == HEAD_NOTE).unwrap()
+async fn head(region: &Region) -> NoteRow {
+    region
+        .store
+        .notes(NoteQuery::All)
+        .await
+        .unwrap()
+        .into_iter()
+        .find(|note| note.name == NoteKind::Head.name())
+        .unwrap()
 }
 
 #[tokio::test]
@@ -152,7 +159,7 @@ async fn a_machine_whose_database_has_lost_the_head_refuses_clients_and_certific
     assert_eq!(machine.apply(&socket(), ROLES).await.unwrap().pending, [""; 0]);
     let present = head(&region).await.revision;
     assert!(
-        region.store.replace_note(Note { revision: present + 1, ..old }, present).await.unwrap()
+        region.store.replace_note(NoteRow { revision: present + 1, ..old }, present).await.unwrap()
     );
 
     until("the refusal of clients", || machine.serves().is_none()).await;
@@ -278,10 +285,10 @@ async fn a_machine_that_cannot_serve_the_revision_in_force_has_its_roles() {
     let (late, mut revisions) = region.prepare(&with_help_desk(), false).await;
     *lock(&late.node.lacks) = Some("partner");
     // Its note says that it has stopped long ago, so the apply does not wait for it.
-    let note = region.store.notes().await.unwrap();
+    let note = region.store.notes(NoteQuery::All).await.unwrap();
     let note = note.into_iter().find(|note| note.name.starts_with(b"machine ")).unwrap();
-    let stopped = Note { revision: note.revision + 1, value: b"{}".to_vec(), ..note };
-    assert!(region.store.write_note(stopped).await.unwrap());
+    let stopped = NoteRow { revision: note.revision + 1, value: b"{}".to_vec(), ..note };
+    assert!(region.store.replace_note(stopped, note.revision).await.unwrap());
     let machine = region.start(ROLES).await;
     machine.apply(&socket(), &format!("{ROLES}{}", service("partner"))).await.unwrap();
 

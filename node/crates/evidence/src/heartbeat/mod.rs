@@ -19,13 +19,15 @@ use exequatur_platform::{
     clock::{Clock, within},
     error_chain::with_causes,
 };
-use exequatur_store::{CHECK_NOTE_PREFIX, Head, LOG_LIST_NOTE, LogId, Note, Store, StoreError};
+use exequatur_store::{Head, LogId, Note, NoteChange, NoteKind, Store, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::checkpoints::restore_last_checkpoint;
-
 pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
-use crate::key_history::{KeyHistory, KeyHistoryError};
+use crate::{
+    checkpoints::restore_last_checkpoint,
+    key_history::{KeyHistory, KeyHistoryError},
+    recheck::CheckNote,
+};
 
 /// The interval at which the settings are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,6 +73,23 @@ pub enum ListError {
     History(#[from] KeyHistoryError),
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// The list of logs, as JSON.
+#[derive(Default)]
+struct LogListNote(LogList);
+
+impl Note for LogListNote {
+    const KIND: NoteKind = NoteKind::LogList;
+    type Error = ListError;
+
+    fn encode(&self) -> Result<Vec<u8>, ListError> {
+        Ok(serde_json::to_vec(&self.0)?)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, ListError> {
+        Ok(Self(serde_json::from_slice(bytes)?))
+    }
 }
 
 /// The state of the region's logs, as read at one time from the ledger and the database.
@@ -178,7 +197,8 @@ impl HeartbeatWriter {
         if sighting.known_at == UnixTime::default() {
             sighting.known_at = known_at;
         }
-        let (mut list, _) = self.read_list().await?;
+        let note = LogListNote::of_region(&*self.store).get().await?;
+        let LogListNote(mut list) = note.unwrap_or_default().value;
         list.update(&sighting);
         Ok(list.heartbeat(sighting.known_at))
     }
@@ -225,18 +245,20 @@ impl HeartbeatWriter {
     /// Empties the notes with the background passes of removed nodes, which every node keeps in memory. A
     /// deleted note would come back, because nodes restore what they have seen.
     ///
-    /// This reads all large notes. So it runs only when a log ends, as one does after each removal.
+    /// This reads a note for each removed node. So it runs only when a log ends, as one does after each removal.
     async fn empty_check_notes(&self, sighting: &LogSighting) -> Result<(), StoreError> {
-        let name_of = |node: &u64| format!("{CHECK_NOTE_PREFIX}{node:016x}").into_bytes();
-        let names: Vec<Vec<u8>> = sighting.removed.iter().map(name_of).collect();
-        for Note { name, revision: before, value } in self.store.notes().await? {
-            if names.contains(&name) && !value.is_empty() {
-                // The revision must exceed that of every copy, or a node would write the old
-                // content back.
-                let revision = sighting.now.seconds().max(before.saturating_add(1));
-                // If the revision has changed, another node was first.
-                self.store.replace_note(Note { name, revision, value: Vec::new() }, before).await?;
-            }
+        for node in &sighting.removed {
+            CheckNote::of_node(&*self.store, format!("{node:016x}"))
+                .update(|found| {
+                    let mut note = found.unwrap_or_default();
+                    if note.value.0.is_empty() {
+                        return NoteChange::Keep(());
+                    }
+                    note.value.0.clear();
+                    // The revision must exceed that of every copy, or a node would write the old content back.
+                    NoteChange::Save(note.advance_to(sighting.now), ())
+                })
+                .await?;
         }
         Ok(())
     }
@@ -248,7 +270,7 @@ impl HeartbeatWriter {
         // The store returns a predecessor only if its row has the HMAC for it.
         let predecessors: BTreeMap<LogId, LogId> =
             rows.iter().filter_map(|stored| Some((stored.log, stored.predecessor?))).collect();
-        let mut losses = logs_with_losses(&self.store.small_notes().await?);
+        let mut losses = logs_with_losses(&*self.store).await?;
         // A halted node has recorded no loss yet. If it is removed before it does, its log must not look whole.
         let halted = self.log.halted().map(|halt| LogId(halt.log));
         losses.extend(halted.filter(|log| *log == self.store.log()));
@@ -270,37 +292,22 @@ impl HeartbeatWriter {
         Ok(Survey { sighting, anchors, history })
     }
 
-    /// Returns the list, and the revision of its note.
-    async fn read_list(&self) -> Result<(LogList, u64), ListError> {
-        let notes = self.store.small_notes().await?;
-        match notes.iter().find(|note| note.name == LOG_LIST_NOTE) {
-            Some(note) => Ok((serde_json::from_slice(&note.value)?, note.revision)),
-            None => Ok((LogList::default(), 0)),
-        }
-    }
-
     /// Changes the note, and returns the list that it has afterwards.
     async fn change_list(
         &self,
         change: impl Fn(&mut LogList) + Send,
     ) -> Result<LogList, ListError> {
-        loop {
-            let (stored, before) = self.read_list().await?;
-            let mut list = stored.clone();
-            change(&mut list);
-            if list == stored {
-                return Ok(list);
-            }
-            // A restored database has an older note than other machines remember. With the time as the
-            // revision, no two notes have the same one.
-            let revision = self.clock.now().seconds().max(before.saturating_add(1));
-            let value = serde_json::to_vec(&list)?;
-            let note = Note { name: LOG_LIST_NOTE.to_vec(), revision, value };
-            if self.store.replace_note(note, before).await? {
-                return Ok(list);
-            }
-            // Another node was first, or a writer of the database keeps changing the row.
-            sleep(LOOK_INTERVAL).await;
-        }
+        LogListNote::of_region(&*self.store)
+            .update(move |found| {
+                let mut note = found.unwrap_or_default();
+                let mut list = note.value.0.clone();
+                change(&mut list);
+                if list == note.value.0 {
+                    return NoteChange::Keep(list);
+                }
+                note.value.0.clone_from(&list);
+                NoteChange::Save(note.advance_to(self.clock.now()), list)
+            })
+            .await
     }
 }

@@ -10,7 +10,8 @@ use exequatur_platform::{
     clock::testing::HandClock, seams::Seams, sync::lock, telemetry::health::Health,
 };
 use exequatur_store::{
-    AppendItem, AuthenticatedStore, ClaimStage, LogClaim, NoteFiles, RowKey, RowMac,
+    AppendItem, AuthenticatedStore, ClaimStage, LogClaim, NoteFiles, NoteQuery, NoteRow, RowKey,
+    RowMac,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -246,14 +247,14 @@ async fn the_check_note_of_a_removed_node_is_emptied() {
     let mut region = Region::new().await;
     region.anchor_other().await;
     let node = region.start().await;
-    let names = [OWN, OTHER].map(|log| format!("{CHECK_NOTE_PREFIX}{log}").into_bytes());
+    let names = [OWN, OTHER].map(|log| NoteKind::AuditCheck.name_for(log));
     for name in &names {
-        let note = Note { name: name.clone(), revision: 1, value: vec![7; 9] };
-        assert!(region.store.write_note(note).await.unwrap());
+        let note = NoteRow { name: name.clone(), revision: 1, value: vec![7; 9] };
+        assert!(region.store.replace_note(note, 0).await.unwrap());
     }
     region.remove_other();
     region.ends(&node).await;
-    let notes = region.store.notes().await.unwrap();
+    let notes = region.store.notes(NoteQuery::All).await.unwrap();
     let sizes =
         names.map(|name| notes.iter().find(|note| note.name == name).map(|note| note.value.len()));
     assert_eq!(sizes, [Some(9), Some(0)]);
@@ -325,8 +326,8 @@ async fn the_forged_tail_of_a_removed_machine_counts_as_a_loss() {
 
     // The end is decided once, even if the note is deleted.
     region.clock.pass(Duration::from_secs(100));
-    let (_, revision) = node.read_list().await.unwrap();
-    let deleted = Note { name: LOG_LIST_NOTE.to_vec(), revision: 0, value: Vec::new() };
+    let revision = LogListNote::of_region(&*node.store).get().await.unwrap().unwrap().revision;
+    let deleted = NoteRow { name: NoteKind::LogList.name().into(), revision: 0, value: Vec::new() };
     assert!(region.database.replace_note(deleted, revision).await.unwrap());
     assert_eq!(region.ends(&node).await, expected);
 }
@@ -362,8 +363,8 @@ async fn a_recorded_loss_counts_although_the_row_does_not_show_it() {
     let mut region = Region::new().await;
     let at = region.anchor_other().await;
     let value = [OTHER.0.to_be_bytes().as_slice(), &[0; 9]].concat();
-    let losses = Note { name: b"losses".to_vec(), revision: 1, value };
-    assert!(region.store.write_note(losses).await.unwrap());
+    let losses = NoteRow { name: b"losses".to_vec(), revision: 1, value };
+    assert!(region.store.replace_note(losses, 0).await.unwrap());
     region.remove_other();
     let node = region.start().await;
     assert_eq!(region.ends(&node).await, [open(OWN), ended(OTHER, region.lost(1, at))]);

@@ -10,16 +10,19 @@ mod history;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
 
 use exequatur_consensus::consensus::Consensus;
-use exequatur_core::{
-    fixed::FixedBytes,
-    region::{RegionId, RegionNumber},
-};
-use exequatur_ledger::Ledger;
+use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_issuance::revoked_keys::RevokedKeysNote;
+use exequatur_ledger::{KeyThumbprint, Ledger};
 use exequatur_platform::{clock::within, error_chain::with_causes};
-use exequatur_store::{EVIDENCE_KEYS_NOTE, Note, REVOKED_KEYS_NOTE, RowKey, Store, StoreError};
+use exequatur_store::{Note, NoteCell, NoteChange, NoteKind, RowKey, Store, StoreError};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -52,7 +55,26 @@ pub enum KeyHistoryError {
     Format(#[from] serde_json::Error),
     /// The database has failed.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(StoreError),
+}
+
+impl From<StoreError> for KeyHistoryError {
+    fn from(error: StoreError) -> Self {
+        if error == KeyHistory::KIND.forgery_error() { Self::Forged } else { Self::Store(error) }
+    }
+}
+
+impl Note for KeyHistory {
+    const KIND: NoteKind = NoteKind::EvidenceKeys;
+    type Error = KeyHistoryError;
+
+    fn encode(&self) -> Result<Vec<u8>, KeyHistoryError> {
+        Ok(serde_json::to_vec(self)?)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, KeyHistoryError> {
+        Ok(serde_json::from_slice(bytes)?)
+    }
 }
 
 /// Reads the history from a database as [`exequatur_store::open`] returns it, and changes nothing.
@@ -62,8 +84,7 @@ pub enum KeyHistoryError {
 /// # Errors
 /// The database fails, or its history is not authentic.
 pub async fn read(database: &dyn Store, key: &RowKey) -> Result<KeyHistory, KeyHistoryError> {
-    let stored = HistoryNote { store: database, key: Some(key) }.read().await?;
-    if stored.is_forged { Err(KeyHistoryError::Forged) } else { Ok(stored.history) }
+    HistoryNote { store: database, key: Some(key) }.read().await
 }
 
 /// Returns what [`KeyHistoryKeeper::current`] would, for a stopped node of `region`. `in_ledger` is
@@ -106,58 +127,49 @@ struct HistoryNote<'a> {
     key: Option<&'a RowKey>,
 }
 
-/// The history in the database, with the state of its row.
-struct StoredHistory {
-    history: KeyHistory,
-    /// The revision of the row, or 0 if there is none.
-    revision: u64,
-    is_forged: bool,
-}
-
 impl HistoryNote<'_> {
-    async fn read(&self) -> Result<StoredHistory, KeyHistoryError> {
-        let rows = self.store.notes().await?;
-        let find = |name: &[u8]| rows.iter().find(|row| row.name == name);
-        let open = |row: &Note| match self.key {
-            Some(key) => key.open_note(row),
-            None => Some(row.clone()),
-        };
-        let row = find(EVIDENCE_KEYS_NOTE);
-        let note = row.and_then(open);
-        let mut history = match &note {
-            Some(note) => serde_json::from_slice(&note.value)?,
-            None => KeyHistory::default(),
-        };
-        // The region notes a revocation of its own key at once, and its ledger may be lost before the
-        // next look at it.
-        if let Some(revoked) = find(REVOKED_KEYS_NOTE).and_then(open) {
-            history.revoke(&revoked.value.as_chunks().0.iter().copied().map(FixedBytes).collect());
+    fn cell<N: Note>(&self) -> NoteCell<'_, N> {
+        let cell = N::of_region(self.store);
+        match self.key {
+            Some(key) => cell.with_key(key),
+            None => cell,
         }
-        let revision = row.map_or(0, |row| row.revision);
-        Ok(StoredHistory { history, revision, is_forged: row.is_some() && note.is_none() })
+    }
+
+    /// Returns the region's own revoked keys. It notes such a revocation at once, and its ledger may be lost
+    /// before the next look at it.
+    async fn revoked(&self) -> Result<BTreeSet<KeyThumbprint>, StoreError> {
+        match self.cell::<RevokedKeysNote>().get().await {
+            // A writer of the database must revoke no key.
+            Err(error) if error == RevokedKeysNote::KIND.forgery_error() => Ok(BTreeSet::new()),
+            note => Ok(note?.unwrap_or_default().value.0.into_iter().collect()),
+        }
+    }
+
+    async fn read(&self) -> Result<KeyHistory, KeyHistoryError> {
+        let mut history = self.cell::<KeyHistory>().get().await?.unwrap_or_default().value;
+        history.revoke(&self.revoked().await?);
+        Ok(history)
     }
 
     /// Merges `more` into the note, and returns the whole history.
     async fn merge(&self, more: &KeyHistory) -> Result<KeyHistory, KeyHistoryError> {
-        loop {
-            let stored = self.read().await?;
-            let mut history = stored.history.clone();
+        let cell = self.cell::<KeyHistory>();
+        // The revision of a forged row must not outrank the copies of the machines.
+        cell.delete_if_forged().await?;
+        let revoked = self.revoked().await?;
+        cell.update(|found| {
+            let mut note = found.unwrap_or_default();
+            note.value.revoke(&revoked);
+            let mut history = note.value.clone();
             history.add(more);
-            if history == stored.history && !stored.is_forged {
-                return Ok(history);
+            if history == note.value {
+                return NoteChange::Keep(history);
             }
-            // The revision of a forged row must not outrank the copies of the machines.
-            let revision = if stored.is_forged { 1 } else { stored.revision.saturating_add(1) };
-            let value = serde_json::to_vec(&history)?;
-            let mut note = Note { name: EVIDENCE_KEYS_NOTE.to_vec(), revision, value };
-            if let Some(key) = self.key {
-                note = key.seal_note(note);
-            }
-            // If another node was first, the next round adds to what that node has saved.
-            if self.store.replace_note(note, stored.revision).await? {
-                return Ok(history);
-            }
-        }
+            note.value.clone_from(&history);
+            NoteChange::Save(note.advance(), history)
+        })
+        .await
     }
 }
 
@@ -202,7 +214,7 @@ impl KeyHistoryKeeper {
     /// # Errors
     /// The history cannot be read. The ledger alone would give a list that only seems complete.
     pub async fn current(&self) -> Result<KeyHistory, KeyHistoryError> {
-        let mut history = self.note().read().await?.history;
+        let mut history = self.note().read().await?;
         history.add(&self.in_ledger());
         add_earlier_logs(&mut history, self.store.as_ref(), &self.region).await?;
         Ok(history)

@@ -1,7 +1,8 @@
 use exequatur_archive::{KeyList, KeyRow, Keys};
-use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_issuance::audit::faulty::FaultyStore;
 use exequatur_ledger::{IdentityKey, KeyPurpose, membership::ClusterId};
+use exequatur_store::Versioned;
 use exequatur_verify::jose::sha256;
 
 use super::{
@@ -155,7 +156,10 @@ async fn merging_adds_and_writes_only_what_is_new() {
     let found = read(store.as_ref(), &key).await.unwrap();
     assert_eq!(found, joined(&[with_revoked_keys(region(1, 2)), region(1, 1), region(2, 1)]));
     assert_eq!(found.logs(), 2);
-    assert_eq!(store.notes().await.unwrap()[0].revision, 2);
+    assert_eq!(
+        KeyHistory::of_region(&*store).with_key(&key).get().await.unwrap().unwrap().revision,
+        2
+    );
 }
 
 #[tokio::test]
@@ -174,9 +178,9 @@ async fn a_revocation_that_only_the_database_knows_counts() {
     let store: Arc<dyn Store> = FaultyStore::new().await;
     let key = RowKey::new(&[1; 32]);
     merge(store.as_ref(), &key, &joined(&[region(1, 1)])).await.unwrap();
-    let value = thumbprint(&public(1)).unwrap().0.to_vec();
-    let note = Note { name: REVOKED_KEYS_NOTE.to_vec(), revision: 1, value };
-    assert!(store.write_note(key.seal_note(note)).await.unwrap());
+    let value = RevokedKeysNote(vec![thumbprint(&public(1)).unwrap()]);
+    let revoked = RevokedKeysNote::of_region(&*store).with_key(&key);
+    assert!(revoked.replace(0, &Versioned { revision: 1, value }).await.unwrap());
     let list = read(store.as_ref(), &key).await.unwrap().key_list(&CLUSTER, &[]);
     assert_eq!(summary(&list), ["eu witness", "", "eu log"]);
 }

@@ -10,10 +10,24 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_store::{LogId, Note, STREAMS_NOTE, Store, StoreError, StreamPosition};
+use exequatur_store::{LogId, Note, NoteChange, NoteKind, Store, StoreError, StreamPosition};
 use serde_json::json;
 
-type Beginnings = BTreeMap<String, BTreeMap<String, u64>>;
+#[derive(Default)]
+struct Beginnings(BTreeMap<String, BTreeMap<String, u64>>);
+
+impl Note for Beginnings {
+    const KIND: NoteKind = NoteKind::Streams;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(json!(self.0).to_string().into_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map(Self).map_err(|_| Self::KIND.format_error())
+    }
+}
 
 /// Returns the position of a stream in a log, or `None` if the stream has never begun there. A position
 /// that the database has lost returns to where the stream began, so records are repeated and not skipped.
@@ -28,7 +42,8 @@ pub async fn stream_position(
     if let Some(position) = store.stream_position(stream, log).await? {
         return Ok(Some(position));
     }
-    let (_, beginnings) = read(store).await?;
+    let Beginnings(beginnings) =
+        Beginnings::of_region(store).get().await?.unwrap_or_default().value;
     let Some(&next) = beginnings.get(stream).and_then(|logs| logs.get(&log.to_string())) else {
         return Ok(None);
     };
@@ -47,26 +62,14 @@ pub(super) async fn note_beginning(
     stream: &str,
     first: StreamPosition,
 ) -> Result<(), StoreError> {
-    loop {
-        let (revision, mut beginnings) = read(store).await?;
-        let logs = beginnings.entry(stream.to_owned()).or_default();
-        if logs.insert(first.log.to_string(), first.next).is_some() {
-            return Ok(());
-        }
-        let value = json!(beginnings).to_string().into_bytes();
-        // If another node has written the note meanwhile, this revision exists already, and the
-        // loop reads the note again.
-        let note = Note { name: STREAMS_NOTE.to_vec(), revision: revision + 1, value };
-        if store.write_note(note).await? {
-            return Ok(());
-        }
-    }
-}
-
-/// Returns the revision of the note, and its content.
-async fn read(store: &dyn Store) -> Result<(u64, Beginnings), StoreError> {
-    let note = store.small_notes().await?.into_iter().find(|note| note.name == STREAMS_NOTE);
-    let Some(Note { revision, value, .. }) = note else { return Ok((0, Beginnings::new())) };
-    let unread = |_| StoreError::Damaged { what: "this release cannot read the note `streams`" };
-    Ok((revision, serde_json::from_slice(&value).map_err(unread)?))
+    Beginnings::of_region(store)
+        .update(|found| {
+            let mut note = found.unwrap_or_default();
+            let logs = note.value.0.entry(stream.to_owned()).or_default();
+            match logs.insert(first.log.to_string(), first.next) {
+                Some(_) => NoteChange::Keep(()),
+                None => NoteChange::Save(note.advance(), ()),
+            }
+        })
+        .await
 }

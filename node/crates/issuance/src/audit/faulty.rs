@@ -19,12 +19,12 @@ use exequatur_platform::{entropy::EntropyError, seams::Seams, telemetry::health:
 use exequatur_policy::config::OnLoss;
 use exequatur_store::{
     AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, FoundLog, Head, IssuedToken,
-    LeaseRequest, Location, LogClaim, LogId, LogSpan, Note, NoteStore, OpenMode, OutboxChanges,
-    OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProgressKey, ProgressStore, ProvenTile,
-    PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore, RowKey, SealedSecrets,
-    StatusList, Store, StoreError, StoredEdge, StoredLog, StoredProgress, StoredRecord,
-    StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, TrustedHeads, create,
-    open, testing::SqliteWriter,
+    LeaseRequest, Location, LogClaim, LogId, LogSpan, NoteQuery, NoteRow, NoteStore, OpenMode,
+    OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState, ProgressKey, ProgressStore,
+    ProvenTile, PurgeCounts, RecordId, Restoration, RestoreOutcome, RetentionStore, RowKey,
+    SealedSecrets, StatusList, Store, StoreError, StoredEdge, StoredLog, StoredProgress,
+    StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData,
+    TrustedHeads, create, open, testing::SqliteWriter,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -298,15 +298,15 @@ impl NoteStore for FaultyStore {
         self.real.keep_object(digest, sealed)
     }
 
-    fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+    fn notes(&self, which: NoteQuery) -> BoxFuture<'_, Result<Vec<NoteRow>, StoreError>> {
         let fault = self.notes_fault.lock().unwrap().take();
         if let Some(error) = fault {
             return Box::pin(std::future::ready(Err(error)));
         }
-        self.real.notes()
+        self.real.notes(which)
     }
 
-    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: NoteRow, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         self.real.replace_note(note, before)
     }
 }

@@ -47,13 +47,10 @@ use exequatur_platform::{
     telemetry::health::Health,
 };
 use exequatur_policy::subject::{PairwiseKey, Subject};
-use exequatur_store::{ErasureOrder, ErasureOrders, Store};
+use exequatur_store::{ErasureOrder, ErasureOrders, Note as _, NoteChange, Store, Versioned};
 use tokio::sync::watch;
 
-use self::{
-    notes::Notes,
-    plan::{Revisit, is_ripe},
-};
+use self::plan::{Revisit, is_ripe};
 use crate::{CustodianSource, PolicySource};
 
 /// The interval at which the notes are read, for what other machines have done.
@@ -63,8 +60,6 @@ const KEPT_MIN: Ttl = Ttl::from_seconds(400 * 86_400);
 /// The maximum number of orders in the note, which every machine polls. Recovered orders are in
 /// addition, until the ledger has them.
 const ORDERS_MAX: usize = 4_096;
-/// The number of attempts to save an order while other requests change the note.
-const ATTEMPTS_MAX: usize = 16;
 
 /// Reads this region's erasures from the earlier ledgers on the machine's disk. It also returns the
 /// reasons why some may be missing.
@@ -219,19 +214,22 @@ impl Eraser {
         let own = FixedBytes(custodian.persons.digest(&name).0);
         let guests = self.guest_names(key, user);
         let order = ErasureOrder::from(Erasure { id, at, expires_at, own, guests });
-        for _ in 0..ATTEMPTS_MAX {
-            let notes = Notes::read(store.as_ref()).await.map_err(failed)?;
-            let orders = with_order(notes.orders.clone(), order.clone()).ok_or_else(|| {
-                AdminError::refused(format_args!(
-                    "{ORDERS_MAX} erasures wait for the ledger, and no more can: `exequatur status` says why"
-                ))
-            })?;
-            if notes.replace_orders(store.as_ref(), &orders).await.map_err(failed)? {
-                self.wake();
-                return Ok(id);
-            }
+        let saved = ErasureOrders::of_region(&**store)
+            .update(|found| {
+                let Versioned { revision, value } = found.unwrap_or_default();
+                match with_order(value, order.clone()) {
+                    Some(value) => NoteChange::Save(Versioned { revision, value }.advance(), true),
+                    None => NoteChange::Keep(false),
+                }
+            })
+            .await;
+        if !saved.map_err(failed)? {
+            return Err(AdminError::refused(format_args!(
+                "{ORDERS_MAX} erasures wait for the ledger, and no more can: `exequatur status` says why"
+            )));
         }
-        Err(AdminError::local("other requests keep changing the orders of erasures: try again"))
+        self.wake();
+        Ok(id)
     }
 
     /// Returns the user's name in every other region that keeps records. An order has all of them, so
@@ -274,8 +272,9 @@ impl Eraser {
     /// # Errors
     /// The database fails.
     async fn release(&self, id: ErasureId) -> Result<Option<UnixTime>, AdminError> {
-        let notes = Notes::read(self.parts.store.as_ref()).await.map_err(failed)?;
-        let Some(order) = notes.orders.0.iter().find(|order| order.id() == id) else {
+        let note = ErasureOrders::of_region(&*self.parts.store).get().await.map_err(failed)?;
+        let ErasureOrders(orders) = note.unwrap_or_default().value;
+        let Some(order) = orders.iter().find(|order| order.id() == id) else {
             return Ok(None);
         };
         lock(&self.orders).released.insert(id);

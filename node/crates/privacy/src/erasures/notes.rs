@@ -6,7 +6,7 @@ use exequatur_evidence::retention::RetentionError;
 use exequatur_issuance::audit::{AuditLog, LogHistory};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_store::{
-    ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrders, HOLDS_NOTE, Note, Store, StoreError,
+    ErasureOrders, Note, NoteKind, NoteQuery, NoteRow, Store, StoreError, Versioned,
 };
 use serde_json::json;
 use tokio::time::Instant;
@@ -32,43 +32,51 @@ pub(crate) enum PassError {
     Store(#[from] StoreError),
 }
 
+impl Note for Mark {
+    const KIND: NoteKind = NoteKind::ErasureMark;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(json!(self).to_string().into_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        // With a mark that cannot be read, nothing counts as carried out.
+        Ok(serde_json::from_slice(bytes).unwrap_or_default())
+    }
+}
+
 /// What one read of the notes has shown. The revision of a missing note is 0.
-#[derive(Default)]
 pub(super) struct Notes {
     pub(super) orders: ErasureOrders,
     orders_revision: u64,
-    pub(super) mark: Option<Vec<u8>>,
+    pub(super) mark: Option<Mark>,
     pub(super) mark_revision: u64,
     pub(super) holds_revision: u64,
 }
 
 impl Notes {
     pub(super) async fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let mut notes = Self::default();
-        for Note { name, revision, value } in store.small_notes().await? {
-            if name == ERASURES_NOTE {
-                notes.orders = ErasureOrders::from_bytes(&value)?;
-                notes.orders_revision = revision;
-            } else if name == ERASURE_MARK_NOTE {
-                notes.mark = Some(value);
-                notes.mark_revision = revision;
-            } else if name == HOLDS_NOTE {
-                notes.holds_revision = revision;
-            }
-        }
-        Ok(notes)
+        let rows = store.notes(NoteQuery::Small).await?;
+        let orders = ErasureOrders::find_in(&rows)?.unwrap_or_default();
+        let mark = Mark::find_in(&rows)?;
+        Ok(Self {
+            orders: orders.value,
+            orders_revision: orders.revision,
+            mark_revision: mark.as_ref().map_or(0, |mark| mark.revision),
+            mark: mark.map(|mark| mark.value),
+            holds_revision: NoteRow::find(&rows, NoteKind::Holds).map_or(0, |row| row.revision),
+        })
     }
 
     /// Saves orders in place of those that were read. Returns false if these have changed since.
     pub(super) async fn replace_orders(
         &self,
         store: &dyn Store,
-        orders: &ErasureOrders,
+        orders: ErasureOrders,
     ) -> Result<bool, StoreError> {
-        let revision = self.orders_revision + 1;
-        store
-            .write_note(Note { name: ERASURES_NOTE.into(), revision, value: orders.to_bytes() })
-            .await
+        let next = Versioned { revision: self.orders_revision, value: orders }.advance();
+        ErasureOrders::of_region(store).replace(self.orders_revision, &next).await
     }
 }
 
@@ -90,9 +98,8 @@ impl MarkWriter {
     pub(super) async fn save(&mut self) -> Result<(), PassError> {
         // A counter would reach the same number again in a database that has gone back.
         let revision = (u64::from_be_bytes(draw(self.entropy.as_ref())?) >> 2) | 1;
-        let value = json!(self.mark).to_string().into_bytes();
-        let note = Note { name: ERASURE_MARK_NOTE.into(), revision, value };
-        if !self.store.replace_note(note, self.revision).await? {
+        let next = Versioned { revision, value: self.mark.clone() };
+        if !Mark::of_region(&*self.store).replace(self.revision, &next).await? {
             return Err(PassError::Overtaken);
         }
         self.revision = revision;

@@ -70,7 +70,7 @@ pub(super) struct Revisit {
 pub(super) type RulesVersion = (u64, Option<u32>);
 
 /// Which erasures of the ledger are carried out in a database. Its JSON is the value of
-/// [`ERASURE_MARK_NOTE`](exequatur_store::ERASURE_MARK_NOTE).
+/// the note [`ErasureMark`](exequatur_store::NoteKind::ErasureMark).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
     /// The federation and the epoch. Another epoch may give the same numbers to other erasures.
@@ -219,10 +219,9 @@ pub(super) fn is_ripe(at: UnixTime, now: UnixTime) -> bool {
 }
 
 impl Mark {
-    /// Reads a mark. Without one of this ledger, nothing counts as carried out.
-    pub(super) fn read(value: Option<&[u8]>, ledger: (FixedBytes<16>, u32)) -> Self {
+    /// Returns the saved mark if it is of this ledger. Otherwise nothing counts as carried out.
+    pub(super) fn for_ledger(saved: Option<Self>, ledger: (FixedBytes<16>, u32)) -> Self {
         let ledger = Some(ledger);
-        let saved = value.and_then(|value| serde_json::from_slice::<Self>(value).ok());
         saved.filter(|mark| mark.ledger == ledger).unwrap_or(Self { ledger, ..Self::default() })
     }
 
@@ -266,6 +265,7 @@ impl Mark {
 #[cfg(test)]
 mod tests {
     use exequatur_audit::Guest;
+    use exequatur_store::Note as _;
 
     use super::*;
 
@@ -302,7 +302,7 @@ mod tests {
 
     /// Returns a mark through 3, in which a legal hold keeps 2 open.
     fn mark() -> Mark {
-        let mut mark = Mark::read(None, LEDGER);
+        let mut mark = Mark::for_ledger(None, LEDGER);
         mark.through = 3;
         mark.settle(2, HELD.revisit(&Job::own(PERSON, at(0), false), false, at(4_000)));
         mark
@@ -399,8 +399,10 @@ mod tests {
 
     #[test]
     fn a_mark_counts_only_in_its_epoch() {
-        let saved = serde_json::to_vec(&mark()).unwrap();
-        let progress = |value: &[u8], epoch| Mark::read(Some(value), (LEDGER.0, epoch)).progress();
+        let saved = mark().encode().unwrap();
+        let progress = |value: &[u8], epoch| {
+            Mark::for_ledger(Some(Mark::decode(value).unwrap()), (LEDGER.0, epoch)).progress()
+        };
         assert_eq!(progress(&saved, 1), ErasureProgress::new(3, [2]));
         assert_eq!(progress(&saved, 2), ErasureProgress::default());
         assert_eq!(progress(b"unreadable", 1), ErasureProgress::default());

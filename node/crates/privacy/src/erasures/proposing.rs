@@ -52,7 +52,7 @@ impl Eraser {
         };
         if orders != notes.orders {
             // If another machine was faster, the next look examines what it has saved.
-            notes.replace_orders(store, &orders).await?;
+            notes.replace_orders(store, orders).await?;
         }
         // A ledger without its genesis does not show what the federation already has.
         if ledger.id().is_some() {
@@ -88,7 +88,7 @@ impl Eraser {
 
     async fn confirm(&self, ledger: &Ledger, notes: &Notes) {
         let Some(id) = ledger.id() else { return };
-        let progress = Mark::read(notes.mark.as_deref(), (id.cluster, id.epoch)).progress();
+        let progress = Mark::for_ledger(notes.mark.clone(), (id.cluster, id.epoch)).progress();
         // A machine whose ledger is behind the mark leaves the confirmation to the others.
         if progress.through > ledger.last_erasure()
             || progress == ledger.erasure_progress(self.region())
@@ -149,6 +149,7 @@ fn tidy(
 mod tests {
     use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
     use exequatur_ledger::Erasure;
+    use exequatur_store::Note as _;
 
     use super::{
         super::{to_recovered, with_order},
@@ -174,7 +175,7 @@ mod tests {
         let waiting = ErasureOrders(vec![order(1)]);
         assert_eq!(tidy(waiting.clone(), Vec::new(), |_| false, at(9_000_000)), waiting);
         let sent = tidy(waiting, Vec::new(), |_| true, at(9_000_000));
-        let sent = ErasureOrders::from_bytes(&sent.to_bytes()).unwrap();
+        let sent = ErasureOrders::decode(&sent.encode().unwrap()).unwrap();
         let end = 9_000_000 + KEPT_SECONDS;
         assert_eq!(tidy(sent.clone(), Vec::new(), |_| true, at(end - 1)), sent);
         assert_eq!(
@@ -210,7 +211,7 @@ mod tests {
         recovered.is_recovered = true;
         let full = ErasureOrders(vec![recovered; ORDERS_MAX + 9]);
         let orders =
-            with_order(ErasureOrders::from_bytes(&full.to_bytes()).unwrap(), order(2)).unwrap();
+            with_order(ErasureOrders::decode(&full.encode().unwrap()).unwrap(), order(2)).unwrap();
         assert_eq!(tidy(orders.clone(), Vec::new(), |_| false, at(5)).0.len(), ORDERS_MAX + 10);
         let sent = tidy(orders, Vec::new(), |_| true, at(5)).0;
         assert_eq!((sent.len(), sent.last().unwrap().id()), (ORDERS_MAX, order(2).id()));

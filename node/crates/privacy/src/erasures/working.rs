@@ -189,7 +189,7 @@ impl Eraser {
             audit: self.parts.audit.clone(),
             entropy: Arc::clone(&self.parts.entropy),
             history: memory.history,
-            mark: Mark::read(notes.mark.as_deref(), (id.cluster, id.epoch)),
+            mark: Mark::for_ledger(notes.mark.clone(), (id.cluster, id.epoch)),
             revision: notes.mark_revision,
             saved_at: Instant::now(),
         };

@@ -15,7 +15,6 @@ use exequatur_issuance::key_rotation::KeyRotator;
 use exequatur_membership::{LoadedConfig, admin_socket, resolve};
 use exequatur_platform::{net::certificate::PairFiles, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_privacy::SubjectService;
-use exequatur_store::CHECK_NOTE_PREFIX;
 use tokio::sync::watch;
 
 use super::{
@@ -99,7 +98,7 @@ pub(super) fn connect(
         overview,
         pending_revocations: Arc::new(move || federation.summary().pending_revocations),
         recheck: Arc::new(Recheck::new(RecheckParts {
-            note: format!("{CHECK_NOTE_PREFIX}{}", consensus.own().node).into_bytes(),
+            node: consensus.own().node.to_string(),
             store: Arc::clone(&state.store),
             log: state.audit.clone(),
             heads: Arc::clone(&heads),

@@ -17,6 +17,7 @@ use exequatur_platform::{
 use exequatur_policy::{config::AuditStream, trust::Upstream};
 use exequatur_privacy::{index_own_log, measure_index, review_index};
 use exequatur_revocation::ViewReport;
+use exequatur_store::{Store, watch_notes};
 
 use super::{
     maintenance,
@@ -58,6 +59,7 @@ pub(super) fn region_tasks(
         health.add_check("revocation_view"),
     ));
     maintenance::start(&mut parts, active, health, seams);
+    parts.forever(watch_notes(Arc::<dyn Store>::clone(store)));
     let endpoints = active.facade.clone();
     parts.forever(forget_personal_data(Arc::clone(store), move || endpoints.load()));
     let retention = ActiveRetention {

@@ -5,7 +5,7 @@ use exequatur_audit::Frontier;
 use exequatur_ledger::Revoke;
 
 use crate::{
-    IssuedToken, LogId, Note, OutboxKey, ProgressKey, RowKey, RowMac, StatusList, StoredEdge,
+    IssuedToken, LogId, NoteRow, OutboxKey, ProgressKey, RowKey, RowMac, StatusList, StoredEdge,
     StreamPosition,
 };
 
@@ -73,7 +73,7 @@ impl RowKey {
 
     /// Returns the note as it is saved: its HMAC follows its value.
     #[must_use]
-    pub fn seal_note(&self, mut note: Note) -> Note {
+    pub fn seal_note(&self, mut note: NoteRow) -> NoteRow {
         let mac = self.note(&note);
         note.value.extend_from_slice(&mac.0);
         note
@@ -81,13 +81,14 @@ impl RowKey {
 
     /// Returns a saved note without its HMAC, or `None` if it is not authentic.
     #[must_use]
-    pub fn open_note(&self, saved: &Note) -> Option<Note> {
+    pub fn open_note(&self, saved: &NoteRow) -> Option<NoteRow> {
         let (value, mac) = saved.value.split_last_chunk()?;
-        let note = Note { name: saved.name.clone(), revision: saved.revision, value: value.into() };
+        let note =
+            NoteRow { name: saved.name.clone(), revision: saved.revision, value: value.into() };
         self.note(&note).matches(&RowMac(*mac)).then_some(note)
     }
 
-    fn note(&self, Note { name, revision, value }: &Note) -> RowMac {
+    fn note(&self, NoteRow { name, revision, value }: &NoteRow) -> RowMac {
         self.mac("region_note", &[name, &revision.to_be_bytes(), value])
     }
 }

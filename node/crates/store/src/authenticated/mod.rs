@@ -39,7 +39,7 @@ use futures_util::future::BoxFuture;
 
 use self::{alarm::Alarm, macs::RowMacs, notes::Timelines};
 use super::{
-    AppendItem, AppendResult, IssuedToken, LeaseRequest, LogId, Note, OutboxChanges, OutboxKey,
+    AppendItem, AppendResult, IssuedToken, LeaseRequest, LogId, NoteRow, OutboxChanges, OutboxKey,
     OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, RetentionStore, StatusList, Store,
     StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
     UNREADABLE_TRAILER,
@@ -59,7 +59,7 @@ pub struct AuthenticatedStore {
     macs: RowMacs,
     alarm: Alarm,
     /// The latest revision of each note that this node has seen.
-    known: Mutex<BTreeMap<Vec<u8>, Note>>,
+    known: Mutex<BTreeMap<Vec<u8>, NoteRow>>,
     files: NoteFiles,
     timelines: Mutex<Timelines>,
     /// The status lists that this node has seen.

@@ -1,7 +1,7 @@
 //! The node's own copies of the notes from which it takes orders. With them, an old or missing row in
 //! the database brings back no earlier revision, withdrawn approval, revoked key or replaced key for
 //! backups, ends no hold, loses no erasure and no key of an audit log, makes no stream skip records, and
-//! repeats no recovery, after a restart. The notes of single machines only inform, and have no copy.
+//! repeats no recovery, after a restart. [`NoteKind`] says which notes have a file.
 //!
 //! ```text
 //! revision u64 | value
@@ -24,24 +24,7 @@ use exequatur_platform::{
 };
 
 use super::end_file::{END_FILE, EndFile};
-use crate::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE,
-    LOG_LIST_NOTE, Note, RECOVERY_NOTE, REVOKED_KEYS_NOTE, STREAMS_NOTE,
-};
-
-/// The notes that have a copy, each with the name of its file in the node's directory.
-const COPIES: [(&[u8], &str); 10] = [
-    (AGREEMENTS_NOTE, "agreements"),
-    (BACKUP_NOTE, "backup"),
-    (ERASURES_NOTE, "erasures"),
-    (EVIDENCE_KEYS_NOTE, "evidence-keys"),
-    (HEAD_NOTE, "head"),
-    (HOLDS_NOTE, "holds"),
-    (LOG_LIST_NOTE, "audit-logs"),
-    (RECOVERY_NOTE, "last-recovery"),
-    (REVOKED_KEYS_NOTE, "revoked-keys"),
-    (STREAMS_NOTE, "streams"),
-];
+use crate::{NoteKind, NoteRow, notes::LocalCopy};
 
 /// The maximum size of a file. The agreements have up to 64 KiB several times for each of 63 regions.
 const BYTES_MAX: usize = 64 * 1_024 * 1_024;
@@ -57,7 +40,7 @@ struct NoteFile {
     file: LocalFile,
     directory: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
-    at_start: Option<Note>,
+    at_start: Option<NoteRow>,
     /// The lowest revision that is later than the one in the file.
     next: AtomicU64,
     /// Locked during a write. True if the last one has failed.
@@ -73,17 +56,17 @@ impl NoteFiles {
         directory: &Path,
         blocking: &Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let open = |(name, file): (&'static [u8], &'static str)| {
-            NoteFile::open(name, local_file(file), directory, Arc::clone(blocking)).map(Arc::new)
+        let open = |(name, file): (&'static [u8], LocalFile)| {
+            NoteFile::open(name, file, directory, Arc::clone(blocking)).map(Arc::new)
         };
         let end = Arc::new(EndFile::open(directory, Arc::clone(blocking))?);
-        let copies = COPIES.into_iter().map(open).collect::<Result<_, _>>()?;
+        let copies = files().map(open).collect::<Result<_, _>>()?;
         Ok(Self { copies, end })
     }
 
     /// Returns the names of the files. A directory that replaces the node's must take them over.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        COPIES.into_iter().map(|(_, file)| file).chain([END_FILE.name])
+        files().map(|(_, file)| file.name).chain([END_FILE.name])
     }
 
     /// Saves a note in a node's directory, for a command that has changed it. Nothing is saved if the note
@@ -91,31 +74,37 @@ impl NoteFiles {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn save(directory: &Path, note: &Note) -> Result<(), PrivateFileError> {
-        let Some((_, file)) = COPIES.iter().find(|(name, _)| *name == note.name) else {
+    pub fn save(directory: &Path, note: &NoteRow) -> Result<(), PrivateFileError> {
+        let Some((_, file)) = files().find(|(name, _)| *name == note.name) else {
             return Ok(());
         };
-        match local_file(file).write(directory, &encode(note)) {
+        match file.write(directory, &encode(note)) {
             Err(PrivateFileError::Busy { .. }) => Ok(()),
             written => written,
         }
     }
 
     /// Returns the notes that the files had when they were opened.
-    pub fn at_start(&self) -> impl Iterator<Item = &Note> {
+    pub fn at_start(&self) -> impl Iterator<Item = &NoteRow> {
         self.copies.iter().filter_map(|file| file.at_start.as_ref())
+    }
+
+    /// Returns one of those notes. The revision 0 is a node's memory that there was no such note.
+    #[must_use]
+    pub fn copy_of(&self, kind: NoteKind) -> Option<&NoteRow> {
+        self.at_start().find(|note| note.name == kind.name())
     }
 
     /// Saves a note that has a file, and is later than the one in it. A failure is only logged, because a
     /// full disk must not prevent a rollback. The next read of the notes tries again.
-    pub(super) async fn keep(&self, note: &Note) {
+    pub(super) async fn keep(&self, note: &NoteRow) {
         if let Some(file) = self.copies.iter().find(|file| file.name == note.name) {
             keep_in(file, note).await;
         }
     }
 }
 
-async fn keep_in(file: &Arc<NoteFile>, note: &Note) {
+async fn keep_in(file: &Arc<NoteFile>, note: &NoteRow) {
     if file.lacks(note) {
         let blocking = Arc::clone(&file.blocking);
         let file = Arc::clone(file);
@@ -124,11 +113,16 @@ async fn keep_in(file: &Arc<NoteFile>, note: &Note) {
     }
 }
 
-const fn local_file(name: &'static str) -> LocalFile {
-    LocalFile { name, length: size_of::<u64>()..=BYTES_MAX, write_mode: WriteMode::Always }
+/// Returns the names of the notes that have a file, each with that file.
+fn files() -> impl Iterator<Item = (&'static [u8], LocalFile)> {
+    NoteKind::all().filter_map(|kind| {
+        let LocalCopy::File(name) = kind.rules().copy else { return None };
+        let length = size_of::<u64>()..=BYTES_MAX;
+        Some((kind.name(), LocalFile { name, length, write_mode: WriteMode::Always }))
+    })
 }
 
-fn encode(note: &Note) -> Vec<u8> {
+fn encode(note: &NoteRow) -> Vec<u8> {
     [note.revision.to_be_bytes().as_slice(), &note.value].concat()
 }
 
@@ -141,7 +135,7 @@ impl NoteFile {
     ) -> Result<Self, PrivateFileError> {
         let at_start = file.read(directory)?.and_then(|bytes| {
             let (revision, value) = bytes.split_first_chunk()?;
-            Some(Note {
+            Some(NoteRow {
                 name: name.to_vec(),
                 revision: u64::from_be_bytes(*revision),
                 value: value.to_vec(),
@@ -152,11 +146,11 @@ impl NoteFile {
         Ok(Self { name, file, directory, blocking, at_start, next, has_failed: Mutex::default() })
     }
 
-    fn lacks(&self, note: &Note) -> bool {
+    fn lacks(&self, note: &NoteRow) -> bool {
         note.revision >= self.next.load(Ordering::Acquire)
     }
 
-    fn write(&self, note: &Note) {
+    fn write(&self, note: &NoteRow) {
         let mut has_failed = lock(&self.has_failed);
         // Another write may have saved a later revision while this one waited for the lock.
         if !self.lacks(note) {

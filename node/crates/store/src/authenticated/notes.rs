@@ -2,8 +2,8 @@
 //! of each note, and writes it again if the row in the database is forged, older or missing. After
 //! a failover, and at a start with a restored database, an older or a missing note raises no alarm.
 //!
-//! [`ERASURE_MARK_NOTE`] is only authenticated. It describes the rows of its own database, so it must go
-//! back with them.
+//! [`NoteKind`] has the rules of each note. A note of an unknown kind, which a later release may write,
+//! has a copy in memory and may not lag.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -13,9 +13,8 @@ use tokio::time::Instant;
 
 use super::{AuthenticatedStore, alarm::NOTES};
 use crate::{
-    BACKUP_NOTE, CHECK_NOTE_PREFIX, ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE,
-    HEAD_NOTE, LOG_LIST_NOTE, Note, NoteStore, STREAMS_NOTE, SealedSecrets, StoreError,
-    notes::is_small,
+    NoteKind, NoteQuery, NoteRow, NoteStore, SealedSecrets, StoreError,
+    notes::{IfForged, IfOlder, LocalCopy},
 };
 
 /// The timelines of the database server, as far as the node knows them.
@@ -23,30 +22,31 @@ use crate::{
 pub(super) struct Timelines {
     /// The one that the writer of the audit log has seen last.
     pub(super) latest: Option<i64>,
-    /// The last one on which the node has read all notes.
+    /// The last one on which the node has read all notes that may not lag.
     pub(super) of_notes: Option<i64>,
-}
-
-/// The notes that a read covers.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Extent {
-    All,
-    /// Those of [`NoteStore::small_notes`].
-    Small,
 }
 
 /// What the row of a note is, compared with what the node knows.
 enum Finding {
     /// The row is authentic and not older, or rightly missing.
-    Current(Note),
+    Current(NoteRow),
     /// The row is another authentic note of the same revision. Each node keeps its own until the
     /// next revision, because two nodes would replace each other's notes endlessly.
     Forked,
     /// The row is forged, older or missing, and this note belongs in its place.
-    Wrong(Note),
-    /// The row of the revision in force is forged, and the node has never seen an authentic one or
-    /// its absence.
-    Unknown,
+    Wrong(NoteRow),
+    /// The row of a kind with [`IfForged::Fail`] is forged, and the node has never seen an authentic one
+    /// or its absence.
+    Unknown(NoteKind),
+}
+
+/// Returns the kinds without which the node reads no note.
+fn required_kinds() -> impl Iterator<Item = NoteKind> {
+    NoteKind::all().filter(|kind| kind.rules().if_forged == IfForged::Fail)
+}
+
+fn has_copy(name: &[u8]) -> bool {
+    NoteKind::of(name).is_none_or(|kind| kind.rules().copy != LocalCopy::None)
 }
 
 impl AuthenticatedStore {
@@ -59,15 +59,15 @@ impl AuthenticatedStore {
     /// Repairs the notes, and raises the postponed alarm unless `is_restored`. That must be true only
     /// if the audit log reports its own loss, or if this node has never used the database.
     pub async fn end_start(&self, is_restored: bool) {
-        if let Err(error) = self.notes().await {
+        if let Err(error) = self.notes(NoteQuery::All).await {
             // The node starts without its notes, and the parts that need them report it.
             tracing::debug!(%error, "cannot read the notes of the database");
         }
         self.alarm.end_start(is_restored);
     }
 
-    fn examine(&self, name: &[u8], row: Option<&Note>, known: Option<&Note>) -> Finding {
-        let absent = || Note { name: name.to_vec(), revision: 0, value: Vec::new() };
+    fn examine(&self, name: &[u8], row: Option<&NoteRow>, known: Option<&NoteRow>) -> Finding {
+        let absent = || NoteRow::absent(name);
         let read = row.map_or_else(|| Some(absent()), |row| self.macs.0.open_note(row));
         match (read, known) {
             (Some(read), None) => Finding::Current(read),
@@ -77,25 +77,10 @@ impl AuthenticatedStore {
                 Ordering::Equal | Ordering::Greater => Finding::Current(read),
             },
             (None, Some(known)) => Finding::Wrong(known.clone()),
-            // Treating this note as absent would let the node make its own files the first
-            // revision.
-            (None, None) if name == HEAD_NOTE => Finding::Unknown,
-            // The node of an authentic note writes it again.
-            (None, None) => Finding::Wrong(absent()),
+            (None, None) => required_kinds()
+                .find(|kind| kind.name() == name)
+                .map_or_else(|| Finding::Wrong(absent()), Finding::Unknown),
         }
-    }
-
-    /// Returns whether a row that is missing or true may differ from the known note without an alarm.
-    /// The keys of audit logs grow without an operator, so every restored backup has fewer, and nodes
-    /// add again what the row lacks. The note of the last backup changes daily, and the list of logs
-    /// hourly, so the same goes for them, and for the note of the streams, which grows with each new log.
-    /// The note of a background pass changes within minutes, and an older one only makes the pass overdue.
-    /// The orders of erasures change when the ledger gets one, and nodes add again those that the row lacks.
-    fn may_lag(&self, name: &[u8], row: Option<&Note>) -> bool {
-        let changes_often = name.starts_with(CHECK_NOTE_PREFIX.as_bytes())
-            || name == ERASURES_NOTE
-            || [EVIDENCE_KEYS_NOTE, BACKUP_NOTE, LOG_LIST_NOTE, STREAMS_NOTE].contains(&name);
-        changes_often && row.is_none_or(|row| self.macs.0.open_note(row).is_some())
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
@@ -107,59 +92,69 @@ impl AuthenticatedStore {
         Ok(self.database.log_state().await?.server.timeline != before)
     }
 
-    fn known_notes(&self, extent: Extent) -> BTreeMap<Vec<u8>, Note> {
+    fn known_notes(&self, which: &NoteQuery) -> BTreeMap<Vec<u8>, NoteRow> {
         let known = lock(&self.known);
-        let wanted = known.values().filter(|note| extent == Extent::All || is_small(&note.name));
+        let wanted = known.values().filter(|note| which.covers(&note.name));
         wanted.map(|note| (note.name.clone(), note.clone())).collect()
     }
 
+    fn knows_required_notes(&self) -> bool {
+        let known = lock(&self.known);
+        required_kinds().all(|kind| known.contains_key(kind.name()))
+    }
+
     /// Reads notes, and repairs their rows.
-    async fn read_notes(&self, extent: Extent) -> Result<Vec<Note>, StoreError> {
-        // Every node reads the notes periodically, so the alarm needs no task of its own.
+    async fn read_notes(&self, which: &NoteQuery) -> Result<Vec<NoteRow>, StoreError> {
+        // Every node runs `watch_notes`, so the alarm needs no task of its own.
         self.alarm.expire(Instant::now());
         // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
         // this node saves meanwhile.
-        let known = self.known_notes(extent);
+        let known = self.known_notes(which);
         let timeline = lock(&self.timelines).latest;
-        let rows = match extent {
-            Extent::All => self.database.notes().await?,
-            Extent::Small => self.database.small_notes().await?,
-        };
-        let names = known.keys().map(Vec::as_slice).chain([HEAD_NOTE]);
-        let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
+        let rows = self.database.notes(which.clone()).await?;
+        let mut names: Vec<&[u8]> =
+            required_kinds().map(NoteKind::name).filter(|name| which.covers(name)).collect();
+        names.extend(known.keys().map(Vec::as_slice));
+        let mut all: BTreeMap<&[u8], Option<&NoteRow>> =
+            names.into_iter().map(|name| (name, None)).collect();
         all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
-        let mut mark = None;
+        let mut without_copy = Vec::new();
         for (name, row) in all {
+            let tolerates_older =
+                NoteKind::of(name).is_some_and(|kind| kind.rules().if_older == IfOlder::Tolerate);
             match self.examine(name, row, known.get(name)) {
-                Finding::Current(note) if name == ERASURE_MARK_NOTE => mark = Some(note),
+                Finding::Current(note) if !has_copy(name) => without_copy.push(note),
                 Finding::Current(note) => self.remember(note).await,
-                Finding::Forked if self.may_lag(name, row) => {}
+                Finding::Forked if tolerates_older => {}
                 Finding::Forked => self.alarm.raise(NOTES),
                 Finding::Wrong(note) => {
                     if row.is_some_and(|row| self.macs.0.open_note(row).is_none()) {
                         self.alarm.raise(NOTES);
-                    } else if !self.may_lag(name, row) && !self.has_failed_over().await? {
+                    } else if !tolerates_older && !self.has_failed_over().await? {
                         self.alarm.raise_for_older_note();
                     }
                     let found = row.map_or(0, |row| row.revision);
                     // If the row has changed again, the next read examines it.
                     self.database.replace_note(self.macs.0.seal_note(note), found).await?;
                 }
-                Finding::Unknown => {
+                Finding::Unknown(kind) => {
                     self.alarm.raise(NOTES);
                     self.alarm.set_lacks_head(true);
-                    return Err(StoreError::damaged("the note `head` is not authentic"));
+                    return Err(kind.forgery_error());
                 }
             }
         }
-        self.alarm.set_lacks_head(false);
-        lock(&self.timelines).of_notes = timeline;
-        let mut notes = self.known_notes(extent);
-        notes.extend(mark.map(|mark| (mark.name.clone(), mark)));
+        // One row says nothing about the others, which the same failover may have taken back.
+        if !matches!(which, NoteQuery::Named(_)) {
+            self.alarm.set_lacks_head(false);
+            lock(&self.timelines).of_notes = timeline;
+        }
+        let mut notes = self.known_notes(which);
+        notes.extend(without_copy.into_iter().map(|note| (note.name.clone(), note)));
         Ok(notes.into_values().filter(|note| note.revision > 0).collect())
     }
 
-    async fn remember(&self, note: Note) {
+    async fn remember(&self, note: NoteRow) {
         {
             let mut known = lock(&self.known);
             if known.get(&note.name).is_none_or(|known| known.revision < note.revision) {
@@ -191,19 +186,21 @@ impl NoteStore for AuthenticatedStore {
         self.database.keep_object(digest, sealed)
     }
 
-    fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
-        Box::pin(self.read_notes(Extent::All))
+    fn notes(&self, which: NoteQuery) -> BoxFuture<'_, Result<Vec<NoteRow>, StoreError>> {
+        Box::pin(async move {
+            // A node that finds a forged `head` and has no copy of it cannot tell what else was deleted.
+            if matches!(which, NoteQuery::Named(_)) && !self.knows_required_notes() {
+                self.read_notes(&NoteQuery::Small).await?;
+            }
+            self.read_notes(&which).await
+        })
     }
 
-    fn small_notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
-        Box::pin(self.read_notes(Extent::Small))
-    }
-
-    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: NoteRow, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
             let sealed = self.macs.0.seal_note(note.clone());
             let is_saved = self.database.replace_note(sealed, before).await?;
-            if is_saved && note.name != ERASURE_MARK_NOTE {
+            if is_saved && has_copy(&note.name) {
                 self.remember(note).await;
             }
             Ok(is_saved)

@@ -2,9 +2,11 @@
 
 use super::fixture::{
     Fixture, MAC, append, at, binding, indexes_found, issuing, item, once, replayed, stored,
-    storing,
+    storing, write_note,
 };
-use crate::{CopyError, Location, Note, OpenError, StatusList, StoredRegistration, copy};
+use crate::{
+    CopyError, Location, NoteQuery, NoteRow, OpenError, StatusList, StoredRegistration, copy,
+};
 
 #[tokio::test]
 async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
@@ -27,8 +29,8 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     old.reopen_outbox(3, 0).await.unwrap();
     let registered = StoredRegistration { node: u64::MAX, document: vec![7] };
     old.register(registered.clone()).await.unwrap();
-    let note = Note { name: b"a".to_vec(), revision: 1, value: vec![8] };
-    assert!(old.write_note(note.clone()).await.unwrap());
+    let note = NoteRow { name: b"a".to_vec(), revision: 1, value: vec![8] };
+    assert!(write_note(&*old, note.clone()).await);
     let tail = old.audit_tail().await.unwrap();
     let found = indexes_found(&*old).await;
     let Location::Sqlite { path } = &source.location else { panic!("not SQLite") };
@@ -55,7 +57,7 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
         assert_eq!(new.status_lists(at(0)).await.unwrap(), [list]);
         assert_eq!(new.reopen_outbox(0, u64::MAX).await.unwrap(), 3);
         assert_eq!(new.registrations().await.unwrap(), [registered]);
-        assert_eq!(new.notes().await.unwrap(), [note]);
+        assert_eq!(new.notes(NoteQuery::All).await.unwrap(), [note]);
         assert_eq!(append(&*new, vec![once(2_000, &[5])]).await, [replayed(5)]);
     };
     Fixture::postgres().await.run(test).await;

@@ -19,8 +19,8 @@ use zeroize::Zeroizing;
 
 use crate::{
     AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, LiveTokenKey, Location, LogClaim,
-    LogId, LoginFiles, OpenError, OpenMode, PersonIndex, ReplayEntry, RowKey, RowMac, Store,
-    StoreError, StoredToken, create, open,
+    LogId, LoginFiles, NoteRow, NoteStore, OpenError, OpenMode, PersonIndex, ReplayEntry, RowKey,
+    RowMac, Store, StoreError, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -296,4 +296,10 @@ fn with_database(server: &str, name: &str) -> String {
     let (scheme, rest) = base.split_once("://").unwrap();
     let authority = rest.split('/').next().unwrap();
     format!("{scheme}://{authority}/{name}?{query}")
+}
+
+/// Saves a note in place of the revision before it. Returns false if the database has another one.
+pub(super) async fn write_note(store: &dyn NoteStore, note: NoteRow) -> bool {
+    let before = note.revision - 1;
+    store.replace_note(note, before).await.unwrap()
 }

@@ -1,27 +1,27 @@
 //! Tests that a node obeys no row which a writer without the region's key has forged, altered,
 //! moved or repeated, and that such rows hide no true ones.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_audit::Frontier;
 use exequatur_ledger::trailer::Trailer;
-use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
+use exequatur_platform::{blocking::BlockingPool, clock::within, telemetry::health::Health};
 use tempfile::TempDir;
+use tokio::time::sleep;
 
 use super::{
     fixture::{
         Fixture, MAC, append, at, binding, continue_log, indexes_found, issuing, item,
-        live_token_key,
+        live_token_key, write_note,
     },
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AGREEMENTS_NOTE, AppendItem, AuditLogStore as _, AuthenticatedStore, CHECK_NOTE_PREFIX,
-    ERASURE_MARK_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, EndMark, HEAD_NOTE, HOLDS_NOTE,
-    IssuedToken, LogId, Note, NoteFiles, NoteStore as _, OUTBOX_PAGE, OpenMode, ProgressStore as _,
-    REVOKED_KEYS_NOTE, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError,
+    AppendItem, AuditLogStore as _, AuthenticatedStore, EndMark, HoldsNote, IssuedToken, LogId,
+    Note as _, NoteFiles, NoteKind, NoteQuery, NoteRow, NoteStore as _, OUTBOX_PAGE, OpenMode,
+    ProgressStore as _, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError,
     StoredEdge, StoredProgress, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
-    open,
+    open, watch_notes,
 };
 
 /// A node that has just started.
@@ -59,8 +59,8 @@ fn positions(rows: &[StoredRow]) -> Vec<u32> {
     rows.iter().map(|row| row.key.position).collect()
 }
 
-fn head(revision: u64, value: &str) -> Note {
-    Note { name: HEAD_NOTE.to_vec(), revision, value: value.into() }
+fn head(revision: u64, value: &str) -> NoteRow {
+    NoteRow { name: NoteKind::Head.name().into(), revision, value: value.into() }
 }
 
 async fn is_authentic(store: &dyn Store) -> bool {
@@ -144,7 +144,10 @@ pub(super) async fn the_end_mark_outlasts_a_restart_and_only_rises(fixture: &Fix
         node = node.restart(&database);
         assert_eq!(node.store.end_mark(), expected);
     }
-    assert!(node.store.notes().await.unwrap().is_empty(), "the mark is no note of the region");
+    assert!(
+        node.store.notes(NoteQuery::All).await.unwrap().is_empty(),
+        "the mark is no note of the region"
+    );
 }
 
 pub(super) async fn forged_outbox_rows_are_skipped(fixture: &Fixture) {
@@ -344,9 +347,9 @@ const CHANGES: [&str; 6] = [
 async fn reverted(fixture: &Fixture) -> (Arc<dyn Store>, Node) {
     let database = fixture.created().await;
     let node = Node::new(&database);
-    assert!(node.store.write_note(head(1, "begun")).await.unwrap());
+    assert!(write_note(&node.store, head(1, "begun")).await);
     fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
-    assert!(node.store.write_note(head(2, "reverted")).await.unwrap());
+    assert!(write_note(&node.store, head(2, "reverted")).await);
     (database, node)
 }
 
@@ -354,35 +357,40 @@ pub(super) async fn a_note_that_was_forged_repeated_or_deleted_is_restored(fixtu
     let (database, writer) = reverted(fixture).await;
     for change in CHANGES {
         let node = Node::new(&database);
-        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")]);
+        assert_eq!(node.store.notes(NoteQuery::All).await.unwrap(), [head(2, "reverted")]);
         assert!(!node.reports("region_note"), "the row was restored before `{change}`");
         assert_eq!(fixture.execute(change).await, 1);
-        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
+        assert_eq!(
+            node.store.notes(NoteQuery::All).await.unwrap(),
+            [head(2, "reverted")],
+            "{change}"
+        );
         assert!(node.reports("region_note"), "{change}");
     }
-    assert!(writer.store.write_note(head(3, "next")).await.unwrap());
+    assert!(write_note(&writer.store, head(3, "next")).await);
 }
 
 pub(super) async fn a_restart_does_not_forget_holds_approvals_or_revoked_keys(fixture: &Fixture) {
     let database = fixture.created().await;
     let mut node = Node::new(&database);
     let notes = |revision, value: &str| {
-        let note = |name: &[u8]| Note { name: name.into(), revision, value: value.into() };
-        [AGREEMENTS_NOTE, HOLDS_NOTE, REVOKED_KEYS_NOTE].map(note)
+        let note = |name: &[u8]| NoteRow { name: name.into(), revision, value: value.into() };
+        [NoteKind::Agreements.name(), NoteKind::Holds.name(), NoteKind::RevokedKeys.name()]
+            .map(note)
     };
     for note in notes(1, "earlier") {
-        assert!(node.store.write_note(note).await.unwrap());
+        assert!(write_note(&node.store, note).await);
     }
     fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
     for note in notes(2, "later") {
-        assert!(node.store.write_note(note).await.unwrap());
+        assert!(write_note(&node.store, note).await);
     }
     let repeated = "UPDATE region_note SET (revision, value) = \
                     (SELECT revision, value FROM earlier WHERE earlier.name = region_note.name)";
     for change in [repeated, "UPDATE region_note SET value = name", "DELETE FROM region_note"] {
         assert_eq!(fixture.execute(change).await, 3);
         node = node.restart(&database);
-        assert_eq!(node.store.notes().await.unwrap(), notes(2, "later"), "{change}");
+        assert_eq!(node.store.notes(NoteQuery::All).await.unwrap(), notes(2, "later"), "{change}");
         assert!(node.reports("region_note"), "{change}");
     }
 }
@@ -390,35 +398,44 @@ pub(super) async fn a_restart_does_not_forget_holds_approvals_or_revoked_keys(fi
 pub(super) async fn keys_of_audit_logs_return_and_only_a_forgery_is_reported(fixture: &Fixture) {
     let database = fixture.created().await;
     let mut node = Node::new(&database);
-    let note = Note { name: EVIDENCE_KEYS_NOTE.into(), revision: 1, value: "keys".into() };
-    assert!(node.store.write_note(note.clone()).await.unwrap());
+    let note =
+        NoteRow { name: NoteKind::EvidenceKeys.name().into(), revision: 1, value: "keys".into() };
+    assert!(write_note(&node.store, note.clone()).await);
     // Those who poll do not get this note, and do not take it for a lost one.
-    assert_eq!(database.small_notes().await.unwrap(), []);
-    assert_eq!(node.store.small_notes().await.unwrap(), []);
+    assert_eq!(database.notes(NoteQuery::Small).await.unwrap(), []);
+    assert_eq!(node.store.notes(NoteQuery::Small).await.unwrap(), []);
     assert!(!node.reports("region_note"));
     for (change, is_reported) in
         [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
     {
         assert_eq!(fixture.execute(change).await, 1);
         node = node.restart(&database);
-        assert_eq!(node.store.notes().await.unwrap(), std::slice::from_ref(&note), "{change}");
+        assert_eq!(
+            node.store.notes(NoteQuery::All).await.unwrap(),
+            std::slice::from_ref(&note),
+            "{change}"
+        );
         assert_eq!(node.reports("region_note"), is_reported, "{change}");
     }
 }
 
 pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: &Fixture) {
     let node = Node::new(&fixture.created().await);
-    let name = format!("{CHECK_NOTE_PREFIX}1").into_bytes();
-    let note = Note { name, revision: 1, value: "state".into() };
-    assert!(node.store.write_note(note.clone()).await.unwrap());
+    let name = NoteKind::AuditCheck.name_for(1);
+    let note = NoteRow { name, revision: 1, value: "state".into() };
+    assert!(write_note(&node.store, note.clone()).await);
     // The writer of the log polls, and tokens wait for that.
-    assert_eq!(node.store.small_notes().await.unwrap(), []);
+    assert_eq!(node.store.notes(NoteQuery::Small).await.unwrap(), []);
     assert!(!node.reports("region_note"));
     for (change, is_reported) in
         [("DELETE FROM region_note", false), ("UPDATE region_note SET value = name", true)]
     {
         assert_eq!(fixture.execute(change).await, 1);
-        assert_eq!(node.store.notes().await.unwrap(), std::slice::from_ref(&note), "{change}");
+        assert_eq!(
+            node.store.notes(NoteQuery::All).await.unwrap(),
+            std::slice::from_ref(&note),
+            "{change}"
+        );
         assert_eq!(node.reports("region_note"), is_reported, "{change}");
     }
 }
@@ -426,24 +443,28 @@ pub(super) async fn a_lost_note_of_the_background_pass_raises_no_alarm(fixture: 
 pub(super) async fn orders_of_erasures_return_but_their_mark_goes_back(fixture: &Fixture) {
     let database = fixture.created().await;
     let node = Node::new(&database);
-    let note = |name: &[u8], revision| Note { name: name.into(), revision, value: "value".into() };
-    assert!(node.store.write_note(note(ERASURE_MARK_NOTE, 1)).await.unwrap());
+    let note =
+        |name: &[u8], revision| NoteRow { name: name.into(), revision, value: "value".into() };
+    assert!(write_note(&node.store, note(NoteKind::ErasureMark.name(), 1)).await);
     fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
-    assert!(node.store.write_note(note(ERASURE_MARK_NOTE, 2)).await.unwrap());
-    assert!(node.store.write_note(note(ERASURES_NOTE, 1)).await.unwrap());
-    let later = [note(ERASURE_MARK_NOTE, 2), note(ERASURES_NOTE, 1)];
-    assert_eq!(node.store.small_notes().await.unwrap(), later);
+    assert!(write_note(&node.store, note(NoteKind::ErasureMark.name(), 2)).await);
+    assert!(write_note(&node.store, note(NoteKind::Erasures.name(), 1)).await);
+    let later = [note(NoteKind::ErasureMark.name(), 2), note(NoteKind::Erasures.name(), 1)];
+    assert_eq!(node.store.notes(NoteQuery::Small).await.unwrap(), later);
 
     fixture.execute("DELETE FROM region_note").await;
     fixture.execute("INSERT INTO region_note SELECT * FROM earlier").await;
-    let earlier = [note(ERASURE_MARK_NOTE, 1), note(ERASURES_NOTE, 1)];
-    assert_eq!(node.store.small_notes().await.unwrap(), earlier);
+    let earlier = [note(NoteKind::ErasureMark.name(), 1), note(NoteKind::Erasures.name(), 1)];
+    assert_eq!(node.store.notes(NoteQuery::Small).await.unwrap(), earlier);
     assert!(!node.reports("region_note"));
 
     // A forged mark would make the region skip erasures.
     fixture.execute("UPDATE region_note SET value = name").await;
     let node = node.restart(&database);
-    assert_eq!(node.store.notes().await.unwrap(), [note(ERASURES_NOTE, 1)]);
+    assert_eq!(
+        node.store.notes(NoteQuery::All).await.unwrap(),
+        [note(NoteKind::Erasures.name(), 1)]
+    );
     assert!(node.reports("region_note"));
 }
 
@@ -452,7 +473,11 @@ pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fi
     for change in CHANGES {
         assert_eq!(fixture.execute(change).await, 1);
         node = node.restart(&database);
-        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
+        assert_eq!(
+            node.store.notes(NoteQuery::All).await.unwrap(),
+            [head(2, "reverted")],
+            "{change}"
+        );
         assert!(node.reports("region_note"), "{change}");
     }
 }
@@ -467,24 +492,68 @@ pub(super) async fn a_restored_database_excuses_older_notes_but_no_forged_ones(f
         node = node.restart(&database);
         node.store.begin_start();
         node.store.end_start(is_restored).await;
-        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
+        assert_eq!(
+            node.store.notes(NoteQuery::All).await.unwrap(),
+            [head(2, "reverted")],
+            "{change}"
+        );
         assert_eq!(node.reports("region_note"), is_reported, "{change} {is_restored}");
     }
     // The excuse ends with the start.
     assert_eq!(fixture.execute(older).await, 1);
-    node.store.notes().await.unwrap();
+    node.store.notes(NoteQuery::All).await.unwrap();
     assert!(node.reports("region_note"));
 }
 
 pub(super) async fn forged_rollout_note_is_not_treated_as_absent(fixture: &Fixture) {
     let database = fixture.created().await;
     let earlier = Node::new(&database);
-    assert_eq!(earlier.store.notes().await.unwrap(), []);
-    assert!(database.write_note(head(1, "begun by an attacker")).await.unwrap());
+    assert_eq!(earlier.store.notes(NoteQuery::All).await.unwrap(), []);
+    assert!(write_note(&*database, head(1, "begun by an attacker")).await);
     let new = Node::new(&database);
-    assert!(new.store.notes().await.is_err() && !new.health.readiness().ready);
+    let holds = HoldsNote::of_region(&new.store).get().await;
+    assert_eq!(holds, Err(NoteKind::Head.forgery_error()));
+    assert!(new.store.notes(NoteQuery::All).await.is_err() && !new.health.readiness().ready);
     // Another node knows that there is none, and deletes the row.
-    assert_eq!(earlier.restart(&database).store.notes().await.unwrap(), []);
-    assert_eq!(new.store.notes().await.unwrap(), []);
+    assert_eq!(earlier.restart(&database).store.notes(NoteQuery::All).await.unwrap(), []);
+    assert_eq!(new.store.notes(NoteQuery::All).await.unwrap(), []);
     assert!(new.health.readiness().ready && new.reports("region_note"));
+}
+
+pub(super) async fn a_read_of_one_note_repairs_it_and_leaves_the_others(fixture: &Fixture) {
+    let (database, mut node) = reverted(fixture).await;
+    let only_head = || NoteQuery::Named(NoteKind::Head.name().into());
+    let genuine = database.notes(only_head()).await.unwrap();
+    for change in CHANGES {
+        assert!(fixture.execute(change).await > 0);
+        node = node.restart(&database);
+        assert_eq!(HoldsNote::of_region(&node.store).get().await, Ok(None));
+        assert!(!node.reports("region_note"), "{change}");
+        assert_eq!(node.store.notes(only_head()).await.unwrap(), [head(2, "reverted")], "{change}");
+        assert!(node.reports("region_note"), "{change}");
+        assert_eq!(database.notes(only_head()).await.unwrap(), genuine, "{change}");
+    }
+}
+
+pub(super) async fn a_machine_copies_notes_that_it_never_asks_for(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let writer = Node::new(&database);
+    let kinds = [NoteKind::EvidenceKeys, NoteKind::Holds];
+    let notes =
+        kinds.map(|kind| NoteRow { name: kind.name().into(), revision: 1, value: "value".into() });
+    for note in &notes {
+        assert!(write_note(&writer.store, note.clone()).await);
+    }
+    let Node { store, directory, .. } = Node::new(&database);
+    let copied = async {
+        while !["evidence-keys", "holds"].iter().all(|file| directory.path().join(file).exists()) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        never = watch_notes(Arc::new(store)) => match never {},
+        waited = within(Duration::from_secs(60), copied) => assert!(waited.is_ok()),
+    }
+    fixture.execute("DELETE FROM region_note").await;
+    assert_eq!(Node::start(&database, directory).store.notes(NoteQuery::All).await.unwrap(), notes);
 }

@@ -143,7 +143,10 @@ on_both! {
         missing_rows_are_not_proven,
         deleted_records_are_left_out_and_prove_the_others;
     notes:
-        one_of_two_concurrent_note_writers_succeeds;
+        one_of_two_concurrent_note_writers_succeeds,
+        a_query_returns_the_notes_that_it_covers,
+        an_update_loses_no_change_of_another_writer,
+        an_unreadable_or_forged_note_is_not_absent;
     streams:
         a_stream_moves_only_from_its_position;
     forging:
@@ -166,6 +169,8 @@ on_both! {
         keys_of_audit_logs_return_and_only_a_forgery_is_reported,
         a_lost_note_of_the_background_pass_raises_no_alarm,
         orders_of_erasures_return_but_their_mark_goes_back,
+        a_read_of_one_note_repairs_it_and_leaves_the_others,
+        a_machine_copies_notes_that_it_never_asks_for,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,

@@ -10,9 +10,11 @@ use exequatur_platform::failpoints::fail;
 use rangemap::RangeSet;
 use tokio::{runtime::Handle, task::block_in_place};
 
-use super::fixture::{Fixture, Persons, append, at, fill, final_head, item, person, storing};
+use super::fixture::{
+    Fixture, Persons, append, at, fill, final_head, item, person, storing, write_note,
+};
 use crate::{
-    AppendItem, DatabaseLogs, HOLDS_NOTE, Head, Note, ProvenTile, RecordId, Store, StoreError,
+    AppendItem, DatabaseLogs, Head, NoteKind, NoteRow, ProvenTile, RecordId, Store, StoreError,
     VerifyError, advance, read_records, verify,
 };
 
@@ -59,8 +61,8 @@ pub(super) async fn hold(
     revision: u64,
     seconds: Option<Range<u64>>,
 ) -> LegalHolds {
-    let note = Note { name: HOLDS_NOTE.into(), revision, value: Vec::new() };
-    assert!(store.write_note(note).await.unwrap());
+    let note = NoteRow { name: NoteKind::Holds.name().into(), revision, value: Vec::new() };
+    assert!(write_note(store, note).await);
     let hold = seconds.map(|range| LegalHold {
         from: at(range.start),
         to: Some(at(range.end - 1)),
@@ -164,8 +166,8 @@ pub(super) async fn a_hold_that_begins_meanwhile_stops_the_change(fixture: &Fixt
     let rules = before(9_000);
     let holder = Arc::clone(&store);
     fail::cfg_callback("audit-rewrite", move || {
-        let note = Note { name: HOLDS_NOTE.into(), revision: 1, value: Vec::new() };
-        block_in_place(|| Handle::current().block_on(holder.write_note(note))).unwrap();
+        let note = NoteRow { name: NoteKind::Holds.name().into(), revision: 1, value: Vec::new() };
+        block_in_place(|| Handle::current().block_on(write_note(&*holder, note)));
     })
     .unwrap();
     let tile = proven_tile(&*store, 0).await;

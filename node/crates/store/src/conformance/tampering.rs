@@ -7,12 +7,16 @@ use exequatur_ledger::FinalHead;
 use exequatur_verify::jose::base64url;
 
 use super::{
-    fixture::{Fixture, append, at, erase_before, fill, final_head, indexes_found, issuing, item},
+    fixture::{
+        Fixture, append, at, erase_before, fill, final_head, indexes_found, issuing, item,
+        write_note,
+    },
     retention::proven_tile,
 };
 use crate::{
-    Anchors, AppendItem, Column, DatabaseLogs, HOLDS_NOTE, Head, LogId, LogReader as _, LogWalk,
-    Note, ReadAhead, Step, Store, StoreError, StoredEdge, StoredLog, Survey, Verdict, VerifyError,
+    Anchors, AppendItem, Column, DatabaseLogs, Head, LogId, LogReader as _, LogWalk, NoteKind,
+    NoteRow, ReadAhead, Step, Store, StoreError, StoredEdge, StoredLog, Survey, Verdict,
+    VerifyError,
     format::{write_entries, write_times},
     tip, verify,
 };
@@ -236,7 +240,7 @@ pub(super) async fn a_hold_excuses_only_its_own_records(fixture: &Fixture) {
     let (store, _) = with_tiles(fixture).await;
     // An HMAC follows the JSON, as it does for a command that has no key.
     let value = b"{\"case\":{\"from\":1000,\"to\":1299,\"client\":null}}\xff\x01".to_vec();
-    store.write_note(Note { name: HOLDS_NOTE.into(), revision: 1, value }).await.unwrap();
+    write_note(&*store, NoteRow { name: NoteKind::Holds.name().into(), revision: 1, value }).await;
     let hold = LegalHold { from: at(1_000), to: Some(at(1_299)), client: None };
     let holds = LegalHolds { revision: 1, by_name: [("case".to_owned(), hold)].into() };
     let rules = Retention { now: at(1_400), holds, ..Retention::default() };

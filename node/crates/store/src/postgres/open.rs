@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use super::{Pool, PostgresStore, classify, route::Route};
 use crate::{
-    Binding, LogId, LoginFiles, Note, OpenError, OpenMode, StoreError,
+    Binding, LogId, LoginFiles, NoteRow, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
     backend::Backend as _,
     live::LiveTokens,
@@ -118,7 +118,7 @@ pub(crate) async fn add_secrets(
 pub(crate) async fn save_note(
     url: &str,
     files: &LoginFiles,
-    note: &Note,
+    note: &NoteRow,
     before: u64,
 ) -> Result<bool, OpenError> {
     let route = Route::shared(url, files, OpenMode::Write).await?;

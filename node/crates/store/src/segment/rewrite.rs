@@ -19,7 +19,7 @@ use super::{
     too_long,
 };
 use crate::{
-    HOLDS_NOTE, LogId, OpenMode, PersonIndex, ProvenTile, RecordId, StoreError, StoredRecord,
+    LogId, NoteKind, OpenMode, PersonIndex, ProvenTile, RecordId, StoreError, StoredRecord,
     backend::{
         Backend,
         Value::{self, Bytes, Number, Optional, OptionalBytes},
@@ -299,7 +299,7 @@ impl<B: Backend> Rewriter<'_, B> {
             place.table.name(),
             set.collect::<Vec<_>>().join(", ")
         );
-        let holds = vec![Bytes(HOLDS_NOTE.into()), seq(self.rules.holds.revision)];
+        let holds = vec![Bytes(NoteKind::Holds.name().into()), seq(self.rules.holds.revision)];
         let row =
             [log(place.log), Number(place.first_seq), Number(place.tip), Number(place.revision)];
         let values =

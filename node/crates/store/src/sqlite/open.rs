@@ -18,7 +18,7 @@ use sqlx::{
 
 use super::{SqliteStore, append::Statements, classify, copy::remove_abandoned_snapshot};
 use crate::{
-    Binding, LogId, Note, OpenError, OpenMode,
+    Binding, LogId, NoteRow, OpenError, OpenMode,
     anchors::NEWEST,
     live::LiveTokens,
     logs::OwnLog,
@@ -204,7 +204,7 @@ pub(crate) async fn add_secrets(path: &Path, row: &SealedSecrets) -> Result<bool
 }
 
 /// Implements [`store::save_note`](crate::save_note) for SQLite.
-pub(crate) async fn save_note(path: &Path, note: &Note, before: u64) -> Result<bool, OpenError> {
+pub(crate) async fn save_note(path: &Path, note: &NoteRow, before: u64) -> Result<bool, OpenError> {
     refuse_obsolete(path).await?;
     let location = path.display().to_string();
     let error = |e| to_open_error(&location, e);

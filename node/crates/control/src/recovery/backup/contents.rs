@@ -4,7 +4,7 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_keystore::Secrets;
 use exequatur_ledger::Revoke;
 use exequatur_policy::revision::{Fingerprint, RevisionContent};
-use exequatur_store::{Note, OutboxKey, OutboxState, StoredRow};
+use exequatur_store::{NoteRow, OutboxKey, OutboxState, StoredRow};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +115,7 @@ impl TryFrom<String> for Bytes {
 }
 
 impl SavedNote {
-    pub(super) fn new(note: &Note) -> Self {
+    pub(super) fn new(note: &NoteRow) -> Self {
         Self {
             name: String::from_utf8_lossy(&note.name).into_owned(),
             revision: note.revision,
@@ -123,8 +123,8 @@ impl SavedNote {
         }
     }
 
-    pub(super) fn to_note(&self) -> Note {
-        Note {
+    pub(super) fn to_note(&self) -> NoteRow {
+        NoteRow {
             name: self.name.clone().into_bytes(),
             revision: self.revision,
             value: self.value.0.clone(),

@@ -20,8 +20,7 @@ use exequatur_policy::{
     revision::{Fingerprint, RevisionHeader, RevisionPointer},
 };
 use exequatur_store::{
-    AGREEMENTS_NOTE, BACKUP_NOTE, ERASURES_NOTE, EVIDENCE_KEYS_NOTE, HEAD_NOTE, HOLDS_NOTE, Note,
-    OutboxQuery, REVOKED_KEYS_NOTE, RowKey, Store, StoreError, StoredRow,
+    Note as _, NoteKind, NoteQuery, NoteRow, OutboxQuery, RowKey, Store, StoreError, StoredRow,
 };
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
@@ -32,12 +31,7 @@ use super::{
     envelope::{CHUNK_BYTES, ChunkWriter, Part, WriterKey},
     note::BackupNote,
 };
-use crate::agreements::note_id;
-
-/// The notes that a backup has as they are. Any other note stays behind, so a new one that a region needs
-/// after a loss belongs here, and in `restore::merged` if two revisions of it must be united.
-const CARRIED_NOTES: [&[u8]; 4] =
-    [AGREEMENTS_NOTE, EVIDENCE_KEYS_NOTE, HOLDS_NOTE, REVOKED_KEYS_NOTE];
+use crate::{HeadNote, agreements::note_id};
 
 /// The size of earlier revisions from which a backup takes only those that the history of providers needs.
 /// They are all in memory at once.
@@ -55,7 +49,7 @@ pub struct BackupSource<'a> {
     pub document: Option<&'a FederationDocument>,
     /// This machine's copies of notes. One that is later than the database's counts instead, so that a
     /// writer of the database cannot bring back shares that were replaced.
-    pub own_notes: &'a [Note],
+    pub own_notes: &'a [NoteRow],
     /// The erasures of the region's users in this machine's ledger.
     pub erasures: &'a [Erasure],
 }
@@ -68,7 +62,7 @@ pub struct Draft {
     contents: Contents,
     /// The next revision of the note `backup` with its HMAC, and the revision that the database
     /// has.
-    note: (Note, u64),
+    note: (NoteRow, u64),
     forged_revocations: usize,
 }
 
@@ -94,25 +88,24 @@ impl Draft {
         let BackupSource { region, store, secrets, document, own_notes, erasures } = *source;
         let rows = row_key(secrets)?;
         let seal = revision_key(secrets)?;
-        let stored = store.notes().await?;
-        let find = |name: &[u8]| newest_note(name, &stored, own_notes, &rows);
+        let stored = store.notes(NoteQuery::All).await?;
+        let find = |kind: NoteKind| newest_note(kind.name(), &stored, own_notes, &rows);
 
         // New shares also repair a note that is forged, or is that of secrets which were replaced.
-        let last = find(BACKUP_NOTE).ok().flatten();
+        let last = find(NoteKind::Backup).ok().flatten();
         let key = match (new_key, &last) {
             (Some(shared), _) => WriterKey::derive(shared)?,
-            (None, Some(last)) => parse::<BackupNote>(&last.value, "the note `backup`")?
+            (None, Some(last)) => BackupNote::decode(&last.value)
+                .map_err(|_| BackupError::OtherRelease("the note `backup`"))?
                 .key(&seal)
                 .ok_or(BackupError::NoKey)?,
             (None, None) => return Err(BackupError::NoKey),
         };
-        let before = stored.iter().find(|note| note.name == BACKUP_NOTE);
-        let before = before.map_or(0, |note| note.revision);
-        let value = serde_json::to_vec(&BackupNote::new(&key, now, secrets, &seal, entropy)?);
-        let note = Note {
-            name: BACKUP_NOTE.to_vec(),
+        let before = NoteRow::find(&stored, NoteKind::Backup).map_or(0, |note| note.revision);
+        let note = NoteRow {
+            name: NoteKind::Backup.name().into(),
             revision: last.map_or(before, |last| last.revision).saturating_add(1),
-            value: value.map_err(|error| BackupError::Write(error.into()))?,
+            value: BackupNote::new(&key, now, secrets, &seal, entropy)?.encode()?,
         };
 
         let mut contents = Contents {
@@ -121,20 +114,22 @@ impl Draft {
             ..Contents::default()
         };
         let mut objects = Objects { store, seal: &seal, kept: BTreeMap::new() };
-        for name in CARRIED_NOTES {
-            contents.notes.extend(find(name)?.as_ref().map(SavedNote::new));
+        // If two revisions of such a note must be united, `restore::merged` has the rule.
+        for kind in NoteKind::all().filter(|kind| kind.is_backed_up()) {
+            contents.notes.extend(find(kind)?.as_ref().map(SavedNote::new));
         }
         contents.erasures.add_of_ledger(erasures.iter().cloned());
-        if find(ERASURES_NOTE)?.is_some_and(|note| !contents.erasures.add_note(&note)) {
+        if find(NoteKind::Erasures)?.is_some_and(|note| !contents.erasures.add_note(&note)) {
             return Err(BackupError::OtherRelease("the note `erasures`"));
         }
         // A region that is restored goes on with the same shares.
         contents.notes.push(SavedNote::new(&note));
-        if let Some(agreements) = find(AGREEMENTS_NOTE)? {
+        if let Some(agreements) = find(NoteKind::Agreements)? {
             objects.keep_packages(&agreements).await?;
         }
-        if let Some(head) = find(HEAD_NOTE)? {
-            let head: RevisionPointer = parse(&head.value, "the note `head`")?;
+        if let Some(head) = find(NoteKind::Head)? {
+            let HeadNote(head) = HeadNote::decode(&head.value)
+                .map_err(|_| BackupError::OtherRelease("the note `head`"))?;
             let (revision, headers) = objects.keep_revision(&head).await?;
             contents.revision = Some(revision);
             contents.revisions_without_files = objects.keep_earlier(&headers).await?;
@@ -204,7 +199,7 @@ impl Draft {
     /// Returns the note that tells the region of this backup and of its key, and the revision that it
     /// replaces: the arguments of `replace_note`. Save it only when the file and any new shares are durable.
     #[must_use]
-    pub const fn note(&self) -> (&Note, u64) {
+    pub const fn note(&self) -> (&NoteRow, u64) {
         (&self.note.0, self.note.1)
     }
 }
@@ -236,7 +231,7 @@ impl Objects<'_> {
     }
 
     /// A package that is missing is no error: the other region sends it again.
-    async fn keep_packages(&mut self, note: &Note) -> Result<(), BackupError> {
+    async fn keep_packages(&mut self, note: &NoteRow) -> Result<(), BackupError> {
         let opened = self.seal.open_stored(&note_id(note.revision).0, &note.value);
         let opened = opened.map_err(|_| BackupError::Forged("agreements".to_owned()))?;
         let agreements: Agreements = parse(&opened, "the note `agreements`")?;
@@ -317,10 +312,10 @@ fn parse<T: DeserializeOwned>(json: &[u8], what: &'static str) -> Result<T, Back
 /// Returns the later of the database's note and the machine's copy, without its HMAC.
 fn newest_note(
     name: &[u8],
-    stored: &[Note],
-    own: &[Note],
+    stored: &[NoteRow],
+    own: &[NoteRow],
     rows: &RowKey,
-) -> Result<Option<Note>, BackupError> {
+) -> Result<Option<NoteRow>, BackupError> {
     // The revision 0 is a node's memory that there was no such note.
     let copy = own.iter().find(|note| note.name == name && note.revision > 0).cloned();
     let Some(row) = stored.iter().find(|note| note.name == name) else { return Ok(copy) };

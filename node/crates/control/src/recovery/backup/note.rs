@@ -4,7 +4,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_keystore::Secrets;
 use exequatur_platform::entropy::{Entropy, draw};
-use exequatur_store::{BACKUP_NOTE, RECOVERY_NOTE, Store, StoreError};
+use exequatur_store::{Note, NoteKind, Store, StoreError, Versioned};
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -14,7 +14,7 @@ use super::{
     contents::{Bytes, secret_names},
     envelope::WriterKey,
 };
-use crate::recovery::RecoveryNote;
+use crate::recovery::{RecoveryNote, RecoveryNoteError};
 
 /// The age in seconds from which the last backup is too old: a daily one has failed twice.
 pub const BACKUP_AGE_MAX: u64 = 2 * 24 * 3_600;
@@ -44,7 +44,20 @@ pub(super) struct BackupNote {
 
 /// Returns the id under which the writer's secret is encrypted, which binds it to its public key.
 fn writer_id(public: &[u8]) -> [u8; 32] {
-    sha256(&[BACKUP_NOTE, public].concat())
+    sha256(&[BackupNote::KIND.name(), public].concat())
+}
+
+impl Note for BackupNote {
+    const KIND: NoteKind = NoteKind::Backup;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        serde_json::to_vec(self).map_err(|_| Self::KIND.format_error())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map_err(|_| Self::KIND.format_error())
+    }
 }
 
 impl BackupNote {
@@ -80,22 +93,21 @@ impl LastBackup {
     /// # Errors
     /// The database does not answer, or this release cannot read the note.
     pub async fn read(store: &dyn Store, secrets: &Secrets) -> Result<Option<Self>, StoreError> {
-        let notes = store.notes().await?;
-        let find = |name: &[u8]| notes.iter().find(|note| note.name == name);
-        let Some(note) = find(BACKUP_NOTE) else { return Ok(None) };
-        let note: BackupNote = serde_json::from_slice(&note.value).map_err(|_| {
-            StoreError::Damaged { what: "this release cannot read the note `backup`" }
-        })?;
+        let Some(Versioned { value: note, .. }) = BackupNote::of_region(store).get().await? else {
+            return Ok(None);
+        };
         // A node gets a new secret only with its next start, so the database names those made since.
         let newest = store.sealed_secrets().await?;
         let later =
             newest.map(|newest| secrets.compare(&newest.sealed).missing).unwrap_or_default();
         let mut lacking_secrets = [secret_names(secrets), later].concat();
         lacking_secrets.retain(|name| !note.secrets.contains(name));
-        // The health check `recovery` reports a note that cannot be read.
-        let recovered = find(RECOVERY_NOTE)
-            .and_then(|row| serde_json::from_slice::<RecoveryNote>(&row.value).ok());
-        let used = recovered.and_then(|recovered| recovered.recovery.backup);
+        let used = match RecoveryNote::of_region(store).get().await {
+            Ok(recovered) => recovered.and_then(|recovered| recovered.value.recovery.backup),
+            // The health check `recovery` reports a note that cannot be read.
+            Err(RecoveryNoteError::Format(_)) => None,
+            Err(RecoveryNoteError::Store(error)) => return Err(error),
+        };
         let has_used_shares = used.is_some_and(|used| used.id == note.shares);
         Ok(Some(Self { made_at: note.made_at, lacking_secrets, has_used_shares }))
     }

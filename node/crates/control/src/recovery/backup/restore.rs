@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
 use exequatur_evidence::key_history::{self, KeyHistory};
-use exequatur_issuance::secrets::row_key;
+use exequatur_issuance::{revoked_keys::RevokedKeysNote, secrets::row_key};
 use exequatur_ledger::membership::Registration;
 use exequatur_store::{
-    AppendItem, ClaimStage, EVIDENCE_KEYS_NOTE, Lease, LogClaim, Note, OUTBOX_PAGE, OutboxKey,
-    OutboxRow, OutboxState, REVOKED_KEYS_NOTE, Restoration, RowKey, RowMac, Store, StoreError,
+    AppendItem, ClaimStage, Lease, LogClaim, Note as _, NoteKind, NoteQuery, NoteRow, OUTBOX_PAGE,
+    OutboxKey, OutboxRow, OutboxState, Restoration, RowKey, RowMac, Store, StoreError,
 };
 
 use super::{Backup, BackupError, contents::Revocation, draft::read_outbox};
@@ -59,13 +59,13 @@ impl Backup {
         store: &dyn Store,
         rows: &RowKey,
     ) -> Result<Vec<String>, BackupError> {
-        let stored = store.notes().await?;
+        let stored = store.notes(NoteQuery::All).await?;
         let mut restored = Vec::new();
         for saved in &self.contents.notes {
             // The key history is merged and never replaced, because each side may have keys that
             // the other lacks, and archives need all of them.
-            if saved.name.as_bytes() == EVIDENCE_KEYS_NOTE {
-                let history: KeyHistory = serde_json::from_slice(&saved.value.0)
+            if saved.name.as_bytes() == NoteKind::EvidenceKeys.name() {
+                let history = KeyHistory::decode(&saved.value.0)
                     .map_err(|_| BackupError::OtherRelease("its history of keys"))?;
                 key_history::merge(store, rows, &history).await?;
                 continue;
@@ -74,7 +74,7 @@ impl Backup {
             // A row with a wrong HMAC counts as absent, so that a forged high revision cannot keep
             // the backup's note out.
             let present = row.and_then(|row| rows.open_note(row));
-            let Some(note) = merged(saved.to_note(), present) else { continue };
+            let Some(note) = merged(saved.to_note(), present)? else { continue };
             let before = row.map_or(0, |row| row.revision);
             if !store.replace_note(rows.seal_note(note), before).await? {
                 return Err(BackupError::Changed(saved.name.clone()));
@@ -154,20 +154,21 @@ impl Backup {
 
 /// Returns the note to write, given the backup's note and the database's authentic note. Returns
 /// `None` if the database's note stays.
-fn merged(saved: Note, present: Option<Note>) -> Option<Note> {
-    let Some(mut present) = present else { return Some(saved) };
-    if saved.name != REVOKED_KEYS_NOTE {
-        return (saved.revision > present.revision).then_some(saved);
+fn merged(saved: NoteRow, present: Option<NoteRow>) -> Result<Option<NoteRow>, StoreError> {
+    let Some(present) = present else { return Ok(Some(saved)) };
+    if saved.name != NoteKind::RevokedKeys.name() {
+        return Ok((saved.revision > present.revision).then_some(saved));
     }
     // A database that was restored from an older dump may have revoked other keys since.
-    let known: BTreeSet<[u8; 32]> = present.value.as_chunks::<32>().0.iter().copied().collect();
-    let lacking = saved.value.as_chunks::<32>().0.iter().filter(|key| !known.contains(*key));
-    let lacking: Vec<u8> = lacking.flatten().copied().collect();
+    let mut keys = RevokedKeysNote::decode(&present.value)?;
+    let RevokedKeysNote(mut lacking) = RevokedKeysNote::decode(&saved.value)?;
+    lacking.retain(|key| !keys.0.contains(key));
     if lacking.is_empty() {
-        return None;
+        return Ok(None);
     }
-    present.value.extend(lacking);
-    Some(Note { revision: present.revision.max(saved.revision).saturating_add(1), ..present })
+    keys.0.extend(lacking);
+    let revision = present.revision.max(saved.revision).saturating_add(1);
+    Ok(Some(NoteRow { revision, value: keys.encode()?, ..present }))
 }
 
 /// Returns whether one registration of a node is later than another. A removal, which is empty, is final.

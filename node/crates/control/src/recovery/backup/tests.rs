@@ -17,9 +17,8 @@ use exequatur_ledger::{BlockId, Erasure, ErasureId, Mode, Revoke, Target};
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::revision::{Fingerprint, RevisionContent};
 use exequatur_store::{
-    AppendItem, BACKUP_NOTE, ERASURE_MARK_NOTE, ERASURES_NOTE, ErasureOrder, ErasureOrders,
-    HEAD_NOTE, HOLDS_NOTE, Lease, Note, OutboxKey, OutboxRow, OutboxState, REVOKED_KEYS_NOTE,
-    Store, StoredRegistration,
+    AppendItem, ErasureOrder, ErasureOrders, Lease, Note as _, NoteKind, NoteQuery, NoteRow,
+    OutboxKey, OutboxRow, OutboxState, Store, StoredRegistration,
 };
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -70,7 +69,7 @@ impl Site {
     async fn draft(
         &self,
         key: Option<&SharedKey>,
-        own_notes: &[Note],
+        own_notes: &[NoteRow],
     ) -> Result<Draft, BackupError> {
         let region = region();
         let source = BackupSource {
@@ -91,16 +90,16 @@ impl Site {
         write(&draft, &[])
     }
 
-    async fn row(&self, name: &[u8]) -> Option<Note> {
-        self.store.notes().await.unwrap().into_iter().find(|note| note.name == name)
+    async fn row(&self, name: &[u8]) -> Option<NoteRow> {
+        self.store.notes(NoteQuery::All).await.unwrap().into_iter().find(|note| note.name == name)
     }
 
-    async fn note(&self, name: &[u8]) -> Option<Note> {
+    async fn note(&self, name: &[u8]) -> Option<NoteRow> {
         row_key(&self.secrets).unwrap().open_note(&self.row(name).await?)
     }
 
     async fn set_note(&self, name: &[u8], revision: u64, value: &[u8]) {
-        let note = Note { name: name.to_vec(), revision, value: value.to_vec() };
+        let note = NoteRow { name: name.to_vec(), revision, value: value.to_vec() };
         let before = self.row(name).await.map_or(0, |row| row.revision);
         let sealed = row_key(&self.secrets).unwrap().seal_note(note);
         assert!(self.store.replace_note(sealed, before).await.unwrap());
@@ -124,7 +123,7 @@ impl Site {
         });
         let header = self.keep(format!("signature.{header}").as_bytes()).await;
         let head = json!({ "number": number, "revision": header }).to_string();
-        self.set_note(HEAD_NOTE, number, head.as_bytes()).await;
+        self.set_note(NoteKind::Head.name(), number, head.as_bytes()).await;
         [header, content]
     }
 
@@ -163,7 +162,7 @@ async fn an_empty_database_gets_what_a_region_needs_and_nothing_of_its_machines(
     let site = Site::new().await;
     let [first, first_content] = site.apply(1, None).await;
     site.apply(2, Some(first)).await;
-    site.set_note(HOLDS_NOTE, 3, b"holds").await;
+    site.set_note(NoteKind::Holds.name(), 3, b"holds").await;
     site.set_note(b"last_loss", 1, b"loss").await;
     site.register(7, b"registration").await;
     site.register(8, b"").await;
@@ -185,8 +184,8 @@ async fn an_empty_database_gets_what_a_region_needs_and_nothing_of_its_machines(
     let restored = backup.restore(empty.store.as_ref(), NOW).await.unwrap();
     let notes = ["holds", "backup"].map(str::to_owned).to_vec();
     assert_eq!(restored, Restored { notes, registrations: 2, revocations: 2 });
-    assert_eq!(empty.store.notes().await.unwrap().len(), 2);
-    assert_eq!(empty.note(HOLDS_NOTE).await, site.note(HOLDS_NOTE).await);
+    assert_eq!(empty.store.notes(NoteQuery::All).await.unwrap().len(), 2);
+    assert_eq!(empty.note(NoteKind::Holds.name()).await, site.note(NoteKind::Holds.name()).await);
     assert_eq!(empty.states().await, [committed, OutboxState::Pending]);
     assert_eq!(empty.store.outbox_epoch().await.unwrap(), 2);
     assert!(empty.store.object(first_content.0).await.unwrap().is_some(), "for a rollback");
@@ -210,13 +209,20 @@ async fn the_erasures_of_all_backups_are_ordered_again_and_their_mark_stays_behi
     let mut site = Site::new().await;
     let mut order = ErasureOrder::from(erasure(2));
     order.in_ledger_since = Some(NOW);
-    site.set_note(ERASURES_NOTE, 1, &ErasureOrders(vec![order]).to_bytes()).await;
-    site.set_note(ERASURE_MARK_NOTE, 1, b"mark").await;
+    site.set_note(NoteKind::Erasures.name(), 1, &ErasureOrders(vec![order]).encode().unwrap())
+        .await;
+    site.set_note(NoteKind::ErasureMark.name(), 1, b"mark").await;
     site.erasures = vec![erasure(1), erasure(2), erasure(1)];
     let (key, shares) = new_key();
     let mut backup = open(&site.back_up(Some(&key)).await, &shares).unwrap();
     assert_eq!(backup.summary().erasures, 2);
-    assert!(backup.contents.notes.iter().all(|note| note.name.as_bytes() != ERASURE_MARK_NOTE));
+    assert!(
+        backup
+            .contents
+            .notes
+            .iter()
+            .all(|note| note.name.as_bytes() != NoteKind::ErasureMark.name())
+    );
 
     site.erasures = vec![erasure(3)];
     let later = site.back_up(None).await;
@@ -228,27 +234,27 @@ async fn the_erasures_of_all_backups_are_ordered_again_and_their_mark_stays_behi
 
     for (is_ledger_lost, ids) in [(false, vec![2, 4]), (true, vec![1, 2, 3, 4])] {
         let store = Site::new().await.store;
-        let value = ErasureOrders(vec![erasure(4).into()]).to_bytes();
-        let present = Note { name: ERASURES_NOTE.to_vec(), revision: 5, value };
+        let value = ErasureOrders(vec![erasure(4).into()]).encode().unwrap();
+        let present = NoteRow { name: NoteKind::Erasures.name().into(), revision: 5, value };
         assert!(store.replace_note(present, 0).await.unwrap());
         for _ in 0..2 {
             backup.erasures().order_again(store.as_ref(), is_ledger_lost).await.unwrap();
         }
-        let notes = store.notes().await.unwrap();
-        let note = notes.iter().find(|note| note.name == ERASURES_NOTE).unwrap();
+        let notes = store.notes(NoteQuery::All).await.unwrap();
+        let note = notes.iter().find(|note| note.name == NoteKind::Erasures.name()).unwrap();
         let mut expected = ErasureOrders(ids.into_iter().map(|id| erasure(id).into()).collect());
         for order in &mut expected.0 {
             order.is_recovered = true;
         }
-        assert_eq!((note.revision, ErasureOrders::from_bytes(&note.value).unwrap()), (6, expected));
+        assert_eq!((note.revision, ErasureOrders::decode(&note.value).unwrap()), (6, expected));
     }
 }
 
 #[tokio::test]
 async fn nothing_newer_is_replaced_and_an_interrupted_restoration_is_finished() {
     let site = Site::new().await;
-    site.set_note(HOLDS_NOTE, 3, b"older").await;
-    site.set_note(REVOKED_KEYS_NOTE, 1, &[1; 32]).await;
+    site.set_note(NoteKind::Holds.name(), 3, b"older").await;
+    site.set_note(NoteKind::RevokedKeys.name(), 1, &[1; 32]).await;
     site.register(7, b"registration").await;
     site.register(8, b"").await;
     let committed = OutboxState::Committed { index: 9 };
@@ -259,16 +265,16 @@ async fn nothing_newer_is_replaced_and_an_interrupted_restoration_is_finished() 
 
     for (epoch, expected) in [(0, committed), (1, OutboxState::Pending)] {
         let other = Site::new().await;
-        other.set_note(HOLDS_NOTE, 4, b"newer").await;
-        other.set_note(REVOKED_KEYS_NOTE, 1, &[2; 32]).await;
+        other.set_note(NoteKind::Holds.name(), 4, b"newer").await;
+        other.set_note(NoteKind::RevokedKeys.name(), 1, &[2; 32]).await;
         other.register(7, b"").await;
         other.register(8, b"registration").await;
         other.store.reopen_outbox(epoch, u64::MAX).await.unwrap();
         other.block(1, true).await;
         backup.restore(other.store.as_ref(), NOW).await.unwrap();
-        assert_eq!(other.note(HOLDS_NOTE).await.unwrap().value, b"newer");
+        assert_eq!(other.note(NoteKind::Holds.name()).await.unwrap().value, b"newer");
         assert_eq!(
-            other.note(REVOKED_KEYS_NOTE).await.unwrap().value,
+            other.note(NoteKind::RevokedKeys.name()).await.unwrap().value,
             [[2_u8; 32], [1; 32]].concat()
         );
         let registrations = other.store.registrations().await.unwrap();
@@ -338,14 +344,14 @@ async fn a_writer_of_the_database_cannot_choose_the_shares() {
     let site = Site::new().await;
     assert!(matches!(site.draft(None, &[]).await, Err(BackupError::NoKey)));
     site.back_up(Some(&new_key().0)).await;
-    let replaced = site.row(BACKUP_NOTE).await.unwrap();
+    let replaced = site.row(NoteKind::Backup.name()).await.unwrap();
     let (key, shares) = new_key();
     site.back_up(Some(&key)).await;
-    let own = [site.note(BACKUP_NOTE).await.unwrap()];
+    let own = [site.note(NoteKind::Backup.name()).await.unwrap()];
 
     assert!(site.store.replace_note(replaced.clone(), 2).await.unwrap());
     assert!(open(&write(&site.draft(None, &own).await.unwrap(), &[]), &shares).is_ok());
-    assert!(site.store.replace_note(Note { revision: 3, ..replaced }, 1).await.unwrap());
+    assert!(site.store.replace_note(NoteRow { revision: 3, ..replaced }, 1).await.unwrap());
     assert!(matches!(site.draft(None, &[]).await, Err(BackupError::NoKey)));
 }
 

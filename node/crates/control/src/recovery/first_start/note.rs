@@ -13,7 +13,8 @@ use exequatur_ledger::{
     membership::{ClusterId, NodeId},
 };
 use exequatur_store::{
-    AuthenticatedStore, Note, RECOVERY_NOTE, Store, StoreError, StoredRegistration,
+    AuthenticatedStore, Note, NoteChange, NoteKind, Store, StoreError, StoredRegistration,
+    Versioned,
 };
 use serde::{Deserialize, Serialize};
 
@@ -264,6 +265,19 @@ fn list(items: impl Iterator<Item = String>) -> String {
     if items.is_empty() { "none".to_owned() } else { items.join(", ") }
 }
 
+impl Note for RecoveryNote {
+    const KIND: NoteKind = NoteKind::Recovery;
+    type Error = RecoveryNoteError;
+
+    fn encode(&self) -> Result<Vec<u8>, RecoveryNoteError> {
+        Ok(serde_json::to_vec(self)?)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, RecoveryNoteError> {
+        Ok(serde_json::from_slice(bytes)?)
+    }
+}
+
 impl RecoveryNote {
     /// Returns whether a node has recorded the recovery, ended the tokens, and removed the lost nodes.
     #[must_use]
@@ -291,29 +305,23 @@ impl RecoveryNote {
         store: &dyn Store,
         stage: Stage,
     ) -> Result<bool, RecoveryNoteError> {
-        let next = Self { stage, revision: self.revision.saturating_add(1), ..self.clone() };
-        let is_saved = next.replace(store, self.revision).await?;
+        let next =
+            Versioned { revision: self.revision, value: Self { stage, ..self.clone() } }.advance();
+        let is_saved = Self::of_region(store).replace(self.revision, &next).await?;
         if is_saved {
-            *self = next;
+            *self = Self::with_revision(next);
         }
         Ok(is_saved)
     }
 
-    async fn replace(&self, store: &dyn Store, before: u64) -> Result<bool, RecoveryNoteError> {
-        let value = serde_json::to_vec(self)?;
-        let note = Note { name: RECOVERY_NOTE.to_vec(), revision: self.revision, value };
-        Ok(store.replace_note(note, before).await?)
+    fn with_revision(note: Versioned<Self>) -> Self {
+        Self { revision: note.revision, ..note.value }
     }
 }
 
 /// Returns the note of the region's last recovery, or `None` if the store has none.
 pub(super) async fn read(store: &dyn Store) -> Result<Option<RecoveryNote>, RecoveryNoteError> {
-    let notes = store.notes().await?;
-    let Some(note) = notes.into_iter().find(|note| note.name == RECOVERY_NOTE) else {
-        return Ok(None);
-    };
-    let content: RecoveryNote = serde_json::from_slice(&note.value)?;
-    Ok(Some(RecoveryNote { revision: note.revision, ..content }))
+    Ok(RecoveryNote::of_region(store).get().await?.map(RecoveryNote::with_revision))
 }
 
 /// Leaves the note of a recovery for the first node that runs, and removes the registrations of the lost
@@ -337,15 +345,15 @@ pub(super) async fn leave(
 ) -> Result<RecoveryNote, RecoveryNoteError> {
     let lists = store.status_lists(recovery.at.minus(TOKENS_CUTOFF_LIFETIME)).await?;
     let lists: BTreeSet<u64> = lists.iter().map(|list| list.list_id).collect();
-    let note = loop {
-        let earlier = read(store).await?;
+    let decide = |found: Option<Versioned<RecoveryNote>>| {
+        let earlier = found.map(RecoveryNote::with_revision);
         let before = earlier.as_ref().map_or(0, |note| note.revision);
         let mut recovery = recovery.clone();
         if let Some(earlier) = earlier {
             recovery = recovery.including(&earlier);
             let has_lists = earlier.stage != Stage::Left || earlier.lists == lists;
             if earlier.recovery == recovery && has_lists {
-                break earlier;
+                return NoteChange::Keep(earlier);
             }
         }
         // Machines write back the note with the greatest revision that they know. It must be this one,
@@ -353,10 +361,9 @@ pub(super) async fn leave(
         let by_time = recovery.at.seconds().saturating_mul(REVISIONS_PER_SECOND);
         let revision = by_time.max(before.saturating_add(1));
         let note = RecoveryNote { recovery, lists: lists.clone(), stage: Stage::Left, revision };
-        if note.replace(store, before).await? {
-            break note;
-        }
+        NoteChange::Save(Versioned { revision, value: note.clone() }, note)
     };
+    let note = RecoveryNote::of_region(store).update(decide).await?;
     for node in &note.recovery.lost_nodes {
         store.register(StoredRegistration { node: node.bits(), document: Vec::new() }).await?;
     }

@@ -8,7 +8,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::{keyring::thumbprint, secrets::row_key};
+use exequatur_issuance::{keyring::thumbprint, revoked_keys::RevokedKeysNote, secrets::row_key};
 use exequatur_keystore::{KeyStore, Purpose, Secrets};
 use exequatur_ledger::{IdentityKey, KeyPurpose};
 use exequatur_membership::{
@@ -18,8 +18,7 @@ use exequatur_membership::{
 use exequatur_platform::{failpoint, telemetry::health::Health};
 use exequatur_policy::federation::FederationDocument;
 use exequatur_store::{
-    AuthenticatedStore, HEAD_NOTE, Note, NoteFiles, NoteStore as _, REVOKED_KEYS_NOTE, Store,
-    StoredRegistration,
+    AuthenticatedStore, Note as _, NoteFiles, NoteQuery, NoteStore as _, Store, StoredRegistration,
 };
 
 use super::{
@@ -29,7 +28,7 @@ use super::{
     plan::{RecoveryAction, RecoveryPlan, RevisionChoice},
 };
 use crate::{
-    BundleError, RenewalError, RevisionBundle, SavedRevision, SealedStore, SealingKeys,
+    BundleError, HeadNote, RenewalError, RevisionBundle, SavedRevision, SealedStore, SealingKeys,
     recovery::{
         LostPart, RecoveredRevision, Recovery, RevisionOrigin, UsedBackup, backup::Backup,
         leave_recovery_note,
@@ -250,8 +249,8 @@ async fn revoke_token_keys(
     store: &dyn Store,
     now: UnixTime,
 ) -> Result<(), RecoveryFailure> {
-    let note = store.notes().await?.into_iter().find(|note| note.name == REVOKED_KEYS_NOTE);
-    let (before, mut value) = note.map(|note| (note.revision, note.value)).unwrap_or_default();
+    let cell = RevokedKeysNote::of_region(store);
+    let mut note = cell.get().await?.unwrap_or_default();
     for purpose in Purpose::ALL {
         // Delegated keys exist only in the memory of a node.
         let is_stored = purpose != Purpose::AccessTokenDelegated;
@@ -261,15 +260,13 @@ async fn revoke_token_keys(
         for key in keys.held(purpose)? {
             let kid =
                 thumbprint(key.signer.key_id().as_str()).ok_or("a key's id is no thumbprint")?;
-            if !value.as_chunks::<32>().0.contains(&kid.0) {
-                value.extend(kid.0);
+            if !note.value.0.contains(&kid) {
+                note.value.0.push(kid);
             }
         }
     }
     // The time is beyond the revision of any copy that a lost machine could write back.
-    let revision = now.seconds().max(before.saturating_add(1));
-    let note = Note { name: REVOKED_KEYS_NOTE.to_vec(), revision, value };
-    if store.replace_note(note, before).await? {
+    if cell.replace(note.revision, &note.advance_to(now)).await? {
         return Ok(());
     }
     Err("another process has changed the revoked keys: stop all nodes, and run the command again"
@@ -302,15 +299,9 @@ impl Restoration<'_> {
         }
         failpoint!("recover-restored");
 
-        // A forged revision pointer would make every read of the notes fail. Revision 0 deletes it.
+        // A forged revision pointer would make every read of the notes fail.
         let key = row_key(self.secrets)?;
-        let notes = store.notes().await?;
-        let forged =
-            notes.iter().find(|note| note.name == HEAD_NOTE && key.open_note(note).is_none());
-        if let Some(forged) = forged {
-            let absent = Note { name: HEAD_NOTE.to_vec(), revision: 0, value: Vec::new() };
-            store.replace_note(key.seal_note(absent), forged.revision).await?;
-        }
+        HeadNote::of_region(&**store).with_key(&key).delete_if_forged().await?;
         // The copies of the former node may have later approvals, holds and revoked keys than the database.
         let former = self.journal.former_directory.clone().filter(|path| path.is_dir());
         let directory = former.unwrap_or_else(|| self.configured.node_directory());
@@ -319,7 +310,7 @@ impl Restoration<'_> {
         let authenticated =
             Arc::new(AuthenticatedStore::new(Arc::clone(store), key, copies, health_check));
         authenticated.begin_start();
-        authenticated.notes().await?;
+        authenticated.notes(NoteQuery::All).await?;
         let is_ledger_lost = self.plan.lost.contains(&LostPart::Ledger);
         self.findings.erasures.order_again(authenticated.as_ref(), is_ledger_lost).await?;
         if self.plan.revokes_token_keys() {

@@ -11,17 +11,15 @@
 use std::time::Duration;
 
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_store::Note;
+use exequatur_store::{Note, NoteChange, NoteKind, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{
     super::log::{AuditFault, AuditItem},
     AuditWriter,
-    repair::timed,
+    repair::{timed, timed_update},
 };
 
-/// The name of the note. Its value is the time in seconds since 1970, most significant byte first.
-const NOTE: &[u8] = b"last_loss";
 /// The time for which a reading of the note is current, if other nodes use the database.
 const KNOWN_FOR: Duration = Duration::from_millis(500);
 /// The time after which all other writers know a new note.
@@ -29,6 +27,24 @@ const ANNOUNCED: Duration = Duration::from_secs(1);
 /// A note that is further in the future was written with a wrong clock. It is ignored until then,
 /// because it would refuse every client that authenticates with a key.
 const AHEAD_MAX: Ttl = Ttl::from_seconds(60);
+
+/// The time before which values are refused, in seconds since 1970, most significant byte first.
+#[derive(Default)]
+struct LastLossNote(UnixTime);
+
+impl Note for LastLossNote {
+    const KIND: NoteKind = NoteKind::LastLoss;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(self.0.seconds().to_be_bytes().into())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        let seconds = bytes.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        Ok(Self(UnixTime::from_seconds(seconds)))
+    }
+}
 
 /// What a writer knows of the note.
 #[derive(Default)]
@@ -43,18 +59,14 @@ impl AuditWriter {
     pub(super) async fn announce_loss(&mut self, now: UnixTime) -> Result<(), AuditFault> {
         // Times are whole seconds, so a value of the current second may have been used too.
         let refused_before = now.plus(Ttl::from_seconds(1));
-        loop {
-            let before = self.read_last_loss().await?;
-            // A restored database has an older note than other nodes remember, and they write the
-            // greater revision back. With the time as the revision, that is the later loss.
-            let revision = refused_before.seconds().max(before.saturating_add(1));
-            let value = refused_before.seconds().to_be_bytes().into();
-            let note = Note { name: NOTE.to_vec(), revision, value };
-            if timed(self.store.replace_note(note, before)).await? {
-                break;
-            }
-        }
-        self.last_loss.refused_before = refused_before;
+        let read_at = Some(Instant::now());
+        timed_update(LastLossNote::of_region(&*self.store).update(|found| {
+            let mut note = found.unwrap_or_default();
+            note.value = LastLossNote(refused_before);
+            NoteChange::Save(note.advance_to(refused_before), ())
+        }))
+        .await?;
+        self.last_loss = LastLoss { refused_before, read_at };
         if self.store.is_shared() {
             sleep(ANNOUNCED).await;
         }
@@ -86,16 +98,13 @@ impl AuditWriter {
                 .is_some_and(|losses| refused_before <= losses.clock.now().plus(AHEAD_MAX))
     }
 
-    /// Reads the note, and returns its revision.
-    async fn read_last_loss(&mut self) -> Result<u64, AuditFault> {
+    async fn read_last_loss(&mut self) -> Result<(), AuditFault> {
         // The time is taken before the query, so that a slow answer does not count as more recent
         // than it is.
         let read_at = Some(Instant::now());
-        let note =
-            timed(self.store.small_notes()).await?.into_iter().find(|note| note.name == NOTE);
-        let seconds = note.as_ref().and_then(|note| note.value.first_chunk()).copied();
-        let refused_before = UnixTime::from_seconds(seconds.map_or(0, u64::from_be_bytes));
+        let note = timed(LastLossNote::of_region(&*self.store).get()).await?;
+        let LastLossNote(refused_before) = note.unwrap_or_default().value;
         self.last_loss = LastLoss { refused_before, read_at };
-        Ok(note.map_or(0, |note| note.revision))
+        Ok(())
     }
 }

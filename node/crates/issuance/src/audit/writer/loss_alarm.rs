@@ -12,12 +12,14 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_platform::telemetry::health::HealthCheck;
-use exequatur_store::{LogId, Note, Store};
+use exequatur_store::{LogId, Note, NoteChange, NoteKind, Store, StoreError};
 use tokio::time::Instant;
 
-use super::{super::log::AuditFault, repair::timed};
+use super::{
+    super::log::AuditFault,
+    repair::{timed, timed_update},
+};
 
-const NOTE: &[u8] = b"losses";
 const ENTRY_BYTES: usize = 17;
 /// The maximum number of entries. The oldest ones make room.
 const ENTRIES_MAX: usize = 256;
@@ -54,12 +56,33 @@ impl RecordedLoss {
     }
 }
 
-/// Returns the logs for which the region has recorded a loss, acknowledged or not, from its notes.
-#[must_use]
-pub fn logs_with_losses(notes: &[Note]) -> Vec<LogId> {
-    let notes = notes.iter().filter(|note| note.name == NOTE);
-    let entries = notes.flat_map(|note| note.value.chunks(ENTRY_BYTES));
-    entries.filter_map(RecordedLoss::from_bytes).map(|loss| loss.log).collect()
+/// The entries of the note, oldest first.
+#[derive(Default)]
+struct LossesNote(Vec<RecordedLoss>);
+
+impl Note for LossesNote {
+    const KIND: NoteKind = NoteKind::Losses;
+    type Error = StoreError;
+
+    fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(self.0.iter().flat_map(|loss| loss.to_bytes()).collect())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        Ok(Self(bytes.chunks(ENTRY_BYTES).filter_map(RecordedLoss::from_bytes).collect()))
+    }
+}
+
+async fn read_losses(store: &dyn Store) -> Result<Vec<RecordedLoss>, StoreError> {
+    Ok(LossesNote::of_region(store).get().await?.unwrap_or_default().value.0)
+}
+
+/// Returns the logs for which the region has recorded a loss, acknowledged or not.
+///
+/// # Errors
+/// The database fails.
+pub async fn logs_with_losses(store: &dyn Store) -> Result<Vec<LogId>, StoreError> {
+    Ok(read_losses(store).await?.iter().map(|loss| loss.log).collect())
 }
 
 /// Keeps the note, and shows it in a health check.
@@ -84,8 +107,8 @@ impl LossAlarm {
         if is_current {
             return;
         }
-        match self.read().await {
-            Ok((_, losses)) => self.show(&losses),
+        match timed(read_losses(&*self.store)).await {
+            Ok(losses) => self.show(&losses),
             Err(error) => tracing::debug!(%error, "cannot read the region's recorded losses"),
         }
     }
@@ -133,28 +156,20 @@ impl LossAlarm {
         now: UnixTime,
         edit: impl Fn(&mut Vec<RecordedLoss>),
     ) -> Result<Vec<RecordedLoss>, AuditFault> {
-        loop {
-            let (known, before) = self.read().await?;
-            let mut losses = before.clone();
-            edit(&mut losses);
-            // After a restore, other nodes write back the note with the greatest revision. With the
-            // time as the revision, that is the latest one.
-            let revision = now.seconds().max(known.saturating_add(1));
-            let value = losses.iter().flat_map(|loss| loss.to_bytes()).collect();
-            let note = Note { name: NOTE.to_vec(), revision, value };
-            if losses == before || timed(self.store.replace_note(note, known)).await? {
-                self.show(&losses);
-                return Ok(before);
+        let (before, after) = timed_update(LossesNote::of_region(&*self.store).update(|found| {
+            let mut note = found.unwrap_or_default();
+            let before = note.value.0.clone();
+            edit(&mut note.value.0);
+            let after = note.value.0.clone();
+            if after == before {
+                NoteChange::Keep((before, after))
+            } else {
+                NoteChange::Save(note.advance_to(now), (before, after))
             }
-        }
-    }
-
-    /// Returns the revision of the note, and its entries.
-    async fn read(&self) -> Result<(u64, Vec<RecordedLoss>), AuditFault> {
-        let note =
-            timed(self.store.small_notes()).await?.into_iter().find(|note| note.name == NOTE);
-        let Some(Note { revision, value, .. }) = note else { return Ok((0, Vec::new())) };
-        Ok((revision, value.chunks(ENTRY_BYTES).filter_map(RecordedLoss::from_bytes).collect()))
+        }))
+        .await?;
+        self.show(&after);
+        Ok(before)
     }
 
     fn show(&mut self, losses: &[RecordedLoss]) {

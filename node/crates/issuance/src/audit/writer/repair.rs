@@ -299,6 +299,13 @@ fn to_append(item: &KeptItem) -> AppendItem {
     item.append.clone()
 }
 
+/// Waits for the update of a note, which is a read and a write, twice as long as [`timed`] does.
+pub(super) async fn timed_update<T>(
+    update: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, AuditFault> {
+    Ok(within(2 * WAIT_MAX, update).await.map_err(|_| AuditFault::Deadline)??)
+}
+
 /// Waits for the database, at most as long as a caller does.
 pub(super) async fn timed<T>(
     work: impl Future<Output = Result<T, StoreError>>,

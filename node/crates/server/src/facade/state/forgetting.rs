@@ -112,7 +112,7 @@ impl Facade {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_store::Note;
+    use exequatur_store::NoteRow;
     use exequatur_verify::jose::sha256;
     use tokio::time::sleep;
 
@@ -165,8 +165,8 @@ mod tests {
         let lab = Lab::start().await;
         let token = erased_but_cached(&lab, PAYROLL).await;
         let store = &lab.facade.shared.store;
-        let note = Note { name: b"caches".to_vec(), revision: 1, value: Vec::new() };
-        assert!(store.write_note(note).await.unwrap());
+        let note = NoteRow { name: b"caches".to_vec(), revision: 1, value: Vec::new() };
+        assert!(store.replace_note(note, 0).await.unwrap());
         let forgotten = async {
             while lab.facade.tokens.find(&sha256(token.as_bytes())).is_some() {
                 sleep(Duration::from_millis(10)).await;

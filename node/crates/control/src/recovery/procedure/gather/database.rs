@@ -11,12 +11,12 @@ use exequatur_keystore::Secrets;
 use exequatur_ledger::membership::Registration;
 use exequatur_membership::MemberMachine;
 use exequatur_policy::federation::FederationDocument;
-use exequatur_store::{ERASURES_NOTE, HEAD_NOTE, Note, RECOVERY_NOTE, Store, StoredLog};
+use exequatur_store::{Note as _, NoteKind, NoteQuery, NoteRow, Store, StoredLog};
 
 use crate::{
     BundleError, RevisionBundle, SealedStore, SealingKeys,
     recovery::{
-        first_start::{RecoveryNote, RecoveryNoteError},
+        first_start::RecoveryNote,
         procedure::{RecoveryFailure, facts::EarlierCutoff},
     },
 };
@@ -33,7 +33,7 @@ pub(super) struct Stored {
     /// The authentic note of the last recovery, with its revision.
     pub(super) recovery: Option<(u64, RecoveryNote)>,
     /// The authentic note with the orders of erasures.
-    pub(super) erasures: Option<Note>,
+    pub(super) erasures: Option<NoteRow>,
     /// The revision of each note by its name, unless the notes were not read.
     pub(super) notes: Option<BTreeMap<Vec<u8>, u64>>,
     /// The audit logs, if the database could be read.
@@ -72,15 +72,14 @@ impl Stored {
         }
         let Some(secrets) = secrets else { return Ok(()) };
         let key = row_key(secrets)?;
-        let notes = store.notes().await?;
+        let notes = store.notes(NoteQuery::All).await?;
         self.notes = Some(notes.iter().map(|note| (note.name.clone(), note.revision)).collect());
-        let find = |name: &[u8]| notes.iter().find(|note| note.name == name);
-        if let Some(note) = find(RECOVERY_NOTE).and_then(|note| key.open_note(note)) {
-            let content = serde_json::from_slice(&note.value).map_err(RecoveryNoteError::Format)?;
-            self.recovery = Some((note.revision, content));
+        let find = |kind| NoteRow::find(&notes, kind);
+        if let Some(note) = find(NoteKind::Recovery).and_then(|note| key.open_note(note)) {
+            self.recovery = Some((note.revision, RecoveryNote::decode(&note.value)?));
         }
-        self.erasures = find(ERASURES_NOTE).and_then(|note| key.open_note(note));
-        let Some(head) = find(HEAD_NOTE) else { return Ok(()) };
+        self.erasures = find(NoteKind::Erasures).and_then(|note| key.open_note(note));
+        let Some(head) = find(NoteKind::Head) else { return Ok(()) };
         let Some(head) = key.open_note(head) else {
             self.unusable
                 .push("the database's note `head` is not authentic, and is not used".into());

@@ -7,7 +7,7 @@ use exequatur_ledger::{
     membership::{NodeId, Registration},
 };
 use exequatur_membership::{LoadedConfig, MemberMachine, Survivor};
-use exequatur_store::{NoteFiles, RECOVERY_NOTE};
+use exequatur_store::{NoteFiles, NoteKind};
 
 use super::Survey;
 use crate::recovery::procedure::RecoveryFailure;
@@ -45,7 +45,7 @@ impl Survey<'_> {
     ) -> Result<(), RecoveryFailure> {
         let directory = self.request.files.node_directory();
         let copies = NoteFiles::open(&directory, &machine.seams().blocking)?;
-        let copy = copies.at_start().find(|note| note.name == RECOVERY_NOTE);
+        let copy = copies.copy_of(NoteKind::Recovery);
         let note = self.stored.recovery.as_ref();
         let note = note.filter(|(stored, _)| copy.is_none_or(|copy| copy.revision <= *stored));
         if let Some((_, note)) = note.filter(|(_, note)| note.is_untouched()) {
