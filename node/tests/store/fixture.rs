@@ -41,9 +41,9 @@ use exequatur_platform::{clock::Clock, seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::{ArchiveContent, ArchiveTarget, AuditArchive};
 use exequatur_privacy::PersonalReader;
 use exequatur_store::{
-    AppendItem, AuthenticatedStore, Binding, EndMark, Head, IndexRules, IndexStep, LogId,
-    NoteFiles, NoteKind, NoteRow, OpenMode, ProvenTile, RecordId, RowKey, Store, StoredEdge,
-    StreamPosition, TrustedHeads, open,
+    AppendItem, AuthenticatedStore, Binding, Head, IndexRules, IndexStep, LogId, NoteFiles,
+    NoteKind, NoteRow, OpenMode, ProvenTile, RecordId, RowKey, Store, StoredEdge, StreamPosition,
+    TrustedHeads, open,
 };
 use exequatur_verify::jose::{base64_padded, sha256};
 use rangemap::RangeSet;
@@ -159,7 +159,6 @@ impl Fixture {
 
         let own = Opened::new(database, OWN, directory.path()).await.unwrap();
         own.authenticated.authenticate_ends(true);
-        own.authenticated.raise_end_mark(EndMark::AllLogs).await;
         Box::pin(fixture.write_and_archive(&own.store, directory.path())).await;
         fixture.earlier[0] = database.read().await;
         Box::pin(fixture.write_and_delete(&*own.store)).await;

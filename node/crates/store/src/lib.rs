@@ -59,7 +59,7 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 
 pub use anchors::{LEAVES_PAGE, StoredEdge};
-pub use authenticated::{AuthenticatedStore, EndMark, NoteFiles};
+pub use authenticated::{AuthenticatedStore, NoteFiles};
 pub use batch::{AdmittedBatch, admit, admit_again};
 pub use checkpoint_keys::{CheckpointKeys, Signatures};
 pub use deletions::DeletionCheck;

@@ -5,8 +5,8 @@
 //! region that is cut off has none for a long time. So the file has a head that the node has acknowledged.
 //!
 //! ```text
-//! mark u64 | first log u64 | log u64 | size u64 | root | size u64 | root
-//!            '-- absent before the first head -------'   ' after a loss '
+//! first log u64 | log u64 | size u64 | root | size u64 | root
+//!                                             ' after a loss '
 //! ```
 
 use std::{
@@ -31,28 +31,8 @@ use crate::{Head, LogId};
 pub(super) const END_FILE: LocalFile =
     LocalFile { name: "log-end", length: BYTES_MIN..=BYTES_MAX, write_mode: WriteMode::WithSpare };
 
-const BYTES_MIN: usize = 8;
-const BYTES_MAX: usize = 104;
-
-/// The audit logs of a node in which an end without an HMAC is forged. The mark is in the node's
-/// directory, because a writer of the database could remove a row together with the HMAC. It only rises.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EndMark {
-    /// The node may have written its log at feature level 1.
-    #[default]
-    NoLog,
-    /// The node's first log had forged records before the node first ran, at any feature level.
-    FirstLog,
-    /// The node has saved an HMAC, so the federation has reached feature level 2.
-    AllLogs,
-}
-
-/// The content of the file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct EndNote {
-    pub(super) mark: EndMark,
-    pub(super) kept: Option<KeptEnd>,
-}
+const BYTES_MIN: usize = 56;
+const BYTES_MAX: usize = 96;
 
 /// An end that a log has had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +50,8 @@ pub(super) struct EndFile {
     directory: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
     /// Each write takes the latest content from here, so the order of writes does not matter.
-    wanted: Mutex<EndNote>,
-    saved: Mutex<EndNote>,
+    wanted: Mutex<Option<KeptEnd>>,
+    saved: Mutex<Option<KeptEnd>>,
     /// Locked during a write. True if the last one has failed.
     has_failed: Mutex<bool>,
     /// True while a write runs in the background. Such writes must not pile up if the disk hangs.
@@ -83,39 +63,32 @@ impl EndFile {
         directory: &Path,
         blocking: Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let note = match END_FILE.read(directory)? {
-            Some(bytes) => {
-                EndNote::decode(&bytes).ok_or_else(|| PrivateFileError::WrongLength {
-                    path: END_FILE.path(directory),
-                    got: bytes.len(),
-                    min: BYTES_MAX,
-                    max: BYTES_MAX,
-                })?
-            }
-            None => EndNote::default(),
+        let decode = |bytes: &[u8]| {
+            KeptEnd::decode(bytes).ok_or_else(|| PrivateFileError::WrongLength {
+                path: END_FILE.path(directory),
+                got: bytes.len(),
+                min: BYTES_MAX,
+                max: BYTES_MAX,
+            })
         };
+        let kept = END_FILE.read(directory)?.map(|bytes| decode(bytes.as_slice())).transpose()?;
         Ok(Self {
             directory: directory.to_owned(),
             blocking,
-            wanted: Mutex::new(note),
-            saved: Mutex::new(note),
+            wanted: Mutex::new(kept),
+            saved: Mutex::new(kept),
             has_failed: Mutex::default(),
             is_saving: AtomicBool::new(false),
         })
     }
 
-    /// Returns the mark that the file has.
-    pub(super) fn mark(&self) -> EndMark {
-        lock(&self.saved).mark
-    }
-
     /// Returns the end that the file has, or will have after the next write.
     pub(super) fn kept(&self) -> Option<KeptEnd> {
-        lock(&self.wanted).kept
+        *lock(&self.wanted)
     }
 
     /// Changes what the next write saves.
-    pub(super) fn change(&self, change: impl FnOnce(&mut EndNote)) {
+    pub(super) fn change(&self, change: impl FnOnce(&mut Option<KeptEnd>)) {
         change(&mut lock(&self.wanted));
     }
 
@@ -138,18 +111,18 @@ impl EndFile {
         }
     }
 
-    fn unsaved(&self) -> Option<EndNote> {
+    fn unsaved(&self) -> Option<KeptEnd> {
         let wanted = *lock(&self.wanted);
         let saved = *lock(&self.saved);
-        (wanted != saved).then_some(wanted)
+        wanted.filter(|_| wanted != saved)
     }
 
     fn write(&self) {
         let mut has_failed = lock(&self.has_failed);
-        let Some(note) = self.unsaved() else { return };
-        let written = END_FILE.write(&self.directory, &note.encode());
+        let Some(kept) = self.unsaved() else { return };
+        let written = END_FILE.write(&self.directory, &kept.encode());
         match &written {
-            Ok(()) => *lock(&self.saved) = note,
+            Ok(()) => *lock(&self.saved) = Some(kept),
             Err(error) if !*has_failed => tracing::error!(
                 error = with_causes(error),
                 "cannot keep the end of the audit log on this machine: the node tries again"
@@ -160,42 +133,25 @@ impl EndFile {
     }
 }
 
-impl EndNote {
+impl KeptEnd {
     fn encode(&self) -> Vec<u8> {
-        let mark: u64 = match self.mark {
-            EndMark::NoLog => 0,
-            EndMark::FirstLog => 1,
-            EndMark::AllLogs => 2,
-        };
-        let mut bytes = mark.to_be_bytes().to_vec();
-        if let Some(KeptEnd { first, log, head, remains }) = self.kept {
-            bytes.extend([first.0, log.0, head.size].into_iter().flat_map(u64::to_be_bytes));
+        let mut bytes = [self.first.0.to_be_bytes(), self.log.0.to_be_bytes()].concat();
+        for head in std::iter::once(self.head).chain(self.remains) {
+            bytes.extend(head.size.to_be_bytes());
             bytes.extend(head.root);
-            if let Some(head) = remains {
-                bytes.extend(head.size.to_be_bytes());
-                bytes.extend(head.root);
-            }
         }
         bytes
     }
 
     /// Returns `None` if the bytes end within a part.
     fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mark = match take_number(&mut bytes)? {
-            0 => EndMark::NoLog,
-            1 => EndMark::FirstLog,
-            _ => EndMark::AllLogs,
-        };
-        if bytes.is_empty() {
-            return Some(Self { mark, kept: None });
-        }
         let first = LogId(take_number(&mut bytes)?);
         let log = LogId(take_number(&mut bytes)?);
-        let mut kept = KeptEnd { first, log, head: take_head(&mut bytes)?, remains: None };
+        let mut kept = Self { first, log, head: take_head(&mut bytes)?, remains: None };
         if !bytes.is_empty() {
             kept.remains = Some(take_head(&mut bytes)?);
         }
-        Some(Self { mark, kept: Some(kept) })
+        Some(kept)
     }
 }
 
@@ -222,15 +178,10 @@ mod tests {
         let head = Head { size: 9, root: [1; 32] };
         let whole = KeptEnd { first: LogId(1), log: LogId(2), head, remains: None };
         let remains = Some(Head { size: 4, root: [2; 32] });
-        for (mark, kept, length) in [
-            (EndMark::AllLogs, None, BYTES_MIN),
-            (EndMark::NoLog, Some(whole), 64),
-            (EndMark::FirstLog, Some(KeptEnd { remains, ..whole }), BYTES_MAX),
-        ] {
-            let note = EndNote { mark, kept };
-            let bytes = note.encode();
-            assert_eq!((EndNote::decode(&bytes), bytes.len()), (Some(note), length));
-            assert_eq!(EndNote::decode(&bytes[..length - 1]), None);
+        for (kept, length) in [(whole, BYTES_MIN), (KeptEnd { remains, ..whole }, BYTES_MAX)] {
+            let bytes = kept.encode();
+            assert_eq!((KeptEnd::decode(&bytes), bytes.len()), (Some(kept), length));
+            assert_eq!(KeptEnd::decode(&bytes[..length - 1]), None);
         }
     }
 }

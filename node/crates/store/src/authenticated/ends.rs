@@ -2,26 +2,12 @@
 
 use exequatur_audit::{Continuity, Frontier};
 
-use super::{AuthenticatedStore, EndMark, end_file::KeptEnd};
+use super::{AuthenticatedStore, end_file::KeptEnd};
 use crate::{
     AuditLogStore as _, DatabaseLogs, Head, LogId, Store as _, StoreError, StoredLog, advance,
 };
 
 impl AuthenticatedStore {
-    /// Returns the logs of this node whose ends must be proven.
-    #[must_use]
-    pub fn end_mark(&self) -> EndMark {
-        self.files.end.mark()
-    }
-
-    /// Raises the mark in the node's directory. A failure is only logged: call this method again.
-    pub async fn raise_end_mark(&self, mark: EndMark) {
-        self.files.end.change(|note| note.mark = note.mark.max(mark));
-        if self.end_mark() < mark {
-            self.files.end.save().await;
-        }
-    }
-
     /// Compares this node's log, as it was read from this store, with the end in the node's directory.
     /// `by_anchor` is how it compares with `anchor`. Call this before anything is added to the log, and before
     /// the other methods that keep an end: they do nothing until it is known whose logs these are.
@@ -73,7 +59,7 @@ impl AuthenticatedStore {
         } else {
             Continuity::Whole
         };
-        self.files.end.change(|note| note.kept = Some(kept));
+        self.files.end.change(|end| *end = Some(kept));
         Ok(match (by_anchor, by_directory) {
             (Continuity::Different, _) | (_, Continuity::Different) => Continuity::Different,
             (Continuity::Shorter(one), Continuity::Shorter(other)) => {
@@ -101,8 +87,8 @@ impl AuthenticatedStore {
     /// A failure is only logged.
     pub async fn keep_remains(&self, stored: &StoredLog, anchor: Option<Head>) {
         let found = Head::from(&stored.edge);
-        self.files.end.change(|note| {
-            let Some(kept) = &mut note.kept else { return };
+        self.files.end.change(|end| {
+            let Some(kept) = end else { return };
             if kept.log != stored.log {
                 *kept = KeptEnd { log: stored.log, head: found, remains: None, ..*kept };
             }
@@ -125,8 +111,8 @@ impl AuthenticatedStore {
     }
 
     fn set_end(&self, log: LogId, head: Head) {
-        self.files.end.change(|note| {
-            note.kept = note.kept.map(|kept| KeptEnd { log, head, remains: None, ..kept });
+        self.files.end.change(|end| {
+            *end = end.map(|kept| KeptEnd { log, head, remains: None, ..kept });
         });
     }
 

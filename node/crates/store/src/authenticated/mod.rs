@@ -46,7 +46,6 @@ use super::{
 };
 use crate::{LiveTokenKey, RowKey};
 
-pub use end_file::EndMark;
 pub use note_files::NoteFiles;
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.

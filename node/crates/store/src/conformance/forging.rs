@@ -17,8 +17,8 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AppendItem, AuditLogStore as _, AuthenticatedStore, EndMark, HoldsNote, IssuedToken, LogId,
-    Note as _, NoteFiles, NoteKind, NoteQuery, NoteRow, NoteStore as _, OUTBOX_PAGE, OpenMode,
+    AppendItem, AuditLogStore as _, AuthenticatedStore, HoldsNote, IssuedToken, LogId, Note as _,
+    NoteFiles, NoteKind, NoteQuery, NoteRow, NoteStore as _, OUTBOX_PAGE, OpenMode,
     ProgressStore as _, Restoration, RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError,
     StoredEdge, StoredProgress, StoredRow, StreamPosition, StreamStore as _, format::write_tokens,
     open, watch_notes,
@@ -129,25 +129,6 @@ pub(super) async fn the_hmac_of_an_end_fits_no_other_tree_or_log(fixture: &Fixtu
 
     fixture.execute("UPDATE audit_log SET predecessor = 77").await;
     assert_eq!(store.log_state().await.unwrap().stored.predecessor, None);
-}
-
-pub(super) async fn the_end_mark_outlasts_a_restart_and_only_rises(fixture: &Fixture) {
-    let database = fixture.created().await;
-    let mut node = Node::new(&database);
-    assert_eq!(node.store.end_mark(), EndMark::NoLog);
-    for (raised, expected) in [
-        (EndMark::FirstLog, EndMark::FirstLog),
-        (EndMark::AllLogs, EndMark::AllLogs),
-        (EndMark::FirstLog, EndMark::AllLogs),
-    ] {
-        node.store.raise_end_mark(raised).await;
-        node = node.restart(&database);
-        assert_eq!(node.store.end_mark(), expected);
-    }
-    assert!(
-        node.store.notes(NoteQuery::All).await.unwrap().is_empty(),
-        "the mark is no note of the region"
-    );
 }
 
 pub(super) async fn forged_outbox_rows_are_skipped(fixture: &Fixture) {

@@ -161,7 +161,6 @@ on_both! {
         a_forged_continuation_of_the_log_is_refused,
         the_end_of_a_log_is_authenticated_from_any_batch_on,
         the_hmac_of_an_end_fits_no_other_tree_or_log,
-        the_end_mark_outlasts_a_restart_and_only_rises,
         a_note_that_was_forged_repeated_or_deleted_is_restored,
         a_restart_does_not_forget_holds_approvals_or_revoked_keys,
         a_restart_does_not_forget_the_revision_in_force,
