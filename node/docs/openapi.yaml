@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: Exequatur node
-  version: 0.3.0
+  version: 0.4.0
   license: {name: Apache-2.0 OR MIT, identifier: Apache-2.0 OR MIT}
   description: |
     The public listener and the operations listener of a node. Envoy's `ext_authz` is gRPC, and is not described here.

@@ -5,7 +5,7 @@
 
   <groupId>exequatur</groupId>
   <artifactId>exequatur-parent</artifactId>
-  <version>0.3.0</version>
+  <version>0.4.0</version>
   <packaging>pom</packaging>
 
   <name>Exequatur for Java</name>

@@ -2,7 +2,7 @@ module example/go-library
 
 go 1.24.0
 
-require exequatur.example/sdk v0.3.0
+require exequatur.example/sdk v0.4.0
 
 require github.com/go-jose/go-jose/v4 v4.1.9 // indirect
 

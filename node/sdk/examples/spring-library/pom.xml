@@ -14,7 +14,7 @@
   <version>1</version>
 
   <properties>
-    <exequatur.version>0.3.0</exequatur.version>
+    <exequatur.version>0.4.0</exequatur.version>
   </properties>
 
   <dependencies>

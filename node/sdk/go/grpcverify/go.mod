@@ -3,7 +3,7 @@ module exequatur.example/sdk/grpcverify
 go 1.24.0
 
 require (
-	exequatur.example/sdk v0.3.0
+	exequatur.example/sdk v0.4.0
 	github.com/go-jose/go-jose/v4 v4.1.9
 	golang.org/x/oauth2 v0.35.0
 	google.golang.org/grpc v1.80.0

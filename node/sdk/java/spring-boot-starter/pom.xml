@@ -6,7 +6,7 @@
   <parent>
     <groupId>exequatur</groupId>
     <artifactId>exequatur-parent</artifactId>
-    <version>0.3.0</version>
+    <version>0.4.0</version>
   </parent>
   <artifactId>exequatur-spring-boot-starter</artifactId>
 

@@ -35,7 +35,7 @@ extraVolumeMounts: [{{ name: tokens, mountPath: {tokens} }}]
 """
 PARENT = "apiVersion: v2\nname: platform\nversion: 1.0.0\n"
 # A second region of the parent, which has no values and must not be rendered.
-UNUSED = "  - { name: exequatur, version: 0.3.0, alias: unused, condition: unused.enabled }\n"
+UNUSED = "  - { name: exequatur, version: 0.4.0, alias: unused, condition: unused.enabled }\n"
 PARENT_VALUES = """unused: { enabled: false }
 global: { imagePullSecrets: [registry], key: "-----BEGIN PRIVATE KEY-----" }
 """
