@@ -118,10 +118,8 @@ impl Reach {
 
     /// Reads stored data; `None` if it is malformed.
     pub(crate) fn from_stored(stored: Option<&Value>) -> Option<Self> {
-        match stored? {
-            Value::Null => Some(Self::Unrestricted),
-            ids => serde_json::from_value(ids.clone()).ok().map(Self::Only),
-        }
+        let ids: Option<_> = serde_json::from_value(stored?.clone()).ok()?;
+        Some(ids.map_or(Self::Unrestricted, Self::Only))
     }
 }
 
