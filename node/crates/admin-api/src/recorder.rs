@@ -9,14 +9,13 @@ use std::{
 };
 
 use exequatur_audit::{Action, AuditRecord, Event};
-use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
+use exequatur_issuance::audit::{AuditItem, AuditLog, RecordBacklog, RecordError};
 use exequatur_platform::{
     clock::{Clock, within},
     entropy::Entropy,
     sync::lock,
 };
 use exequatur_policy::{operator::Operator, revision::record_parts};
-use exequatur_revocation::Outbox;
 
 use super::{AdminError, Cause, OperatorRequestId};
 
@@ -54,7 +53,7 @@ pub struct Recorder {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     /// Keeps deferrable records while the database is down.
-    outbox: Option<Outbox>,
+    backlog: Option<Arc<dyn RecordBacklog>>,
 }
 
 /// The proof that the audit log has the beginning of an action. It is cheap to clone.
@@ -78,15 +77,15 @@ impl Intent {
 }
 
 impl Recorder {
-    /// Creates a recorder. Without an outbox, no record is deferred.
+    /// Creates a recorder. Without a backlog, no record is deferred.
     #[must_use]
     pub fn new(
         audit: AuditLog,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
-        outbox: Option<Outbox>,
+        backlog: Option<Arc<dyn RecordBacklog>>,
     ) -> Self {
-        Self { audit, clock, entropy, outbox }
+        Self { audit, clock, entropy, backlog }
     }
 
     /// Records an intent, runs its effect, and records the outcome, all under a new request id.
@@ -153,12 +152,12 @@ impl Recorder {
         durability: Durability,
     ) -> Result<(), RecordError> {
         let record = AuditRecord::new(self.clock.now(), id.map(|id| id.to_string()), event);
-        let (Durability::Deferrable, Some(outbox)) = (durability, &self.outbox) else {
+        let (Durability::Deferrable, Some(backlog)) = (durability, &self.backlog) else {
             return self.audit.record_only(&record).await.map(drop);
         };
         let item = AuditItem::from_record(&record).map_err(|_| RecordError::Unavailable)?;
         // The record enters the backlog before the wait begins, so giving up loses nothing.
-        within(DEFER_AFTER, outbox.record_eventually(&self.audit, item)).await.unwrap_or(Ok(()))
+        within(DEFER_AFTER, backlog.record_eventually(&self.audit, item)).await.unwrap_or(Ok(()))
     }
 }
 

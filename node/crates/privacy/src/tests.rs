@@ -157,7 +157,9 @@ fn hold(from: u64, to: u64, client: Option<&str>) -> LegalHold {
 async fn a_hold_and_the_minimum_period_win_over_an_erasure() {
     let mut lab = Lab::new().await;
     lab.0.settings.minimum = Some(Ttl::from_seconds(DAY.seconds() + 150));
-    set_hold(lab.0.store.as_ref(), "case", Some(hold(100, 199, None))).await.unwrap();
+    set_hold(&lab.action().await, lab.0.store.as_ref(), "case", Some(hold(100, 199, None)))
+        .await
+        .unwrap();
     let name = PersonName::at_provider(ISSUER, "user-7");
     let found = lab.serve(name, false).await.unwrap().records;
     let actor = found.iter().find(|record| record.role == PersonRole::Actor).unwrap();

@@ -12,11 +12,11 @@ use std::{
 };
 
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError, ReplayEntry};
+use exequatur_issuance::audit::{AuditItem, AuditLog, RecordBacklog, RecordError, ReplayEntry};
 use exequatur_ledger::{StatusTarget, Target};
 use exequatur_platform::{clock::every, sync::lock};
 use exequatur_verify::jose::sha256;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
 use super::{
@@ -117,28 +117,28 @@ impl Backlog {
     }
 }
 
-impl Outbox {
-    /// Saves the record of an operator's revocation that has no outbox rows, now or later.
-    ///
-    /// # Errors
-    /// Too many records wait.
-    pub async fn record_eventually(
-        &self,
-        audit: &AuditLog,
+impl RecordBacklog for Outbox {
+    fn record_eventually<'a>(
+        &'a self,
+        audit: &'a AuditLog,
         item: AuditItem,
-    ) -> Result<(), RecordError> {
-        let item = repeatable(item);
-        // The record enters the backlog first, so that it is saved even if this future is dropped.
-        let number = lock(&self.backlog).add(&item, Requester::Operator)?;
-        let is_saved = audit.record(item).await.is_ok();
-        match number {
-            Some(number) if is_saved => drop(lock(&self.backlog).remove(number)),
-            Some(number) => lock(&self.backlog).take_over(number, None),
-            None => {}
-        }
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), RecordError>> {
+        Box::pin(async move {
+            let item = repeatable(item);
+            // The record enters the backlog first, so that it is saved even if this future is dropped.
+            let number = lock(&self.backlog).add(&item, Requester::Operator)?;
+            let is_saved = audit.record(item).await.is_ok();
+            match number {
+                Some(number) if is_saved => drop(lock(&self.backlog).remove(number)),
+                Some(number) => lock(&self.backlog).take_over(number, None),
+                None => {}
+            }
+            Ok(())
+        })
     }
+}
 
+impl Outbox {
     /// Returns the number of records that wait for the database.
     pub(super) fn unrecorded(&self) -> usize {
         lock(&self.backlog).due(Instant::now()).count()

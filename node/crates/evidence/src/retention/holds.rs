@@ -1,5 +1,6 @@
 //! The holds of a region. They are one note in its database, which all nodes read.
 
+use exequatur_admin_api::RecordedAction;
 use exequatur_audit::{LegalHold, LegalHolds};
 use exequatur_store::{HoldsNote, Note as _, NoteChange, Store};
 
@@ -15,11 +16,12 @@ pub async fn legal_holds(store: &dyn Store) -> Result<LegalHolds, RetentionError
 }
 
 /// Adds a legal hold, or ends it if `hold` is `None`. It is in force on all nodes when this
-/// returns. The caller has recorded the operator's action.
+/// returns.
 ///
 /// # Errors
 /// The request is not valid, or cannot be saved.
 pub async fn set_hold(
+    _action: &RecordedAction,
     store: &dyn Store,
     name: &str,
     hold: Option<LegalHold>,

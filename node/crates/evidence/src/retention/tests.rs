@@ -2,13 +2,17 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use exequatur_audit::{AuthorizedToken, LegalHold, PersonalData, Pruning};
+use exequatur_admin_api::{Intent, RecordedAction, Recorder};
+use exequatur_audit::{Action, AuthorizedToken, LegalHold, PersonalData, Pruning};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_ledger::FinalHead;
 use exequatur_platform::seams::Seams;
-use exequatur_policy::config::{AuditStream, OnLoss, StreamFormat, StreamTarget};
+use exequatur_policy::{
+    config::{AuditStream, OnLoss, StreamFormat, StreamTarget},
+    operator::Operator,
+};
 use exequatur_store::{
     DatabaseLogs, Head, LogId, StoreError, StreamPosition, read_records, verify,
 };
@@ -82,6 +86,14 @@ impl Lab {
         let lab = Self(pruner, database, anchors, tasks);
         lab.finalise().await;
         lab
+    }
+
+    /// Returns the proof that an operator's action has begun.
+    async fn action(&self) -> RecordedAction {
+        let Seams { clock, entropy, .. } = Seams::system();
+        let recorder = Recorder::new(self.0.audit.clone(), clock, entropy, None);
+        let keep = |action| std::future::ready(Ok(action));
+        recorder.act(&Operator::node("ops"), Intent::new(Action::Hold, None), keep).await.unwrap()
     }
 
     /// Does what the sealer and the witnesses do.
@@ -222,7 +234,9 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     let store = Arc::clone(&lab.0.store);
     let log = lab.0.store.log();
     store.move_stream("soc", None, StreamPosition::new(log, 511)).await.unwrap();
-    set_hold(lab.0.store.as_ref(), "case", Some(hold(90, 110, Some("later")))).await.unwrap();
+    set_hold(&lab.action().await, lab.0.store.as_ref(), "case", Some(hold(90, 110, Some("later"))))
+        .await
+        .unwrap();
     assert_eq!(lab.prune().await.unwrap(), 245);
     assert_eq!(lab.deleted().await, [(0, 100), (111, 256)]);
     assert!(
@@ -232,7 +246,7 @@ async fn records_are_deleted_unless_they_are_held_or_not_streamed() {
     );
 
     store.move_stream("soc", Some(511), StreamPosition::new(log, 512)).await.unwrap();
-    set_hold(lab.0.store.as_ref(), "case", None).await.unwrap();
+    set_hold(&lab.action().await, lab.0.store.as_ref(), "case", None).await.unwrap();
     assert_eq!(lab.0.erase_expired().await.unwrap(), 11 + 256 + 8);
     assert_eq!(lab.prune().await.unwrap(), 11 + 256);
     assert_eq!((lab.deleted().await, lab.prune().await.unwrap()), (vec![(0, 512)], 0));
@@ -325,7 +339,7 @@ async fn a_record_stays_as_long_as_its_predecessor_is_too_young() {
 async fn a_hold_is_never_replaced_or_invented() {
     let lab = Lab::new().await;
     let store = lab.0.store.as_ref();
-    set_hold(store, "case", Some(hold(1, 2, None))).await.unwrap();
+    set_hold(&lab.action().await, store, "case", Some(hold(1, 2, None))).await.unwrap();
     for (name, hold, expected) in [
         ("case", Some(hold(1, 1, None)), "exists"),
         ("other", None, "has no hold `other`"),
@@ -333,7 +347,7 @@ async fn a_hold_is_never_replaced_or_invented() {
         ("other", Some(hold(1, 2, Some("a\nb"))), "one line"),
         ("an other", Some(hold(1, 2, None)), "letters"),
     ] {
-        let error = set_hold(store, name, hold).await.unwrap_err().to_string();
+        let error = set_hold(&lab.action().await, store, name, hold).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(

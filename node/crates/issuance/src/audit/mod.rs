@@ -10,6 +10,7 @@
 //!
 //! The crate `exequatur_evidence` anchors, copies, verifies and deletes what the writer has saved.
 
+mod backlog;
 mod counts;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
@@ -24,6 +25,7 @@ mod writer;
 #[cfg(test)]
 mod writer_test;
 
+pub use backlog::RecordBacklog;
 pub use counts::flush_counts;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use heads::NodeHeads;

@@ -54,11 +54,13 @@ async fn a_pass_spares_later_records_and_finishes_when_a_hold_has_ended() {
     let lab = Lab::new().await;
     let person = digest(&lab, "user-3");
     let job = Job::own(person, at(303), false);
-    set_hold(lab.0.store.as_ref(), "case", Some(hold(100, 199, None))).await.unwrap();
+    set_hold(&lab.action().await, lab.0.store.as_ref(), "case", Some(hold(100, 199, None)))
+        .await
+        .unwrap();
     assert!(pass(&lab, job.clone()).await);
     assert_eq!(records(&lab, person).await, [103, 403, 503]);
 
-    set_hold(lab.0.store.as_ref(), "case", None).await.unwrap();
+    set_hold(&lab.action().await, lab.0.store.as_ref(), "case", None).await.unwrap();
     assert!(!pass(&lab, job).await);
     assert_eq!(records(&lab, person).await, [403, 503]);
     assert_eq!(records(&lab, digest(&lab, "user-4")).await.len(), 6);

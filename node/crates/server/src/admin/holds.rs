@@ -83,10 +83,10 @@ async fn add_hold(
     (custodian, facade): (CustodianSource, ActiveFacade),
     request: Recorded<AddHold>,
 ) -> Result<AddedHold, AdminError> {
-    let (AddHold { name, hold, .. }, _action) = request.into_parts();
+    let (AddHold { name, hold, .. }, action) = request.into_parts();
     let client = hold.client.as_deref().map(ClientId::new);
     let store = custodian()?.store;
-    set_hold(store.as_ref(), &name, Some(hold)).await.map_err(retention_error)?;
+    set_hold(&action, store.as_ref(), &name, Some(hold)).await.map_err(retention_error)?;
     let facade = facade.load();
     let mut served = std::iter::once(&facade).chain(facade.stand_ins());
     let knows_client =
@@ -129,6 +129,8 @@ async fn release_hold(
     request: Recorded<ReleaseHold>,
 ) -> Result<Done, AdminError> {
     let store = custodian()?.store;
-    set_hold(store.as_ref(), &request.name, None).await.map_err(retention_error)?;
+    set_hold(request.action(), store.as_ref(), &request.name, None)
+        .await
+        .map_err(retention_error)?;
     Ok(Done {})
 }

@@ -338,7 +338,8 @@ impl SharedState {
     /// Returns the recorder of operators' actions.
     pub(crate) fn recorder(&self) -> Recorder {
         let Self { audit, clock, entropy, outbox, .. } = self;
-        Recorder::new(audit.clone(), Arc::clone(clock), Arc::clone(entropy), outbox.clone())
+        let backlog = outbox.clone().map(|outbox| Arc::new(outbox) as _);
+        Recorder::new(audit.clone(), Arc::clone(clock), Arc::clone(entropy), backlog)
     }
 }
 
