@@ -526,7 +526,7 @@ mod long {
         }
     }
 
-    /// 0.2.0 leaves such a database.
+    /// A region loses the history with the note and its local copies.
     #[test]
     fn keys_of_an_earlier_ledger_are_found_without_a_history() {
         let audited = Audited::new();
