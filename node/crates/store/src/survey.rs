@@ -451,7 +451,7 @@ impl Survey {
         })
     }
 
-    /// Returns whether there are heartbeats, and none names a log. A region may have turned them off.
+    /// Returns whether there are heartbeats, and none names a log.
     fn is_unlisted(&self, log: LogId) -> bool {
         let listed: BTreeSet<&String> =
             self.mentions().flat_map(|(_, mentions)| &mentions.listed).collect();

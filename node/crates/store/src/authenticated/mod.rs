@@ -5,7 +5,7 @@
 //! | table | such a row |
 //! |---|---|
 //! | `outbox`, `status_list`, `audit_edge` | is left out |
-//! | a token in `audit_segment` | counts as revoked |
+//! | a token in `audit_segment` | counts as revoked, or is left out if it cannot be decrypted |
 //! | `audit_stream` | makes the stream copy the log again |
 //! | `audit_progress` | counts as 0, so the work is done again |
 //! | `audit_log` | prevents the start, if it continues this node's log; halts the writer, if it has a forged end |
