@@ -9,6 +9,7 @@ use exequatur_consensus::identity::{
     DirectoryFacts, DirectoryState, FileRollbackGuard, RollbackGuardChange,
     RollbackGuardStore as _, RollbackGuards, SlotRollbackGuard, StartRefusal,
 };
+use exequatur_control::setup::{NewPairwise, initialise_key_store};
 use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_keystore::{KeyStore as _, Purpose, RemoteStore as _};
 use exequatur_ledger::{LogId, Vote, membership::NodeId};

@@ -5,13 +5,13 @@ use std::{fs, path::Path};
 
 /// Interfaces: crate, name of the file, and package.
 const INTERFACES: [(&str, &str, &str); 2] =
-    [("cluster", "peer", "exequatur.peer.v1"), ("server", "ext_authz", "envoy.service.auth.v3")];
+    [("consensus", "peer", "exequatur.peer.v1"), ("server", "ext_authz", "envoy.service.auth.v3")];
 
 #[test]
 fn the_generated_code_is_up_to_date() {
     let generated = tempfile::tempdir().unwrap();
     for (part, name, package) in INTERFACES {
-        let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join(part).join("proto");
+        let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates").join(part).join("proto");
         let descriptors = protox::compile([format!("{name}.proto")], [&proto]).unwrap();
         tonic_prost_build::configure()
             .bytes(".")

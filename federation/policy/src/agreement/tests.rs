@@ -405,7 +405,7 @@ fn further_classes_of_login_wait_for_both_regions() {
         let approved = ("otp".to_owned(), vec!["key".to_owned(), "otp".to_owned()]);
         let before = world.compiled(EU);
         world.regions[EU].edit(from, to);
-        assert!(!Terms::proposed(&before, &world.compiled(EU), true).is_empty(), "{to}");
+        assert!(!Terms::proposed(&before, &world.compiled(EU)).is_empty(), "{to}");
         for (at, other) in [(EU, US), (US, EU)] {
             assert_eq!(world.login_classes(), approved, "{to}");
             world.talk();
@@ -914,7 +914,7 @@ fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
     assert!(waiting.policy.resources.is_empty());
     assert!(waiting.faults.concat().contains("exequatur approve"), "{:?}", waiting.faults);
 
-    let at_home = Terms::proposed(&before, &world.compiled(EU), true);
+    let at_home = Terms::proposed(&before, &world.compiled(EU));
     for words in [at_home.concat(), world.proposal(US, EU).unwrap().words.concat()] {
         assert!(words.contains("puts the provider's ids of users into tokens for"), "{words}");
     }

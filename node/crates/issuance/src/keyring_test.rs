@@ -77,9 +77,9 @@ fn empty_looking_key_store_changes_no_keys() {
     let before = lab.signing();
     assert_eq!(lab.ring().replace(HeldKeys::default()), []);
     assert_eq!(lab.signing(), before);
-    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP, false), RotationPlan::default());
+    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP), RotationPlan::default());
     assert_eq!(
-        signers(&lab.clock).ring().rotation_plan(&PLAN, EVERY, OVERLAP, false),
+        signers(&lab.clock).ring().rotation_plan(&PLAN, EVERY, OVERLAP),
         RotationPlan::default()
     );
 }
@@ -119,7 +119,7 @@ fn unused_key_verifies_until_it_is_ended() {
     let kid = key.key_id().clone();
     assert_eq!(lab.poll(), [KeyChange::Made(purpose, kid.clone())]);
     lab.pass(EVERY.seconds());
-    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP, false), RotationPlan::default());
+    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP), RotationPlan::default());
     assert!(lab.ring().verifying_token(kid.as_str()).is_some());
     assert!(lab.ring().verifying(KeyPurpose::Response, kid.as_str()).is_none());
     assert!(lab.signers.for_key_id(&kid).is_some(), "a request that was decided before is signed");
