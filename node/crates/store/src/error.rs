@@ -150,8 +150,8 @@ pub enum OpenError {
     OtherSchema { location: String, found: &'static str },
     #[error(
         "the database `{location}` was written by a release before 0.4.0, and this program opens only \
-         those of 0.4.0 or later. It is unchanged: run the release that wrote it, or set up a new \
-         region with another database in `store.url`"
+         those of 0.4.0 or later. It is unchanged: run the release that wrote it, or name an empty \
+         database. A new region also needs a new directory and key store"
     )]
     ObsoleteFormat { location: String },
     #[error("`{location}` has `synchronous_commit = off`, so records can be lost: set it to `on`")]

@@ -6,10 +6,7 @@ use exequatur_core::fixed::Digest;
 use exequatur_ledger::EnvelopeError;
 use exequatur_platform::private_file::PrivateFileError;
 
-use super::{
-    directory::{FORMAT, KEY},
-    rejoin::WAY_OUT,
-};
+use super::{directory::KEY, rejoin::WAY_OUT};
 
 /// Reasons why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -57,9 +54,9 @@ pub enum DirectoryError {
     #[error("`{}` does not contain a node: create one with `exequatur init`", path.display())]
     NoNode { path: PathBuf },
     #[error(
-        "the directory `{}` lacks the file `{FORMAT}`, so it was written by a release before 0.4.0, and \
-         this program opens only those of 0.4.0 or later. It is unchanged: run the release that wrote \
-         it, or set up a new region in other directories", path.display()
+        "the directory `{}` was written by a release before 0.4.0, and this program opens only those of \
+         0.4.0 or later. It is unchanged: run the release that wrote it, or set up a new region with \
+         a new directory, database and key store", path.display()
     )]
     ObsoleteFormat { path: PathBuf },
     #[error(
