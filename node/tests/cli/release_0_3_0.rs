@@ -70,7 +70,9 @@ fn assert_refused(region: &Region, arguments: &str, what: &str, untouched: &str)
     let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
     let said = answer(command.current_dir(&folder).args(arguments.split(' ')));
     let is_named = said.err.contains(REFUSAL) && said.err.contains(what);
-    assert!(said.code == Some(1) && is_named, "{arguments}: {:?} {}", said.code, said.err);
+    // `audit verify` has an exit code of its own for a log that it could not check.
+    let code = if arguments == "audit verify" && what.contains("database") { 2 } else { 1 };
+    assert!(said.code == Some(code) && is_named, "{arguments}: {:?} {}", said.code, said.err);
     let after = files(&folder);
     for path in before.keys().chain(after.keys()) {
         let name = path.strip_prefix(&folder).unwrap().to_str().unwrap();
