@@ -218,7 +218,7 @@ fn forged_snapshot_never_panics_or_restores_equal() {
         let without: Vec<_> =
             frames.iter().enumerate().filter(|(n, _)| *n != at).map(|(_, f)| f.clone()).collect();
         // Only the revocations of a region may be missing.
-        let last_tables = at > 11;
+        let last_tables = at > 13;
         assert_eq!(Ledger::restore(&forged(&without), genesis).is_ok(), last_tables, "frame {at}");
         let mut twice = frames.clone();
         twice.insert(at, frames[at].clone());
