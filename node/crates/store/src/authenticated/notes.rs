@@ -18,12 +18,19 @@ use crate::{
 };
 
 /// The timelines of the database server, as far as the node knows them.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Timelines {
     /// The one that the writer of the audit log has seen last.
     pub(super) latest: Option<i64>,
     /// The last one on which the node has read all notes that may not lag.
     pub(super) of_notes: Option<i64>,
+}
+
+/// Rows of notes, and what the node knew before it read them.
+struct Reading {
+    known: BTreeMap<Vec<u8>, NoteRow>,
+    timelines: Timelines,
+    rows: Vec<NoteRow>,
 }
 
 /// What the row of a note is, compared with what the node knows.
@@ -84,8 +91,8 @@ impl AuthenticatedStore {
     }
 
     /// Returns whether a failover explains that a row is older than the note that the node knows.
-    async fn has_failed_over(&self) -> Result<bool, StoreError> {
-        let before = lock(&self.timelines).of_notes;
+    /// `before` is [`Timelines::of_notes`] from before the row was read.
+    async fn has_failed_over(&self, before: Option<i64>) -> Result<bool, StoreError> {
         if before.is_none() {
             return Ok(false);
         }
@@ -107,11 +114,26 @@ impl AuthenticatedStore {
     async fn read_notes(&self, which: &NoteQuery) -> Result<Vec<NoteRow>, StoreError> {
         // Every node runs `watch_notes`, so the alarm needs no task of its own.
         self.alarm.expire(Instant::now());
+        let reading = self.read_rows(which).await?;
+        self.reconcile(which, reading).await
+    }
+
+    async fn read_rows(&self, which: &NoteQuery) -> Result<Reading, StoreError> {
         // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
-        // this node saves meanwhile.
+        // this node saves meanwhile, or that another reader repairs after a failover.
         let known = self.known_notes(which);
-        let timeline = lock(&self.timelines).latest;
+        let timelines = *lock(&self.timelines);
         let rows = self.database.notes(which.clone()).await?;
+        Ok(Reading { known, timelines, rows })
+    }
+
+    /// Updates the copies, repairs the rows, and returns the notes in force.
+    async fn reconcile(
+        &self,
+        which: &NoteQuery,
+        reading: Reading,
+    ) -> Result<Vec<NoteRow>, StoreError> {
+        let Reading { known, timelines, rows } = reading;
         let mut names: Vec<&[u8]> =
             required_kinds().map(NoteKind::name).filter(|name| which.covers(name)).collect();
         names.extend(known.keys().map(Vec::as_slice));
@@ -130,12 +152,10 @@ impl AuthenticatedStore {
                 Finding::Wrong(note) => {
                     if row.is_some_and(|row| self.macs.0.open_note(row).is_none()) {
                         self.alarm.raise(NOTES);
-                    } else if !tolerates_older && !self.has_failed_over().await? {
+                    } else if !tolerates_older && !self.has_failed_over(timelines.of_notes).await? {
                         self.alarm.raise_for_older_note();
                     }
-                    let found = row.map_or(0, |row| row.revision);
-                    // If the row has changed again, the next read examines it.
-                    self.database.replace_note(self.macs.0.seal_note(note), found).await?;
+                    self.repair(note, row.map_or(0, |row| row.revision)).await?;
                 }
                 Finding::Unknown(kind) => {
                     self.alarm.raise(NOTES);
@@ -147,11 +167,31 @@ impl AuthenticatedStore {
         // One row says nothing about the others, which the same failover may have taken back.
         if !matches!(which, NoteQuery::Named(_)) {
             self.alarm.set_lacks_head(false);
-            lock(&self.timelines).of_notes = timeline;
+            lock(&self.timelines).of_notes = timelines.latest;
         }
         let mut notes = self.known_notes(which);
         notes.extend(without_copy.into_iter().map(|note| (note.name.clone(), note)));
         Ok(notes.into_values().filter(|note| note.revision > 0).collect())
+    }
+
+    /// Writes a note in place of the revision `found`.
+    ///
+    /// After a failover all machines repair the row, and the first may have an older copy than this one.
+    /// That copy is replaced here, because the failover no longer excuses it at the next read. The next
+    /// read examines any other change of the row.
+    async fn repair(&self, note: NoteRow, mut found: u64) -> Result<(), StoreError> {
+        let sealed = self.macs.0.seal_note(note);
+        while !self.database.replace_note(sealed.clone(), found).await? {
+            let row = self.database.notes(NoteQuery::Named(sealed.name.clone())).await?.pop();
+            match row.and_then(|row| self.macs.0.open_note(&row)) {
+                // The revision grows with each round, so no writer can keep this loop running.
+                Some(other) if found < other.revision && other.revision < sealed.revision => {
+                    found = other.revision;
+                }
+                Some(_) | None => break,
+            }
+        }
+        Ok(())
     }
 
     async fn remember(&self, note: NoteRow) {
@@ -205,5 +245,79 @@ impl NoteStore for AuthenticatedStore {
             }
             Ok(is_saved)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use exequatur_core::region::RegionId;
+    use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::{Binding, Location, LogId, NoteFiles, OpenMode, RowKey, create, open};
+
+    struct Node {
+        store: AuthenticatedStore,
+        health: Health,
+        _directory: TempDir,
+    }
+
+    fn holds(revision: u64) -> NoteRow {
+        NoteRow { name: NoteKind::Holds.name().into(), revision, value: b"{}".into() }
+    }
+
+    impl Node {
+        /// Returns a node that knows revision 3 of a note, while the new primary has revision 1.
+        async fn after_failover() -> Self {
+            let directory = tempfile::tempdir().unwrap();
+            let location = Location::Sqlite { path: directory.path().join("region.db") };
+            let binding = Binding::for_node(RegionId::new("eu-central").unwrap(), LogId(1));
+            create(&location, &binding).await.unwrap();
+            let database = open(&location, &binding, OpenMode::Write).await.unwrap();
+            let files = NoteFiles::open(directory.path(), &(Arc::new(BlockingPool) as _)).unwrap();
+            let health = Health::new();
+            let key = RowKey::new(&[1; 32]);
+            let store = AuthenticatedStore::new(database, key, files, health.add_check("rows"));
+            assert_eq!(store.replace_note(holds(3), 0).await, Ok(true));
+            // SQLite has no timeline, so it differs from this one.
+            lock(&store.timelines).of_notes = Some(1);
+            let node = Self { store, health, _directory: directory };
+            node.replace_row(3, 1).await;
+            node
+        }
+
+        async fn replace_row(&self, before: u64, revision: u64) {
+            let row = self.store.macs.0.seal_note(holds(revision));
+            assert_eq!(self.store.database.replace_note(row, before).await, Ok(true));
+        }
+
+        async fn has_alarm_after_read(&self) -> bool {
+            assert_eq!(self.store.notes(NoteQuery::Small).await, Ok(vec![holds(3)]));
+            self.health.readiness().conditions.remove(0).reason.is_some()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failover_excuses_all_readers_that_began_before_the_repair() {
+        let node = Node::after_failover().await;
+        let slow = node.store.read_rows(&NoteQuery::All).await.unwrap();
+        assert!(!node.has_alarm_after_read().await);
+        node.store.reconcile(&NoteQuery::All, slow).await.unwrap();
+        assert!(!node.has_alarm_after_read().await);
+
+        node.replace_row(3, 1).await;
+        assert!(node.has_alarm_after_read().await, "the excuse has ended");
+    }
+
+    #[tokio::test]
+    async fn a_machine_with_an_older_copy_may_repair_a_row_first() {
+        let node = Node::after_failover().await;
+        let reading = node.store.read_rows(&NoteQuery::Small).await.unwrap();
+        node.replace_row(1, 2).await;
+        node.store.reconcile(&NoteQuery::Small, reading).await.unwrap();
+        assert!(!node.has_alarm_after_read().await);
     }
 }
