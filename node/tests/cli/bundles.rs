@@ -203,8 +203,7 @@ fn a_report_counts_a_period(audited: &Audited) {
 
     assert!(page.contains("Completeness was not checked"));
 
-    // Each bundle has only the tile next to its period. The young region has written no heartbeat, as
-    // one of 0.2.0.
+    // Each bundle has only the tile next to its period. The young region has written no heartbeat.
     let old = audited.run("audit export --to 2020-01-01 --out old.tar");
     assert!(old.failed(4).contains("has no heartbeat"));
     let future = audited.run("audit export --from 2999-01-01 --out new.tar");
