@@ -59,7 +59,7 @@ interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx
 	$(if $(filter-out --write,$(ARGS)),,.ci/test.sh --interop)
 	.ci/install.sh packages python
 	cargo build -p exequatur
-	.venv/bin/python node/tests/interop $(ARGS)
+	.venv/bin/python sim/interop $(ARGS)
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
 	.ci/install.sh long-packages nextest
@@ -85,7 +85,7 @@ test-release: ## builds a release twice, and runs the commands of node/docs/inst
 
 keep-release: ## keeps a region of this release, which later programs must open; after `make release`
 	.ci/install.sh python
-	EXEQUATUR_OPERATOR=release .venv/bin/python node/tests/third-party/python/releases.py keep target/packages-build/release/exequatur node/tests/releases
+	EXEQUATUR_OPERATOR=release .venv/bin/python sim/system/third-party/python/releases.py keep target/packages-build/release/exequatur node/tests/releases
 
 fuzz: ## every fuzz target for one minute (needs a nightly toolchain)
 	.ci/fuzz.sh

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly SOURCES=sim/verifiers PROGRAM=$PWD/target/bench-verifiers
+readonly SOURCES=sim/bench/verifiers PROGRAM=$PWD/target/bench-verifiers
 
 if [[ -n ${1:-} ]]; then
     echo "bench-verifiers: this benchmark compares with Spring's decoder and go-oidc, and not with the commit $1:" \

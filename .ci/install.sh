@@ -14,18 +14,18 @@
 # - rust-linters: rustfmt and Clippy
 # - shellcheck: the linter of the scripts in .ci
 # - nextest, deny, fuzz, mutants: cargo subcommands
-# - python: .venv with the pinned packages of node/tests/third-party/python
+# - python: .venv with the pinned packages of sim/system/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - vault, minio, envoy: Vault and MinIO from conda-forge in target, and Envoy in .venv. Only `make interop` needs them
 # - java: a JDK 17 or later, and Maven
 # - go: target/go, which is the machine's Go if that is new enough, and otherwise a pinned release
-# - javascript: node_modules with the locked packages of node/tests/third-party/js and of the TypeScript SDK,
+# - javascript: node_modules with the locked packages of sim/system/third-party/js and of the TypeScript SDK,
 #   which is compiled
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly PYTHON_DIR=node/tests/third-party/python
-readonly JAVASCRIPT_DIRS=(node/tests/third-party/js node/sdk/typescript)
+readonly PYTHON_DIR=sim/system/third-party/python
+readonly JAVASCRIPT_DIRS=(sim/system/third-party/js node/sdk/typescript)
 readonly JAVA_MIN=17
 readonly GO_MIN=1.26 GO=1.26.8
 declare -rA GO_SHA256=(

@@ -16,19 +16,19 @@ export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
 # Runs a goal of Spotless on the examples and the benchmark. Their modules are not loaded, so none of their
 # dependencies is fetched.
 spotless_programs() {
-    for folder in node/sdk/examples sim/verifiers; do
+    for folder in node/sdk/examples sim/bench/verifiers; do
         mvn --batch-mode --quiet --non-recursive --file "$folder/pom.xml" "spotless:$1"
     done
 }
 
 if [[ ${1:-} == --fix ]]; then
-    gofmt -w node/sdk node/tests/interop sim/verifiers
+    gofmt -w node/sdk sim/interop sim/bench/verifiers
     (cd node/sdk/java && mvn --batch-mode --quiet spotless:apply)
     spotless_programs apply
     exit
 fi
 
-unformatted=$(gofmt -l node/sdk node/tests/interop sim/verifiers)
+unformatted=$(gofmt -l node/sdk sim/interop sim/bench/verifiers)
 if [[ -n $unformatted ]]; then
     printf '%s\n' "lint-sdk: these files are not formatted; run \`make fix\`:" "$unformatted" >&2
     exit 1

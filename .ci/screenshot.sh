@@ -14,5 +14,5 @@ until [[ $(curl --silent --show-error --noproxy '*' "$page") == *'needs attentio
     ((SECONDS < 600))
     sleep 1
 done
-node node/tests/third-party/js/status_page.mjs "$(command -v chromium)" "$page" target/status >/dev/null
+node sim/system/third-party/js/status_page.mjs "$(command -v chromium)" "$page" target/status >/dev/null
 cp target/status-top.png node/docs/status-page.png

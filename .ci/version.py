@@ -24,7 +24,7 @@ MANIFESTS = [
     ("sim/fuzz/Cargo.toml", r'^version = "{}"$'),
     ("node/docs/openapi.yaml", r"^  version: {}$"),
     ("node/docs/kubernetes.md", r"name: exequatur\n +version: {}$"),
-    ("node/tests/interop/platforms/helm.py", r"name: exequatur, version: {},"),
+    ("sim/interop/platforms/helm.py", r"name: exequatur, version: {},"),
     ("node/packaging/Containerfile", r"exequatur:{}"),
     ("node/packaging/helm/Chart.yaml", r"^(?:version|appVersion): {}$"),
     ("node/sdk/**/go.mod", r"exequatur\.example/sdk\S* v{}$"),

@@ -1,4 +1,4 @@
-# Written by hand. node/tests/third-party/openapi.rs compares it with the router and with a running node.
+# Written by hand. sim/system/tests/system/third_party/openapi.rs compares it with the router and with a running node.
 openapi: 3.1.0
 info:
   title: Exequatur node

@@ -3,19 +3,17 @@
 use std::{fs, process::Command};
 
 use exequatur_admin_api::Cause;
+use exequatur_lab::harness::{
+    admin_api::{operator_uri, write_region},
+    markdown::{blocks, matches},
+    process::Process,
+};
 use exequatur_policy::operator::Role;
 use exequatur_server::admin::openapi;
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{
-        admin_api::{operator_uri, write_region},
-        markdown::{blocks, matches},
-        process::Process,
-    },
-    region::Region,
-};
+use crate::region::Region;
 
 const PAGE: &str = include_str!("../../docs/admin-api.md");
 
@@ -198,8 +196,9 @@ fn the_page_lists_every_cause_with_its_status() {
 }
 
 mod long {
+    use exequatur_lab::harness::{programs, repository::root};
+
     use super::*;
-    use crate::harness::{programs, repository::root};
 
     /// Requests go round these operators, so that the rate limit of each hides no answer.
     const OPERATORS: usize = 64;
@@ -214,7 +213,7 @@ mod long {
         let api = Api::start(&operators);
         fs::write(api.region.path("openapi.json"), openapi().to_string()).unwrap();
         let mut command = Command::new(python);
-        command.arg("-I").arg(root().join("node/tests/third-party/python/admin_api.py"));
+        command.arg("-I").arg(root().join("sim/system/third-party/python/admin_api.py"));
         command.arg(format!("https://{}", api.address)).args(&names);
         let tried = programs::run(command.current_dir(api.region.path("")));
         assert_eq!(tried, json!(operations().len()));

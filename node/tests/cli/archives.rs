@@ -274,10 +274,10 @@ fn a_bucket_that_cannot_be_reached_is_neither_locked_nor_refused() {
 
 /// What `make interop` runs.
 mod interop {
+    use exequatur_lab::harness::{process::Process, programs};
     use exequatur_platform::net::loopback::free_port;
 
     use super::*;
-    use crate::harness::{process::Process, programs};
 
     /// The rights that the documentation names.
     const POLICY: &str = r#"{"Version": "2012-10-17", "Statement": [

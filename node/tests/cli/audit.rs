@@ -2,6 +2,10 @@
 
 use std::{fs, process::Command};
 
+use exequatur_lab::harness::{
+    files::{CLIENT, SECRET},
+    process::run_to_end,
+};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use exequatur_testkit::{
@@ -10,13 +14,7 @@ use exequatur_testkit::{
 };
 use serde_json::Value;
 
-use crate::{
-    harness::{
-        files::{CLIENT, SECRET},
-        process::run_to_end,
-    },
-    region::{REGION, Region},
-};
+use crate::region::{REGION, Region};
 
 #[test]
 fn audit_commands_work_on_a_running_node_and_detect_tampering() {

@@ -9,6 +9,11 @@ use std::{
 };
 
 use exequatur_audit::{read_bundle, write_bundle};
+use exequatur_lab::harness::{
+    files::{CLIENT, SECRET},
+    process::{Process, run_to_end},
+    programs,
+};
 use exequatur_platform::{failpoints::NO_ED25519, net::loopback::free_port};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use exequatur_testkit::{
@@ -19,11 +24,6 @@ use serde_json::{Value, json};
 
 use crate::{
     Answer,
-    harness::{
-        files::{CLIENT, SECRET},
-        process::{Process, run_to_end},
-        programs,
-    },
     region::{REGION, Region, answers},
     verifiers::shared_findings,
 };

@@ -1,14 +1,14 @@
 //! `config check`, `config schema`, `config explain`.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
+use exequatur_lab::harness::repository::root;
 use exequatur_testkit::certificate::{self, Authority};
 
-use crate::exequatur;
-use crate::harness::repository::root;
-use crate::region::{REGION, Region};
+use crate::{
+    exequatur,
+    region::{REGION, Region},
+};
 
 /// A service whose tokens need a key of their own.
 const SERVICE_WITH_RSA: &str = "\n[[resource]]\nid = \"urn:example:rsa\"\nalgorithm = \"RS256\"\n";

@@ -5,10 +5,11 @@ mod examples;
 
 use std::{fs, process::Command, sync::LazyLock};
 
+use exequatur_lab::harness::process::run_to_end;
 use exequatur_testkit::{certificate::Authority, jwt::Jwt, keys::Key, pages::Pages};
 use serde_json::{Value, json};
 
-use crate::{Answer, exequatur, harness::process::run_to_end};
+use crate::{Answer, exequatur};
 
 /// A time at which the examples are valid.
 const AT: [&str; 2] = ["--at", "1782000100"];

@@ -3,10 +3,9 @@
 
 use std::fs;
 
-use crate::{
-    harness::postgres::{database, execute, relayed_database},
-    region::{REGION, Region, answers},
-};
+use exequatur_lab::harness::postgres::{database, execute, relayed_database};
+
+use crate::region::{REGION, Region, answers};
 
 /// What every command says while the server is away.
 const AWAY: &str = "error: nothing listens at `127.0.0.1:";

@@ -1,15 +1,14 @@
 //! Tests of `init`: a region founds a federation that others join, and a node reports an error if its
 //! directory or rollback guard has changed.
 
-use std::fs;
-use std::path::PathBuf;
+use std::{fs, path::PathBuf};
 
 use exequatur_dev::kit::copy_keys;
-
-use crate::harness::{
+use exequatur_lab::harness::{
     files::{NO_ISSUER, REGIONS, loopback_host, region_file},
     site::{self, Site},
 };
+
 use crate::{Answer, exequatur, region::Region};
 
 /// Regions, each with a directory of its own. No node runs.

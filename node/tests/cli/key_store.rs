@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
-use crate::{
-    harness::softhsm::{MODULE, SLOT, SoftHsm},
-    region::{REGION, Region},
-};
+use exequatur_lab::harness::softhsm::{MODULE, SLOT, SoftHsm};
+
+use crate::region::{REGION, Region};
 
 #[test]
 fn init_creates_missing_parts_and_is_idempotent() {

@@ -9,6 +9,12 @@ use std::{
 };
 
 use exequatur_dev::kit::{self, GlobalIssuer, RegionFile};
+use exequatur_lab::harness::{
+    files::{CLIENT, REGIONS, SECRET, tables},
+    process::{Process, require, run_to_end},
+    region::serve,
+    site::{self, CommandOutput, Site},
+};
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     net::loopback::free_port,
@@ -19,13 +25,6 @@ use exequatur_testkit::{
     wait::{retry, wait_for, wait_until},
 };
 use serde_json::{Value, json};
-
-use crate::harness::{
-    files::{CLIENT, REGIONS, SECRET, tables},
-    process::{Process, require, run_to_end},
-    region::serve,
-    site::{self, CommandOutput, Site},
-};
 
 const ROLES: [&str; 5] = ["viewer", "responder", "privacy", "auditor", "admin"];
 const PERSON: &str = "a-person-of-this-test";

@@ -21,7 +21,7 @@ mod databases;
 mod diff;
 mod drill;
 mod founding;
-#[path = "../harness/mod.rs"]
+#[path = "../../../sim/lab/src/harness/mod.rs"]
 #[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
 mod irreversible;

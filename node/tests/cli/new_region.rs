@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
+use exequatur_lab::harness::{postgres::relayed_database, process::Process};
 use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
@@ -12,7 +13,6 @@ use serde_json::Value;
 
 use crate::{
     Answer,
-    harness::{postgres::relayed_database, process::Process},
     region::{REGION, Region, answers},
 };
 
@@ -285,11 +285,12 @@ fn an_invite_carries_the_ca_of_a_provider_and_no_region_joins_without_it() {
 mod long {
     use std::process::Command;
 
-    use super::*;
-    use crate::harness::{
+    use exequatur_lab::harness::{
         process::run_to_end,
         softhsm::{MODULE, SLOT, SoftHsm},
     };
+
+    use super::*;
 
     #[test]
     fn a_node_that_awaits_its_approval_outlasts_an_outage_of_its_hsm() {

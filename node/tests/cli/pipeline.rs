@@ -3,16 +3,16 @@
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
+use exequatur_lab::harness::{
+    markdown::blocks,
+    tokens::{NOW, global},
+};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{certificate::Authority, keys::Key};
 use serde_json::json;
 
 use crate::{
     Answer, exequatur,
-    harness::{
-        markdown::blocks,
-        tokens::{NOW, global},
-    },
     region::{REGION, Region, SECOND_CLIENT, document},
     revisions::{CLOSED, ORDERS, Running},
 };

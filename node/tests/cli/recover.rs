@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use exequatur_lab::harness::postgres::{database, relayed_database};
 use exequatur_platform::failpoints::RECOVERY_STEPS;
 use exequatur_testkit::{certificate::Authority, wait::wait_until};
 use exequatur_verify::jose::sha256;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 
 use crate::{
     Answer, exequatur,
-    harness::postgres::{database, relayed_database},
     region::{REGION, Region, SECOND_CLIENT},
 };
 

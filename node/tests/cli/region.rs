@@ -1,15 +1,13 @@
 //! The files of one region in a directory of its own, and a node that runs on them.
 
-use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
+use std::{fs, path::PathBuf, process::Command};
 
+use exequatur_lab::harness::process::Process;
 use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 
-use crate::harness::process::Process;
 use crate::{Answer, exequatur};
 
-pub(crate) use crate::harness::region::REGION;
+pub(crate) use exequatur_lab::harness::region::REGION;
 
 /// The document of a federation of [`REGION`] with `us-east`, for `--federation`.
 pub(crate) fn document() -> String {

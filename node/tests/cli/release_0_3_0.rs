@@ -10,6 +10,7 @@ use std::{
 };
 
 use exequatur_keystore::{Secret32, Secrets};
+use exequatur_lab::harness::{postgres::database, process::run_to_end, programs, repository::root};
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_testkit::node::{configuration, runtime};
@@ -17,7 +18,6 @@ use serde_json::Value;
 
 use crate::{
     bundles::{Audited, answer},
-    harness::{postgres::database, process::run_to_end, programs, repository::root},
     region::{REGION, Region},
 };
 

@@ -3,7 +3,7 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use crate::harness::{programs, repository::root};
+use exequatur_lab::harness::{programs, repository::root};
 
 /// The program that keeps and opens regions, with its first arguments.
 fn releases(action: &str) -> Command {

@@ -2,13 +2,13 @@
 
 use std::{fs, process::Command};
 
+use exequatur_lab::harness::process::Process;
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::{
     archives::{RECORDS, table},
     bundles::Audited,
-    harness::process::Process,
     region::answers,
 };
 

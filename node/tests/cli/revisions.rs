@@ -2,6 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
+use exequatur_lab::harness::process::Process;
 use exequatur_testkit::{
     http::{self, basic},
     request::OAuthRequest,
@@ -12,7 +13,6 @@ use serde_json::Value;
 
 use crate::{
     Answer,
-    harness::process::Process,
     region::{REGION, Region, answers},
 };
 

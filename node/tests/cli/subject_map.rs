@@ -10,6 +10,11 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use exequatur_dev::kit::GlobalIssuer;
+use exequatur_lab::harness::{
+    admin_api::write_region,
+    files::{AUDIENCE, CLIENT, SECRET},
+    process::Process,
+};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text, operator::Role};
 use exequatur_testkit::{
@@ -18,15 +23,7 @@ use exequatur_testkit::{
 };
 use serde_json::Value;
 
-use crate::{
-    Answer,
-    harness::{
-        admin_api::write_region,
-        files::{AUDIENCE, CLIENT, SECRET},
-        process::Process,
-    },
-    region::Region,
-};
+use crate::{Answer, region::Region};
 
 const ORDERS: &str = "https://api.eu.example/orders";
 /// The line of the resource after which a test adds its own keys.
@@ -281,8 +278,9 @@ tenant = "one"
 mod long {
     use std::collections::BTreeSet;
 
+    use exequatur_lab::harness::{postgres, process::run_to_end, repository::root};
+
     use super::*;
-    use crate::harness::{postgres, process::run_to_end, repository::root};
 
     #[test]
     fn a_million_ids_get_the_sub_of_their_tokens() {
@@ -311,7 +309,7 @@ mod long {
     fn a_service_keeps_its_accounts_through_the_steps_of_the_page() {
         let directory = tempfile::tempdir().unwrap();
         let mut python = Command::new(root().join(".venv/bin/python"));
-        python.arg("-B").arg(root().join("node/tests/interop/migration.py"));
+        python.arg("-B").arg(root().join("sim/interop/migration.py"));
         python.arg(env!("CARGO_BIN_EXE_exequatur")).arg(directory.path());
         run_to_end(python.arg(postgres::database("accounts")));
     }

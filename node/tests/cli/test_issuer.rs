@@ -10,6 +10,7 @@ use std::{
 };
 
 use exequatur_dev::kit::output;
+use exequatur_lab::harness::{process::Process, programs::exequatur_dev};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
     feed::Follower,
@@ -23,10 +24,7 @@ use exequatur_verify::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{
-    harness::{process::Process, programs::exequatur_dev},
-    region::Region,
-};
+use crate::region::Region;
 
 const SERVICES: &str = r#"
 [[resource]]

@@ -1,14 +1,10 @@
 //! `exequatur-dev token`.
 
+use exequatur_lab::harness::{programs::exequatur_dev, tokens::global};
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
-use crate::{
-    Answer,
-    harness::{programs::exequatur_dev, tokens::global},
-    region::Region,
-    run,
-};
+use crate::{Answer, region::Region, run};
 
 const ISSUER: &str = "https://eu.id.example";
 const AUDIENCE: &str = "https://api.eu.example/orders";

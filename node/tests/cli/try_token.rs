@@ -1,11 +1,13 @@
 //! `config try`: what the policy would do to a real token.
 
+use exequatur_lab::harness::tokens::{NOW, global, global_with};
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
-use crate::harness::tokens::{NOW, global, global_with};
-use crate::region::{REGION, Region, SECOND_CLIENT, document};
-use crate::{exequatur, exequatur_reading};
+use crate::{
+    exequatur, exequatur_reading,
+    region::{REGION, Region, SECOND_CLIENT, document},
+};
 
 fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), claims));

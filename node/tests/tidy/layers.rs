@@ -21,7 +21,7 @@ const HOMES: [(&str, &[&str]); 14] = [
         "sqlx",
         &[
             "node/crates/store/src",
-            "node/tests/store",
+            "sim/system/tests/system/store",
             "node/crates/evidence/src/bundles/period_tests",
         ],
     ),

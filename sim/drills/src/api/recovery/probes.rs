@@ -1,0 +1,234 @@
+//! Requests that go to one machine, past the proxies: those that must be refused for ever, and those
+//! that cross a border.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_dev::kit::{Authority, http_client};
+use exequatur_lab::{
+    federation::{Lab, LabError, Parties, network::Network},
+    load::request::{
+        SecretClient, client_credentials_body, exchange_body, grant_body, redemption_body,
+    },
+    services::RESOURCE,
+};
+use futures_util::future::join_all;
+use reqwest::{
+    Client,
+    header::{AUTHORIZATION, CONTENT_TYPE, HOST},
+};
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::{
+    super::{
+        HOME, MACHINES, OTHER, THIRD,
+        front::Front,
+        users::{body_of, send},
+    },
+    page::machine_name,
+};
+use crate::lock;
+
+/// The pause between two rounds of attempts at one machine.
+const EVERY: Duration = Duration::from_millis(250);
+/// The name of the stand-in's issuer among the machines.
+pub(super) const STAND_IN_NAME: &str = "the stand-in";
+/// The answer to an attempt that has succeeded.
+pub(super) const ACCEPTED: &str = "accepted";
+/// The answer about a token that is not active.
+const INACTIVE: &str = "not active";
+
+/// An issuer at one machine.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) name: &'static str,
+    /// The region whose users it serves.
+    region: &'static str,
+    url: String,
+    host: String,
+}
+
+/// Something that the home region withdraws.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Withdrawal {
+    BlockBeforeBackup,
+    BlockAfterBackup,
+    RevokedToken,
+    RemovedClient,
+}
+
+/// The objects of the withdrawals of one round.
+#[derive(Clone)]
+pub(super) struct Withdrawn {
+    /// The numbers of two users at the provider.
+    pub(super) blocked_before: u64,
+    pub(super) blocked_after: u64,
+    pub(super) token: String,
+    pub(super) client: SecretClient,
+}
+
+/// The number of attempts, by the name of the endpoint, the withdrawal and the answer.
+pub(super) type Tally = BTreeMap<(&'static str, Withdrawal, String), usize>;
+
+/// The endpoints of the federation, and a client for them.
+#[derive(Clone)]
+pub(super) struct Probes {
+    http: Client,
+    parties: Parties,
+    /// The machines of the home region.
+    pub(super) machines: [Endpoint; 3],
+    stand_in: Endpoint,
+    /// The stand-in's region, with its own issuer.
+    other: Endpoint,
+    third: Endpoint,
+}
+
+impl Withdrawal {
+    pub(super) const ALL: [Self; 4] =
+        [Self::BlockBeforeBackup, Self::BlockAfterBackup, Self::RevokedToken, Self::RemovedClient];
+
+    /// Returns whether an answer is the refusal that this withdrawal causes. A machine that is down or
+    /// out of service serves nothing either, which says nothing about the withdrawal.
+    pub(super) fn is_refusal(self, answer: &str) -> bool {
+        answer.contains(match self {
+            Self::BlockBeforeBackup | Self::BlockAfterBackup => "`subject_blocked`",
+            Self::RevokedToken => INACTIVE,
+            Self::RemovedClient => "`client_authentication_failed`",
+        })
+    }
+}
+
+impl Probes {
+    pub(super) fn new(lab: &Lab, front: &Front, authority: &Authority) -> Result<Self, LabError> {
+        let endpoint = |machine: usize, address: SocketAddr| Endpoint {
+            name: machine_name(machine),
+            region: lab.name(machine),
+            url: format!("https://{address}"),
+            host: lab.host(machine).to_owned(),
+        };
+        let third =
+            lab.wan()?.lead_across((HOME, THIRD), &Network::default(), lab.public(THIRD))?;
+        let other = endpoint(OTHER, front.stand_in.address);
+        let region = lab.name(HOME);
+        let url = format!("{}/for/{region}", other.url);
+        Ok(Self {
+            http: http_client(Some(&authority.pem))?,
+            parties: lab.parties.clone(),
+            machines: MACHINES.map(|machine| endpoint(machine, lab.public(machine).address)),
+            stand_in: Endpoint { name: STAND_IN_NAME, region, url, host: other.host.clone() },
+            other,
+            third: endpoint(THIRD, third),
+        })
+    }
+
+    /// Tries all that was withdrawn at each machine of the home region and at the stand-in, until the
+    /// future is dropped.
+    pub(super) async fn watch(self, withdrawn: Withdrawn, tally: Arc<Mutex<Tally>>) {
+        let endpoints = self.machines.iter().chain([&self.stand_in]);
+        let watches: Vec<_> = endpoints.map(|at| self.watch_one(at, &withdrawn, &tally)).collect();
+        join_all(watches).await;
+    }
+
+    async fn watch_one(&self, at: &Endpoint, withdrawn: &Withdrawn, tally: &Mutex<Tally>) {
+        loop {
+            for withdrawal in Withdrawal::ALL {
+                let answer = self.attempt(at, withdrawn, withdrawal).await;
+                *lock(tally).entry((at.name, withdrawal, answer)).or_default() += 1;
+            }
+            sleep(EVERY).await;
+        }
+    }
+
+    /// Tries to use what is withdrawn. Returns [`ACCEPTED`], or else what the endpoint did.
+    pub(super) async fn attempt(
+        &self,
+        at: &Endpoint,
+        withdrawn: &Withdrawn,
+        withdrawal: Withdrawal,
+    ) -> String {
+        let result = match withdrawal {
+            Withdrawal::BlockBeforeBackup => {
+                self.exchange(at, withdrawn.blocked_before).await.err()
+            }
+            Withdrawal::BlockAfterBackup => self.exchange(at, withdrawn.blocked_after).await.err(),
+            Withdrawal::RevokedToken => self.check_active(at, &withdrawn.token).await.err(),
+            Withdrawal::RemovedClient => self.own_token(at, &withdrawn.client).await.err(),
+        };
+        result.unwrap_or_else(|| ACCEPTED.to_owned())
+    }
+
+    /// Returns a token for a user who has just logged in, so that only a block refuses the user.
+    pub(super) async fn exchange(&self, at: &Endpoint, user: u64) -> Result<String, String> {
+        let Parties { provider, client } = &self.parties;
+        let global = provider.mint_for(user, at.region, provider.now());
+        let form = exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?);
+        self.token(at, client, form).await
+    }
+
+    /// Returns a token that a client gets for itself.
+    pub(super) async fn own_token(
+        &self,
+        at: &Endpoint,
+        client: &SecretClient,
+    ) -> Result<String, String> {
+        self.token(at, client, client_credentials_body(RESOURCE)).await
+    }
+
+    /// Lets a user leave the home region by one of its machines, and another user enter it there.
+    pub(super) async fn cross_borders(&self, machine: &Endpoint) -> Result<(), String> {
+        let Parties { provider, client } = &self.parties;
+        for (from, to) in [(machine, &self.other), (&self.third, machine)] {
+            let global = provider.mint(from.region).map_err(|error| error.to_string())?;
+            let form = grant_body(&format!("https://{}", to.host), &global);
+            let closed = |why: String| format!("from {} to {}: {why}", from.region, to.region);
+            let grant = self.token(from, client, form).await.map_err(closed)?;
+            self.token(to, client, redemption_body(RESOURCE, &grant)).await.map_err(closed)?;
+        }
+        Ok(())
+    }
+
+    async fn check_active(&self, at: &Endpoint, token: &str) -> Result<(), String> {
+        // A token has no character that a form encodes.
+        let form = format!("token={token}");
+        let answer = self.post(at, "/introspect", &self.parties.client, form).await?;
+        match answer.get("active").and_then(Value::as_bool) {
+            Some(true) => Ok(()),
+            Some(false) => Err(INACTIVE.to_owned()),
+            None => Err(format!("the answer of {} lacks `active`", at.name)),
+        }
+    }
+
+    async fn token(
+        &self,
+        at: &Endpoint,
+        client: &SecretClient,
+        form: String,
+    ) -> Result<String, String> {
+        let answer = self.post(at, "/token", client, form).await?;
+        let token = answer.get("access_token").and_then(Value::as_str);
+        token.map(str::to_owned).ok_or_else(|| format!("the answer of {} has no token", at.name))
+    }
+
+    async fn post(
+        &self,
+        at: &Endpoint,
+        path: &str,
+        client: &SecretClient,
+        form: String,
+    ) -> Result<Value, String> {
+        let request = self
+            .http
+            .post(format!("{}{path}", at.url))
+            .header(HOST, &at.host)
+            .header(AUTHORIZATION, client.authorization())
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(form);
+        let body = body_of(at.name, send(request).await)?;
+        serde_json::from_str(&body).map_err(|_| format!("the answer of {} is not JSON", at.name))
+    }
+}

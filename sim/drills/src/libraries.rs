@@ -1,0 +1,122 @@
+//! Applications with the client libraries for Python and TypeScript. They run in the network of the
+//! region that has a stand-in, ask for tokens continuously, and find the stand-in by themselves.
+
+use std::{path::Path, time::Duration};
+
+use exequatur_dev::kit::Process;
+use exequatur_lab::{
+    federation::{Lab, LabError, STAND_IN},
+    services::RESOURCE,
+};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::stage::{GIVEN_UP_AFTER, TRY_EVERY};
+
+/// The top folder of the repository, where `.ci/install.sh` installs the packages.
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+/// The file of the applications in the directory of their region.
+const PLAN_FILE: &str = "visit.json";
+/// The region of the applications and their user.
+const HOME: usize = STAND_IN.0;
+
+/// The applications. They end when this value is dropped.
+pub(super) struct Libraries {
+    python: Process,
+    typescript: Process,
+    home: String,
+    stand_in: String,
+}
+
+impl Libraries {
+    /// Starts the applications, and waits until their own region serves them.
+    pub(super) async fn start(lab: &Lab) -> Result<Self, LabError> {
+        let home = lab.name(HOME);
+        let other = lab.name(STAND_IN.1);
+        let here = lab.public(HOME);
+        let there = lab.wan()?.lead_across(STAND_IN, &here.network, lab.public(STAND_IN.1))?;
+        let nodes = [(home, here.address), (other, there)];
+        let nodes = nodes.map(|(name, at)| (format!("{name}.id.example"), format!("http://{at}")));
+        let federation = lab.node(HOME).run(&["config", "export"])?;
+        let federation: Value = serde_json::from_str(&federation)?;
+        let plan = json!({
+            "federation": federation,
+            "client": lab.parties.client.id(),
+            "secret": lab.parties.client.secret(),
+            "services": {},
+            "resources": [RESOURCE],
+            "nodes": nodes.into_iter().collect::<Value>(),
+            "repeat": true,
+        });
+        write_plan(lab, plan)?;
+        let start = |name: &'static str, interpreter: &Path, arguments: &[&str]| {
+            let mut command = lab.command_on(HOME, interpreter);
+            command.args(arguments).arg(lab.node(HOME).path(PLAN_FILE)).current_dir(REPOSITORY);
+            command.env("no_proxy", "*");
+            let log = lab.node(HOME).path(name).with_extension("log");
+            Process::start(&mut command, &log)
+        };
+        let python = Path::new(REPOSITORY).join(".venv/bin/python");
+        let crypto = "./sim/system/third-party/js/webcrypto.mjs";
+        let script = "node/sdk/typescript/tests/client/visit.mjs";
+        let started = Self {
+            python: start("python", &python, &["-I", "node/sdk/python/tests/client/visit.py"])?,
+            typescript: start("typescript", Path::new("node"), &["--import", crypto, script])?,
+            home: format!("https://{home}.id.example"),
+            stand_in: format!("https://{other}.id.example/for/{home}"),
+        };
+        if started.are_at_home().await {
+            return Ok(started);
+        }
+        Err(LabError::from(format!(
+            "a client library gets no token: run `.ci/install.sh python javascript`\n\
+             Python: {}\nTypeScript: {}",
+            started.python.log_end(),
+            started.typescript.log_end()
+        )))
+    }
+
+    /// Gives the user a new global token, because a drill can last longer than one is valid.
+    pub(super) fn log_in_again(lab: &Lab) -> Result<(), LabError> {
+        write_plan(lab, serde_json::from_str(&lab.node(HOME).read(PLAN_FILE)?)?)
+    }
+
+    /// Waits until the stand-in serves Python and TypeScript. Returns the time of each since
+    /// `from`, or `None` if the time limit is reached.
+    pub(super) async fn until_moved(&self, from: Instant) -> [Option<Duration>; 2] {
+        self.until_served(&self.stand_in, from).await
+    }
+
+    /// Waits until their own region serves both. Returns false if the time limit is reached.
+    pub(super) async fn are_at_home(&self) -> bool {
+        self.until_served(&self.home, Instant::now()).await.iter().all(Option::is_some)
+    }
+
+    async fn until_served(&self, issuer: &str, from: Instant) -> [Option<Duration>; 2] {
+        let (python, typescript) = tokio::join!(
+            wait_for_last_line(&self.python, issuer, from),
+            wait_for_last_line(&self.typescript, issuer, from)
+        );
+        [python, typescript]
+    }
+}
+
+/// Waits until a program's last line is `line`, and returns the time since `from`.
+async fn wait_for_last_line(program: &Process, line: &str, from: Instant) -> Option<Duration> {
+    while program.log_end().lines().next_back() != Some(line) {
+        if from.elapsed() > GIVEN_UP_AFTER {
+            return None;
+        }
+        sleep(TRY_EVERY).await;
+    }
+    Some(from.elapsed())
+}
+
+/// Writes the file of the applications, with a new global token.
+fn write_plan(lab: &Lab, mut plan: Value) -> Result<(), LabError> {
+    let token = lab.parties.provider.mint(lab.name(HOME))?;
+    if let Some(members) = plan.as_object_mut() {
+        members.insert("people".to_owned(), json!({ "user": token }));
+    }
+    Ok(lab.node(HOME).write(PLAN_FILE, &plan.to_string())?)
+}

@@ -1,0 +1,460 @@
+//! Clients of every region. Their requests are due at fixed times, whether or not earlier requests
+//! were answered, so that a stall counts for its full duration (open loop).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, ErrorKind, IsTerminal as _, stderr},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use exequatur_drill::Class;
+use exequatur_lab::{
+    federation::{Lab, LabError, STAND_IN, network::Place, provider::Provider},
+    load::{
+        self, LoadError,
+        request::{SecretClient, Target, in_place_of},
+    },
+    services::RESOURCE,
+};
+use exequatur_verify::jose::UnverifiedJws;
+use serde_json::Value;
+use tokio::{task::JoinSet, time::Instant};
+
+use super::stage::{GIVEN_UP_AFTER, cleared};
+use crate::lock;
+
+/// Interval between two requests of a region's clients.
+const EVERY: Duration = Duration::from_millis(40);
+/// Interval between two updates of the progress. `LATELY` is the period whose requests it counts.
+const SHOWN_EVERY: Duration = Duration::from_millis(500);
+const LATELY: Duration = Duration::from_secs(3);
+/// Interval between two introspection requests for a token that was revoked in another region.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+/// The same once the revocation is older than [`GIVEN_UP_AFTER`]. A region that is away for minutes
+/// has hundreds of such tokens, and the requests for them would take all cores from the nodes.
+const ASK_OLD_EVERY: Duration = Duration::from_secs(5);
+/// Maximum number of introspection requests for one token at the end of a drill, until a region
+/// gives an answer.
+const ASKED_MAX: usize = 100;
+/// The number of a user who sends several requests. All other users send one.
+pub(super) const RETURNING_USER: u64 = 0xffff_ffff;
+/// Maximum number of a region's tokens that are kept for introspection and revocation.
+const TOKENS_KEPT: usize = 64;
+/// Time after an acknowledgement from which no region may accept the token: `max_staleness`, and a
+/// second for the request.
+pub(super) const STALE_AFTER: Duration = Duration::from_secs(11);
+
+/// The outcome of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Served,
+    /// The region responded with an error status.
+    Refused,
+    /// The connection was refused, so the request had no effect.
+    Unreachable,
+    /// There was no response, so the effect of the request is unknown.
+    Unknown,
+}
+
+/// One request. Times are since the drill began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Operation {
+    pub(super) region: usize,
+    pub(super) class: Class,
+    /// The time at which the request was due.
+    pub(super) due: Duration,
+    pub(super) took: Duration,
+    pub(super) outcome: Outcome,
+}
+
+/// A revocation that the federation acknowledged.
+#[derive(Clone, Debug)]
+pub(super) struct AcknowledgedRevocation {
+    home: usize,
+    /// `true` if the region's stand-in had issued the token.
+    away: bool,
+    token: String,
+    /// The time of the acknowledgement.
+    at: Duration,
+}
+
+/// The observations of the clients.
+#[derive(Debug, Default)]
+pub(super) struct ClientObservations {
+    pub(super) operations: Vec<Operation>,
+    /// The id of each token that a client got. It is empty if the token has none.
+    pub(super) issued: Vec<String>,
+    pub(super) revoked: Vec<AcknowledgedRevocation>,
+    /// The time from each acknowledgement until another region refused the token.
+    pub(super) visible: Vec<Duration>,
+    /// The longest time after an acknowledgement at which a region was asked and still accepted the
+    /// token.
+    pub(super) last_accept: Duration,
+    /// The number of responses that accepted a revoked token after [`STALE_AFTER`].
+    pub(super) stale: u64,
+}
+
+/// The clients of all regions.
+#[derive(Clone)]
+pub(super) struct Clients(Arc<Parts>);
+
+struct Parts {
+    places: Vec<Place>,
+    hosts: Vec<String>,
+    client: SecretClient,
+    provider: Arc<Provider>,
+    began: Instant,
+    seen: Mutex<ClientObservations>,
+    /// Regions that are lost permanently. Clients send no more requests there.
+    gone: Mutex<BTreeSet<usize>>,
+    /// True once the clients send no more requests of their own.
+    is_load_over: AtomicBool,
+    /// The region whose clients use its stand-in.
+    moved: Mutex<Option<usize>>,
+    /// Live tokens, by region.
+    tokens: Mutex<BTreeMap<usize, Vec<String>>>,
+    /// The tasks that introspect revoked tokens in other regions.
+    watching: Mutex<JoinSet<()>>,
+}
+
+impl Clients {
+    pub(super) fn new(lab: &Lab, began: Instant) -> Self {
+        let regions = 0..lab.len();
+        Self(Arc::new(Parts {
+            places: regions.clone().map(|region| lab.public(region)).collect(),
+            hosts: regions.map(|region| lab.host(region).to_owned()).collect(),
+            client: lab.parties.client.clone(),
+            provider: Arc::clone(&lab.parties.provider),
+            began,
+            seen: Mutex::default(),
+            gone: Mutex::default(),
+            is_load_over: AtomicBool::new(false),
+            moved: Mutex::default(),
+            tokens: Mutex::default(),
+            watching: Mutex::default(),
+        }))
+    }
+
+    pub(super) fn seen(&self) -> MutexGuard<'_, ClientObservations> {
+        lock(&self.0.seen)
+    }
+
+    /// Stops the clients of a region that is lost permanently.
+    pub(super) fn stop_region(&self, region: usize) {
+        lock(&self.0.gone).insert(region);
+    }
+
+    /// Stops the clients of all regions. Requests that are in progress still count.
+    pub(super) fn end_load(&self) {
+        self.0.is_load_over.store(true, Ordering::Relaxed);
+    }
+
+    /// Sends a region's clients to its stand-in, or back. They discard their tokens.
+    pub(super) fn move_to_stand_in(&self, region: usize, away: bool) {
+        *lock(&self.0.moved) = away.then_some(region);
+        self.tokens().remove(&region);
+    }
+
+    fn is_away(&self, region: usize) -> bool {
+        *lock(&self.0.moved) == Some(region)
+    }
+
+    /// Returns the `Host` header for a region, or for its stand-in if its clients are `away`.
+    fn host(&self, region: usize, away: bool) -> Option<&str> {
+        self.0.hosts.get(if away { STAND_IN.1 } else { region }).map(String::as_str)
+    }
+
+    /// Returns the name of a region.
+    fn name(&self, region: usize) -> Option<&str> {
+        Some(self.0.hosts.get(region)?.split_once('.')?.0)
+    }
+
+    /// Sends a request to a region, or to its stand-in if its clients are `away`.
+    async fn send(
+        &self,
+        region: usize,
+        away: bool,
+        request: Vec<u8>,
+    ) -> Result<Vec<u8>, LoadError> {
+        let (place, request) = if away {
+            (STAND_IN.1, in_place_of(self.name(region).unwrap_or_default(), &request))
+        } else {
+            (region, request)
+        };
+        let place = self.0.places.get(place).ok_or(io::Error::from(ErrorKind::NotFound))?;
+        load::ask(place, &request).await
+    }
+
+    /// Returns the `sub` that a region, or its stand-in while clients use it, issues for a
+    /// particular user.
+    pub(super) async fn sub_of_returning_user(&self, region: usize) -> Option<String> {
+        let parts = &self.0;
+        let away = self.is_away(region);
+        let home = self.name(region)?;
+        let subject = parts.provider.mint_for(RETURNING_USER, home, parts.provider.now()).ok()?;
+        let target = Target { host: self.host(region, away)?, issuer: "", resource: RESOURCE };
+        let request = parts.client.exchange(&target, &subject);
+        let answer = self.send(region, away, request).await.ok()?;
+        let answer: Value = serde_json::from_slice(&answer).ok()?;
+        let token = UnverifiedJws::parse(answer.get("access_token")?.as_str()?).ok()?;
+        Some(token.payload().get("sub")?.as_str()?.to_owned())
+    }
+
+    /// Returns whether all nodes may introspect a node's tokens. That holds for the first region.
+    fn is_read_everywhere(&self, home: usize) -> bool {
+        self.name(home) == self.name(0)
+    }
+
+    fn is_gone(&self, region: usize) -> bool {
+        lock(&self.0.gone).contains(&region)
+    }
+
+    fn tokens(&self) -> MutexGuard<'_, BTreeMap<usize, Vec<String>>> {
+        lock(&self.0.tokens)
+    }
+
+    /// Shows the progress on a terminal. There is no total, because the length of a drill depends
+    /// on what it observes.
+    pub(super) async fn show(&self) {
+        let mut looks = tokio::time::interval(SHOWN_EVERY);
+        loop {
+            looks.tick().await;
+            let now = self.0.began.elapsed();
+            let (all, lately, served) = {
+                let seen = self.seen();
+                let lately = seen.operations.iter().filter(|o| o.due + LATELY > now);
+                let served = lately.clone().filter(|o| o.outcome == Outcome::Served).count();
+                (seen.operations.len(), lately.count(), served)
+            };
+            if stderr().is_terminal() {
+                let clear = cleared();
+                let seconds = now.as_secs();
+                eprint!(
+                    "{clear}{seconds:4} s  {all} requests; {served} of the last {lately} served"
+                );
+            }
+        }
+    }
+
+    /// Sends requests in every region until the future is dropped.
+    pub(super) async fn run(self) {
+        let mut in_progress = JoinSet::new();
+        let mut due = Instant::now();
+        for turn in 0_usize.. {
+            due += EVERY;
+            tokio::time::sleep_until(due).await;
+            while in_progress.try_join_next().is_some() {}
+            if self.0.is_load_over.load(Ordering::Relaxed) {
+                continue;
+            }
+            for region in (0..self.0.places.len()).filter(|region| !self.is_gone(*region)) {
+                let clients = self.clone();
+                let class = match turn % 10 {
+                    0..5 => Class::Issue,
+                    5..9 => Class::Introspect,
+                    _ => Class::Revoke,
+                };
+                in_progress.spawn(async move { clients.once(region, class, due).await });
+            }
+        }
+    }
+
+    /// Sends one request, which was due at `due`. Returns whether it was served.
+    pub(super) async fn once(&self, region: usize, class: Class, due: Instant) -> bool {
+        let parts = &self.0;
+        let away = self.is_away(region);
+        let (Some(home), Some(host)) = (self.name(region), self.host(region, away)) else {
+            return false;
+        };
+        let token = self.tokens().get_mut(&region).and_then(|tokens| {
+            // One token stays for introspections, which continue while a region issues none.
+            match class {
+                Class::Revoke if tokens.len() > 1 => tokens.pop(),
+                Class::Revoke => None,
+                Class::Issue | Class::Introspect => tokens.last().cloned(),
+            }
+        });
+        let request = match (class, &token) {
+            (Class::Issue, _) => {
+                let Ok(subject) = parts.provider.mint(home) else {
+                    return false;
+                };
+                let target = Target { host, issuer: "", resource: RESOURCE };
+                parts.client.exchange(&target, &subject)
+            }
+            // No token has been issued yet.
+            (_, None) => return false,
+            (Class::Introspect, Some(token)) => parts.client.introspect(host, token),
+            (Class::Revoke, Some(token)) => parts.client.revoke(host, token),
+        };
+        let answer = self.send(region, away, request).await;
+        let outcome = match &answer {
+            Ok(_) => Outcome::Served,
+            Err(LoadError::Status { .. }) => Outcome::Refused,
+            Err(LoadError::Transport(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                Outcome::Unreachable
+            }
+            Err(_) => Outcome::Unknown,
+        };
+        let took = due.elapsed();
+        let due = due - parts.began;
+        self.seen().operations.push(Operation { region, class, due, took, outcome });
+        let Ok(body) = answer else { return false };
+        match (class, token) {
+            // Discard the token if the clients have moved in the meantime.
+            (Class::Issue, _) if away == self.is_away(region) => self.keep(region, &body),
+            (Class::Revoke, Some(token)) => self.revoked(region, away, &token),
+            _ => {}
+        }
+        true
+    }
+
+    fn keep(&self, region: usize, body: &[u8]) {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        if let Some(token) = body.get("access_token").and_then(Value::as_str) {
+            let jws = UnverifiedJws::parse(token).ok();
+            let id = jws.as_ref().and_then(|jws| jws.payload().get("jti")?.as_str());
+            self.seen().issued.push(id.unwrap_or_default().to_owned());
+            let mut tokens = self.tokens();
+            let tokens = tokens.entry(region).or_default();
+            tokens.insert(0, token.to_owned());
+            tokens.truncate(TOKENS_KEPT);
+        }
+    }
+
+    /// Records an acknowledged revocation, and introspects the token in other regions until they
+    /// refuse it.
+    fn revoked(&self, home: usize, away: bool, token: &str) {
+        let answered = Instant::now();
+        let at = answered - self.0.began;
+        self.seen().revoked.push(AcknowledgedRevocation {
+            home,
+            away,
+            token: token.to_owned(),
+            at,
+        });
+        if !self.is_read_everywhere(home) {
+            return;
+        }
+        let mut watching = lock(&self.0.watching);
+        while watching.try_join_next().is_some() {}
+        for region in (0..self.0.places.len()).filter(|region| *region != home) {
+            let clients = self.clone();
+            let token = token.to_owned();
+            watching.spawn(async move { clients.watch(region, &token, answered).await });
+        }
+    }
+
+    async fn watch(&self, region: usize, token: &str, answered: Instant) {
+        while !self.is_gone(region) {
+            let asked = Instant::now();
+            match self.is_active(region, false, token).await {
+                Some(false) => {
+                    self.seen().visible.push(answered.elapsed());
+                    return;
+                }
+                Some(true) => {
+                    let mut seen = self.seen();
+                    let after = asked - answered;
+                    seen.last_accept = seen.last_accept.max(after);
+                    seen.stale += u64::from(after > STALE_AFTER);
+                }
+                // The region gives no answer, as it must if its view is too old.
+                None => {}
+            }
+            let pause = if answered.elapsed() > GIVEN_UP_AFTER { ASK_OLD_EVERY } else { ASK_EVERY };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Returns whether a region refuses a user of another home region.
+    pub(super) async fn refuses_foreign_user(&self, region: usize, home: &str) -> bool {
+        let parts = &self.0;
+        let Some(host) = self.host(region, false) else { return false };
+        let Ok(subject) = parts.provider.mint(home) else { return false };
+        let target = Target { host, issuer: "", resource: RESOURCE };
+        let request = parts.client.exchange(&target, &subject);
+        let answer = self.send(region, false, request).await;
+        matches!(answer, Err(LoadError::Status { status: 400, body }) if body.contains("home_region_elsewhere"))
+    }
+
+    /// Asks a region, or its stand-in if `away` is set, for a token of a new user.
+    async fn exchange(&self, region: usize, away: bool) -> Result<Vec<u8>, LabError> {
+        let home = self.name(region).ok_or("there is no such region")?;
+        let host = self.host(region, away).ok_or("there is no such region")?;
+        let subject = self.0.provider.mint(home)?;
+        let target = Target { host, issuer: "", resource: RESOURCE };
+        Ok(self.send(region, away, self.0.client.exchange(&target, &subject)).await?)
+    }
+
+    /// Returns a new token of a region. The clients do not get it, so they never revoke it.
+    pub(super) async fn new_token(&self, region: usize) -> Result<String, LabError> {
+        let answer: Value = serde_json::from_slice(&self.exchange(region, false).await?)?;
+        let token = answer.get("access_token").and_then(Value::as_str);
+        Ok(token.ok_or("the answer has no `access_token`")?.to_owned())
+    }
+
+    /// Returns whether a region, or its stand-in if `away` is set, answers a request for a token with
+    /// 503 and this error id.
+    pub(super) async fn is_unavailable(&self, region: usize, away: bool, error_id: &str) -> bool {
+        self.exchange(region, away).await.is_err_and(|error| {
+            matches!(
+                error.downcast_ref::<LoadError>(),
+                Some(LoadError::Status { status: 503, body }) if body.contains(error_id)
+            )
+        })
+    }
+
+    /// Returns a public document of a region.
+    pub(super) async fn document(&self, region: usize, path: &str) -> Result<String, LabError> {
+        let host = self.host(region, false).ok_or("there is no such region")?;
+        Ok(String::from_utf8(self.send(region, false, load::request::get(host, path)).await?)?)
+    }
+
+    /// Waits until every region refuses a token of the first region.
+    pub(super) async fn until_refused(&self, token: &str) {
+        for region in 0..self.0.places.len() {
+            while self.is_active(region, false, token).await != Some(false) {
+                tokio::time::sleep(ASK_EVERY).await;
+            }
+        }
+    }
+
+    /// Returns whether a region reports a token as active, or `None` without an answer.
+    pub(super) async fn is_active(&self, region: usize, away: bool, token: &str) -> Option<bool> {
+        let request = self.0.client.introspect(self.host(region, away)?, token);
+        let answer = self.send(region, away, request).await.ok()?;
+        let answer: Value = serde_json::from_slice(&answer).ok()?;
+        answer.get("active")?.as_bool()
+    }
+
+    /// Returns the acknowledgement times of lost revocations. A revocation is lost if the token's
+    /// own region does not know it, or, for tokens of the first region, if any region does not.
+    pub(super) async fn lost(&self) -> Vec<Duration> {
+        let revoked = self.seen().revoked.clone();
+        let mut lost = Vec::new();
+        for AcknowledgedRevocation { home, away, token, at } in revoked {
+            let all =
+                if self.is_read_everywhere(home) { 0..self.0.places.len() } else { home..home + 1 };
+            for region in all.filter(|region| !self.is_gone(*region)) {
+                // Retry if a region gives no answer, because the revocation may not be lost.
+                let mut said = None;
+                for _ in 0..ASKED_MAX {
+                    said = self.is_active(region, away, &token).await;
+                    if said.is_some() {
+                        break;
+                    }
+                    tokio::time::sleep(ASK_EVERY).await;
+                }
+                if said != Some(false) {
+                    lost.push(at);
+                }
+            }
+        }
+        lost
+    }
+}

@@ -1,0 +1,445 @@
+//! Three nodes, their files, their network, and everything that a test does to them.
+
+pub mod backup;
+pub mod canary;
+pub mod clients;
+pub mod global;
+pub mod http;
+pub mod invariants;
+pub mod lines;
+pub mod load;
+mod machines;
+pub mod network;
+pub mod node;
+pub mod status;
+mod waits;
+
+use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
+
+use exequatur_dev::kit::{self, Node};
+use exequatur_platform::failpoints::NEXT_RELEASE;
+use exequatur_testkit::certificate::Authority;
+pub use exequatur_testkit::wait::{pause, wait_for, wait_until};
+use files::{NO_ISSUER, REGIONS};
+use http::Addresses;
+use invariants::History;
+use lines::Lines;
+use load::{AcknowledgedRevocations, Answer, Load, Switchboard};
+use network::Network;
+use site::Site;
+use status::Status;
+
+use crate::harness::process::{Process, require};
+
+pub use crate::harness::{files, site};
+pub use machines::UPDATE_PAGE;
+pub use node::Program;
+
+/// The regions of the plainest federation. Each has one node.
+pub const FOUNDERS: usize = 3;
+
+/// How a test's federation differs from the plainest.
+#[derive(Clone, Copy)]
+pub struct Plan {
+    pub program: Program,
+    pub regions: usize,
+    /// Whether nodes have networks of their own, which can be cut.
+    pub networks: bool,
+    /// Whether nodes serve clients over TLS, with issuers that lead to them.
+    pub tls: bool,
+    /// Whether the first region has its keys in SoftHSM.
+    pub hsm: bool,
+    /// A node whose directory is a small file system of its own, and its size.
+    pub small_disk: Option<(usize, &'static str)>,
+    /// `region.max_rtt_ms`, in place of the kit's value, with which elections are quick.
+    pub max_rtt_ms: Option<u32>,
+}
+
+impl Plan {
+    pub const PRODUCT: Self = Self {
+        program: Program::Exequatur,
+        regions: FOUNDERS,
+        networks: false,
+        tls: false,
+        hsm: false,
+        small_disk: None,
+        max_rtt_ms: None,
+    };
+    pub const TLS: Self = Self { tls: true, ..Self::PRODUCT };
+    pub const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
+    pub const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
+}
+
+/// A federation on one machine. Fields are dropped in their order: processes first.
+pub struct Lab {
+    nodes: Vec<Option<Process>>,
+    plan: Plan,
+    pub sites: Vec<Site>,
+    pub authorities: Vec<Authority>,
+    network: Option<Network>,
+    pub switchboard: Arc<Switchboard>,
+    pub acknowledged: Arc<AcknowledgedRevocations>,
+    history: History,
+    /// How often each node has said that it took new certificates.
+    reloads: BTreeMap<usize, usize>,
+    /// What is in the environment of each node's process.
+    environment: BTreeMap<usize, Vec<(String, String)>>,
+    /// The size of the file system of each node that has one of its own.
+    small_disks: BTreeMap<usize, &'static str>,
+    /// The region file of each node at its last start.
+    started_with: BTreeMap<usize, String>,
+    /// The global issuer of the regions.
+    issuer: String,
+    directory: tempfile::TempDir,
+}
+
+impl Lab {
+    /// A federation that has a leader, and in which the node of each region votes.
+    pub fn form(plan: Plan) -> Self {
+        let mut lab = Self::prepare(plan, NO_ISSUER, None);
+        lab.start_all();
+        lab
+    }
+
+    /// A federation whose nodes do not run. Its regions take the tokens of a global issuer. With a
+    /// `database` on PostgreSQL, the first region can get further machines.
+    pub fn prepare(plan: Plan, issuer: &str, database: Option<&str>) -> Self {
+        let mut lab = Self::empty(plan, issuer);
+        for region in 0..plan.regions {
+            lab.add_site(region, database.filter(|_| region == 0));
+        }
+        site::form(&mut lab.sites);
+        if plan.regions > 1 {
+            lab.started_with = (0..plan.regions).map(|node| (node, String::new())).collect();
+        }
+        lab
+    }
+
+    /// Starts the node of every region, and waits until all follow one leader. All of them vote, except
+    /// in a federation of two regions, where a second voter would only add a way to lose the quorum.
+    pub fn start_all(&mut self) {
+        for node in 0..self.sites.len() {
+            self.launch(node);
+        }
+        let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
+        let voters = if nodes.len() == 2 { 1 } else { nodes.len() };
+        require(kit::wait_for_leader(&nodes, voters));
+        require(kit::apply_all(&nodes));
+        require(kit::approve_all(&nodes));
+    }
+
+    /// Gives a node that is refused another directory, as the refusal says, and starts it.
+    pub fn rejoin(&mut self, node: usize) {
+        self.sites[node].recover(&[]);
+        self.start(node);
+    }
+
+    /// Lets a node play the next release from its next start on: it also supports the feature level that
+    /// only tests have.
+    pub fn install_next_release(&mut self, node: usize) {
+        self.run_with(node, &[("FAILPOINTS", &format!("{NEXT_RELEASE}=return"))]);
+    }
+
+    /// Undoes [`Self::install_next_release`].
+    pub fn install_this_release(&mut self, node: usize) {
+        self.run_with(node, &[("FAILPOINTS", &format!("{NEXT_RELEASE}=off"))]);
+    }
+
+    /// Restarts a node with the next release.
+    pub fn update(&mut self, node: usize) {
+        self.install_next_release(node);
+        self.restart_after_install(node);
+    }
+
+    /// Restarts a node with this release.
+    pub fn downgrade(&mut self, node: usize) {
+        self.install_this_release(node);
+        self.restart_after_install(node);
+    }
+
+    fn restart_after_install(&mut self, node: usize) {
+        self.stop(node);
+        self.launch(node);
+        self.status_when(node, "a leader", |status| status.leader.is_some());
+    }
+
+    /// Gives a machine the keys of another one of its region.
+    pub fn copy_keys(&self, from: usize, to: usize) {
+        require(kit::copy_keys(&self.sites[from].node, &self.sites[to].node));
+    }
+
+    /// Lets an authority of each region certify its node, as in "An authority of your own". The nodes
+    /// are running, and are restarted.
+    pub fn use_own_authorities(&mut self) {
+        for node in 0..self.sites.len() {
+            fs::write(self.sites[node].path("nodes-ca.pem"), &self.authorities[node].pem).unwrap();
+            self.edit(node, |text| text.replace("[region]\n", "[region]\nca = \"nodes-ca.pem\"\n"));
+            self.apply(node);
+        }
+        self.wait_for_authorities(self.sites.len());
+        for node in 0..self.sites.len() {
+            self.stop(node);
+            self.sites[node].certify(&self.authorities[node]);
+            let tls = r#"tls = { certificate = "peer.pem", private_key = "peer.key" }"#;
+            self.edit(node, |text| text.replace("[cluster]\n", &format!("[cluster]\n{tls}\n")));
+        }
+    }
+
+    /// Waits until the document of every node has so many certificates of authorities.
+    pub fn wait_for_authorities(&self, count: usize) {
+        let has_all =
+            |site: &Site| site.document().to_string().matches("BEGIN CERTIFICATE").count() == count;
+        wait_until("the authorities in the document", || self.sites.iter().all(has_all));
+    }
+
+    /// A lab without nodes.
+    fn empty(plan: Plan, issuer: &str) -> Self {
+        let directory = tempfile::Builder::new().prefix("exq").tempdir().unwrap();
+        let network = plan.networks.then(|| Network::new(plan.regions));
+        Self {
+            nodes: Vec::new(),
+            plan,
+            sites: Vec::new(),
+            authorities: REGIONS
+                .iter()
+                .take(plan.regions)
+                .map(|region| Authority::new(region.name))
+                .collect(),
+            network,
+            switchboard: Arc::default(),
+            acknowledged: Arc::default(),
+            history: History::default(),
+            reloads: BTreeMap::new(),
+            environment: BTreeMap::new(),
+            small_disks: plan.small_disk.into_iter().collect(),
+            started_with: BTreeMap::new(),
+            issuer: issuer.to_owned(),
+            directory,
+        }
+    }
+
+    /// Adds the directory of one more node of a region, and returns its number. Its database is at
+    /// `store`, or an SQLite file.
+    fn add_site(&mut self, region: usize, store: Option<&str>) -> usize {
+        let number = self.sites.len();
+        let network = self.network.as_ref();
+        let host =
+            network.map_or_else(|| files::loopback_host(number), |network| network.host(number));
+        let mut file = files::region_file(REGIONS[region], host, &self.issuer);
+        file.store = store.map_or(file.store, str::to_owned);
+        file.max_rtt_ms = self.plan.max_rtt_ms.unwrap_or(file.max_rtt_ms);
+        if self.plan.tls {
+            file.tls = true;
+            file.issuer = format!("https://{}", file.public);
+        }
+        let directory = self.directory.path().join(number.to_string());
+        if self.plan.hsm && region == 0 {
+            file.slot = Some(require(kit::Slot::create(&directory, REGIONS[region].name)));
+        }
+        let mut site = Site::new(&directory, file);
+        site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
+        if self.plan.tls {
+            site.certify_listener(&self.authorities[0]);
+        }
+        self.sites.push(site);
+        self.nodes.push(None);
+        self.switchboard.add(u16::try_from(region + 1).unwrap());
+        number
+    }
+
+    /// Changes the region file of a node.
+    pub fn edit(&self, node: usize, change: impl FnOnce(&str) -> String) {
+        let file = self.sites[node].path("region.toml");
+        let text = fs::read_to_string(&file).unwrap();
+        let changed = change(&text);
+        assert_ne!(changed, text);
+        fs::write(file, changed).unwrap();
+    }
+
+    /// Puts the files of a running node in force in its region.
+    pub fn apply(&self, node: usize) {
+        wait_for("a node that applies its files", || {
+            let said = self.sites[node].exequatur(&["apply", "--yes", "--overwrite"]);
+            assert!(matches!(said.code, Some(0 | 2 | 4)), "{}{}", said.out, said.err);
+            (said.code != Some(2)).then_some(())
+        });
+    }
+
+    /// Forms a federation of regions whose files end with these settings, and returns where their
+    /// nodes listen. `done` is called before they start.
+    pub fn form_serving(settings: &str, done: impl FnOnce(&mut Self)) -> (Self, Vec<Addresses>) {
+        let mut lab = Self::prepare(Plan::PRODUCT, NO_ISSUER, None);
+        (0..FOUNDERS).for_each(|node| lab.edit(node, |text| format!("{text}{settings}")));
+        done(&mut lab);
+        lab.start_all();
+        let addresses: Vec<Addresses> = lab.running().iter().map(|n| lab.addresses(*n)).collect();
+        for node in &addresses {
+            wait_until("a fresh view", || node.introspect().status == 200);
+        }
+        (lab, addresses)
+    }
+
+    /// The file that the federation's members pin.
+    pub fn genesis_file(&self) -> PathBuf {
+        // A node that was invited later has only the digest of the file.
+        let files = self.sites.iter().map(|site| site.path("cluster/genesis"));
+        files.clone().find(|file| file.exists()).unwrap()
+    }
+
+    /// The network, which only [`Plan::NETWORKS`] has.
+    pub fn network(&self) -> &Network {
+        self.network.as_ref().expect("the plan has no networks")
+    }
+
+    /// The running node.
+    #[track_caller]
+    pub fn node(&mut self, node: usize) -> &mut Process {
+        self.nodes[node].as_mut().expect("the node does not run")
+    }
+
+    /// Starts a node. Returns at once, unless its file has changed since its last start: that is applied.
+    pub fn start(&mut self, node: usize) {
+        if self.launch(node) {
+            self.apply(node);
+        }
+    }
+
+    /// Starts a node, and returns whether its file has changed since its last start.
+    pub fn launch(&mut self, node: usize) -> bool {
+        assert!(self.nodes[node].is_none(), "the node runs already");
+        let mut command = self.run_command(node);
+        let log = self.sites[node].path("run.log");
+        let mut started = self.plan.program.start(&mut command, &log);
+        let streams = started.child.stdin.take().zip(started.child.stdout.take());
+        self.switchboard.connect(node, streams.map(|(input, output)| Lines::new(input, output)));
+        self.history.started(node);
+        self.nodes[node] = Some(started);
+        let file = fs::read_to_string(self.sites[node].path("region.toml")).unwrap();
+        self.started_with.insert(node, file.clone()).is_some_and(|before| before != file)
+    }
+
+    /// Runs a node where it must end by itself with exit code 1, and returns what it said.
+    pub fn start_expecting_failure(&mut self, node: usize) -> String {
+        let mut command = self.run_command(node);
+        let log = self.sites[node].path("refused.log");
+        fs::remove_file(&log).ok();
+        let mut started = self.plan.program.start(&mut command, &log);
+        let status = started.ended();
+        assert_eq!(status.code(), Some(1), "{}", started.log());
+        started.log()
+    }
+
+    fn run_command(&self, node: usize) -> Command {
+        let mut machine = self.sites[node].node.clone();
+        if let Some(size) = self.small_disks.get(&node) {
+            require_root("a file system of its own");
+            machine.prefix.extend(on_a_small_disk(size));
+        }
+        let mut command = self.plan.program.command(&machine);
+        let environment = self.environment.get(&node).into_iter().flatten();
+        command.envs(environment.map(|(name, value)| (name, value)));
+        command
+    }
+
+    /// Gives a node's process these variables from its next start on.
+    pub fn run_with(&mut self, node: usize, variables: &[(&str, &str)]) {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        self.environment.insert(node, variables.iter().map(owned).collect());
+    }
+
+    /// Gives a node a small file system of its own at its first start.
+    pub fn run_on_small_disk(&mut self, node: usize, size: &'static str) {
+        self.small_disks.insert(node, size);
+    }
+
+    /// Ends a node at once.
+    pub fn kill(&mut self, node: usize) {
+        self.switchboard.connect(node, None);
+        drop(self.nodes[node].take().expect("the node does not run"));
+    }
+
+    /// Ends a node by SIGTERM and waits for it.
+    pub fn stop(&mut self, node: usize) {
+        self.switchboard.connect(node, None);
+        let mut stopped = self.nodes[node].take().expect("the node does not run");
+        let status = stopped.terminate();
+        assert!(status.success(), "{status}\n{}", stopped.log());
+    }
+
+    /// Numbers of the nodes that run.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].is_some()).collect()
+    }
+
+    /// What a node says of itself, checked against what it said before.
+    pub fn status(&mut self, node: usize) -> Option<Status> {
+        let status = self.sites[node].status()?;
+        self.history.note(node, &status);
+        Some(status)
+    }
+
+    /// The nodes that run, without this one.
+    pub fn others(&self, node: usize) -> Vec<usize> {
+        self.running().into_iter().filter(|other| *other != node).collect()
+    }
+
+    /// Which node has this id.
+    pub fn number_of(&self, id: &str) -> usize {
+        let number = self.sites.iter().position(|site| site.id() == Some(id));
+        number.unwrap_or_else(|| panic!("no node has the id {id}"))
+    }
+
+    /// Proposes at every node at once until the load is stopped.
+    pub fn load(&self) -> Load {
+        self.load_at(&(0..self.sites.len()).collect::<Vec<_>>())
+    }
+
+    /// Proposes at these nodes at once until the load is stopped.
+    pub fn load_at(&self, nodes: &[usize]) -> Load {
+        Load::start(nodes, &self.switchboard, &self.acknowledged)
+    }
+
+    /// Proposes one revocation at a node.
+    pub fn revoke(&self, node: usize) -> Answer {
+        self.switchboard.revoke(node, &self.acknowledged)
+    }
+
+    /// Proposes at a node until it is acknowledged.
+    pub fn revoke_until_acknowledged(&self, node: usize) -> u64 {
+        wait_for("an acknowledged revocation", || match self.revoke(node) {
+            Answer::Decided(index) => Some(index),
+            Answer::Failed(_) | Answer::Unknown => None,
+        })
+    }
+
+    /// Heals what can be healed, waits until everything has arrived, and checks what consensus
+    /// promises. Every test ends with it.
+    pub fn finish(mut self) {
+        if let Some(network) = &self.network {
+            network.heal();
+        }
+        invariants::check(&mut self);
+    }
+}
+
+/// The words before a program that put its directories `cluster` and `anchor` on one disk of limited
+/// size, with what was in them. The file system is in a namespace that goes with the process.
+fn on_a_small_disk(size: &str) -> [OsString; 7] {
+    let script = r#"
+        set -e
+        mkdir -p disk
+        mount -t tmpfs -o "mode=0700,size=$1" tmpfs disk
+        cp -a cluster anchor disk
+        mount --bind disk/cluster cluster
+        mount --bind disk/anchor anchor
+        shift
+        exec "$@"
+    "#;
+    ["unshare", "--mount", "sh", "-c", script, "sh", size].map(OsString::from)
+}
+
+/// Fails with the way out when this process may not do what only root may.
+fn require_root(what: &str) {
+    let root = rustix::process::geteuid().is_root();
+    assert!(root, "{what} needs root: run the tests as root, or in a container as root");
+}

@@ -1,0 +1,73 @@
+//! The files of the regions that tests form a federation of.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use exequatur_dev::kit::{Region, RegionFile};
+use exequatur_policy::{client::SecretHash, config::secret_hash_text};
+
+use super::process::require;
+
+pub use exequatur_dev::kit::REGIONS;
+
+/// The client of every region, and its secret: 43 letters and digits, as the command line draws
+/// them.
+pub const CLIENT: &str = "orders-gateway";
+pub const SECRET: &str = "AbcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQ";
+/// An issuer URL at which no server listens.
+pub const NO_ISSUER: &str = "http://127.0.0.1:1/realms/global";
+/// The `aud` of global tokens.
+pub const AUDIENCE: &str = "https://exequatur.example";
+
+/// The ports of every node, because each has an address of its own.
+const PUBLIC_PORT: u16 = 8443;
+const PEER_PORT: u16 = 8445;
+
+/// Returns a loopback address that only this node of this test uses. The system never assigns its ports
+/// to an outgoing connection, so that no other program gets them while the node is down.
+pub fn loopback_host(node: usize) -> Ipv4Addr {
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, high.max(1), low, u8::try_from(node + 1).unwrap())
+}
+
+/// Returns the file of a machine at `host`. In a network of its own, only clients inside it reach it.
+pub fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> RegionFile {
+    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    RegionFile {
+        public: (if host.is_loopback() { host } else { Ipv4Addr::LOCALHOST }, PUBLIC_PORT).into(),
+        operations: any_port,
+        peer: Some((host, PEER_PORT).into()),
+        audience: AUDIENCE.to_owned(),
+        logout_audience: Some(region.name.to_owned()),
+        tables: tables(region),
+        ..require(RegionFile::new(region, upstream))
+    }
+}
+
+/// Returns a claim rule, a service and [`CLIENT`].
+pub fn tables(Region { name, .. }: Region) -> String {
+    let secret = secret_hash_text(&SecretHash::compute([7; 16], SECRET));
+    format!(
+        r#"
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = {{ coarsen = "email-domain", domains = ["example.com"] }}
+to     = "email_domain"
+
+[[resource]]
+id     = "https://api.{name}.example/orders"
+scopes = ["orders:read"]
+claims = ["email_domain"]
+introspect_as = ["{CLIENT}"]
+
+[[client]]
+id           = "{CLIENT}"
+auth         = {{ secret_sha256 = ["{secret}"] }}
+grants       = ["token-exchange", "client-credentials"]
+resources    = ["https://api.{name}.example/orders"]
+scopes       = ["orders:read"]
+upstream_ids = ["gateway"]
+acts_as      = "subject"
+"#
+    )
+}

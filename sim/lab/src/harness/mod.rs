@@ -1,0 +1,15 @@
+//! What tests of the program have in common: its files, other programs, and regions.
+
+pub mod admin_api;
+pub mod files;
+pub mod markdown;
+pub mod postgres;
+pub mod process;
+pub mod programs;
+pub mod proxy;
+pub mod region;
+pub mod repository;
+pub mod site;
+pub mod softhsm;
+pub mod tokens;
+pub mod vault;

@@ -1,0 +1,159 @@
+//! A region as a test starts it: files in a directory, the built binary, and a certificate of an
+//! authority made for the test.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use exequatur_dev::kit::RegionFile;
+use exequatur_testkit::certificate;
+
+use super::files::AUDIENCE;
+use super::process::{Process, require};
+use super::site::Site;
+
+pub const REGION: &str = r#"[region]
+name         = "eu-central"
+jurisdiction = "EU"
+issuer       = "http://127.0.0.1:8443"
+federation   = "test"
+
+[listen]
+public     = "127.0.0.1:0"
+operations = "127.0.0.1:0"
+plain_http = true
+
+[keys]
+provider = "software"
+software = { file = "keys.sealed", passphrase_file = "passphrase" }
+
+[store]
+url = "sqlite:region.db"
+
+[[upstream]]
+name   = "global"
+preset = "keycloak"
+issuer = "https://login.example.com/realms/global"
+audience    = ["https://exequatur.example"]
+home_region = { from = "/region", values = ["eu"], services = "here" }
+
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = { coarsen = "email-domain", domains = ["example.com"] }
+to     = "email_domain"
+
+[[claim]]
+from   = "/realm_access/roles"
+class  = "entitlement"
+action = { map = { reader = "reader" } }
+to     = "roles"
+
+[[claim]]
+from   = "/department"
+class  = "organisation"
+action = "keep"
+
+[[resource]]
+id       = "https://api.eu.example/orders"
+audience = "orders"
+scopes   = ["orders:read"]
+claims   = ["roles", "email_domain", "department"]
+
+[[client]]
+id           = "orders-gateway"
+auth         = { secret_sha256 = ["sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"] }
+grants       = ["token-exchange"]
+resources    = ["https://api.eu.example/orders"]
+upstream_ids = ["gateway"]
+acts_as      = "subject"
+"#;
+
+/// What the region that a test starts has after the first two claim rules of [`REGION`]. The directory
+/// must have the JWK set of each client.
+const END: &str = r#"[status_list]
+publish_every = "1s"
+
+[[audit.stream]]
+name = "soc"
+to   = "file:events.jsonl"
+
+[[claim]]
+from   = "/birthdate"
+class  = "identity"
+action = { coarsen = "age-over", years = 18 }
+to     = "age_over_18"
+
+[[resource]]
+id            = "https://api.eu.example/orders"
+scopes        = ["orders:read", "orders:write"]
+claims        = ["roles", "age_over_18", "email_domain"]
+introspect_as = ["orders-api"]
+
+[[client]]
+id     = "orders-api"
+auth   = { private_key_jwt = "orders-api.jwks" }
+grants = []
+
+[[client]]
+id           = "orders-gateway"
+auth         = { private_key_jwt = "orders-gateway.jwks" }
+grants       = ["token-exchange"]
+resources    = ["https://api.eu.example/orders"]
+upstream_ids = ["gateway"]
+acts_as      = "subject"
+
+[[client]]
+id           = "orders-batch"
+auth         = { private_key_jwt = "orders-batch.jwks", assertion_audience = "issuer-or-token-endpoint" }
+grants       = ["token-exchange"]
+resources    = ["https://api.eu.example/orders"]
+upstream_ids = ["gateway"]
+acts_as      = "subject"
+"#;
+
+/// A running region; it ends when this value is dropped.
+pub struct Region {
+    pub issuer: String,
+    /// The authority that the region's certificate is from.
+    pub ca_file: PathBuf,
+    _process: Process,
+}
+
+impl Region {
+    /// Writes the files, runs `init` and `run`, and returns when the region says that it is ready.
+    pub fn start(directory: &Path, upstream: &str) -> Self {
+        let file = require(RegionFile::new(super::files::REGIONS[0], upstream));
+        // A path puts RFC 8414's insertion of the well-known part to the test.
+        let issuer = format!("https://localhost:{}/eu-central", file.public.port());
+        let rules: Vec<&str> = REGION.split("\n[[claim]]").skip(1).take(2).collect();
+        let tables = format!("\n[[claim]]{}\n{END}", rules.join("\n[[claim]]"));
+        let file = RegionFile {
+            issuer: issuer.clone(),
+            peer: None,
+            tls: true,
+            tables,
+            users: "eu",
+            audience: AUDIENCE.to_owned(),
+            ..file
+        };
+        let mut site = Site::new(directory, file);
+        let ca_file = certificate::write(directory);
+        site.init();
+        let process =
+            serve(&mut site.command(&["run"]), &site.path("run.log"), site.node.file.operations);
+        Self { issuer, ca_file, _process: process }
+    }
+}
+
+/// The arguments that name the files of a region in a directory.
+pub fn arguments(directory: &Path) -> [String; 2] {
+    ["--config".to_owned(), directory.join("region.toml").display().to_string()]
+}
+
+/// Starts a node and returns when `/readyz` answers 200.
+pub fn serve(run: &mut Command, log: &Path, operations: SocketAddr) -> Process {
+    let mut process = Process::start(run, log);
+    require(process.wait_until_ready(operations));
+    process
+}

@@ -1,0 +1,92 @@
+# The alerts of a failover, in which us-east stands in for eu-central:
+#   promtool test rules sim/system/alerts/failover_test.yml
+rule_files: [../../docs/alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: a region that cannot issue pages once, with the command
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_evacuation_needed{instance="us1", home="eu-central", stand_in="us-east"}', values: "0x4 1x25" }
+      - { series: 'exequatur_evacuation_needed{instance="ap1", home="eu-central", stand_in="us-east"}', values: "0x4 1x25" }
+    alert_rule_test:
+      - alertname: ExequaturEvacuationNeeded
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { home: eu-central, stand_in: us-east, severity: critical }
+            exp_annotations:
+              summary: eu-central issues no tokens, and us-east would serve some or all of its users
+              description: "One operator of us-east, or of another region in service, runs: exequatur region evacuate eu-central"
+              runbook: operations.md#when-a-region-is-lost
+
+  - name: an automatic evacuation is a ticket, until the stand-in fails too
+    interval: 1m
+    input_series:
+      - { series: 'up{job="exequatur", instance="eu1", region="eu-central"}', values: "0x40" }
+      - { series: 'exequatur_condition_ready{instance="eu2", region="eu-central", condition="audit_log"}', values: "0x40" }
+      - { series: 'exequatur_view_state{instance="eu2", region="eu-central", state="local"}', values: "1x40" }
+      - { series: 'exequatur_requests_total{instance="eu2", region="eu-central", endpoint="token", outcome="audit_unavailable"}', values: "0+7x40" }
+      - { series: 'exequatur_request_failures_total{instance="eu2", region="eu-central", endpoint="token"}', values: "0+7x40" }
+      - { series: 'exequatur_region_out_of_service{instance="us1", region="us-east", home="eu-central", stand_in="us-east", automatic="true"}', values: "1x40" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x20 0x19" }
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ExequaturEvacuatedAutomatically", severity="warning"}', value: 1 }
+      - expr: group by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturStandInFails"}', value: 1 }
+          - { labels: '{alertname="ExequaturDown"}', value: 1 }
+          - { labels: '{alertname="ExequaturNotReady"}', value: 1 }
+          - { labels: '{alertname="ExequaturViewStale"}', value: 1 }
+          - { labels: '{alertname="ExequaturRequestsFail"}', value: 1 }
+          - { labels: '{alertname="ExequaturErrorBudgetBurn"}', value: 1 }
+
+  - name: an automatic evacuation excuses no other region
+    interval: 1m
+    input_series:
+      - { series: 'up{job="exequatur", instance="ap1", region="ap-southeast"}', values: "0x30" }
+      - { series: 'exequatur_region_out_of_service{instance="us1", region="us-east", home="eu-central", stand_in="us-east", automatic="true"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - expr: group by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturDown"}', value: 1 }
+
+  - name: a silent drill excuses the failover of its own region only
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_drill_seconds_left{instance="us1", drill="silent_region_loss", other_region="eu-central"}', values: "1500-60x30" }
+      - { series: 'exequatur_evacuation_needed{instance="us1", home="eu-central", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_region_out_of_service{instance="us1", home="eu-central", stand_in="us-east", automatic="true"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", home="us-east", stand_in="eu-central"}', values: "0x30" }
+      - { series: 'exequatur_evacuation_needed{instance="us1", home="ap-southeast", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - expr: group by (alertname, home) (ALERTS{alertstate="firing"})
+        eval_time: 24m
+        exp_samples:
+          - { labels: '{alertname="ExequaturEvacuationNeeded", home="ap-southeast"}', value: 1 }
+
+  - name: a node that is cut off does not make a stand-in unready
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", home="eu-central", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - { expr: count(ALERTS), eval_time: 30m, exp_samples: [] }
+
+  - name: a border warns from 30 days before its end
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="in-29-days", home="eu-central", to="us-east"}', values: "2505600x30" }
+      - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="in-31-days", home="eu-central", to="us-east"}', values: "2678400x30" }
+      - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="just-expired", home="eu-central", to="us-east"}', values: "60x30" }
+    promql_expr_test:
+      - expr: group by (rule) (ALERTS{alertname="ExequaturBorderExpires", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{rule="in-29-days"}', value: 1 }
+          - { labels: '{rule="just-expired"}', value: 1 }

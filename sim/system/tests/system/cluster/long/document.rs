@@ -1,0 +1,210 @@
+//! Changes of the federation document: who must approve them, and what goes on meanwhile.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
+
+use exequatur_lab::{
+    cluster::{
+        Lab,
+        http::{exchange_of, post},
+        wait_for, wait_until,
+    },
+    harness::files::REGIONS,
+};
+use exequatur_testkit::wait::retry;
+
+use super::{super::revocation::World, lost_region::verify_bundle};
+
+const HOME: &str = REGIONS[0].name;
+
+/// Lets a region's file claim the users with a further value.
+fn claim(lab: &Lab, node: usize, value: &str) {
+    lab.edit(node, |text| text.replace("values = [", &format!("values = [\"{value}\", ")));
+    lab.apply(node);
+}
+
+/// Decides about the proposal of a region as soon as it has arrived, and returns what the command says.
+fn decide(lab: &Lab, node: usize, words: &[&str]) -> String {
+    wait_for("a proposal", || {
+        let said = lab.sites[node].exequatur(&[&["approve", "--yes"], words].concat());
+        matches!(said.code, Some(0 | 4)).then_some(said.out)
+    })
+}
+
+/// Removes the only node of the third region. The first region then decides.
+pub(super) fn remove_last_node(lab: &Lab, id: &str) {
+    let remove = ["node", "remove", id, "--yes-permanently", id, "--deciding", HOME];
+    wait_until("the removal of its node", || {
+        [0, 1].iter().any(|node| lab.sites[*node].exequatur(&remove).code == Some(0))
+    });
+}
+
+impl World {
+    /// Returns the error id for a user with this value in the claim, or an empty text.
+    fn refusal_of(&self, node: usize, value: &str) -> String {
+        let subject = self.sign(&self.claims("ada", value, 60));
+        self.ask_until(node, "/token", &exchange_of(&subject), |answer| answer.status != 503)
+            .error_id()
+            .to_owned()
+    }
+
+    fn wait_for_list(&self, node: usize, text: &str) {
+        wait_until(text, || self.lab.sites[node].exequatur(&["approve"]).out.contains(text));
+    }
+}
+
+#[test]
+fn a_region_gets_users_only_when_every_active_region_has_approved() {
+    let world = World::form_product();
+    let lab = &world.lab;
+    claim(lab, 0, "uk");
+    assert!(decide(lab, 1, &[HOME]).contains("whose /region is \"eu-central\" or \"uk\""));
+    world.wait_for_list(0, "waits for ap-southeast:");
+    decide(lab, 2, &[HOME, "--reject"]);
+    world.wait_for_list(0, "ap-southeast has rejected");
+    assert_eq!(world.refusal_of(0, "uk"), "home_region_unknown");
+
+    // What needs no approval does not wait for that change, and its approvals stay.
+    lab.edit(1, |text| text.replace("[region]\n", "[region]\nwitness = false\n"));
+    lab.apply(1);
+    wait_until("other roles", || {
+        lab.sites[2].document()["regions"]["us-east"]["roles"]["witness"] == false
+    });
+    decide(lab, 2, &[HOME]);
+    wait_until("the further users", || world.refusal_of(0, "uk").is_empty());
+    wait_until("their home", || world.refusal_of(1, "uk") == "home_region_elsewhere");
+
+    // No other region can take them, even if their home no longer serves them.
+    lab.edit(0, |text| text.replace("\"uk\", ", ""));
+    lab.apply(0);
+    assert_eq!(world.refusal_of(0, "uk"), "home_region_unknown");
+    claim(lab, 1, "uk");
+    world.wait_for_list(1, "could have the same users");
+    assert_eq!(world.refusal_of(1, "uk"), "home_region_elsewhere");
+    decide(lab, 0, &[HOME]);
+    decide(lab, 1, &["us-east"]);
+    for node in [0, 2] {
+        decide(lab, node, &["us-east"]);
+    }
+    wait_until("the moved users", || world.refusal_of(1, "uk").is_empty());
+    world.lab.finish();
+}
+
+#[test]
+fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
+    let mut world = World::form_product();
+    let gone = REGIONS[2].name;
+    let id = world.lab.sites[2].id().unwrap().to_owned();
+    let remove = ["region", "remove", gone, "--yes"];
+    // The keys of that region in one member of the list, which are those of its logs or of a witness.
+    let keys_of_gone = |lab: &Lab, member: &str, of_logs: bool| -> BTreeSet<String> {
+        let list = lab.sites[0].node.json(&["audit", "export", "keys"]).unwrap();
+        let rows = list[member].as_array().into_iter().flatten();
+        let rows = rows.filter(|row| row["region"] == gone && row["log"].is_string() == of_logs);
+        rows.map(|row| row["key"].to_string()).collect()
+    };
+    wait_until("the keys of its log and its witness", || {
+        [true, false].iter().all(|of_logs| !keys_of_gone(&world.lab, "keys", *of_logs).is_empty())
+    });
+    let log_keys = keys_of_gone(&world.lab, "keys", true);
+    let witness_keys = keys_of_gone(&world.lab, "keys", false);
+    let bundle = world.lab.sites[0].path("of-gone.tar").display().to_string();
+    retry("a bundle that verifies", || {
+        let _ = fs::remove_file(&bundle); // Only an earlier attempt has left one.
+        let said = world.lab.sites[2].exequatur(&["audit", "export", "--out", &bundle]);
+        if said.code != Some(0) {
+            return Err(format!("{said:?}"));
+        }
+        verify_bundle(&world.lab.sites[0], &bundle).map(drop)
+    });
+    assert!(world.lab.sites[0].exequatur(&remove).refused(3).contains("exequatur node remove"));
+    world.lab.sites[2].exequatur(&["region", "evacuate", gone]).done();
+    world.lab.stop(2);
+    let lab = &world.lab;
+    remove_last_node(lab, &id);
+    wait_until("the proposal", || {
+        lab.sites[0].exequatur(&remove).out.contains("waits for us-east")
+    });
+    // A repetition neither ends the proposal nor completes it.
+    for _ in 0..2 {
+        world.wait_for_list(1, "leaves the federation permanently");
+        let said = lab.sites[0].exequatur(&remove);
+        assert!(said.out.contains("waits for us-east"), "{said:?}");
+    }
+    assert!(decide(lab, 1, &[gone]).contains("leaves the federation permanently"));
+    wait_until("the end of its users' home", || world.refusal_of(0, gone) == "home_region_unknown");
+    assert!(keys_of_gone(lab, "keys", true).is_superset(&log_keys));
+    assert!(keys_of_gone(lab, "former_witnesses", false).is_superset(&witness_keys));
+    assert!(keys_of_gone(lab, "keys", false).is_empty());
+    verify_bundle(&lab.sites[0], &bundle).unwrap();
+    let invite =
+        ["region", "invite", gone, "--jurisdiction", "SG", "--issuer", "https://ap.example"];
+    assert_eq!(lab.sites[0].node.json(&invite).unwrap()["number"], 4);
+}
+
+#[test]
+fn changes_of_the_document_restart_nothing_and_fail_no_request() {
+    let mut world = World::form_product();
+    world.exchange(0, "ada");
+    let global = world.sign(&world.claims("ada", HOME, 60));
+    let address = world.lab.sites[0].public();
+    let is_done = AtomicBool::new(false);
+    let refusals = thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            let asking =
+                std::iter::repeat_with(|| post(&address, "/token", &exchange_of(&global)).unwrap());
+            let answers = asking.take_while(|_| !is_done.load(Ordering::Relaxed));
+            answers.map(|answer| answer.error_id().to_owned()).collect::<BTreeSet<_>>()
+        });
+        let operated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            for value in ["a", "b", "c"] {
+                claim(&world.lab, 1, value);
+                for node in [0, 2] {
+                    decide(&world.lab, node, &["us-east"]);
+                }
+                wait_until("the further users", || world.refusal_of(1, value).is_empty());
+            }
+        }));
+        is_done.store(true, Ordering::Relaxed);
+        operated.map(|()| client.join().unwrap()).unwrap()
+    });
+    // A pause of the machine can cause other refusals.
+    assert!(refusals.contains("") && !refusals.contains("policy_changing"), "{refusals:?}");
+    for node in 0..3 {
+        world.lab.wait_for_log(node, " serving ");
+        assert_eq!(world.lab.node(node).log().matches(" serving ").count(), 1);
+    }
+    world.lab.finish();
+}
+
+#[test]
+fn a_region_that_has_lost_its_keys_returns_by_an_invite() {
+    let mut world = World::form_product();
+    let lost = REGIONS[2].name;
+    let id = world.lab.sites[2].id().unwrap().to_owned();
+    world.lab.sites[2].exequatur(&["region", "evacuate", lost]).done();
+    world.lab.kill(2);
+    remove_last_node(&world.lab, &id);
+    let before = world.lab.sites[0].document()["regions"][lost].clone();
+    let machine = world.lab.add_region_files(2);
+    let host = world.lab.sites[0].node.clone();
+    let request = world.lab.sites[machine].init_invited(&host);
+    assert!(
+        decide(&world.lab, 0, &[lost, "--fingerprint", &request.fingerprint])
+            .contains("another identity key")
+    );
+    decide(&world.lab, 1, &[lost]);
+    world.lab.start(machine);
+    wait_until("its return", || {
+        [machine, 0].iter().any(|node| {
+            world.lab.sites[*node].exequatur(&["region", "return", lost]).code == Some(0)
+        })
+    });
+    world.exchange(machine, "ada");
+    let after = &world.lab.sites[0].document()["regions"][lost];
+    assert!(after["number"] == before["number"] && after["identity"] != before["identity"]);
+}

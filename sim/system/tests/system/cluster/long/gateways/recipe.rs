@@ -1,0 +1,127 @@
+//! The files of `region-configs/gateways`, with the addresses of a test.
+
+use std::{net::SocketAddr, process::Command};
+
+use exequatur_lab::{
+    harness::{process::require, programs, proxy::replaced},
+    recipe::{GatewayFiles, Issuer, SYSTEM_AUTHORITIES},
+};
+use exequatur_testkit::{http::basic, pages::Pages};
+use tempfile::TempDir;
+
+use super::{CLIENT, HOME, Lab, REGIONS, Region, SECRET};
+
+/// What a `server` of nginx may have already. It must not answer in place of the region.
+const FRIENDLY_ERRORS: &str = "error_page 502 = /sorry; location = /sorry { return 200; }";
+
+/// The files of one gateway, and what stands for the addresses in them.
+pub(super) struct Recipe {
+    pub(super) files: GatewayFiles,
+    pub(super) directory: TempDir,
+}
+
+fn credentials((client, secret): (&str, &str)) -> String {
+    basic(client, secret).strip_prefix("Basic ").unwrap().to_owned()
+}
+
+/// Returns an address as Envoy's file has it.
+fn socket(address: &str) -> String {
+    let (host, port) = address.split_once(':').unwrap();
+    format!("address: {host}, port_value: {port} ")
+}
+
+impl Recipe {
+    pub(super) fn new(lab: &Lab, service: &Pages, stand_in: Option<usize>) -> Self {
+        let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
+        let issuer = |node| {
+            let Region { address, host, .. } = Region::at(lab, node);
+            Issuer { address, host }
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let files = GatewayFiles {
+            directory: directory.path().to_owned(),
+            home: REGIONS[HOME].name,
+            region: issuer(HOME),
+            stand_in: stand_in.map(issuer),
+            authority: Region::at(lab, HOME).authority,
+            plain_http: false,
+            service: service.address,
+            credentials: credentials((CLIENT, SECRET)),
+            query: Some(format!("resource={orders}&scope=orders:read&swap=true")),
+        };
+        Self { files, directory }
+    }
+
+    /// The files for nginx, with a region and its stand-in that have plain HTTP.
+    pub(super) fn without_tls(
+        regions: [SocketAddr; 2],
+        client: (&str, &str),
+        service: &Pages,
+    ) -> Self {
+        let [region, stand_in] =
+            regions.map(|address| Issuer { address, host: address.to_string() });
+        let directory = tempfile::tempdir().unwrap();
+        let files = GatewayFiles {
+            directory: directory.path().to_owned(),
+            home: REGIONS[HOME].name,
+            region,
+            stand_in: Some(stand_in),
+            authority: SYSTEM_AUTHORITIES.to_owned(),
+            plain_http: true,
+            service: service.address,
+            credentials: credentials(client),
+            query: None,
+        };
+        Self { files, directory }
+    }
+
+    fn read(&self, proxy: &str, name: &str) -> String {
+        require(self.files.read(proxy, name))
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        require(self.files.write(name, text))
+    }
+
+    pub(super) fn nginx(&self, address: SocketAddr) -> Command {
+        require(self.files.nginx(address, FRIENDLY_ERRORS))
+    }
+
+    pub(super) fn caddy(&self, address: SocketAddr) -> Command {
+        // The host must be that of the test's requests.
+        let own = [("orders.example.com", format!("http://localhost:{}", address.port()))];
+        let text = replaced(&self.read("caddy", "Caddyfile"), &own);
+        let file = self.write("Caddyfile", &format!("{{\n\tadmin off\n}}\n{text}"));
+        let mut command = Command::new("/usr/bin/caddy");
+        command.args(["run", "--adapter", "caddyfile", "--config", &file]);
+        command.env("SSL_CERT_FILE", &self.files.authority);
+        command
+            .envs(["XDG_DATA_HOME", "XDG_CONFIG_HOME"].map(|name| (name, self.directory.path())));
+        command
+    }
+
+    pub(super) fn haproxy(&self, address: SocketAddr) -> Command {
+        self.write("exequatur.lua", &self.read("haproxy", "exequatur.lua"));
+        let own = [
+            ("bind :80", format!("bind {address}")),
+            ("global\n", format!("global\n    httpclient.ssl.ca-file {SYSTEM_AUTHORITIES}\n")),
+            ("/etc/haproxy", self.directory.path().display().to_string()),
+        ];
+        let text = replaced(&self.read("haproxy", "haproxy.cfg"), &own);
+        let mut command = Command::new("/usr/sbin/haproxy");
+        command.args(["-f", &self.write("haproxy.cfg", &text)]);
+        command
+    }
+
+    pub(super) fn envoy(&self, address: SocketAddr) -> Command {
+        let own = [("address: 0.0.0.0, port_value: 80 ", socket(&address.to_string()))];
+        let mut text = replaced(&self.read("envoy", "envoy.yaml"), &own);
+        for (shown, real) in self.files.addresses() {
+            text = text.replace(&socket(&shown), &socket(&real.to_string()));
+        }
+        let mut command = Command::new(programs::envoy());
+        command.args(["-c", &self.write("envoy.yaml", &text), "--concurrency", "1"]);
+        command.args(["--log-level", "warn", "--use-dynamic-base-id"]);
+        command
+    }
+}

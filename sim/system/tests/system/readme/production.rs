@@ -1,0 +1,115 @@
+//! The distribution's nginx and HAProxy in front of real nodes, with the configurations of
+//! `node/docs/production.md` and `first-production-region.md`. Also the whole of the second page.
+
+use std::{fs, net::SocketAddr, path::Path, process::Command};
+
+use exequatur_dev::kit::{REGIONS, RegionFile};
+use exequatur_lab::harness::{
+    files::{self, NO_ISSUER},
+    process::{Process, require, run_to_end},
+    proxy::{HOST, certify, configured, haproxy, request},
+    region::serve,
+    site::{self, Site},
+};
+use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::wait_for;
+use serde_json::Value;
+
+#[test]
+fn clients_get_tokens_and_the_feed_through_nginx() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let authority = certify(directory);
+    let (_node, [public, _]) = node(directory, false);
+    let listen = free_port().unwrap();
+    let file = |name: &str| directory.join(name).display().to_string();
+    let site = configured(
+        "nginx",
+        &[
+            ("127.0.0.1:8443", public.to_string()),
+            ("listen 443", format!("listen {listen}")),
+            ("/etc/exequatur/tls.pem", file("tls.pem")),
+            ("/etc/exequatur/tls.key", file("tls.key")),
+        ],
+    );
+    // What Debian's own file has around the sites, with files of this test.
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary = temporary.map(|kind| format!("{kind}_temp_path {};\n", file(kind))).concat();
+    let whole = format!(
+        "pid {};\nerror_log stderr;\nevents {{}}\nhttp {{\naccess_log off;\n{temporary}{site}}}\n",
+        file("nginx.pid")
+    );
+    fs::write(directory.join("nginx.conf"), whole).unwrap();
+    let mut nginx = Command::new("/usr/sbin/nginx");
+    nginx
+        .arg("-c")
+        .arg(directory.join("nginx.conf"))
+        .args(["-g", "daemon off; master_process off;"]);
+    let _nginx = Process::start(&mut nginx, &directory.join("nginx.log"));
+    require_served(listen, &authority);
+}
+
+#[test]
+fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let authority = certify(directory);
+    let (_node, [public, operations]) = node(directory, true);
+    let nodes = [
+        ("check port 9090", format!("check port {}", operations.port())),
+        ("10.0.0.11:8443", public.to_string()),
+        ("10.0.0.12:8443", public.to_string()),
+        // This node has just failed: its health was checked before.
+        ("10.0.0.13:8443", free_port().unwrap().to_string()),
+    ];
+    let (_haproxy, listen) = haproxy(directory, &nodes);
+    require_served(listen, &authority);
+}
+
+mod long {
+    use std::process::Command;
+
+    use exequatur_lab::harness::{process::run_to_end, repository::root};
+
+    /// Needs root, because systemd runs as the first process of each container.
+    #[test]
+    fn the_guide_leads_from_nothing_to_a_production_region() {
+        let mut test = Command::new(root().join(".ci/first-region.sh"));
+        run_to_end(test.arg(env!("CARGO_BIN_EXE_exequatur")));
+    }
+}
+
+/// Starts a node with TLS or plain HTTP. Returns its public and its operations address.
+fn node(directory: &Path, tls: bool) -> (Process, [SocketAddr; 2]) {
+    let file = require(RegionFile::new(REGIONS[0], NO_ISSUER));
+    let tables = files::tables(REGIONS[0]);
+    let addresses = [file.public, file.operations];
+    let mut sites = [Site::new(directory, RegionFile { peer: None, tls, tables, ..file })];
+    site::form(&mut sites);
+    (serve(&mut sites[0].command(&["run"]), &directory.join("run.log"), addresses[1]), addresses)
+}
+
+/// The arguments of a request for a token that needs no other one.
+const FOR_A_TOKEN: [&str; 2] =
+    ["--data", "grant_type=client_credentials&resource=https://api.eu-central.example/orders"];
+
+/// Requires that clients of the proxy get metadata, tokens and events, several times: a proxy
+/// distributes them, and uses connections again.
+fn require_served(proxy: SocketAddr, authority: &str) {
+    let curl = |path: &str, arguments: &[&str]| request(proxy, authority, path, arguments);
+    let metadata = wait_for("the proxy", || {
+        let answer = curl("/.well-known/oauth-authorization-server", &[]).output().unwrap();
+        answer.status.success().then_some(answer.stdout)
+    });
+    let metadata: Value = serde_json::from_slice(&metadata).unwrap();
+    assert_eq!(metadata["issuer"], format!("https://{HOST}"));
+    for _ in 0..4 {
+        let answer = run_to_end(&mut curl("/token", &FOR_A_TOKEN));
+        let answer: Value = serde_json::from_str(&answer).unwrap();
+        assert_eq!(answer["token_type"], "Bearer", "{answer}");
+    }
+    // The feed never ends. A proxy that collects the answer first would send nothing.
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut feed = Process::start(&mut curl("/revocations", &["--no-buffer"]), log.path());
+    feed.wait_for_line("event: as_of");
+}
