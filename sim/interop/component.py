@@ -10,7 +10,7 @@ import sys
 import network
 from process import require, run, spawn
 
-TOP = pathlib.Path(__file__).resolve().parents[3]
+TOP = pathlib.Path(__file__).resolve().parents[2]
 EXAMPLES = TOP / "node/sdk/examples"
 # Packages of PyPI, npm and conda-forge are installed here. Only the sandbox has this directory.
 PACKAGES = pathlib.Path("/var/lib/interop")

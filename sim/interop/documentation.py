@@ -2,7 +2,7 @@
 
 import pathlib
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/interoperability.md"
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "node/docs/interoperability.md"
 # The folder of the components, and the heading of their table.
 KINDS = {
     "providers": "Identity providers",

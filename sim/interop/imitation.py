@@ -11,7 +11,8 @@ from joserfc import jwt
 
 from network import PROVIDER_HOST
 
-KEYCLOAK = types.SimpleNamespace(**runpy.run_path(pathlib.Path(__file__).parents[1] / "third-party/python/issuer.py"))
+PROGRAM = pathlib.Path(__file__).resolve().parents[1] / "system/third-party/python/issuer.py"
+KEYCLOAK = types.SimpleNamespace(**runpy.run_path(PROGRAM))
 
 
 class Imitation(http.server.ThreadingHTTPServer):

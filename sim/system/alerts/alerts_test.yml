@@ -1,6 +1,6 @@
 # Makes each alert of node/docs/alerts.yml fire, and none of them for a healthy node:
 #   promtool test rules sim/system/alerts/alerts_test.yml
-rule_files: [../../docs/alerts.yml]
+rule_files: [../../../node/docs/alerts.yml]
 evaluation_interval: 1m
 
 tests:

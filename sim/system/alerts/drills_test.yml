@@ -1,6 +1,6 @@
 # What each drill does to the metrics, in its region (eu) and in another one (us):
 #   promtool test rules sim/system/alerts/drills_test.yml
-rule_files: [../../docs/alerts.yml]
+rule_files: [../../../node/docs/alerts.yml]
 evaluation_interval: 1m
 
 tests:

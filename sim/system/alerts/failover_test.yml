@@ -1,6 +1,6 @@
 # The alerts of a failover, in which us-east stands in for eu-central:
 #   promtool test rules sim/system/alerts/failover_test.yml
-rule_files: [../../docs/alerts.yml]
+rule_files: [../../../node/docs/alerts.yml]
 evaluation_interval: 1m
 
 tests:

@@ -1,5 +1,9 @@
-//! Faults of what a node depends on while it runs: key store, database, disk and providers. And
-//! every key store by itself, which links the same libraries.
+//! Tests of the built programs that need more than Rust: PostgreSQL, an HSM, a proxy, another
+//! language, or minutes of time. They are one test program, so that the node is linked once.
+//!
+//! Run them with `make test`. It installs what they need, builds the programs of the workspace, and
+//! gives each test a process of its own, from whose id the test derives addresses and names.
+
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,11 +11,9 @@
     reason = "a failed setup step should fail the test"
 )]
 
+mod cluster;
 mod faults;
-#[path = "../../../lab/src/harness/mod.rs"]
-#[expect(dead_code, reason = "each test program needs a part of it")]
-mod harness;
-#[path = "key_stores/mod.rs"]
 mod key_stores;
-#[path = "store/mod.rs"]
+mod readme;
 mod store;
+mod third_party;
