@@ -1,4 +1,4 @@
-//! `bench apply`: three machines of one region on PostgreSQL, whose configuration changes under
+//! `exequatur-bench apply`: three machines of one region on PostgreSQL, whose configuration changes under
 //! load.
 
 use std::{

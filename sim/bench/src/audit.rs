@@ -1,4 +1,4 @@
-//! `bench audit`: what archive and retention cost, and how long auditors and data protection officers
+//! `exequatur-bench audit`: what archive and retention cost, and how long auditors and data protection officers
 //! wait. Every region of this file is one node with SQLite. The rows on PostgreSQL are in `large_log`.
 
 use std::{

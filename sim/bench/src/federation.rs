@@ -1,4 +1,4 @@
-//! `bench federation`: three regions with a node each. A client revokes tokens of the first region,
+//! `exequatur-bench federation`: three regions with a node each. A client revokes tokens of the first region,
 //! and introspects them in the others. Nodes and load generator share the machine's cores.
 
 use std::time::{Duration, Instant};

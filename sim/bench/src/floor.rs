@@ -31,8 +31,9 @@ use exequatur_dev::kit::{
     key::{Es256Key, KeyError},
 };
 use exequatur_lab::federation::{
-    self, LabError, Parties,
+    LabError, Parties, confined_command,
     network::{Network, Place},
+    wait_until_ready,
 };
 use exequatur_platform::{
     clock::{Clock, SystemClock},
@@ -94,10 +95,10 @@ impl Floor {
         std::fs::write(&settings, serde_json::to_vec(&Settings::new(&run.parties))?)?;
         let this = std::env::current_exe()?;
         let place = Place::from(free_port()?);
-        let mut command = lab::confined_command(&Network::default(), Some(NODE_CORE), &this);
-        command.args(["bench", "floor", "--listen", &place.address.to_string()]);
+        let mut command = confined_command(&Network::default(), Some(NODE_CORE), &this);
+        command.args(["floor", "--listen", &place.address.to_string()]);
         let mut process = Process::start(command.arg("--settings").arg(settings), &log)?;
-        lab::wait_until_ready(&mut process, &place).await?;
+        wait_until_ready(&mut process, &place).await?;
         Ok(Self { place, process })
     }
 

@@ -1,4 +1,4 @@
-//! `bench keys`: regions whose keys are in PKCS#11 modules. It measures the rate of exchanges, the
+//! `exequatur-bench keys`: regions whose keys are in PKCS#11 modules. It measures the rate of exchanges, the
 //! cost of the session pool, and the effect on clients when a key is revoked.
 
 use std::{

@@ -10,6 +10,7 @@ use std::{
 use exequatur_lab::{
     federation::{Lab, LabError},
     load::Histogram,
+    memory::resident_kib,
 };
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
@@ -96,13 +97,6 @@ fn for_nodes(lab: &Lab, read: impl Fn(u32) -> Option<f64>) -> Result<Series, Lab
         Ok(read(process.id()).ok_or_else(failed)?)
     };
     (0..lab.len()).map(value).collect()
-}
-
-/// Returns the resident memory of a process in KiB (`VmRSS` in proc(5)).
-pub(crate) fn resident_kib(process: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
 /// Returns the CPU time of a process so far.

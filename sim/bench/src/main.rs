@@ -1,9 +1,17 @@
-//! Benchmarks of real regions. Each measures the `exequatur` of this build. With `--base`, it
-//! also measures another build.
+//! Benchmarks of real regions. Each measures the release build of `exequatur`, or the one that
+//! `--program` names. With `--base`, it also measures another build.
 //!
 //! A benchmark is a function that takes a [`Run`]. It [starts](Run::start) a lab for each program,
 //! measures them in [alternating windows](Pace::windows), and [adds](Report::add) rows to the
 //! report. No test depends on a number from here.
+//!
+//! The last line of standard output is the result, as JSON. Progress and tables go to standard
+//! error.
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command line answers on its standard streams"
+)]
 
 mod apply;
 mod audit;
@@ -13,7 +21,7 @@ mod floor;
 mod keycloak;
 mod keys;
 mod large_log;
-pub(crate) mod machine;
+mod machine;
 mod pace;
 mod report;
 mod signals;
@@ -21,11 +29,13 @@ mod store;
 mod traces;
 mod transit;
 
-use std::{path::PathBuf, time::Duration};
+use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 
-use exequatur_dev::kit::{REGIONS, find_program};
+use clap::Parser;
+use exequatur_dev::kit::REGIONS;
 use exequatur_lab::{
-    federation::{self, Lab, LabError, Parties, Setup},
+    built,
+    federation::{Lab, LabError, Parties, Setup, create_directory},
     load::{Requests, request::Target},
     services::RESOURCE,
 };
@@ -47,8 +57,10 @@ const CONNECTIONS: u16 = 64;
 const TOKEN: &str = "\"access_token\":\"";
 const ACTIVE: &str = "\"active\":true";
 
-#[derive(clap::Subcommand)]
-pub(crate) enum Bench {
+/// Measures the performance of real regions.
+#[derive(Parser)]
+#[command(name = "exequatur-bench", version)]
+enum Bench {
     /// Measure changes of the configuration on three machines under load: failed requests, the time
     /// until a new client gets tokens, and a plan of 5,000 clients.
     Apply(apply::Arguments),
@@ -79,6 +91,9 @@ pub(crate) enum Bench {
 /// The options of every benchmark.
 #[derive(clap::Args)]
 struct Options {
+    /// The build of `exequatur` to measure. The default is `target/release/exequatur`.
+    #[arg(long, value_name = "PROGRAM")]
+    program: Option<PathBuf>,
     /// Another build of `exequatur` to compare with.
     #[arg(long, value_name = "PROGRAM")]
     base: Option<PathBuf>,
@@ -95,7 +110,7 @@ struct Options {
 
 /// The state of a benchmark.
 struct Run {
-    /// The program of this build, and then the base if there is one.
+    /// The program that is measured, and then the base if there is one.
     programs: Vec<PathBuf>,
     parties: Parties,
     pace: Pace,
@@ -105,9 +120,19 @@ struct Run {
     directory: TempDir,
 }
 
+fn main() -> ExitCode {
+    match Bench::parse().run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("error: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 impl Bench {
     /// Runs the benchmark, and prints its result.
-    pub(crate) fn run(&self) -> Result<(), String> {
+    fn run(&self) -> Result<(), String> {
         let done = match self {
             Self::Apply(bench) => execute(&bench.options, async |run| bench.measure(run).await),
             Self::Audit(bench) => execute(&bench.options, async |run| bench.measure(run).await),
@@ -131,7 +156,8 @@ fn execute(
     options: &Options,
     measure: impl AsyncFnOnce(&mut Run) -> Result<(), LabError>,
 ) -> Result<(), LabError> {
-    if cfg!(debug_assertions) {
+    // The profile `sim` has debug assertions too, so only the directory tells the two apart.
+    if built::directory()?.ends_with("debug") {
         eprintln!("warning: this build is not optimised, so the results are not meaningful");
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -151,10 +177,29 @@ fn execute(
     Ok(())
 }
 
+impl Options {
+    /// Returns the program to measure. The `exequatur` beside the benchmarks is not the default,
+    /// because their profile has assertions and less optimisation than a release.
+    fn program(&self) -> io::Result<PathBuf> {
+        if let Some(program) = &self.program {
+            return Ok(program.clone());
+        }
+        let release = built::directory()?.with_file_name("release").join("exequatur");
+        if release.try_exists()? {
+            return Ok(release);
+        }
+        Err(io::Error::other(format!(
+            "`{}` does not exist: run `cargo build --release -p exequatur`, or name another build \
+             with `--program`",
+            release.display()
+        )))
+    }
+}
+
 impl Run {
     fn new(options: &Options) -> Result<Self, LabError> {
-        let directory = lab::create_directory(options.keep_dir)?;
-        let originals = [Some(find_program("exequatur")?), options.base.clone()];
+        let directory = create_directory(options.keep_dir)?;
+        let originals = [Some(options.program()?), options.base.clone()];
         let mut programs = Vec::new();
         // The kernel maps up to a quarter more of a file that the linker has just written, which
         // counts as resident memory. So every program runs as a copy.

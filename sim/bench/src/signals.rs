@@ -1,4 +1,4 @@
-//! The rows of `bench federation` about security events. They compare two ways in one program, so a
+//! The rows of `exequatur-bench federation` about security events. They compare two ways in one program, so a
 //! base does not run.
 
 use std::{cell::Cell, time::Instant};

@@ -1,4 +1,4 @@
-//! `bench store`: what a token costs in the region's database, and how many exchanges a node makes
+//! `exequatur-bench store`: what a token costs in the region's database, and how many exchanges a node makes
 //! when that database is in another zone.
 
 use std::{fs, time::Duration};

@@ -1,4 +1,4 @@
-//! `bench traces`: what spans cost an exchange. Each node has the same core, and the load generator
+//! `exequatur-bench traces`: what spans cost an exchange. Each node has the same core, and the load generator
 //! shares the other with the collector.
 
 use std::{

@@ -1,4 +1,4 @@
-//! The rows of `bench keys` for a real Vault: what batches gain, a key that is revoked under load, and
+//! The rows of `exequatur-bench keys` for a real Vault: what batches gain, a key that is revoked under load, and
 //! a Vault that is sealed for a minute.
 
 use std::{

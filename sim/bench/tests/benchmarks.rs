@@ -3,18 +3,19 @@
 mod long {
     use std::process::Command;
 
-    use exequatur_dev::kit::find_program;
+    use exequatur_lab::built;
     use serde_json::Value;
 
     /// The benchmark itself fails unless each search finds the person's records, and each log verifies.
     #[test]
     fn nodes_anchor_search_and_verify_a_log_that_the_benchmark_has_filled() {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
-        command.args(["bench", "audit", "--only", "postgres", "--searches", "1"]);
+        let program = built::program("exequatur").unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-bench"));
+        command.args(["audit", "--only", "postgres", "--searches", "1"]);
         command.args(["--large", "30000", "--small", "20000", "--unpacked", "5000"]);
         command.args(["--people", "300", "--days", "10"]);
         let output =
-            command.arg("--base").arg(find_program("exequatur").unwrap()).output().unwrap();
+            command.arg("--program").arg(&program).arg("--base").arg(&program).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let rows: Value = serde_json::from_slice(&output.stdout).unwrap();
         for name in
@@ -28,9 +29,10 @@ mod long {
     /// The benchmark itself fails unless spans arrive at its collector.
     #[test]
     fn nodes_export_spans_to_the_collector_of_the_benchmark() {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));
-        let output = command.args(["bench", "traces", "--pairs", "3", "--window", "2000"]).output();
-        let output = output.unwrap();
+        let program = built::program("exequatur").unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-bench"));
+        command.args(["traces", "--pairs", "3", "--window", "2000"]);
+        let output = command.arg("--program").arg(program).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let rows: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert!(rows["one_in_100_ratio"].is_number(), "{rows}");

@@ -13,6 +13,7 @@ use exequatur_lab::{
     federation::LabError,
     postgres::{PostgresServer, Relay, url_at},
 };
+use exequatur_platform::sync::lock;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -23,7 +24,6 @@ use super::{
     stage::{GIVEN_UP_AFTER, SERVED_MIN, Stage, TRY_EVERY},
     workload::{Operation, Outcome},
 };
-use crate::lock;
 
 /// The time by which the standby is behind.
 const LAG: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::stage::{GIVEN_UP_AFTER, TRY_EVERY};
 
 /// The top folder of the repository, where `.ci/install.sh` installs the packages.
-const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// The file of the applications in the directory of their region.
 const PLAN_FILE: &str = "visit.json";
 /// The region of the applications and their user.

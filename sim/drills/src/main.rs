@@ -1,5 +1,10 @@
 //! Drills: a part of a real federation fails while clients send requests. A report says whether the
 //! guarantees held.
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command line answers on its standard streams"
+)]
 
 mod api;
 mod clock;
@@ -19,23 +24,24 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::PathBuf,
+    process::ExitCode,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use clap::{Subcommand, ValueEnum as _};
-use exequatur_dev::kit::find_program;
+use clap::{Parser, Subcommand, ValueEnum as _};
 use exequatur_drill::{History, Verdict};
+use exequatur_lab::{
+    built,
+    federation::{Keys, Lab, LabError, Links, Parties, Setup, wan::Quality},
+};
 use exequatur_platform::error_chain::with_causes;
 use tokio::{signal::ctrl_c, time::Instant};
-
-pub(crate) use self::name::Name;
-use exequatur_lab::federation::{Keys, Lab, LabError, Links, Parties, Setup, wan::Quality};
 
 use self::{
     api::{ApiStage, KeyStoreFate},
     database::Servers,
-    name::Pace,
+    name::{Name, Pace},
     report::{DrillObservations, Setting, charts, report},
     stage::{Stage, cleared},
     workload::{ClientObservations, Clients},
@@ -50,10 +56,15 @@ const INTERRUPTED: &str = "the drill was interrupted";
 const LOST_ONE_IN: u32 = 500;
 const BYTES_PER_SECOND: u32 = 12_500_000;
 
-/// Arguments of `drill`.
-#[derive(Debug, clap::Args)]
+/// Makes a part of a real federation fail while clients send requests, and reports whether the
+/// guarantees hold.
+///
+/// The nodes run the `exequatur` beside this program, or the one in the directory that the variable
+/// `EXEQUATUR_PROGRAMS` names.
+#[derive(Debug, Parser)]
+#[command(name = "exequatur-drills", version)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(crate) struct Drill {
+struct Drill {
     #[command(subcommand)]
     other: Option<DrillCommand>,
     /// The drill to run.
@@ -120,9 +131,19 @@ struct Plan<'a> {
     how: &'a DrillOptions,
 }
 
+fn main() -> ExitCode {
+    match Drill::parse().run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("error: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 impl Drill {
     /// Runs the drill. Returns an error unless every criterion holds.
-    pub(crate) fn run(&self) -> Result<(), String> {
+    fn run(&self) -> Result<(), String> {
         match (&self.other, self.name) {
             (Some(DrillCommand::History { folder }), _) => {
                 let history = History::read(folder).map_err(|error| error.to_string())?;
@@ -148,7 +169,7 @@ impl Drill {
                 let folder = self.out.clone().unwrap_or_else(usual);
                 Plan { name, folder, how: &self.how }.run().map_err(|why| why.to_string())
             }
-            (None, None) => Err("name a drill; `exequatur-sim drill --help` lists them".to_owned()),
+            (None, None) => Err("name a drill; `exequatur-drills --help` lists them".to_owned()),
         }
     }
 }
@@ -173,7 +194,7 @@ impl DrillOptions {
 
     /// Returns the build with which the nodes of a federation begin.
     fn program(&self) -> Result<PathBuf, LabError> {
-        Ok(self.from.clone().map_or_else(|| find_program("exequatur"), Ok)?)
+        Ok(self.from.clone().map_or_else(|| built::program("exequatur"), Ok)?)
     }
 }
 
@@ -225,7 +246,7 @@ impl Plan<'_> {
             eprintln!("{name}: setting up and starting PostgreSQL and a region of three machines");
             let servers = Servers::start()?;
             let setup = Setup { database: Some(servers.url()), grows: true, ..Setup::default() };
-            let mut lab = Lab::form(&find_program("exequatur")?, &setup, &parties)?;
+            let mut lab = Lab::form(&built::program("exequatur")?, &setup, &parties)?;
             lab.start_all().await?;
             lab.add_machines().await?;
             return Ok((lab, Some(servers)));

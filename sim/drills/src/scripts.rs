@@ -2,9 +2,9 @@
 
 use std::{fs, net::TcpStream, time::Duration};
 
-use exequatur_dev::kit::find_program;
 use exequatur_drill::{Class, Control, Criterion, files};
 use exequatur_lab::{
+    built,
     federation::{Lab, LabError, MAX_RTT_MS, STAND_IN, time_election},
     load,
 };
@@ -460,7 +460,7 @@ impl Stage<'_> {
     }
 
     async fn rolling_upgrade(&mut self) -> Result<(), LabError> {
-        let newest = find_program("exequatur")?;
+        let newest = built::program("exequatur")?;
         let mut took = Vec::new();
         let mut elsewhere = 1.0_f64;
         let leader = self.leader()?;

@@ -20,12 +20,12 @@ use exequatur_lab::{
     },
     services::RESOURCE,
 };
+use exequatur_platform::sync::lock;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::stage::{GIVEN_UP_AFTER, cleared};
-use crate::lock;
 
 /// Interval between two requests of a region's clients.
 const EVERY: Duration = Duration::from_millis(40);

@@ -16,21 +16,18 @@ use std::{
     process::{Command, Stdio},
 };
 
+use exequatur_lab::built;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Returns a command of the simulator. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+/// Returns a command of the drills. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
 fn program() -> Command {
-    match std::env::var_os("EXEQUATUR_PROGRAMS") {
-        Some(directory) => Command::new(Path::new(&directory).join("exequatur-sim")),
-        None => Command::new(env!("CARGO_BIN_EXE_exequatur-sim")),
-    }
+    Command::new(built::program("exequatur-drills").unwrap())
 }
 
 fn drill(arguments: &[&str]) -> (bool, String) {
-    let mut command = program();
-    let output = command.arg("drill").args(arguments).output().unwrap();
+    let output = program().args(arguments).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -278,7 +275,7 @@ mod long {
 
     #[test]
     fn spring_and_go_services_follow_a_lost_region_and_keep_a_revoked_user_out() {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/examples.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/examples.sh");
         assert!(Command::new(script).status().unwrap().success());
         let mut hold = Vec::new();
         for service in ["spring_introspection", "spring_library", "go_introspection", "go_library"]
@@ -434,7 +431,7 @@ mod long {
     fn an_interrupted_drill_leaves_an_invalid_report_and_no_process() {
         let folder = tempfile::tempdir().unwrap();
         let mut command = program();
-        command.args(["drill", "residency", "--out"]).arg(folder.path());
+        command.args(["residency", "--out"]).arg(folder.path());
         let mut drill = command.process_group(0).stderr(Stdio::piped()).spawn().unwrap();
         let process = Pid::from_child(&drill);
         let mut said = BufReader::new(drill.stderr.take().unwrap()).lines().map(Result::unwrap);

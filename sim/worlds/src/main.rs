@@ -1,4 +1,4 @@
-//! The command line of the simulator: simulated worlds, drills and benchmarks.
+//! The command line of the simulator, which runs whole regions in simulated worlds.
 //!
 //! The last line of standard output is the result, as JSON. Progress and tables go to standard
 //! error.
@@ -8,12 +8,7 @@
     reason = "a command line answers on its standard streams"
 )]
 
-mod bench;
 mod campaign;
-mod drill;
-mod lab;
-mod load;
-mod services;
 mod world;
 
 use std::process::ExitCode;
@@ -24,7 +19,7 @@ use serde::Serialize;
 
 use world::{INVARIANTS, Invariant};
 
-/// Simulates regions under faults, runs drills on real processes, and measures performance.
+/// Simulates regions under faults, and checks their invariants.
 #[derive(Parser)]
 #[command(name = "exequatur-sim", version, about)]
 struct Arguments {
@@ -49,12 +44,6 @@ enum Command {
     Invariants,
     /// Run each seed twice and compare the traces. Exits with 0 only if they are equal.
     Meta(campaign::Meta),
-    /// Make a part of a real federation fail while clients send requests, and report whether the
-    /// guarantees hold.
-    Drill(drill::Drill),
-    /// Measure the performance of regions.
-    #[command(subcommand)]
-    Bench(bench::Bench),
 }
 
 fn main() -> ExitCode {
@@ -62,7 +51,6 @@ fn main() -> ExitCode {
         Command::Run(arguments) => arguments.run(),
         Command::Replay(arguments) => arguments.run(),
         Command::Shrink(arguments) => arguments.run(),
-        Command::Drill(arguments) => arguments.run(),
         Command::Scale(arguments) => arguments.run(),
         Command::Mutants(arguments) => arguments.run(),
         Command::Meta(arguments) => arguments.run(),
@@ -72,7 +60,6 @@ fn main() -> ExitCode {
             }
             Ok(())
         }
-        Command::Bench(benchmark) => benchmark.run(),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

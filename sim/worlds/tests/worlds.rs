@@ -5,19 +5,14 @@
     reason = "a failed setup step should fail the test"
 )]
 
-use std::{
-    path::Path,
-    process::{Command, Output},
-};
+use std::process::{Command, Output};
 
+use exequatur_lab::built;
 use serde_json::Value;
 
 /// Returns a command of the simulator. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
 fn program() -> Command {
-    match std::env::var_os("EXEQUATUR_PROGRAMS") {
-        Some(directory) => Command::new(Path::new(&directory).join("exequatur-sim")),
-        None => Command::new(env!("CARGO_BIN_EXE_exequatur-sim")),
-    }
+    Command::new(built::program("exequatur-sim").unwrap())
 }
 
 fn simulator(arguments: &[&str]) -> Output {

@@ -1,4 +1,4 @@
-//! `bench exchange`: one node on one core, and the load generator on another.
+//! `exequatur-bench exchange`: one node on one core, and the load generator on another.
 
 mod tables;
 

@@ -1,4 +1,4 @@
-//! `bench keycloak`: the token exchange of a node beside that of Keycloak, and what it costs to ask
+//! `exequatur-bench keycloak`: the token exchange of a node beside that of Keycloak, and what it costs to ask
 //! Keycloak about users before a refresh. `sim/docs/benchmarks.md` describes the method.
 
 mod realm;
@@ -15,6 +15,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use exequatur_lab::{
     federation::LabError,
     load::{self, Requests},
+    memory::resident_kib,
     postgres::PostgresServer,
 };
 use rustix::process::Signal;
@@ -272,7 +273,7 @@ fn check_algorithm(token: &str, expected: &str) -> Result<(), LabError> {
 }
 
 fn resident_mib(process: u32) -> Result<f64, LabError> {
-    let kib = machine::resident_kib(process);
+    let kib = resident_kib(process);
     Ok(kib.ok_or_else(|| format!("cannot read /proc/{process}"))? as f64 / 1_024.0)
 }
 

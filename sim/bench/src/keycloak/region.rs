@@ -9,7 +9,7 @@ use exequatur_lab::{
 };
 
 use super::{realm::USER_READER, server::Keycloak};
-use crate::bench::{CONNECTIONS, Run, TARGET, machine::NODE_CORE, pace::Server, token_field};
+use crate::{CONNECTIONS, Run, TARGET, machine::NODE_CORE, pace::Server, token_field};
 
 /// Another rate limit that is never reached.
 const OTHER_RATE: &str = "{ per_second = 999999, burst = 999999 }";

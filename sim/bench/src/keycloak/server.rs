@@ -24,7 +24,7 @@ use exequatur_verify::jose::UnverifiedJws;
 use form_urlencoded::Serializer;
 
 use super::realm;
-use crate::bench::{access_token, pace::Server, token_field};
+use crate::{access_token, pace::Server, token_field};
 
 /// The options of `bin/kc.sh` that Keycloak needs. The script is not used, because Java would be
 /// its child: that process could not be measured, and would outlive the benchmark.

@@ -1,4 +1,4 @@
-//! The rows of `bench audit` on PostgreSQL: the search for one person in a large log, and `audit verify`.
+//! The rows of `exequatur-bench audit` on PostgreSQL: the search for one person in a large log, and `audit verify`.
 //!
 //! Each program gets a region and a server of its own, because a ledger that one program has written need
 //! not be readable for an older one. This build has a second, smaller log, so that all searches can alternate.

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use exequatur_dev::kit::find_program;
 use exequatur_drill::{Control, Criterion};
-use exequatur_lab::federation::LabError;
+use exequatur_lab::{built, federation::LabError};
 use tokio::{task::block_in_place, time::sleep};
 
 use super::{
@@ -130,7 +129,7 @@ impl ApiStage {
     /// Restarts every machine of the federation, one after the other, as `update.md` says.
     async fn update_machines(&mut self) -> Result<(), LabError> {
         self.begins("all machines are updated, one after the other".to_owned());
-        let newest = find_program("exequatur")?;
+        let newest = built::program("exequatur")?;
         for machine in MACHINES.into_iter().chain([OTHER, THIRD]) {
             self.lab.stop(machine).await?;
             self.lab.node_mut(machine).program.clone_from(&newest);

@@ -21,7 +21,7 @@ use exequatur_lab::{
     recipe::Issuer,
     services::RESOURCE,
 };
-use exequatur_platform::error_chain::with_causes;
+use exequatur_platform::{error_chain::with_causes, sync::lock};
 use reqwest::{
     Client, Method, RequestBuilder, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, HOST},
@@ -38,7 +38,6 @@ use super::{
     calls::{Answer, Calls, Served, Side, User},
     front::Front,
 };
-use crate::lock;
 
 /// Interval between two calls. New users and the returning one take turns.
 const EVERY: Duration = Duration::from_millis(250);

@@ -13,13 +13,11 @@ use rcgen::SanType;
 use serde_json::Value;
 
 use super::process::require;
+use crate::built;
 
-/// Returns the program of nodes. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+/// Returns the `exequatur` [under test](built::program), or fails the test if it is not built.
 pub fn program() -> PathBuf {
-    match std::env::var_os("EXEQUATUR_PROGRAMS") {
-        Some(directory) => Path::new(&directory).join("exequatur"),
-        None => env!("CARGO_BIN_EXE_exequatur").into(),
-    }
+    built::program("exequatur").unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// A node of the kit with its id. An error of the kit fails the test.

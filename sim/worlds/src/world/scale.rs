@@ -11,7 +11,7 @@ use std::{
 use exequatur_consensus::consensus::{Answer, Consensus};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_drill::milliseconds_at;
-use exequatur_lab::load::request::SecretClient;
+use exequatur_lab::{load::request::SecretClient, memory::resident_kib};
 use exequatur_ledger::{
     BatchBuilder, Ledger, Mode, Outcome, Revoke, StatusTarget, Target, logout_lifetime,
     membership::voters::all_voters,
@@ -28,7 +28,6 @@ use super::{
     simulation,
     time::{EPOCH, elapsed},
 };
-use crate::bench::machine::resident_kib;
 
 /// The time by which all regions have started, and have published their keys.
 const READY: Duration = Duration::from_secs(40);

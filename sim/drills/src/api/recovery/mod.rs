@@ -19,6 +19,7 @@ use clap::ValueEnum;
 use exequatur_dev::kit::REGION_FILE;
 use exequatur_drill::{Control, Criterion};
 use exequatur_lab::{federation::LabError, load::request::SecretClient};
+use exequatur_platform::sync::lock;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
 use tokio::task::block_in_place;
@@ -34,7 +35,6 @@ use super::{
     calls::{Side, TOKEN_REFUSED},
     until,
 };
-use crate::lock;
 
 /// The files of a machine that an operator keeps besides the backup.
 const MACHINE_FILES: [&str; 3] = [REGION_FILE, "tls.pem", "tls.key"];
@@ -49,7 +49,7 @@ const FIRST_USER: u64 = 0x1_0000_0000;
 
 /// What happens to the HSM of the destroyed region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(in crate::drill) enum KeyStoreFate {
+pub(crate) enum KeyStoreFate {
     /// The HSM survives.
     Kept,
     /// The HSM is destroyed too.

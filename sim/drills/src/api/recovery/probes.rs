@@ -16,6 +16,7 @@ use exequatur_lab::{
     },
     services::RESOURCE,
 };
+use exequatur_platform::sync::lock;
 use futures_util::future::join_all;
 use reqwest::{
     Client,
@@ -32,7 +33,6 @@ use super::{
     },
     page::machine_name,
 };
-use crate::lock;
 
 /// The pause between two rounds of attempts at one machine.
 const EVERY: Duration = Duration::from_millis(250);

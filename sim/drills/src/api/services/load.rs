@@ -17,7 +17,7 @@ use exequatur_lab::{
     load::request::exchange_body,
     services::RESOURCE,
 };
-use exequatur_platform::error_chain::with_causes;
+use exequatur_platform::{error_chain::with_causes, sync::lock};
 use reqwest::{
     Client, StatusCode,
     header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE},
@@ -38,7 +38,6 @@ use super::{
     programs::Endpoint,
     verdict::{Call, Caller, Calls, Reply},
 };
-use crate::lock;
 
 /// Interval between two calls of a user.
 const EVERY: Duration = Duration::from_millis(500);

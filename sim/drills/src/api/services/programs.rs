@@ -32,7 +32,7 @@ use super::{
 };
 
 /// The folder into which `.ci/examples.sh` builds the programs.
-const BUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/examples");
+const BUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/examples");
 /// The JVMs run for minutes and share the machine, so they get the cheapest collector and compiler.
 const JVM_OPTIONS: [&str; 3] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx256m"];
 /// The password of Java's trust store, which has only a public certificate.
