@@ -28,6 +28,15 @@ fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
     }
 }
 
+/// Removes a running node by a command at another one. The caller checks the members afterwards.
+fn remove(lab: &Lab, at: usize, id: &str) {
+    let said = lab.sites[at].exequatur(&["node", "remove", id, "--yes-permanently", id]);
+    // A command that meets an election is repeated, and its first attempt may still take effect.
+    if !said.err.contains(&format!("node {id} is not a member")) {
+        said.done();
+    }
+}
+
 #[test]
 fn fourth_node_joins_as_learner_and_removal_is_final() {
     let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
@@ -54,7 +63,7 @@ fn removed_leader_stops_and_its_vote_moves() {
     let lab = &mut world.lab;
     let old = id(lab, 0);
     lab.hand_over(0);
-    lab.sites[new].exequatur(&["node", "remove", &old, "--yes-permanently", &old]).done();
+    remove(lab, new, &old);
     wait_for_voters(lab, [1, 2, new]);
     assert_eq!(lab.node(0).ended().code(), Some(1));
     lab.kill(0);
@@ -71,8 +80,7 @@ fn voter_change_completes_after_the_leader_is_killed() {
     lab.hand_over(leader);
     let load = lab.load_at(&remaining);
     lab.acknowledged.wait_for_more(10);
-    let remove = ["node", "remove", &old, "--yes-permanently", &old];
-    lab.sites[new].exequatur(&remove).done();
+    remove(lab, new, &old);
     // The leader changes the voters after the ledger has the removal.
     lab.kill(leader);
     lab.start(leader);
