@@ -37,6 +37,21 @@ fn remove(lab: &Lab, at: usize, id: &str) {
     }
 }
 
+/// Lets a driven node revoke this number of login sessions.
+pub(super) fn revoke_sessions(lab: &Lab, node: usize, sessions: usize) {
+    /// Sessions in one question to a node. A question that fails is repeated as a whole, so it must be
+    /// small enough for a busy machine.
+    const AT_ONCE: usize = 500;
+    let lines = lab.switchboard.lines(node);
+    for first in (0..sessions).step_by(AT_ONCE) {
+        let question = format!("sessions {first} {}", AT_ONCE.min(sessions - first));
+        retry("the revocation of the sessions", || match lines.ask(&question) {
+            Some(said) if said.starts_with("decided") => Ok(()),
+            other => Err(other),
+        });
+    }
+}
+
 #[test]
 fn fourth_node_joins_as_learner_and_removal_is_final() {
     let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
@@ -95,9 +110,6 @@ fn voter_change_completes_after_the_leader_is_killed() {
 fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     /// Login sessions that each region revokes. Each takes more than 22 bytes in a snapshot.
     const SESSIONS: usize = 32_000;
-    /// Sessions in one question to a node. A question that fails is repeated as a whole, so it must be
-    /// small enough for a busy machine.
-    const AT_ONCE: usize = 500;
     /// The bytes that a leader sends without an acknowledgement, in 32 chunks.
     const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
     let url = database("snapshot");
@@ -106,15 +118,7 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     let founders = lab.running();
     // The revocations of each region are a table of their own.
     for node in &founders {
-        let lines = lab.switchboard.lines(*node);
-        for first in (0..SESSIONS).step_by(AT_ONCE) {
-            retry("the revocation of the sessions", || {
-                match lines.ask(&format!("sessions {first} {AT_ONCE}")) {
-                    Some(said) if said.starts_with("decided") => Ok(()),
-                    other => Err(other),
-                }
-            });
-        }
+        revoke_sessions(&lab, *node, SESSIONS);
     }
     // A log keeps its entries back to the snapshot before the newest. Every founder may lead.
     for node in founders.iter().chain(&founders) {

@@ -8,6 +8,8 @@ use exequatur_lab::{
 };
 use exequatur_testkit::wait::retry;
 
+use super::members::revoke_sessions;
+
 /// Several elections long.
 const LONG: Duration = Duration::from_secs(5);
 /// Most terms that a fault which lasts [`LONG`] may cost: one for the leader that is lost or hands over,
@@ -184,14 +186,12 @@ fn cluster_survives_rolling_one_way_partitions() {
 #[test]
 fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
     /// Login sessions in the ledger: some 40 bytes each in a snapshot.
-    const SESSIONS: u32 = 8_000;
+    const SESSIONS: usize = 8_000;
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let behind = lab.others(leader)[0];
     lab.kill(behind);
-    let lines = lab.switchboard.lines(leader);
-    let said = lines.ask(&format!("sessions 0 {SESSIONS}")).unwrap();
-    assert!(said.starts_with("decided"), "{said}");
+    revoke_sessions(&lab, leader, SESSIONS);
     // A log keeps its entries back to the snapshot before the newest. Every node that may lead when the
     // killed node is back must have lost the beginning of its log.
     let others = lab.running();
