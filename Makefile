@@ -85,7 +85,7 @@ test-release: ## builds a release twice, and runs the commands of node/docs/inst
 
 keep-release: ## keeps a region of this release, which later programs must open; after `make release`
 	.ci/install.sh python
-	EXEQUATUR_OPERATOR=release .venv/bin/python sim/system/third-party/python/releases.py keep target/packages-build/release/exequatur node/tests/releases
+	EXEQUATUR_OPERATOR=release .venv/bin/python sim/system/third-party/python/releases.py keep target/packages-build/release/exequatur sim/system/releases
 
 fuzz: ## every fuzz target for one minute (needs a nightly toolchain)
 	.ci/fuzz.sh

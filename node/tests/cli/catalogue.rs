@@ -1,9 +1,10 @@
 //! `help ERROR_ID`, `config add-client --print`, and what wrong arguments get.
 
+use exequatur_lab::harness::{
+    cli::{exequatur, exequatur_reading, region::Region},
+    region::REGION,
+};
 use exequatur_policy::config::parse_secret_hash;
-
-use crate::region::{REGION, Region};
-use crate::{exequatur, exequatur_reading};
 
 #[test]
 fn an_error_id_is_explained_also_as_a_whole_uri() {

@@ -2,13 +2,12 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
-use exequatur_lab::harness::repository::root;
-use exequatur_testkit::certificate::{self, Authority};
-
-use crate::{
-    exequatur,
-    region::{REGION, Region},
+use exequatur_lab::harness::{
+    cli::{exequatur, region::Region},
+    region::REGION,
+    repository::root,
 };
+use exequatur_testkit::certificate::{self, Authority};
 
 /// A service whose tokens need a key of their own.
 const SERVICE_WITH_RSA: &str = "\n[[resource]]\nid = \"urn:example:rsa\"\nalgorithm = \"RS256\"\n";

@@ -5,11 +5,12 @@ mod examples;
 
 use std::{fs, process::Command, sync::LazyLock};
 
-use exequatur_lab::harness::process::run_to_end;
+use exequatur_lab::harness::{
+    cli::{Answer, exequatur},
+    process::run_to_end,
+};
 use exequatur_testkit::{certificate::Authority, jwt::Jwt, keys::Key, pages::Pages};
 use serde_json::{Value, json};
-
-use crate::{Answer, exequatur};
 
 /// A time at which the examples are valid.
 const AT: [&str; 2] = ["--at", "1782000100"];

@@ -2,12 +2,14 @@
 
 use std::fs;
 
-use exequatur_testkit::certificate::Authority;
-
-use crate::{
-    exequatur,
-    region::{REGION, Region, SECOND_CLIENT},
+use exequatur_lab::harness::{
+    cli::{
+        exequatur,
+        region::{Region, SECOND_CLIENT},
+    },
+    region::REGION,
 };
+use exequatur_testkit::certificate::Authority;
 
 const EQUAL: &str = "no change\n";
 const ISSUER: &str = "issuer = \"https://login.example.com/realms/global\"";

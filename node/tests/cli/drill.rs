@@ -1,6 +1,6 @@
 //! `exequatur drill`: what is refused without a request to a node.
 
-use crate::region::Region;
+use exequatur_lab::harness::cli::region::Region;
 
 #[test]
 fn a_plan_that_no_node_would_accept_is_refused_at_once() {

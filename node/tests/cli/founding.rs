@@ -5,11 +5,10 @@ use std::{fs, path::PathBuf};
 
 use exequatur_dev::kit::copy_keys;
 use exequatur_lab::harness::{
+    cli::{Answer, exequatur, region::Region},
     files::{NO_ISSUER, REGIONS, loopback_host, region_file},
     site::{self, Site},
 };
-
-use crate::{Answer, exequatur, region::Region};
 
 /// Regions, each with a directory of its own. No node runs.
 pub(crate) struct Federation {

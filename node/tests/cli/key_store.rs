@@ -1,10 +1,6 @@
 //! `init`, `run`, `keys doctor`: keys and database are made by `init` alone.
 
-use std::process::Command;
-
-use exequatur_lab::harness::softhsm::{MODULE, SLOT, SoftHsm};
-
-use crate::region::{REGION, Region};
+use exequatur_lab::harness::{cli::region::Region, region::REGION};
 
 #[test]
 fn init_creates_missing_parts_and_is_idempotent() {
@@ -47,24 +43,6 @@ fn init_checks_folders_before_it_creates_keys() {
 }
 
 #[test]
-fn an_init_that_fails_after_the_ceremony_names_its_record() {
-    let software = r#"software = { file = "keys.sealed", passphrase_file = "passphrase" }"#;
-    let slot = format!("pkcs11 = {{ module = '{MODULE}', slot = '{SLOT}', pin_file = 'pin' }}");
-    let region = Region::with(&REGION.replace(software, &slot).replace("software", "pkcs11"));
-    let hsm = SoftHsm::make(&region.path(""));
-    std::fs::create_dir(region.path("cluster")).unwrap();
-    region.file("cluster/foreign", "");
-    let mut init = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-    init.args(["init", "--config", &region.config()]).env("SOFTHSM2_CONF", hsm.configuration());
-    let ended = init.output().unwrap();
-    let said = String::from_utf8(ended.stderr).unwrap();
-    assert_eq!(ended.status.code(), Some(1), "{said}");
-    let (_, rest) = said.split_once("ceremony is recorded in ").unwrap_or_else(|| panic!("{said}"));
-    let (record, _) = rest.split_once("; its SHA-256").unwrap();
-    assert!(std::fs::read_to_string(record).unwrap().contains("\"made_now\": true"));
-}
-
-#[test]
 fn two_processes_do_not_initialise_a_region_at_the_same_time() {
     let region = Region::new();
     let other = std::fs::File::open(region.path("region.toml")).unwrap();
@@ -72,7 +50,8 @@ fn two_processes_do_not_initialise_a_region_at_the_same_time() {
     let message = region.run(&["init"]).failed(1).to_owned();
     assert!(message.contains("another command of `exequatur` works with"), "{message}");
     assert!(!region.path("passphrase").exists(), "nothing was made");
-    drop(other);
+    // To close the file is not enough while a child that another test is starting has a copy of it.
+    other.unlock().unwrap();
     region.run(&["init"]).done();
 }
 

@@ -2,15 +2,11 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
+use exequatur_lab::harness::cli::{exequatur, region::Region};
 use exequatur_platform::net::loopback::free_port;
-use exequatur_testkit::pages::Pages;
 use serde_json::{Value, json};
 
-use crate::{
-    exequatur,
-    founding::Federation,
-    region::{REGION, Region},
-};
+use crate::founding::Federation;
 
 #[test]
 fn new_secret_version_keeps_the_first() {
@@ -38,17 +34,9 @@ fn keys_show_prints_key_store_attributes() {
     assert!(message.contains("`exequatur keys list` shows those"), "{message}");
 }
 
-/// A region whose node answers operators at this address.
-fn region(operations: std::net::SocketAddr) -> Region {
-    let listens = format!("operations = \"{operations}\"");
-    let region = Region::with(&REGION.replace("operations = \"127.0.0.1:0\"", &listens));
-    region.run(&["init"]).done();
-    region
-}
-
 #[test]
 fn a_change_is_done_once_the_running_node_has_noticed_it() {
-    let region = region(free_port().unwrap());
+    let region = Region::with_operations(free_port().unwrap());
     let message = region.run(&["keys", "rotate", "access_token"]).done();
     assert!(message.contains("no node runs at `127.0.0.1:"), "{message}");
 
@@ -72,7 +60,7 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
 
 #[test]
 fn a_new_list_key_is_noticed_and_not_exported() {
-    let region = region(free_port().unwrap());
+    let region = Region::with_operations(free_port().unwrap());
     let _node = region.serve();
     region.run(&["plan"]).done();
     let message = region.run(&["keys", "rotate", "status_list"]).done();
@@ -86,7 +74,7 @@ fn a_new_list_key_is_noticed_and_not_exported() {
 
 #[test]
 fn without_a_running_node_no_key_is_listed_or_revoked() {
-    let region = region(free_port().unwrap());
+    let region = Region::with_operations(free_port().unwrap());
     let kid = "A".repeat(43);
     for arguments in [&["keys", "list"][..], &["keys", "revoke", &kid]] {
         let message = region.run(arguments).failed(2).to_owned();
@@ -110,7 +98,7 @@ fn key_files(region: &Region, ending: &str) -> Vec<String> {
 
 #[test]
 fn export_writes_one_file_per_key_and_removes_stale_ones() {
-    let region = region(free_port().unwrap());
+    let region = Region::with_operations(free_port().unwrap());
     let directory = region.path("public");
     let export = |more: &[&str]| {
         let to = directory.display().to_string();
@@ -142,7 +130,7 @@ fn export_writes_one_file_per_key_and_removes_stale_ones() {
 
 #[test]
 fn a_machine_without_the_regions_files_writes_keys_from_its_jwk_set() {
-    let region = region(free_port().unwrap());
+    let region = Region::with_operations(free_port().unwrap());
     let directory = region.path("public").display().to_string();
     let export = ["keys", "export", "--format", "jwk", "--directory", &directory];
     let _node = region.serve();
@@ -159,52 +147,4 @@ fn a_machine_without_the_regions_files_writes_keys_from_its_jwk_set() {
     assert!(names[1..].iter().all(|name| message.contains(&format!("removed {name}\n"))));
     key["kid"] = json!("another");
     assert!(from_set(&key).failed(1).contains("the JWK set is not a region's"));
-}
-
-mod long {
-    use super::*;
-
-    /// Serves a node's three JWK sets, with one key for tokens.
-    fn publish(pages: &Pages, kid: &str) {
-        pages.put("/jwks", &json!({"keys": [{"kid": kid}]}));
-        for path in ["/jwks/status-lists", "/jwks/border-grants"] {
-            pages.put(path, &json!({"keys": [{"kid": path}]}));
-        }
-    }
-
-    #[test]
-    fn a_node_that_does_not_notice_a_new_key_must_be_restarted() {
-        let pages = Pages::start();
-        let region = region(pages.address);
-        // As a node whose PKCS#11 library has read the slot once.
-        publish(&pages, "another");
-        let answer = region.run(&["keys", "rotate", "access_token", "--output", "json"]);
-        let message = answer.failed(4);
-        assert!(message.contains("has not noticed the change within 10 s"), "{message}");
-        assert!(message.contains("restart the node"), "{message}");
-        assert_eq!(answer.json()["node"], "outdated");
-    }
-
-    #[test]
-    fn a_node_that_still_publishes_a_revoked_key_must_be_restarted() {
-        let pages = Pages::start();
-        let operations = free_port().unwrap();
-        let region = region(operations);
-        let _node = region.serve();
-        // With this file the node records the revocation, and `pages` shows its JWK set.
-        let text = fs::read_to_string(region.path("region.toml")).unwrap();
-        let text = text.replace(&format!("\"{operations}\""), &format!("\"{}\"", pages.address));
-        let config = region.file("outdated.toml", &text);
-        let state = region.path("state").display().to_string();
-        for named in [&[][..], &["--region", "eu-central"]] {
-            let made = region.run(&["keys", "rotate", "access_token", "--output", "json"]).json();
-            let kid = made["kid"].as_str().unwrap();
-            publish(&pages, kid);
-            let answer = exequatur(
-                ["keys", "revoke", kid, "--config", &config, "--state", &state].iter().chain(named),
-            );
-            let message = answer.failed(4);
-            assert!(message.contains("has not noticed the change"), "{named:?}: {message}");
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Help, completions and man pages: all from one description.
 
-use crate::exequatur;
+use exequatur_lab::harness::cli::exequatur;
 
 #[test]
 fn help_shows_exit_codes_and_examples() {

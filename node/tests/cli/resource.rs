@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use exequatur_lab::harness::{cli::region::Region, region::REGION};
 use exequatur_testkit::pages::Pages;
 use serde_json::{Value, json};
-
-use crate::region::{REGION, Region};
 
 const PATH: &str = "/.well-known/oauth-protected-resource/orders";
 

@@ -2,97 +2,15 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use exequatur_lab::harness::process::Process;
-use exequatur_testkit::{
-    http::{self, basic},
-    request::OAuthRequest,
-    wait::wait_until,
+use exequatur_lab::harness::{
+    cli::{
+        region::{Region, answers},
+        running::{CLOSED, ORDERS, Running},
+    },
+    region::REGION,
 };
+use exequatur_testkit::wait::wait_until;
 use rustix::process::Signal;
-use serde_json::Value;
-
-use crate::{
-    Answer,
-    region::{REGION, Region, answers},
-};
-
-pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
-/// A condition that refuses every request.
-pub(crate) const CLOSED: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
-    forbid (principal, action, resource) when { context.time.weekday > 0 };\n'''\n";
-
-/// A region whose node runs.
-pub(crate) struct Running {
-    pub(crate) region: Region,
-    pub(crate) node: Process,
-}
-
-impl Running {
-    pub(crate) fn start() -> Self {
-        Self::start_in(Region::new())
-    }
-
-    pub(crate) fn start_in(region: Region) -> Self {
-        region.run(&["init"]).done();
-        Self { node: region.serve(), region }
-    }
-
-    pub(crate) fn restart(&mut self, arguments: &[&str]) {
-        assert!(self.node.terminate().success());
-        self.node = self.region.start_with(arguments);
-        self.node.wait_for_line("operations=");
-    }
-
-    pub(crate) fn run(&self, arguments: &[&str]) -> Answer {
-        self.region.run(arguments)
-    }
-
-    pub(crate) fn json(&self, arguments: &[&str]) -> Value {
-        self.run(&[arguments, &["--output", "json"]].concat()).json()
-    }
-
-    pub(crate) fn text(&self) -> String {
-        fs::read_to_string(self.region.path("region.toml")).unwrap()
-    }
-
-    pub(crate) fn write(&self, text: &str) {
-        self.region.file("next", text);
-        fs::rename(self.region.path("next"), self.region.path("region.toml")).unwrap();
-    }
-
-    /// Adds a client that gets tokens for itself, and returns its secret.
-    pub(crate) fn add_client(&self, id: &str) -> String {
-        let words =
-            ["config", "add-client", id, "--resource", ORDERS, "--grant", "client-credentials"];
-        let added = self.json(&[&words[..], &["--scope", "orders:read"]].concat());
-        added["client_secret"].as_str().unwrap().to_owned()
-    }
-
-    pub(crate) fn post(&self, request: OAuthRequest, id: &str, secret: &str) -> http::Answer {
-        let log = self.node.log();
-        let address = log.split_once("public=").unwrap().1.split(' ').next().unwrap();
-        request.authorization(&basic(id, secret)).http().send(address)
-    }
-
-    pub(crate) fn token(&self, id: &str, secret: &str) -> http::Answer {
-        let request = OAuthRequest::new("/token").set("grant_type", "client_credentials");
-        self.post(request.set("resource", ORDERS), id, secret)
-    }
-
-    /// Returns the public parts of the audit records.
-    pub(crate) fn records(&self) -> Vec<Value> {
-        let shown = self.json(&["audit", "show", "--last", "1000"]);
-        shown["records"].as_array().unwrap().iter().map(|shown| shown["record"].clone()).collect()
-    }
-
-    pub(crate) fn revision(&self) -> u64 {
-        self.json(&["config", "show"])["revision"].as_u64().unwrap()
-    }
-
-    pub(crate) fn wait_for_status(&self, text: &str) {
-        wait_until(text, || self.run(&["status"]).out.contains(text));
-    }
-}
 
 #[test]
 fn the_commands_of_the_guide_work_in_their_order() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::region::{REGION, Region};
+use exequatur_lab::harness::{cli::region::Region, region::REGION};
 
 const ORDERS: &str = "https://api.eu.example/orders";
 

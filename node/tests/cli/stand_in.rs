@@ -1,12 +1,14 @@
 //! A stand-in appears in the checks of its home region, and a backup in the audit log.
 
+use exequatur_lab::harness::{
+    cli::{
+        Answer,
+        region::{Region, document},
+    },
+    region::REGION,
+};
 use exequatur_testkit::wait::wait_for;
 use serde_json::Value;
-
-use crate::{
-    Answer,
-    region::{REGION, Region, document},
-};
 
 #[test]
 fn a_region_with_a_stand_in_is_warned_of_client_secrets() {

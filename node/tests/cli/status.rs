@@ -7,10 +7,9 @@ use std::{
     process::Command,
 };
 
+use exequatur_lab::harness::{cli::region::Region, region::REGION};
 use exequatur_testkit::{http::HttpRequest, keys::Key, wait::wait_for};
 use serde_json::json;
-
-use crate::region::{REGION, Region};
 
 /// A provider whose keys are in a file, which is missing at first.
 const PROVIDER: &str = "issuer = \"provider\"\njwks_file = \"keys.json\"";

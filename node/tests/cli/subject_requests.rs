@@ -1,12 +1,8 @@
 //! A person's requests for a copy of their data and for its erasure, in one region.
 
+use exequatur_lab::harness::cli::running::{OLD, ORDERS, Running, with_provider};
 use exequatur_testkit::{jwt::payload_of, keys::Key};
 use serde_json::{Value, json};
-
-use crate::{
-    irreversible::{OLD, with_provider},
-    revisions::{ORDERS, Running},
-};
 
 const REPORT: [&str; 4] = ["subject", "report", "--upstream", "global"];
 const JSON: [&str; 2] = ["--output", "json"];

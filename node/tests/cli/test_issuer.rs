@@ -10,7 +10,7 @@ use std::{
 };
 
 use exequatur_dev::kit::output;
-use exequatur_lab::harness::{process::Process, programs::exequatur_dev};
+use exequatur_lab::harness::{cli::region::Region, process::Process, programs::exequatur_dev};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
     feed::Follower,
@@ -23,8 +23,6 @@ use exequatur_verify::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::region::Region;
 
 const SERVICES: &str = r#"
 [[resource]]

@@ -1,10 +1,12 @@
 //! `exequatur-dev token`.
 
-use exequatur_lab::harness::{programs::exequatur_dev, tokens::global};
+use exequatur_lab::harness::{
+    cli::{Answer, region::Region, run},
+    programs::exequatur_dev,
+    tokens::global,
+};
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
-
-use crate::{Answer, region::Region, run};
 
 const ISSUER: &str = "https://eu.id.example";
 const AUDIENCE: &str = "https://api.eu.example/orders";

@@ -1,15 +1,17 @@
 //! `config try`: what the policy would do to a real token.
 
-use exequatur_lab::harness::tokens::{NOW, global, global_with};
+use exequatur_lab::harness::{
+    cli::{
+        Answer, exequatur, exequatur_reading,
+        region::{Region, SECOND_CLIENT, document},
+    },
+    region::REGION,
+    tokens::{NOW, global, global_with},
+};
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
-use crate::{
-    exequatur, exequatur_reading,
-    region::{REGION, Region, SECOND_CLIENT, document},
-};
-
-fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
+fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> Answer {
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), claims));
     let arguments = ["config", "try", &token, "--at", NOW];
     region.run(&arguments.into_iter().chain(more.iter().copied()).collect::<Vec<_>>())

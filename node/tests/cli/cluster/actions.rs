@@ -2,6 +2,7 @@
 
 use exequatur_admin_api::model::{Overview, RegionOverview, RegionProgress};
 use exequatur_consensus::consensus::control::ControlError;
+use exequatur_lab::harness::cli::{exequatur, region::Region};
 use exequatur_ledger::RegionState;
 use serde_json::json;
 
@@ -9,7 +10,6 @@ use super::{
     memory::{in_service, node},
     service::Service,
 };
-use crate::{exequatur, region::Region};
 
 const NODE: &str = "0000000000000003";
 

@@ -13,6 +13,7 @@ use exequatur_consensus::consensus::control::{
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
+use exequatur_lab::harness::cli::{Answer, exequatur, region::Region};
 use exequatur_ledger::membership::{Build, LevelRange, NodeId};
 use exequatur_membership::log_binding;
 use exequatur_platform::{
@@ -28,7 +29,6 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::memory::{self, MemoryCluster, node};
-use crate::{Answer, region::Region};
 
 const OPERATOR: &str = "spiffe://test/operator/alice";
 const VIEWER: &str = "spiffe://test/operator/audit";
@@ -98,7 +98,7 @@ impl Service {
         let ca = file("ca.pem".to_owned());
         let connection = ["--address", &self.address, "--tls-certificate", &certificate];
         let connection = [&connection[..], &["--tls-key", &key, "--ca", &ca]].concat();
-        crate::exequatur([command(arguments), connection].concat())
+        exequatur([command(arguments), connection].concat())
     }
 
     /// The public parts of the region's audit records.

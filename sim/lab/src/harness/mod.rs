@@ -1,6 +1,7 @@
 //! What tests of the program have in common: its files, other programs, and regions.
 
 pub mod admin_api;
+pub mod cli;
 pub mod files;
 pub mod markdown;
 pub mod postgres;

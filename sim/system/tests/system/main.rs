@@ -6,11 +6,13 @@
 
 #![expect(
     clippy::unwrap_used,
+    clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
     reason = "a failed setup step should fail the test"
 )]
 
+mod cli;
 mod cluster;
 mod faults;
 mod key_stores;

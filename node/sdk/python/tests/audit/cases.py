@@ -1,6 +1,6 @@
 """Runs the tests of this folder, and keeps their bundles in the folder that the argument names.
 
-It prints a JSON array with the `test`, `arguments`, exit `code` and `report` of each. `node/tests/cli/verifiers.rs`
+It prints a JSON array with the `test`, `arguments`, exit `code` and `report` of each. `sim/system/tests/system/cli/verifiers.rs`
 demands the same answers from `exequatur audit verify`.
 """
 

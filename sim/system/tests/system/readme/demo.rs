@@ -8,7 +8,6 @@ use std::{
 };
 
 use exequatur_lab::harness::{process::Demo, programs::exequatur_dev};
-use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
@@ -42,33 +41,6 @@ pub(crate) fn require_report(report: &Value) {
     let authority = std::fs::read_to_string(region["ca_file"].as_str().unwrap()).unwrap();
     assert!(authority.starts_with("-----BEGIN CERTIFICATE-----"), "{authority}");
     require_the_journey(report, issuer);
-}
-
-#[test]
-fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
-    let outer = tempfile::tempdir().unwrap();
-    let (reader, writer) = std::io::pipe().unwrap();
-    let mut command = Command::new(exequatur_dev());
-    command.arg("demo").env("TMPDIR", outer.path());
-    let _running =
-        Demo(command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap());
-    drop(command);
-    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-    let story: Vec<String> =
-        lines.by_ref().take_while(|line| !line.starts_with("Next: ")).collect();
-    let text = story.join("\n");
-    let next = lines.next().unwrap_or_else(|| panic!("{story:#?}"));
-    assert!(story.len() + 2 <= 70, "{text}");
-    let mut rest = text.as_str();
-    let parts = ["see of one user", "refuses the", "no command", ", as at home", "login_revoked"];
-    for part in parts.into_iter().chain(["http://"]) {
-        rest = rest.split_once(part).unwrap_or_else(|| panic!("no `{part}` in\n{text}")).1;
-    }
-    let page = || HttpRequest::new("GET", "/").send(rest.trim().trim_end_matches('/')).body;
-    wait_until("the stand-in on the page", || page().contains("serves them now"));
-    assert!(page().contains("age_over_18, roles"), "the border");
-    require_success(Command::new("sh").env_clear().args(["-c", &next]).output().unwrap());
-    wait_until("a healthy federation", || page().contains("Every region serves"));
 }
 
 /// Requires the commands at the beginning, and then every part in its order, without colour, in

@@ -22,7 +22,6 @@ mod test_issuer;
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
 use exequatur_lab::harness::{
-    self,
     markdown::{blocks, matches},
     process, region,
     repository::{paths, root},
@@ -35,7 +34,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 /// Commands that do not end by themselves, each with the test that runs it.
-const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/region.rs")];
+const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/status.rs")];
 
 /// The pages whose commands need Keycloak. `providers/keycloak.py` and `services/accounts.py` in
 /// `sim/interop` run them.

@@ -3,6 +3,13 @@
 
 use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
+use exequatur_lab::harness::{
+    markdown::blocks,
+    postgres,
+    process::{Process, run_to_end},
+    programs,
+    repository::root,
+};
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     net::loopback::free_port,
@@ -15,16 +22,7 @@ use exequatur_testkit::{
 };
 use serde_json::{Value, json};
 
-use crate::readme::{
-    Region, blocks,
-    harness::{
-        postgres,
-        process::{Process, run_to_end},
-        programs,
-        repository::root,
-    },
-    scratch,
-};
+use crate::readme::{Region, scratch};
 
 /// The region's issuer on the page, and where the region of this test is before it has its port.
 const ISSUER: [&str; 2] = ["https://eu-central.id.example", "http://127.0.0.1:8443"];

@@ -12,6 +12,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use exequatur_dev::kit::GlobalIssuer;
 use exequatur_lab::harness::{
     admin_api::write_region,
+    cli::{Answer, region::Region},
     files::{AUDIENCE, CLIENT, SECRET},
     process::Process,
 };
@@ -22,8 +23,6 @@ use exequatur_testkit::{
     wait::wait_until,
 };
 use serde_json::Value;
-
-use crate::{Answer, region::Region};
 
 const ORDERS: &str = "https://api.eu.example/orders";
 /// The line of the resource after which a test adds its own keys.

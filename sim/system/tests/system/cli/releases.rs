@@ -18,7 +18,7 @@ fn a_region_of_each_release_opens() {
     // A region of this program is the first one, so that there is always one to open.
     let made = programs::run(releases("keep").arg(directory.path()));
     let mut archives = vec![PathBuf::from(made["archive"].as_str().unwrap())];
-    let kept = fs::read_dir(root().join("node/tests/releases")).unwrap();
+    let kept = fs::read_dir(root().join("sim/system/releases")).unwrap();
     let kept = kept.map(|entry| entry.unwrap().path());
     archives.extend(kept.filter(|path| path.extension().is_some_and(|end| end == "gz")));
     for archive in archives {

@@ -3,77 +3,21 @@
 
 use std::fs;
 
-use exequatur_platform::clock::{Clock as _, SystemClock};
-use exequatur_policy::{client::SecretHash, config::secret_hash_text};
-use exequatur_testkit::{
-    http, jwt::payload_of, keys::Key, region::SECRET, request::OAuthRequest, wait::wait_until,
+use exequatur_lab::harness::{
+    cli::{
+        exequatur,
+        region::{Region, answers},
+        run,
+        running::{OLD, Running, with_provider},
+    },
+    region::REGION,
 };
+use exequatur_testkit::{keys::Key, wait::wait_until};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{
-    Answer,
-    region::{REGION, Region, answers},
-    revisions::{ORDERS, Running},
-};
-
-pub(crate) const OLD: &str = "https://login.example.com/realms/global";
 const NEW: &str = "https://id.example.net/realms/global";
 const FLAG: &str = "--allow-irreversible";
-
-/// Returns a region whose provider has `key` in `provider.jwks`, and whose client keeps logins.
-pub(crate) fn with_provider(key: &Key) -> Region {
-    let unusable = REGION.split('"').find(|text| text.starts_with("sha256:")).unwrap();
-    let text = REGION
-        .replace(unusable, &secret_hash_text(&SecretHash::compute([7; 16], SECRET)))
-        .replace("preset =", "jwks_file = \"provider.jwks\"\npreset =")
-        .replace("acts_as ", "refresh_for = \"1h\"\nacts_as ");
-    let region = Region::with(&text);
-    region.file("provider.jwks", &key.jwks());
-    region
-}
-
-impl Running {
-    /// Exchanges a token that `key` has signed for a person of an issuer.
-    pub(crate) fn exchange(&self, key: &Key, issuer: &str, person: &str) -> http::Answer {
-        let now = SystemClock::start().now().seconds();
-        let claims = json!({
-            "iss": issuer, "aud": "https://exequatur.example", "azp": "gateway", "typ": "Bearer",
-            "sub": person, "oid": format!("{person}-oid"), "sid": person, "region": "eu",
-            "scope": "orders:read", "iat": now, "auth_time": now, "exp": now + 300,
-        });
-        let request = OAuthRequest::new("/token")
-            .set("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange")
-            .set("subject_token_type", "urn:ietf:params:oauth:token-type:access_token")
-            .set("subject_token", &key.sign_jwt(&json!({ "typ": "JWT" }), &claims))
-            .set("resource", ORDERS);
-        let mut answer = None;
-        wait_until("a decision", || {
-            answer.insert(self.post(request.clone(), "orders-gateway", SECRET)).status != 503
-        });
-        answer.unwrap()
-    }
-
-    #[track_caller]
-    pub(crate) fn sub(&self, key: &Key, issuer: &str, person: &str) -> String {
-        let answer = self.exchange(key, issuer, person);
-        assert_eq!(answer.status, 200, "{answer:?}");
-        payload_of(answer.member("access_token"))["sub"].to_string()
-    }
-
-    /// Runs a command about a person.
-    pub(crate) fn about(&self, person: &str, words: &[&str]) -> Answer {
-        self.run(&[words, &["--from", &self.region.file("person", person)]].concat())
-    }
-
-    pub(crate) fn block(&self, person: &str) {
-        self.about(
-            person,
-            &["revoke", "subject", "--upstream", "global", "--mode", "block", "--for", "1d"],
-        )
-        .done();
-    }
-}
 
 #[test]
 fn another_name_for_the_users_is_counted_and_needs_the_flag() {
@@ -126,14 +70,14 @@ fn another_name_for_the_users_is_counted_and_needs_the_flag() {
     assert!(plan.contains(&format!("keep \"{OLD}\" as `issuer`")), "{plan}");
     let advised: Vec<_> =
         plan.split_once("exactly this: exequatur ").unwrap().1.split_whitespace().collect();
-    crate::exequatur(&advised[..advised.len() - 1]).failed(3);
+    exequatur(&advised[..advised.len() - 1]).failed(3);
     assert!(lab.run(&["apply", "--shadow", "--yes"]).failed(3).contains("apply --shadow --allow"));
     assert_eq!(
         (lab.sub(&key, OLD, "ada"), lab.exchange(&key, OLD, "bob").status),
         (ada.clone(), 400)
     );
 
-    crate::exequatur(&advised).done();
+    exequatur(&advised).done();
     assert_ne!(lab.sub(&key, OLD, "ada"), ada);
     assert!(json!(lab.records()).to_string().contains("cannot be undone: upstream"));
     // Services have met the new names by now, so the way back needs the flag too.
@@ -190,7 +134,7 @@ fn a_start_without_revisions_makes_no_such_change_either() {
     }
     let forget = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript('DELETE FROM region_note')";
     let database = lab.region.path("region.db").display().to_string();
-    crate::run("python3", "", ["-c", forget, &database]).done();
+    run("python3", "", ["-c", forget, &database]).done();
     lab.write(&format!("{REGION}\n[audit]\nkeep = \"20s\"\n"));
     assert_eq!(lab.run(&["init"]).code, Some(0));
     lab.node = lab.region.start();
@@ -246,7 +190,7 @@ fn a_rollback_keeps_the_longer_periods_and_only_the_flag_shortens_them() {
 
 #[test]
 fn a_provider_that_moves_as_the_guide_says_keeps_blocks_pseudonyms_and_erasure() {
-    let page = include_str!("../../docs/changes.md");
+    let page = include_str!("../../../../../node/docs/changes.md");
     let line = |key: &str| page.lines().map(str::trim).find(|line| line.starts_with(key)).unwrap();
     let key = Key::ec();
     let lab = Running::start_in(with_provider(&key));

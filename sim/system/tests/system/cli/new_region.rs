@@ -2,7 +2,15 @@
 
 use std::{fs, path::Path, process::Command};
 
-use exequatur_lab::harness::{postgres::relayed_database, process::Process};
+use exequatur_lab::harness::{
+    cli::{
+        Answer, exequatur,
+        region::{Region, answers},
+    },
+    postgres::relayed_database,
+    process::Process,
+    region::REGION,
+};
 use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
@@ -10,11 +18,6 @@ use exequatur_testkit::{
     wait::{wait_for, wait_until},
 };
 use serde_json::Value;
-
-use crate::{
-    Answer,
-    region::{REGION, Region, answers},
-};
 
 const ISSUER: &str = "http://127.0.0.1:18443";
 /// A provider that no other region has, before the first one of a file.
@@ -52,7 +55,7 @@ fn invited(invite: &Path, change: impl Fn(String) -> String) -> Region {
     fs::remove_file(region.path("region.toml")).unwrap();
     let invite = invite.to_str().unwrap();
     let to = region.path("");
-    crate::exequatur(["config", "new", "--invite", invite, "--to", to.to_str().unwrap()]).done();
+    exequatur(["config", "new", "--invite", invite, "--to", to.to_str().unwrap()]).done();
     let is_port =
         |line: &&str| ["public", "operations", "peer"].iter().any(|key| line.starts_with(key));
     let draft = fs::read_to_string(region.path("region.toml")).unwrap();
@@ -233,7 +236,7 @@ fn a_region_file_joins_only_the_region_from_whose_invite_it_was_written() {
         let directory = tempfile::tempdir().unwrap();
         let file = file.to_str().unwrap();
         let to = directory.path().to_str().unwrap();
-        let said = crate::exequatur(["config", "new", "--invite", file, "--to", to]).done();
+        let said = exequatur(["config", "new", "--invite", file, "--to", to]).done();
         assert!(said.contains(fingerprint), "{said}");
     }
 

@@ -3,9 +3,11 @@
 
 use std::fs;
 
-use exequatur_lab::harness::postgres::{database, execute, relayed_database};
-
-use crate::region::{REGION, Region, answers};
+use exequatur_lab::harness::{
+    cli::region::{Region, answers},
+    postgres::{database, execute, relayed_database},
+    region::REGION,
+};
 
 /// What every command says while the server is away.
 const AWAY: &str = "error: nothing listens at `127.0.0.1:";

@@ -2,14 +2,13 @@
 
 use std::{fs, process::Command};
 
-use exequatur_lab::harness::process::Process;
+use exequatur_lab::harness::{cli::region::answers, process::Process};
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     archives::{RECORDS, table},
     bundles::Audited,
-    region::answers,
 };
 
 /// Replaces the records of a tile by their leaves, as a writer of the database can.

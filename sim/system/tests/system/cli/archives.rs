@@ -12,7 +12,7 @@ use std::{
 use exequatur_testkit::wait::wait_until;
 use serde_json::json;
 
-use crate::bundles::{Audited, answer};
+use super::bundles::{Audited, answer};
 
 pub(crate) fn table(name: &str, to: &str, keys: &str) -> String {
     format!("\n[[audit.archive]]\nname = \"{name}\"\nto = \"{to}\"\nevery = \"1s\"\n{keys}\n")

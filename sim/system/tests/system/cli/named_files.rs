@@ -3,6 +3,11 @@
 
 use std::{fs, os::unix::fs::symlink};
 
+use exequatur_lab::harness::cli::{
+    Answer,
+    region::Region,
+    running::{OLD, Running, with_provider},
+};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::revision::Fingerprint;
 use exequatur_testkit::{
@@ -10,13 +15,6 @@ use exequatur_testkit::{
     keys::Key,
     pages::Pages,
     wait::wait_until,
-};
-
-use crate::{
-    Answer,
-    irreversible::{OLD, with_provider},
-    region::Region,
-    revisions::Running,
 };
 
 const POLICY: &str = "forbid (principal, action, resource) when { context.time.weekday > 7 };";
@@ -80,18 +78,14 @@ impl Remote {
     }
 }
 
-impl Running {
-    /// Returns the records with this action, as JSON.
-    fn actions(&self, action: &str) -> Vec<String> {
-        let records = self.records().into_iter().filter(|record| record["action"] == action);
-        records.map(|record| record.to_string()).collect()
-    }
+/// Returns the records with this action, as JSON.
+fn actions(lab: &Running, action: &str) -> Vec<String> {
+    let records = lab.records().into_iter().filter(|record| record["action"] == action);
+    records.map(|record| record.to_string()).collect()
+}
 
-    fn has_recorded(&self, content: &str) -> bool {
-        self.actions("load_file")
-            .concat()
-            .contains(&Fingerprint::new(content.as_bytes()).to_string())
-    }
+fn has_recorded(lab: &Running, content: &str) -> bool {
+    actions(lab, "load_file").concat().contains(&Fingerprint::new(content.as_bytes()).to_string())
 }
 
 #[test]
@@ -124,12 +118,12 @@ fn the_plan_of_a_viewer_opens_no_file_and_calls_no_server_and_that_of_an_operato
         assert!(plan.contains("changed keys:") && plan.contains("not checked"), "{plan}");
         assert_eq!(trap.visits(), 0, "{text}");
     }
-    assert_eq!(remote.lab.actions("plan"), [""; 0]);
+    assert_eq!(actions(&remote.lab, "plan"), [""; 0]);
 
     remote.run_as("ci", &token, &["plan"]).done();
     wait_until("the operator's check", || trap.visits() > 0);
-    let recorded = remote.lab.actions("describe_change").concat();
-    assert!(remote.lab.actions("plan").concat().contains("spiffe://test/ci"));
+    let recorded = actions(&remote.lab, "describe_change").concat();
+    assert!(actions(&remote.lab, "plan").concat().contains("spiffe://test/ci"));
     for part in ["spiffe://test/ci", &trap.url("/trap"), "with the token in \\\"provider.token"] {
         assert!(recorded.contains(part), "{part}: {recorded}");
     }
@@ -221,7 +215,7 @@ fn a_key_in_a_file_gets_a_token_only_after_its_record() {
             records.iter().position(|record| record.contains(key.public().thumbprint().as_str()));
         let issued = records.iter().rposition(|record| record.contains("token_authorized"));
         assert!(
-            loaded.is_some() && loaded < issued && lab.has_recorded(&key.jwks()),
+            loaded.is_some() && loaded < issued && has_recorded(&lab, &key.jwks()),
             "{records:#?}"
         );
     }
@@ -232,10 +226,10 @@ fn authorities_that_no_revision_has_are_recorded() {
     let remote = Remote::start();
     let lab = &remote.lab;
     let present = fs::read_to_string(lab.region.path("operators.pem")).unwrap();
-    wait_until("the CA of the start", || lab.has_recorded(&present));
+    wait_until("the CA of the start", || has_recorded(lab, &present));
     let wider = present + &Authority::new("foreign").pem;
     write_whole(&lab.region.path("operators.pem"), &wider);
-    wait_until("the further CA", || lab.has_recorded(&wider));
+    wait_until("the further CA", || has_recorded(lab, &wider));
 
     // The operator's machine lacks this file, so the revision does too.
     let pem = Authority::new("provider").pem;
@@ -249,5 +243,5 @@ fn authorities_that_no_revision_has_are_recorded() {
             &["apply", "--yes"],
         )
         .done();
-    wait_until("the provider's CA", || lab.has_recorded(&pem));
+    wait_until("the provider's CA", || has_recorded(lab, &pem));
 }

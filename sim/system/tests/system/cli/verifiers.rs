@@ -3,10 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_lab::harness::programs;
+use exequatur_lab::harness::{cli::exequatur, programs};
 use serde_json::{Value, json};
-
-use crate::exequatur;
 
 /// Returns what both verifiers must say in the same form. The words of a reason, and the order and the
 /// details of obstacles, are their own.

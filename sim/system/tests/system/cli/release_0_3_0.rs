@@ -10,16 +10,16 @@ use std::{
 };
 
 use exequatur_keystore::{Secret32, Secrets};
-use exequatur_lab::harness::{postgres::database, process::run_to_end, programs, repository::root};
+use exequatur_lab::harness::{
+    cli::region::Region, postgres::database, process::run_to_end, programs, region::REGION,
+    repository::root,
+};
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_testkit::node::{configuration, runtime};
 use serde_json::Value;
 
-use crate::{
-    bundles::{Audited, answer},
-    region::{REGION, Region},
-};
+use super::bundles::{Audited, answer};
 
 const REFUSAL: &str = "was written by a release before 0.4.0";
 
@@ -37,7 +37,7 @@ const COMMANDS: [&str; 8] = [
 const COPY_STORE: &str = "node copy-store --to postgres://node@127.0.0.1:9/none";
 
 fn kept(name: &str) -> PathBuf {
-    root().join("node/tests/releases/0.3.0").join(name)
+    root().join("sim/system/releases/0.3.0").join(name)
 }
 
 /// Unpacks these members of an archive into a region's folder, or all of them.

@@ -5,6 +5,7 @@ use std::{fs, process::Command};
 use exequatur_admin_api::Cause;
 use exequatur_lab::harness::{
     admin_api::{operator_uri, write_region},
+    cli::region::Region,
     markdown::{blocks, matches},
     process::Process,
 };
@@ -13,9 +14,7 @@ use exequatur_server::admin::openapi;
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::region::Region;
-
-const PAGE: &str = include_str!("../../docs/admin-api.md");
+const PAGE: &str = include_str!("../../../../../node/docs/admin-api.md");
 
 /// A running node whose operators connect over TCP.
 struct Api {

@@ -10,9 +10,14 @@ use std::{
 
 use exequatur_audit::{read_bundle, write_bundle};
 use exequatur_lab::harness::{
+    cli::{
+        Answer,
+        region::{Region, answers},
+    },
     files::{CLIENT, SECRET},
     process::{Process, run_to_end},
     programs,
+    region::REGION,
 };
 use exequatur_platform::{failpoints::NO_ED25519, net::loopback::free_port};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
@@ -22,11 +27,7 @@ use exequatur_testkit::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    Answer,
-    region::{REGION, Region, answers},
-    verifiers::shared_findings,
-};
+use super::verifiers::shared_findings;
 
 /// More than two tiles.
 const REFUSALS: u64 = 600;

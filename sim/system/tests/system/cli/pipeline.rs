@@ -4,20 +4,20 @@
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use exequatur_lab::harness::{
+    cli::{
+        Answer, exequatur,
+        region::{Region, SECOND_CLIENT, answers, document},
+        running::{CLOSED, ORDERS, Running},
+    },
     markdown::blocks,
+    region::REGION,
     tokens::{NOW, global},
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{certificate::Authority, keys::Key};
 use serde_json::json;
 
-use crate::{
-    Answer, exequatur,
-    region::{REGION, Region, SECOND_CLIENT, document},
-    revisions::{CLOSED, ORDERS, Running},
-};
-
-const PAGE: &str = include_str!("../../docs/changes.md");
+const PAGE: &str = include_str!("../../../../../node/docs/changes.md");
 
 /// A node that operators reach over TCP, and a checkout of its region file.
 struct Pipeline {
@@ -218,7 +218,7 @@ fn machine_settings_fail_the_workflow_until_the_machine_has_them() {
     pipeline.lab.write(&changed);
     pipeline.lab.wait_for_status("have machine settings that need a restart");
     pipeline.lab.restart(&[]);
-    crate::region::answers(&mut pipeline.lab.node);
+    answers(&mut pipeline.lab.node);
     pipeline.plan().answer.done();
 
     let own_address = changed.replace("[listen]", "[listen]\npeer = \"192.0.2.1:8445\"");
