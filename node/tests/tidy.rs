@@ -18,7 +18,6 @@ mod tidy {
     mod quotes;
     mod refusals;
     mod region_configs;
-    #[path = "../harness/repository.rs"]
-    mod repository;
+    mod slow_tests;
     mod tree;
 }

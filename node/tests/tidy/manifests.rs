@@ -146,6 +146,13 @@ fn dependency_list_violations(workspace: &SourceFile) -> Vec<Violation> {
     found
 }
 
+/// Returns the folders in a list of the workspace: `members` or `default-members`.
+fn members(list: &str) -> Vec<String> {
+    let workspace: Table = file("Cargo.toml").text.parse().unwrap();
+    let folders = workspace["workspace"][list].as_array().unwrap();
+    folders.iter().map(|folder| folder.as_str().unwrap().to_owned()).collect()
+}
+
 /// Where the name stands, for the reader of a violation.
 fn line_of(manifest: &SourceFile, name: &str) -> usize {
     manifest.text.lines().position(|line| line.contains(name)).map_or(1, |at| at + 1)
@@ -197,15 +204,33 @@ fn federation_allow_list_has_no_unused_entries() {
 
 #[test]
 fn members_take_dependencies_and_lints_from_the_workspace() {
-    let workspace: Table = file("Cargo.toml").text.parse().unwrap();
-    let members = workspace["workspace"]["members"].as_array().unwrap();
-    for member in members.iter().map(|member| member.as_str().unwrap()) {
+    for member in members("members") {
         let manifest = file(&format!("{member}/Cargo.toml"));
         assert_none(&non_workspace_dependencies(&manifest));
-        if !UNSAFE_MEMBERS.contains(&member) {
+        if !UNSAFE_MEMBERS.contains(&member.as_str()) {
             assert_none(&Vec::from_iter(without_lints(&manifest)));
         }
     }
+}
+
+#[test]
+fn only_tests_of_the_product_depend_on_sim() {
+    let workspace: Table = file("Cargo.toml").text.parse().unwrap();
+    let path = |name: &str| workspace["workspace"]["dependencies"][name].get("path")?.as_str();
+    for member in members("members").iter().filter(|member| !member.starts_with("sim/")) {
+        for dependency in dependencies(&file(&format!("{member}/Cargo.toml"))) {
+            let is_in_sim = path(&dependency.name).is_some_and(|path| path.starts_with("sim/"));
+            assert!(!is_in_sim || dependency.is_for_tests(), "{member}: {}", dependency.name);
+        }
+    }
+}
+
+/// `cargo test` takes the default members, and the tests in `sim` need other programs.
+#[test]
+fn the_default_members_are_all_outside_sim() {
+    let mut expected = members("members");
+    expected.retain(|member| !member.starts_with("sim/"));
+    assert_eq!(members("default-members"), expected);
 }
 
 #[test]

@@ -9,11 +9,12 @@ use super::tree::{SourceFile, Violation, assert_bites, assert_none, file, files}
 const CATALOGUE: &str = "federation/core/src/refusal.rs";
 
 /// Files whose tests send requests to a node. The node's tests also send those in `requests`.
-const SENDING: [&str; 4] = [
+const SENDING: [&str; 5] = [
     "federation/fixtures/src/requests/",
     "node/crates/server/src/facade/",
     "node/crates/server/tests/",
     "node/tests/",
+    "sim/system/tests/",
 ];
 /// Files among them that list refusals and receive none.
 const LISTING: [&str; 2] = ["node/tests/cli/catalogue.rs", THIS];

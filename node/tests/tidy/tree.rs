@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::repository::paths;
+use exequatur_lab::harness::repository::paths;
 
-pub(crate) use super::repository::root;
+pub(crate) use exequatur_lab::harness::repository::root;
 
 /// A file of the repository.
 pub(crate) struct SourceFile {
