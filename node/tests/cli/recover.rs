@@ -108,7 +108,7 @@ fn a_damaged_backup_or_a_single_share_changes_nothing() {
     let saved = Saved::new(&region);
     // With a sound backup, the command would have work to do.
     lose_database(&region);
-    let [file, _, first, second] = saved.arguments.as_slice() else { panic!("four arguments") };
+    let [file, _, first, second] = saved.arguments()[..] else { panic!("four arguments") };
     assert_changes_nothing(&region, &[file, "--shares", first, first], 1, "the same one");
     assert_changes_nothing(&region, &[file, "--shares", first], 1, "2 values required");
     let config = region.config();

@@ -5,11 +5,15 @@ pub mod recovery;
 pub mod region;
 pub mod running;
 
-use std::ffi::OsStr;
-use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::{
+    ffi::OsStr,
+    io::Write as _,
+    process::{Command, Stdio},
+};
 
 use serde_json::Value;
+
+use super::site;
 
 /// What a command wrote, and how it ended.
 pub struct Answer {
@@ -60,7 +64,7 @@ pub fn exequatur_reading<A: AsRef<OsStr>>(
     input: &str,
     arguments: impl IntoIterator<Item = A>,
 ) -> Answer {
-    run(env!("CARGO_BIN_EXE_exequatur"), input, arguments)
+    run(site::program(), input, arguments)
 }
 
 /// Runs any program to its end with a text on standard input.

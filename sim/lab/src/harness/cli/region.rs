@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, path::PathBuf, process::Command};
 use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 
 use super::{Answer, exequatur};
-use crate::harness::{process::Process, region::REGION};
+use crate::harness::{process::Process, region::REGION, site};
 
 /// The document of a federation of [`REGION`] with `us-east`, for `--federation`.
 pub fn document() -> String {
@@ -95,7 +95,7 @@ impl Region {
     pub fn start_with(&self, arguments: &[&str]) -> Process {
         let mut logs = (0..).map(|start| self.path(&format!("run-{start}.log")));
         let log = logs.find(|log| !log.exists()).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(site::program());
         Process::start(command.args(["run", "--config", &self.config()]).args(arguments), &log)
     }
 

@@ -9,6 +9,7 @@ use std::{
     thread,
 };
 
+use exequatur_lab::harness::site;
 use exequatur_testkit::wait::wait_until;
 use serde_json::json;
 
@@ -197,7 +198,7 @@ fn a_role_reads_a_bucket_only_if_the_command_asks(audited: &Audited, server: Soc
         let arguments = format!(
             "audit verify s3://whole --s3-endpoint http://{server} --keys keys.json{options}"
         );
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(site::program());
         command.current_dir(audited.region.path("")).args(arguments.split(' ')).env_clear();
         command.env("AWS_CONTAINER_CREDENTIALS_FULL_URI", format!("http://{server}/agent/{path}"));
         answer(&mut command)

@@ -18,6 +18,7 @@ use exequatur_lab::harness::{
     process::{Process, run_to_end},
     programs,
     region::REGION,
+    site,
 };
 use exequatur_platform::{failpoints::NO_ED25519, net::loopback::free_port};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
@@ -76,7 +77,7 @@ impl Audited {
     /// The same with a key store that lacks Ed25519.
     fn with_p256() -> Self {
         let audited = Self::with("");
-        let mut init = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut init = Command::new(site::program());
         init.current_dir(audited.region.path("")).arg("init");
         let said = answer(init.env("FAILPOINTS", format!("{NO_ED25519}=return"))).done();
         assert!(said.contains("other programs can verify this region's checkpoints"), "{said}");
@@ -96,7 +97,7 @@ impl Audited {
 
     /// Runs a command in the region's folder.
     pub(crate) fn run(&self, arguments: &str) -> Answer {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(site::program());
         answer(command.current_dir(self.region.path("")).args(arguments.split(' ')))
     }
 
@@ -421,7 +422,7 @@ mod long {
     fn a_changed_log_that_has_ended_spoils_no_later_period() {
         let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
         audited.run("init").done();
-        let mut run = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut run = Command::new(site::program());
         run.current_dir(audited.region.path(""))
             .arg("run")
             .env("FAILPOINTS", "audit-check-soon=return");

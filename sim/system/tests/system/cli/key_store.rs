@@ -5,6 +5,7 @@ use std::process::Command;
 use exequatur_lab::harness::{
     cli::region::Region,
     region::REGION,
+    site,
     softhsm::{MODULE, SLOT, SoftHsm},
 };
 
@@ -16,7 +17,7 @@ fn an_init_that_fails_after_the_ceremony_names_its_record() {
     let hsm = SoftHsm::make(&region.path(""));
     std::fs::create_dir(region.path("cluster")).unwrap();
     region.file("cluster/foreign", "");
-    let mut init = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut init = Command::new(site::program());
     init.args(["init", "--config", &region.config()]).env("SOFTHSM2_CONF", hsm.configuration());
     let ended = init.output().unwrap();
     let said = String::from_utf8(ended.stderr).unwrap();

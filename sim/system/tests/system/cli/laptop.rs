@@ -91,7 +91,7 @@ impl Scene {
     /// Returns a command in an empty directory, whose environment names the node and a role's certificate.
     fn command(&self, role: &str, line: &str) -> Command {
         let file = |name: String| self.place.path().join("certificates").join(name);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(site::program());
         command
             .args(line.split(' '))
             .current_dir(self.path(""))

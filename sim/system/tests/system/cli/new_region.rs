@@ -10,6 +10,7 @@ use exequatur_lab::harness::{
     postgres::relayed_database,
     process::Process,
     region::REGION,
+    site,
 };
 use exequatur_ledger::membership::RegionInvite;
 use exequatur_platform::net::loopback::free_port;
@@ -92,7 +93,7 @@ fn document(region: &Region) -> Value {
 #[test]
 fn an_invite_passes_through_standard_output() {
     let (host, _node) = first("sqlite:region.db");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(site::program());
     command.args(["region", "invite", "us-east", "--jurisdiction", "US", "--issuer", ISSUER]);
     let written = command.args(["--to", "-", "--config", &host.config()]).output().unwrap();
     let said = String::from_utf8(written.stderr).unwrap();
@@ -308,7 +309,7 @@ mod long {
         });
         let hsm = SoftHsm::make(&region.path(""));
         let command = |verb: &str| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+            let mut command = Command::new(site::program());
             command.args([verb, "--config", &region.config()]);
             command.env("SOFTHSM2_CONF", hsm.configuration());
             command

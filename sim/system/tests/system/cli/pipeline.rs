@@ -1,7 +1,7 @@
 //! A region whose configuration is in a repository: the workflow of `node/docs/changes.md`, and the
 //! commands on a machine whose file is old.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command};
+use std::{collections::BTreeMap, fs, process::Command};
 
 use exequatur_lab::harness::{
     cli::{
@@ -11,6 +11,7 @@ use exequatur_lab::harness::{
     },
     markdown::blocks,
     region::REGION,
+    site,
     tokens::{NOW, global},
 };
 use exequatur_platform::net::loopback::free_port;
@@ -93,7 +94,7 @@ impl Pipeline {
 
         let temporary = tempfile::tempdir().unwrap();
         let results = ["summary", "output"].map(|name| temporary.path().join(name));
-        let programs = Path::new(env!("CARGO_BIN_EXE_exequatur")).parent().unwrap();
+        let programs = site::program().parent().unwrap().to_owned();
         let ended = Command::new("bash")
             .args(["-e", "-c", &below(&workflow[step..], "        run: |").join("\n")])
             .current_dir(self.checkout.path(""))

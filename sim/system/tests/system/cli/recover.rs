@@ -12,6 +12,7 @@ use exequatur_lab::harness::{
     },
     postgres::{database, relayed_database},
     region::REGION,
+    site,
 };
 use exequatur_platform::failpoints::RECOVERY_STEPS;
 use exequatur_testkit::wait::wait_until;
@@ -91,7 +92,7 @@ mod long {
         let named = [&RECOVER[..], &["--erasures-from", &later]].concat();
         assert_erases_again(&next, &saved, &named);
 
-        fs::copy(&later, format!("{}.later", saved.arguments[0])).unwrap();
+        fs::copy(&later, format!("{}.later", saved.arguments()[0])).unwrap();
         assert_erases_again(&with_provider(&key), &saved, &RECOVER);
     }
 
@@ -333,8 +334,8 @@ mod long {
             let url = database(&format!("recover_step_{number}"));
             for (saved, text) in [(&on_sqlite, REGION.to_owned()), (&on_postgresql, on(&url))] {
                 let next = Region::with(&text);
-                let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-                command.args(RECOVER).args(&saved.arguments).args(["--config", &next.config()]);
+                let mut command = Command::new(site::program());
+                command.args(RECOVER).args(saved.arguments()).args(["--config", &next.config()]);
                 let crashed = command.env("FAILPOINTS", format!("{step}=panic")).output().unwrap();
                 assert!(!crashed.status.success(), "{step}");
                 assert!(next.run(&["run"]).failed(1).contains("is not finished"), "{step}");

@@ -12,7 +12,7 @@ use std::{
 use exequatur_keystore::{Secret32, Secrets};
 use exequatur_lab::harness::{
     cli::region::Region, postgres::database, process::run_to_end, programs, region::REGION,
-    repository::root,
+    repository::root, site,
 };
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
@@ -67,7 +67,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
 fn assert_refused(region: &Region, arguments: &str, what: &str, untouched: &str) {
     let folder = region.path("");
     let before = files(&folder);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(site::program());
     let said = answer(command.current_dir(&folder).args(arguments.split(' ')));
     let is_named = said.err.contains(REFUSAL) && said.err.contains(what);
     // `audit verify` has an exit code of its own for a log that it could not check.
@@ -179,7 +179,7 @@ fn the_same_secrets_give_the_same_subjects() {
     let directory = tempfile::tempdir().unwrap();
     let subjects = |action: &str| {
         let mut command = programs::python("subjects.py");
-        command.args([action, env!("CARGO_BIN_EXE_exequatur")]).arg(directory.path());
+        command.arg(action).arg(site::program()).arg(directory.path());
         command
     };
     let peers = [(); 2].map(|()| free_port().unwrap().to_string());

@@ -3,12 +3,12 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use exequatur_lab::harness::{programs, repository::root};
+use exequatur_lab::harness::{programs, repository::root, site};
 
 /// The program that keeps and opens regions, with its first arguments.
 fn releases(action: &str) -> Command {
     let mut command = programs::python("releases.py");
-    command.args([action, env!("CARGO_BIN_EXE_exequatur")]);
+    command.arg(action).arg(site::program());
     command
 }
 

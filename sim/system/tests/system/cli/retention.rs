@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use exequatur_lab::harness::{cli::region::answers, process::Process};
+use exequatur_lab::harness::{cli::region::answers, process::Process, site};
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ sqlite3.connect('region.db').executescript('REPLACE INTO audit_tile SELECT * FRO
 impl Audited {
     /// Starts a node that does not wait ten minutes until it takes a time for past.
     fn serve_without_margin(&self, log: &str) -> Process {
-        let mut run = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut run = Command::new(site::program());
         run.args(["run", "--config", &self.region.config()])
             .env("FAILPOINTS", "past-by-own-clock=return");
         let mut node = Process::start(&mut run, &self.region.path(log));

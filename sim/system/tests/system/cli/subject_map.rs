@@ -15,6 +15,7 @@ use exequatur_lab::harness::{
     cli::{Answer, region::Region},
     files::{AUDIENCE, CLIENT, SECRET},
     process::Process,
+    site,
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text, operator::Role};
@@ -61,7 +62,7 @@ impl Mapped {
 
     /// Starts a command in the region's folder.
     fn spawn(&self, arguments: &str) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(site::program());
         command.current_dir(self.region.path("")).args(arguments.split(' '));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
@@ -309,7 +310,7 @@ mod long {
         let directory = tempfile::tempdir().unwrap();
         let mut python = Command::new(root().join(".venv/bin/python"));
         python.arg("-B").arg(root().join("sim/interop/migration.py"));
-        python.arg(env!("CARGO_BIN_EXE_exequatur")).arg(directory.path());
+        python.arg(site::program()).arg(directory.path());
         run_to_end(python.arg(postgres::database("accounts")));
     }
 }

@@ -9,7 +9,7 @@ use exequatur_lab::{
         http::{Answer, CLIENT, SECRET, exchange_of},
         wait_for, wait_until,
     },
-    harness::{files::REGIONS, programs},
+    harness::{files::REGIONS, programs, site},
 };
 use exequatur_testkit::jwt::payload_of;
 use serde_json::{Value, json};
@@ -431,7 +431,7 @@ mod long {
             !audit(HOME, &["export", "checkpoint", "--record", &last]).out.is_empty()
         });
         audit(HOME, &["export", "--out", &bundle]).done();
-        let mut evidence = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut evidence = Command::new(site::program());
         evidence.args(["audit", "evidence", &bundle, "--keys", &keys, "--output", "json"]);
         // The bundle's own period ends before the drill, if it has one.
         let evidence =

@@ -19,12 +19,12 @@ use std::{
 
 use exequatur_dev::kit::{Output, output};
 use exequatur_lab::{
+    built,
     cluster::http::exchange_of,
     harness::{
         files::loopback_host,
         markdown::{Block, blocks, matches},
         process::{Process, require},
-        programs::exequatur_dev,
         repository::root,
     },
 };
@@ -194,15 +194,15 @@ impl Tutorial {
 
     /// Returns a shell with the directory and the variables that the terminal's last command has left.
     fn shell(&self, terminal: &str, line: &str) -> Command {
-        let programs = [Path::new(env!("CARGO_BIN_EXE_exequatur")), &exequatur_dev()]
-            .map(|program| program.parent().unwrap().display().to_string());
+        // The optimised build has no `exequatur-dev`, so both programs come from that of the tests.
+        let programs = built::directory().unwrap();
         let file = self.path(&format!("{terminal}.shell"));
         let mut shell = Command::new("bash");
         let state = fs::read_to_string(&file).unwrap_or_default();
         let keep = format!("{{ export -p; echo \"cd $PWD\"; }} > {}", file.display());
         shell.args(["-c", &format!("{state}set -a; {line}; code=$?; {keep}; exit $code")]);
         let path = env::var_os("PATH").unwrap();
-        shell.env("PATH", format!("{}:{}", programs.join(":"), path.display()));
+        shell.env("PATH", format!("{}:{}", programs.display(), path.display()));
         shell.current_dir(&self.directory);
         shell
     }

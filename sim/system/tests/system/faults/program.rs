@@ -3,7 +3,10 @@
 
 use std::process::Command;
 
-use exequatur_lab::harness::region::{arguments, serve};
+use exequatur_lab::harness::{
+    region::{arguments, serve},
+    site,
+};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{Lab, clock::LabClock, region::Variation};
 
@@ -17,7 +20,7 @@ pub(super) fn lab(variation: Variation) -> Lab {
 
 /// The program with the lab's files.
 pub(super) fn exequatur(lab: &Lab, verb: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(site::program());
     command.arg(verb).args(arguments(lab.directory()));
     command
 }
@@ -25,7 +28,7 @@ pub(super) fn exequatur(lab: &Lab, verb: &str) -> Command {
 /// Runs `exequatur` beside the node. The first two words are the command. Returns the exit code and
 /// what is written.
 pub(super) fn ask(lab: &Lab, words: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(site::program());
     let (verb, rest) = words.split_at(2);
     let output = command.args(verb).args(arguments(lab.directory())).args(rest).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_lab::harness::site::fill;
+use exequatur_lab::harness::site::{self, fill};
 use exequatur_store::Location;
 use exequatur_testkit::{Lab, audit::Log, region::Variation};
 use serde_json::json;
@@ -100,7 +100,7 @@ fn on_a_small_file_system(lab: &Lab) -> Command {
         command.args(["--user", "--map-root-user"]);
     }
     command.args(["--mount", "sh", "-c", script, "sh", SIZE]);
-    command.arg(lab.directory().join("small")).arg(env!("CARGO_BIN_EXE_exequatur"));
+    command.arg(lab.directory().join("small")).arg(site::program());
     command.args(arguments(lab.directory())).current_dir(lab.directory());
     command
 }

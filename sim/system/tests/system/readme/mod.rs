@@ -25,7 +25,7 @@ use exequatur_lab::harness::{
     markdown::{blocks, matches},
     process, region,
     repository::{paths, root},
-    site::copy_directory,
+    site::{self, copy_directory},
     tokens::global_with,
 };
 use exequatur_platform::net::loopback::free_port;
@@ -154,9 +154,7 @@ fn judge(shown: &DocumentedCommand<'_>, directory: &Path, region: Option<&Region
     }
     let mut split = words.split_whitespace();
     match split.next() {
-        Some("exequatur") => {
-            run(shown, Command::new(env!("CARGO_BIN_EXE_exequatur")).args(split), directory, None)
-        }
+        Some("exequatur") => run(shown, Command::new(site::program()).args(split), directory, None),
         Some(other @ ("chmod" | "mkdir" | "softhsm2-util")) => {
             run(shown, Command::new(other).args(split), directory, None)
         }
@@ -218,7 +216,7 @@ impl Region {
         let text = fs::read_to_string(&path).unwrap();
         fs::write(path, replaced(&text, ADDRESSES, &real.map(|a| a.to_string()))).unwrap();
         let command = |verb: &str| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+            let mut command = Command::new(site::program());
             command.args([verb, "--config", "region.toml"]).current_dir(directory);
             command
         };

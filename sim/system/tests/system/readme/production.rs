@@ -69,13 +69,13 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
 mod long {
     use std::process::Command;
 
-    use exequatur_lab::harness::{process::run_to_end, repository::root};
+    use exequatur_lab::harness::{process::run_to_end, repository::root, site};
 
     /// Needs root, because systemd runs as the first process of each container.
     #[test]
     fn the_guide_leads_from_nothing_to_a_production_region() {
         let mut test = Command::new(root().join(".ci/first-region.sh"));
-        run_to_end(test.arg(env!("CARGO_BIN_EXE_exequatur")));
+        run_to_end(test.arg(site::program()));
     }
 }
 

@@ -15,6 +15,7 @@ use std::{
 };
 
 use exequatur_lab::{
+    built,
     cluster::{
         Lab, UPDATE_PAGE,
         http::{exchange_of, wall_seconds},
@@ -95,7 +96,7 @@ pub(super) fn configure(lab: &Lab, machine: usize, certificates: &Path) {
 /// Runs the command on the page that waits until a machine is updated.
 fn wait_until_updated(site: &Site) {
     let command = UPDATE_PAGE.lines().find(|line| line.starts_with("until sudo ")).unwrap();
-    let program = env!("CARGO_BIN_EXE_exequatur").to_owned();
+    let program = built::directory().unwrap().join("exequatur").display().to_string();
     let command = replaced(command, &[("sudo -u exequatur exequatur", program)]);
     let mut shell = Command::new("sh");
     shell.args(["-c", &command]).current_dir(site.directory());

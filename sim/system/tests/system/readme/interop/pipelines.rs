@@ -9,6 +9,7 @@ use exequatur_lab::harness::{
     process::{Process, run_to_end},
     programs,
     repository::root,
+    site,
 };
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
@@ -180,7 +181,7 @@ fn count_roles(database: &str) -> String {
 
 /// The number of events of a kind in the region's audit log.
 fn events(directory: &Path, kind: &str) -> usize {
-    let mut show = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut show = Command::new(site::program());
     show.args(["audit", "show", "--last", "1000", "--output", "json", "--config", "region.toml"]);
     let shown: Value = serde_json::from_str(&run_to_end(show.current_dir(directory))).unwrap();
     let records = shown["records"].as_array().unwrap();
