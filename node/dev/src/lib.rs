@@ -1,5 +1,5 @@
 //! Tools for development: the program `exequatur-dev` with the demo and the test issuer, and the
-//! [`kit`] that starts real regions for the demo, tests, drills and benchmarks.
+//! [`kit`] that starts real regions for both, and for the laboratory in `sim/lab`.
 //!
 //! The program `exequatur` does not link this crate, so a node contains no mock issuer.
 

@@ -6,16 +6,13 @@ use std::{
 };
 
 use exequatur_core::region::RegionId;
+use exequatur_dev::kit::{
+    Authority, KitError, PATIENCE, Process, blocking_http_client, create_directory, wait_for,
+    write_private,
+};
 use exequatur_keystore::transit::{AuthMethod, BATCH_DEFAULT, CONNECTIONS_DEFAULT, TransitConfig};
 use exequatur_platform::net::loopback::free_port;
 use serde_json::{Value, json};
-
-use super::{
-    Authority, KitError, PATIENCE, Process, blocking_http_client,
-    http::http_error,
-    node::{create_directory, write_private},
-    wait_for,
-};
 
 /// Running servers. They end when this value is dropped.
 pub struct Vault {
@@ -207,8 +204,9 @@ impl Vault {
             |output: String| KitError::Failed { command: format!("{method} {path}"), output };
         let address =
             self.addresses.get(server).ok_or_else(|| failed("no such server".to_owned()))?;
+        let verb = method.parse().map_err(|_| failed("no such HTTP method".to_owned()))?;
         let answer = blocking_http_client(Some(&self.authority.pem))?
-            .request(method.parse().map_err(http_error)?, format!("{address}/v1/{path}"))
+            .request(verb, format!("{address}/v1/{path}"))
             .header("X-Vault-Token", &self.root_token)
             .body(body.to_string())
             .send()

@@ -52,7 +52,7 @@ pub enum KitError {
 
 impl KitError {
     /// Returns a function that adds a path to an error.
-    pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         |source| Self::File { path: path.to_owned(), source }
     }
 }

@@ -39,6 +39,6 @@ fn tls(authority_pem: Option<&str>) -> Result<ClientConfig, KitError> {
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-pub(super) fn http_error(reason: impl Display) -> KitError {
+fn http_error(reason: impl Display) -> KitError {
     KitError::HttpClient(reason.to_string())
 }

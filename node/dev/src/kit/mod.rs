@@ -1,4 +1,5 @@
-//! Starts real regions on one machine, for the demo, tests, drills and benchmarks.
+//! Starts real regions on one machine, for the demo and the test issuer. The laboratory in
+//! `sim/lab` builds on this kit, and has what only tests, drills and benchmarks need.
 //!
 //! A [`RegionFile`] describes a region, and a [`Node`] is its directory with the program that runs
 //! there. [`form`] makes nodes a federation with the commands that operators use. A [`Process`] ends
@@ -13,12 +14,9 @@ mod http;
 mod issuer;
 pub mod key;
 mod node;
-pub mod postgres;
 mod process;
-pub mod recipe;
 mod region_file;
 mod softhsm;
-mod vault;
 mod wait;
 
 pub use self::{
@@ -30,10 +28,9 @@ pub use self::{
     },
     http::{blocking_http_client, http_client},
     issuer::{AUDIENCE, GlobalIssuer, PARTY},
-    node::{Node, REGION_FILE},
+    node::{Node, REGION_FILE, create_directory, write_private},
     process::{Output, Process, find_program, output, run},
     region_file::{REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},
-    vault::Vault,
     wait::{PATIENCE, wait_for},
 };

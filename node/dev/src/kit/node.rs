@@ -232,12 +232,18 @@ pub(super) fn init_result(made: &Value, pointer: &'static str) -> Result<String,
 }
 
 /// Creates a directory and those above it. Only their owner can enter the new ones.
-pub(super) fn create_directory(path: &Path) -> Result<(), KitError> {
+///
+/// # Errors
+/// A directory cannot be created.
+pub fn create_directory(path: &Path) -> Result<(), KitError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(KitError::at(path))
 }
 
 /// Replaces a file, so that a reader sees the old or the new text. Only its owner can read it.
-pub(super) fn write_private(path: &Path, text: &str) -> Result<(), KitError> {
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write_private(path: &Path, text: &str) -> Result<(), KitError> {
     let aside = path.with_added_extension("aside");
     let file = File::options().create(true).write(true).truncate(true).mode(0o600).open(&aside);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));

@@ -58,7 +58,7 @@ pub struct RegionFile {
     pub tls: bool,
     /// The slot with the region's keys, or `None` for a key file.
     pub slot: Option<Slot>,
-    /// The lines of `[keys]` from [`Vault::add_region`](super::Vault::add_region), in place of both.
+    /// The lines of `[keys]` for keys in Vault, in place of both.
     pub transit: Option<String>,
     /// The URL of the database.
     pub store: String,

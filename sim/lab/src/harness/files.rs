@@ -9,9 +9,9 @@ use super::process::require;
 
 pub use exequatur_dev::kit::REGIONS;
 
-/// The client of every region, and its secret: 43 letters and digits, as the command line draws
-/// them.
+/// The client of every region.
 pub const CLIENT: &str = "orders-gateway";
+/// The secret of [`CLIENT`]: 43 letters and digits, as the command line draws them.
 pub const SECRET: &str = "AbcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQ";
 /// An issuer URL at which no server listens.
 pub const NO_ISSUER: &str = "http://127.0.0.1:1/realms/global";

@@ -1,12 +1,16 @@
 //! Reads the examples of the documentation.
 
-/// A fenced block: its language, the line of its fence counted from 1, and its lines.
+/// A fenced block of a page.
 pub struct Block<'a> {
+    /// The word after the opening fence, which may be empty.
     pub language: &'a str,
+    /// The number of the line with the opening fence, counted from 1.
     pub line: usize,
+    /// The text between the fences.
     pub lines: Vec<&'a str>,
 }
 
+/// Returns the blocks whose fences are not indented, in the order of the text.
 pub fn blocks(text: &str) -> Vec<Block<'_>> {
     let mut found = Vec::new();
     let mut open: Option<Block<'_>> = None;

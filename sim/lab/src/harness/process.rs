@@ -32,6 +32,7 @@ impl Process {
         Self(require(kit::Process::spawn(command, log)))
     }
 
+    /// Returns the process id in the type that system calls take.
     pub fn pid(&self) -> i32 {
         i32::try_from(self.id()).unwrap()
     }
@@ -121,6 +122,7 @@ impl Drop for Process {
 pub struct Demo(pub Child);
 
 impl Demo {
+    /// Sends SIGTERM, and returns at once.
     pub fn terminate(&self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
     }

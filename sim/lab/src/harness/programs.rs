@@ -1,5 +1,5 @@
-//! The programs of others in `tests/third-party`: how they are found and run. `make test` installs
-//! what they need; a test without it fails and says so.
+//! The programs of others in `sim/system/third-party`: how they are found and run. `make test`
+//! installs what they need; a test without it fails and says so.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -7,11 +7,14 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use super::process;
+use super::{process, repository::root};
+use crate::built;
 
 /// The global identity provider, written with joserfc, serving on a loopback port of its own choice.
 pub struct GlobalIssuer {
+    /// `iss` of its tokens.
     pub issuer: String,
+    /// The URL at which a test gets tokens.
     pub mint_url: String,
     child: Child,
 }
@@ -38,10 +41,16 @@ impl Drop for GlobalIssuer {
     }
 }
 
-/// The program `exequatur-dev`. Cargo builds it for the tests of the workspace, but not for those
-/// of this package alone.
+/// The `exequatur-dev` of the running build, which starts the `exequatur` beside it. Cargo does not
+/// build it for the tests of another package alone.
 pub fn exequatur_dev() -> PathBuf {
-    process::require(exequatur_dev::kit::find_program("exequatur-dev"))
+    let program = built::directory().unwrap().join("exequatur-dev");
+    assert!(
+        program.exists(),
+        "{} is missing: run `cargo build -p exequatur-dev`",
+        program.display()
+    );
+    program
 }
 
 /// A Python program, run by the interpreter of the virtual environment.
@@ -53,7 +62,7 @@ pub fn python(program: &str) -> Command {
 
 /// The interpreter of the virtual environment.
 pub fn interpreter() -> Command {
-    let interpreter = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/bin/python");
+    let interpreter = root().join(".venv/bin/python");
     require_installed(&interpreter);
     let mut command = Command::new(interpreter);
     // The environment's own settings must not decide whom the clients trust.
@@ -81,7 +90,7 @@ pub fn go(program: &str) -> Command {
 
 /// The command `go`, which uses neither another toolchain nor a workspace of the user.
 pub fn go_tool() -> Command {
-    let program = super::repository::root().join("target/go/bin/go");
+    let program = root().join("target/go/bin/go");
     require_installed(&program);
     let mut command = Command::new(program);
     command.env_remove("GOROOT").env("GOTOOLCHAIN", "local").env("GOWORK", "off");
@@ -111,14 +120,14 @@ pub fn envoy() -> PathBuf {
 }
 
 fn find_interop_program(path: &str) -> PathBuf {
-    let program = super::repository::root().join(path);
+    let program = root().join(path);
     assert!(program.exists(), "{} is missing: `make interop` installs it", program.display());
     program
 }
 
 /// The program `pytest` of the virtual environment.
 pub fn pytest() -> PathBuf {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/bin/pytest");
+    let program = root().join(".venv/bin/pytest");
     require_installed(&program);
     program
 }
@@ -141,7 +150,7 @@ pub fn nodejs() -> Command {
 
 /// A path below `node/sdk`.
 pub fn sdk(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("sdk").join(path)
+    root().join("node/sdk").join(path)
 }
 
 /// The programs in which people use services, with the client libraries for Python, TypeScript and
@@ -170,7 +179,7 @@ pub fn run(command: &mut Command) -> Value {
 }
 
 fn program_path(language: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/third-party").join(language).join(name)
+    root().join("sim/system/third-party").join(language).join(name)
 }
 
 fn require_installed(path: &Path) {

@@ -114,6 +114,7 @@ acts_as      = "subject"
 
 /// A running region; it ends when this value is dropped.
 pub struct Region {
+    /// `iss` of the region's tokens, which is also the URL at which it serves.
     pub issuer: String,
     /// The authority that the region's certificate is from.
     pub ca_file: PathBuf,

@@ -7,7 +7,7 @@ const NOT_OURS: [&str; 6] = [".git", ".venv", "artifacts", "corpus", "node_modul
 
 /// The top folder of the repository.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
 /// Every file of ours with one of the extensions, in the order of the paths.

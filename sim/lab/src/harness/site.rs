@@ -22,6 +22,7 @@ pub fn program() -> PathBuf {
 
 /// A node of the kit with its id. An error of the kit fails the test.
 pub struct Site {
+    /// The machine, with commands that return their errors.
     pub node: Node,
     id: Option<String>,
 }
@@ -29,8 +30,11 @@ pub struct Site {
 /// What a command said.
 #[derive(Debug)]
 pub struct CommandOutput {
+    /// The exit code, or `None` if a signal ended the command.
     pub code: Option<i32>,
+    /// Standard output.
     pub out: String,
+    /// Standard error.
     pub err: String,
 }
 
@@ -77,6 +81,7 @@ impl Site {
         Self { node: require(Node::new(directory, program(), file)), id: None }
     }
 
+    /// Returns the name and the jurisdiction in the region file.
     pub const fn region(&self) -> Region {
         self.node.file.region
     }
@@ -91,10 +96,12 @@ impl Site {
         self.id.as_deref()
     }
 
+    /// Returns the absolute path of a file in the node's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.node.path(name)
     }
 
+    /// Returns the absolute path at which commands run.
     pub fn directory(&self) -> &Path {
         &self.node.directory
     }

@@ -11,10 +11,14 @@ use exequatur_dev::kit::Slot;
 
 use super::process::{require, run_to_end};
 
+/// The PKCS#11 library of Debian's package `softhsm2`.
 pub const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
+/// The label of the slot that [`SoftHsm::make`] creates.
 pub const SLOT: &str = "eu-central";
+/// The user's PIN of every slot.
 pub const PIN: &str = "correct-pin";
 
+/// A token store with its configuration and the file of its PIN, all in one directory.
 pub struct SoftHsm {
     directory: PathBuf,
 }
@@ -41,6 +45,7 @@ impl SoftHsm {
         self.path("softhsm2-tokens")
     }
 
+    /// Returns the value for `SOFTHSM2_CONF`.
     pub fn configuration(&self) -> PathBuf {
         self.path("softhsm2.conf")
     }

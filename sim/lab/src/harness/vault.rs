@@ -6,36 +6,41 @@ use std::{
     process::Command,
 };
 
-use exequatur_dev::kit;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::{
     process::{require, run_to_end},
-    programs,
+    programs, site,
 };
+use crate::vault;
 
-pub const MOUNT: &str = kit::Vault::MOUNT;
+/// The path of the transit engine of `eu-central`.
+pub const MOUNT: &str = vault::Vault::MOUNT;
 
+/// Servers in a temporary directory. An error of theirs fails the test.
 pub struct Vault {
-    cluster: kit::Vault,
+    cluster: vault::Vault,
     /// The lines of the region's `[keys]`.
     pub keys: String,
     directory: TempDir,
 }
 
 impl Vault {
+    /// Starts servers with the mount, the policy and the AppRole of `eu-central`.
     pub fn start(servers: usize) -> Self {
         let vault = Self::start_empty(servers);
         Self { keys: require(vault.add_region("eu-central")), ..vault }
     }
 
+    /// Starts servers that know no region.
     pub fn start_empty(servers: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let cluster = require(kit::Vault::start(&programs::vault(), directory.path(), servers));
+        let cluster = require(vault::Vault::start(&programs::vault(), directory.path(), servers));
         Self { cluster, keys: String::new(), directory }
     }
 
+    /// Returns the path of a file in the directory in which scripts [run](Self::run).
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
@@ -44,10 +49,7 @@ impl Vault {
     pub fn run(&self, script: &str) -> String {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("PATH=\"${{0%/*}}:${{1%/*}}:$PATH\"; {script}")]);
-        shell
-            .arg(programs::vault())
-            .arg(env!("CARGO_BIN_EXE_exequatur"))
-            .current_dir(&self.directory);
+        shell.arg(programs::vault()).arg(site::program()).current_dir(&self.directory);
         shell.env("VAULT_ADDR", &self.addresses[0]).env("VAULT_CACERT", self.ca_file());
         run_to_end(shell.env("VAULT_TOKEN", &self.root_token))
     }
@@ -63,30 +65,33 @@ impl Vault {
             .collect()
     }
 
+    /// Turns on an attribute, such as `exportable`, of the key at this path.
     pub fn allow(&self, key: &str, attribute: &str) {
         require(self.write(&format!("{key}/config"), &json!({ attribute: true })));
     }
 
+    /// Destroys the key at this path, without the knowledge of the region.
     pub fn delete(&self, key: &str) {
         self.allow(key, "deletion_allowed");
         require(self.request(0, "DELETE", key, &json!({})));
     }
 
+    /// Replaces the region's permissions with a text in HCL.
     pub fn set_policy(&self, policy: &str) {
         require(self.write(&format!("sys/policies/acl/{MOUNT}"), &json!({ "policy": policy })));
     }
 }
 
 impl Deref for Vault {
-    type Target = kit::Vault;
+    type Target = vault::Vault;
 
-    fn deref(&self) -> &kit::Vault {
+    fn deref(&self) -> &vault::Vault {
         &self.cluster
     }
 }
 
 impl DerefMut for Vault {
-    fn deref_mut(&mut self) -> &mut kit::Vault {
+    fn deref_mut(&mut self) -> &mut vault::Vault {
         &mut self.cluster
     }
 }

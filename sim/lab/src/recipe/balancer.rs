@@ -2,10 +2,9 @@
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
-use super::{
-    super::{KitError, node::write_private},
-    block_in, read_page, replaced,
-};
+use exequatur_dev::kit::{KitError, write_private};
+
+use super::{block_in, read_page, replaced};
 
 /// The host of the issuer on the page.
 pub const BALANCED_HOST: &str = "eu-central.id.example";

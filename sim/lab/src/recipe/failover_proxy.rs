@@ -6,10 +6,9 @@ use std::{
     process::Command,
 };
 
-use super::{
-    super::{KitError, Node, Process, node::write_private, run},
-    Issuer, replaced,
-};
+use exequatur_dev::kit::{KitError, Node, Process, run, write_private};
+
+use super::{Issuer, replaced};
 
 /// The settings of a failover proxy that sends secrets to a stand-in.
 #[derive(Clone, Debug)]

@@ -7,10 +7,9 @@ use std::{
     process::Command,
 };
 
-use super::{
-    super::{KitError, node::write_private},
-    nginx_including, replaced,
-};
+use exequatur_dev::kit::{KitError, write_private};
+
+use super::{nginx_including, replaced};
 
 /// The recipes in the source tree from which this program was built.
 const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../region-configs/gateways");

@@ -8,15 +8,16 @@ mod gateway;
 
 use std::{fs, path::Path};
 
+use exequatur_dev::kit::KitError;
+
 pub use self::{
     balancer::{BALANCED_HOST, BALANCED_MACHINES, balancer},
     failover_proxy::{FailoverProxy, nginx_including},
     gateway::{GatewayFiles, Issuer, SYSTEM_AUTHORITIES},
 };
-use super::KitError;
 
 /// The guides in the source tree from which this program was built.
-const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/docs");
 
 /// Returns the text of a page in `node/docs`, such as `production.md`.
 ///
