@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use exequatur_dev::kit::{Region, RegionFile};
+use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 
 use super::process::require;
@@ -22,11 +23,19 @@ pub const AUDIENCE: &str = "https://exequatur.example";
 const PUBLIC_PORT: u16 = 8443;
 const PEER_PORT: u16 = 8445;
 
+thread_local! {
+    /// The two middle bytes of the addresses of a test. The process id would not do, because
+    /// `cargo test` runs tests as threads. No other thread or process gets the same free port.
+    static SUBNET: [u8; 2] = free_port().unwrap().port().to_be_bytes();
+}
+
 /// Returns a loopback address that only this node of this test uses. The system never assigns its ports
 /// to an outgoing connection, so that no other program gets them while the node is down.
+///
+/// Only calls on one thread return the same address for the same node.
 pub fn loopback_host(node: usize) -> Ipv4Addr {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    Ipv4Addr::new(127, high.max(1), low, u8::try_from(node + 1).unwrap())
+    let [high, low] = SUBNET.with(|subnet| *subnet);
+    Ipv4Addr::new(127, high, low, u8::try_from(node + 1).unwrap())
 }
 
 /// Returns the file of a machine at `host`. In a network of its own, only clients inside it reach it.
@@ -70,4 +79,16 @@ upstream_ids = ["gateway"]
 acts_as      = "subject"
 "#
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_that_are_threads_of_one_process_get_different_addresses() {
+        let own = loopback_host(0);
+        assert_ne!(std::thread::spawn(|| loopback_host(0)).join().unwrap(), own);
+        assert_eq!(loopback_host(0), own);
+    }
 }

@@ -1,11 +1,18 @@
 //! Databases on the PostgreSQL server that the test command starts.
 
-use std::{net::ToSocketAddrs as _, process::Command};
+use std::{
+    net::ToSocketAddrs as _,
+    process::Command,
+    sync::atomic::{AtomicU32, Ordering},
+};
 
 use crate::postgres::Relay;
 
 /// Names the server.
 const SERVER: &str = "EXEQUATUR_TEST_POSTGRES_URL";
+
+/// The number of databases of this process, whose tests may name the same purpose.
+static CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// Makes a database, which goes with the test's server.
 #[expect(clippy::disallowed_methods, reason = "the test command names its server")]
@@ -13,7 +20,8 @@ pub fn database(purpose: &str) -> String {
     let server = std::env::var(SERVER).unwrap_or_else(|_| {
         panic!("{SERVER} is not set: run `make test`, which starts a PostgreSQL server")
     });
-    let name = format!("{purpose}_{}", std::process::id());
+    let number = CREATED.fetch_add(1, Ordering::Relaxed);
+    let name = format!("{purpose}_{}_{number}", std::process::id());
     execute(&server, &format!("CREATE DATABASE {name}"));
     let (server, _) = server.rsplit_once('/').unwrap();
     format!("{server}/{name}")
