@@ -1,8 +1,14 @@
-//! The part of a region's file that benchmarks, drills and worlds share: the global provider, the claims
-//! that are kept of its tokens, the service and its client.
+//! The claim rules, services and clients of the regions in tests, drills, benchmarks and worlds.
+//!
+//! [`RegionFile`](exequatur_dev::kit::RegionFile) writes the settings of a machine and its provider,
+//! and ends with tables from here. Each table begins with an empty line and ends with a line break,
+//! so a line that a caller appends is a further key of that table.
+//!
+//! Benchmarks give the same file to the program of 0.3.0, which refuses keys that it does not know.
 
-use exequatur_dev::kit::AUDIENCE;
-use exequatur_policy::config::secret_hash_text;
+use std::fmt::{self, Display, Formatter};
+
+use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 
 use crate::load::request::SecretClient;
 
@@ -20,6 +26,129 @@ pub const BILLING: &str = "https://api.eu.example/billing";
 const TRANSFER: &str = "visits";
 /// A rate limit that is never reached: benchmarks measure the nodes, not the limits of a client.
 pub const RATE: &str = "{ per_second = 1000000, burst = 1000000 }";
+
+/// The claim rule that releases `email_domain`.
+pub const EMAIL_RULE: &str = r#"
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = { coarsen = "email-domain", domains = ["example.com"] }
+to     = "email_domain"
+"#;
+/// The claim rule that releases `roles`.
+pub const ROLES_RULE: &str = r#"
+[[claim]]
+from   = "/realm_access/roles"
+class  = "entitlement"
+action = { map = { reader = "reader" } }
+to     = "roles"
+"#;
+/// The claim rule that releases `age_over_18`.
+pub const AGE_RULE: &str = r#"
+[[claim]]
+from   = "/birthdate"
+class  = "identity"
+action = { coarsen = "age-over", years = 18 }
+to     = "age_over_18"
+"#;
+/// The claims that these three rules release.
+pub const ALL_CLAIMS: &[&str] = &["roles", "age_over_18", "email_domain"];
+
+/// A `[[resource]]`, which [`Display`] writes.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceTable<'a> {
+    /// The URI that clients name as `resource`.
+    pub id: &'a str,
+    /// The scopes that its tokens can have.
+    pub scopes: &'a [&'a str],
+    /// The claims in its tokens. The file needs a rule for each.
+    pub claims: &'a [&'a str],
+    /// The id of the client that may introspect its tokens.
+    pub introspect_as: &'a str,
+}
+
+impl<'a> ServiceTable<'a> {
+    /// Returns [`RESOURCE`], with [`SCOPE`] and the claim of [`EMAIL_RULE`].
+    pub const fn orders(introspect_as: &'a str) -> Self {
+        Self { id: RESOURCE, scopes: &[SCOPE], claims: &["email_domain"], introspect_as }
+    }
+}
+
+// Tests edit both kinds of table by replacing text, so the spaces matter. `Debug` writes a list of
+// printable texts as TOML does.
+impl Display for ServiceTable<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n[[resource]]")?;
+        writeln!(f, "id     = {:?}", self.id)?;
+        writeln!(f, "scopes = {:?}", self.scopes)?;
+        writeln!(f, "claims = {:?}", self.claims)?;
+        writeln!(f, "introspect_as = [{:?}]", self.introspect_as)
+    }
+}
+
+/// A `[[client]]`, which [`Display`] writes.
+#[derive(Clone, Debug)]
+pub struct ClientTable<'a> {
+    /// `client_id` in its requests.
+    pub id: &'a str,
+    /// The keys of the inline table `auth`, without its braces.
+    pub auth: String,
+    /// A limit such as [`RATE`], or `None` for the default.
+    pub rate: Option<&'a str>,
+    /// Its grant types. With `token-exchange`, it presents the tokens of [`AUTHORIZED_PARTY`], and
+    /// acts as their subject.
+    pub grants: &'a [&'a str],
+    /// The service for which it gets tokens, or `None` if it only introspects.
+    pub resource: Option<&'a str>,
+    /// The scopes that it may ask for. An empty list leaves the key out.
+    pub scopes: &'a [&'a str],
+}
+
+impl<'a> ClientTable<'a> {
+    /// Returns a client that exchanges tokens for [`RESOURCE`], and authenticates with a secret.
+    pub fn with_secret(id: &'a str, secret: &SecretHash) -> Self {
+        Self::new(id, format!(r#"secret_sha256 = ["{}"]"#, secret_hash_text(secret)))
+    }
+
+    /// Returns such a client that signs assertions instead. `file` has its JWK set.
+    pub fn with_keys(id: &'a str, file: &str) -> Self {
+        Self::new(id, format!(r#"private_key_jwt = "{file}""#))
+    }
+
+    fn new(id: &'a str, auth: String) -> Self {
+        Self {
+            id,
+            auth,
+            rate: None,
+            grants: &["token-exchange"],
+            resource: Some(RESOURCE),
+            scopes: &[],
+        }
+    }
+}
+
+impl Display for ClientTable<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n[[client]]")?;
+        writeln!(f, "id           = {:?}", self.id)?;
+        writeln!(f, "auth         = {{ {} }}", self.auth)?;
+        if let Some(rate) = self.rate {
+            writeln!(f, "rate         = {rate}")?;
+        }
+        writeln!(f, "grants       = {:?}", self.grants)?;
+        if let Some(resource) = self.resource {
+            writeln!(f, "resources    = [{resource:?}]")?;
+        }
+        if !self.scopes.is_empty() {
+            writeln!(f, "scopes       = {:?}", self.scopes)?;
+        }
+        if self.grants.contains(&"token-exchange") {
+            writeln!(f, "upstream_ids = [{AUTHORIZED_PARTY:?}]")?;
+            writeln!(f, "acts_as      = \"subject\"")?;
+        }
+        Ok(())
+    }
+}
 
 /// The borders of a region, by the names of its neighbours.
 #[derive(Clone, Copy, Debug)]
@@ -68,81 +197,30 @@ scopes   = ["{SCOPE}"]
     }
 }
 
-/// Returns the tables for the end of a region's file. `readers` are the other regions that may
+/// Returns [`EMAIL_RULE`], both services and their client. `readers` are the other regions that may
 /// introspect this region's tokens.
-pub fn services(
-    upstream: &str,
-    users: &str,
-    client: &SecretClient,
-    readers: &[&str],
-    borders: Option<Borders<'_>>,
-) -> String {
-    // Logouts require a federation, and a region with borders is in one.
-    let logouts = borders.map(|_| format!("logout_audience = [\"{LOGOUT_AUDIENCE}\"]\n"));
-    let logouts = logouts.unwrap_or_default();
-    format!(
-        r#"
-[[upstream]]
-name         = "global"
-preset       = "keycloak"
-issuer       = "{upstream}"
-audience     = ["{AUDIENCE}"]
-home_region  = {{ from = "/region", values = ["{users}"] }}
-lifetime_max = "1h"
-{logouts}"#
-    ) + &service_tables(client, readers, borders)
-}
-
-/// Returns the tables of [`services`] that follow the provider's.
 pub fn service_tables(
     client: &SecretClient,
     readers: &[&str],
     borders: Option<Borders<'_>>,
 ) -> String {
     let id = client.id();
-    let secret = secret_hash_text(client.hash());
-    // `refresh_for` requires a federation too.
-    let (grants, logins) = match borders {
-        Some(_) => (r#", "jwt-bearer""#, "refresh_for  = \"1h\"\n"),
-        None => ("", ""),
+    let service = |own: &str, next: &str| {
+        let table = ServiceTable { id: own, ..ServiceTable::orders(id) };
+        let calls = borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
+        format!("{table}introspect_in = {readers:?}\n{calls}")
     };
-    let calls = |next| borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
-    let of_orders = calls(BILLING);
-    let of_billing = calls(RESOURCE);
-    let borders = borders.map(|borders| borders.to_toml(id)).unwrap_or_default();
-    let readers = readers.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
-    format!(
-        r#"
-[[claim]]
-from   = "/email"
-class  = "contact"
-action = {{ coarsen = "email-domain", domains = ["example.com"] }}
-to     = "email_domain"
-
-[[resource]]
-id            = "{RESOURCE}"
-scopes        = ["{SCOPE}"]
-claims        = ["email_domain"]
-introspect_as = ["{id}"]
-introspect_in = [{readers}]
-{of_orders}
-[[resource]]
-id            = "{BILLING}"
-scopes        = ["{SCOPE}"]
-claims        = ["email_domain"]
-introspect_as = ["{id}"]
-introspect_in = [{readers}]
-{of_billing}
-[[client]]
-id           = "{id}"
-auth         = {{ secret_sha256 = ["{secret}"] }}
-rate         = {RATE}
-grants       = ["token-exchange"{grants}]
-resources    = ["{RESOURCE}"]
-upstream_ids = ["{AUTHORIZED_PARTY}"]
-acts_as      = "subject"
-{logins}{borders}"#
-    )
+    let orders = service(RESOURCE, BILLING);
+    let billing = service(BILLING, RESOURCE);
+    let mut client =
+        ClientTable { rate: Some(RATE), ..ClientTable::with_secret(id, client.hash()) };
+    let mut rest = String::new();
+    if let Some(borders) = borders {
+        client.grants = &["token-exchange", "jwt-bearer"];
+        // `refresh_for` requires a federation, and a region with borders is in one.
+        rest = format!("refresh_for  = \"1h\"\n{}", borders.to_toml(id));
+    }
+    format!("{EMAIL_RULE}{orders}{billing}{client}{rest}")
 }
 
 /// Returns the table with which a region consents to introspect the tokens of `home`.

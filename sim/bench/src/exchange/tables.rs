@@ -4,9 +4,10 @@ use std::{fmt::Write as _, path::Path};
 
 use exequatur_lab::{
     load::request::SecretClient,
-    services::{AUTHORIZED_PARTY, RATE, RESOURCE, SCOPE},
+    services::{
+        AGE_RULE, ALL_CLAIMS, ClientTable, EMAIL_RULE, RATE, ROLES_RULE, SCOPE, ServiceTable,
+    },
 };
-use exequatur_policy::config::secret_hash_text;
 
 /// Number of policies of a region with conditions.
 const POLICIES: usize = 20;
@@ -35,15 +36,17 @@ pub(super) enum Variant {
 impl Variant {
     /// Returns the tables of the region's file. `keys` is the file with the keys of `key_client`.
     pub(super) fn tables(self, client: &SecretClient, key_client: &str, keys: &Path) -> String {
-        let secret = format!(r#"secret_sha256 = ["{}"]"#, secret_hash_text(client.hash()));
-        let assertion = format!(r#"private_key_jwt = "{}""#, keys.display());
+        let clients = [
+            ClientTable::with_secret(client.id(), client.hash()),
+            ClientTable::with_keys(key_client, &keys.to_string_lossy()),
+        ];
+        let clients = clients.map(|table| ClientTable { rate: Some(RATE), ..table }.to_string());
         let conditions = match self {
             Self::Plain | Self::Shadow => String::new(),
             Self::Conditions => conditions("roles"),
             Self::UniqueConditions => conditions("user") + UNIQUE_RULE,
         };
-        let clients = client_table(client.id(), &secret) + &client_table(key_client, &assertion);
-        [claims_and_resource(client.id()), clients, conditions].concat()
+        [claims_and_resource(client.id()), clients.concat(), conditions].concat()
     }
 
     /// Returns the candidate for a region's file, if the variant has one.
@@ -53,48 +56,8 @@ impl Variant {
 }
 
 fn claims_and_resource(client: &str) -> String {
-    format!(
-        r#"
-[[claim]]
-from   = "/email"
-class  = "contact"
-action = {{ coarsen = "email-domain", domains = ["example.com"] }}
-to     = "email_domain"
-
-[[claim]]
-from   = "/realm_access/roles"
-class  = "entitlement"
-action = {{ map = {{ reader = "reader" }} }}
-to     = "roles"
-
-[[claim]]
-from   = "/birthdate"
-class  = "identity"
-action = {{ coarsen = "age-over", years = 18 }}
-to     = "age_over_18"
-
-[[resource]]
-id            = "{RESOURCE}"
-scopes        = ["{SCOPE}"]
-claims        = ["roles", "age_over_18", "email_domain"]
-introspect_as = ["{client}"]
-"#
-    )
-}
-
-fn client_table(id: &str, auth: &str) -> String {
-    format!(
-        r#"
-[[client]]
-id           = "{id}"
-auth         = {{ {auth} }}
-rate         = {RATE}
-grants       = ["token-exchange"]
-resources    = ["{RESOURCE}"]
-upstream_ids = ["{AUTHORIZED_PARTY}"]
-acts_as      = "subject"
-"#
-    )
+    let service = ServiceTable { claims: ALL_CLAIMS, ..ServiceTable::orders(client) };
+    format!("{EMAIL_RULE}{ROLES_RULE}{AGE_RULE}{service}")
 }
 
 /// Returns policies that read each kind of fact and apply to no request of the run. Some of

@@ -7,9 +7,8 @@ use exequatur_drill::Control;
 use exequatur_lab::{
     federation::LabError,
     load::request::{SecretClient, client_credentials_body},
-    services::{RESOURCE, SCOPE},
+    services::{ClientTable, RESOURCE, SCOPE},
 };
-use exequatur_policy::config::secret_hash_text;
 use reqwest::StatusCode;
 use tokio::{task::block_in_place, time::sleep};
 
@@ -129,16 +128,6 @@ impl ApiStage {
 
 /// Returns the table of a client that asks for tokens of its own.
 pub(super) fn client_table(client: &SecretClient) -> String {
-    format!(
-        r#"
-[[client]]
-id        = "{}"
-auth      = {{ secret_sha256 = ["{}"] }}
-grants    = ["client-credentials"]
-resources = ["{RESOURCE}"]
-scopes    = ["{SCOPE}"]
-"#,
-        client.id(),
-        secret_hash_text(client.hash())
-    )
+    let usual = ClientTable::with_secret(client.id(), client.hash());
+    ClientTable { grants: &["client-credentials"], scopes: &[SCOPE], ..usual }.to_string()
 }

@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use exequatur_dev::kit::{Region, RegionFile};
 use exequatur_platform::net::loopback::free_port;
-use exequatur_policy::{client::SecretHash, config::secret_hash_text};
+use exequatur_policy::client::SecretHash;
 
 use super::process::require;
+use crate::services::{ClientTable, EMAIL_RULE, SCOPE, ServiceTable};
 
 pub use exequatur_dev::kit::REGIONS;
 
@@ -54,31 +55,15 @@ pub fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> RegionFile
 
 /// Returns a claim rule, a service and [`CLIENT`].
 pub fn tables(Region { name, .. }: Region) -> String {
-    let secret = secret_hash_text(&SecretHash::compute([7; 16], SECRET));
-    format!(
-        r#"
-[[claim]]
-from   = "/email"
-class  = "contact"
-action = {{ coarsen = "email-domain", domains = ["example.com"] }}
-to     = "email_domain"
-
-[[resource]]
-id     = "https://api.{name}.example/orders"
-scopes = ["orders:read"]
-claims = ["email_domain"]
-introspect_as = ["{CLIENT}"]
-
-[[client]]
-id           = "{CLIENT}"
-auth         = {{ secret_sha256 = ["{secret}"] }}
-grants       = ["token-exchange", "client-credentials"]
-resources    = ["https://api.{name}.example/orders"]
-scopes       = ["orders:read"]
-upstream_ids = ["gateway"]
-acts_as      = "subject"
-"#
-    )
+    let id = format!("https://api.{name}.example/orders");
+    let service = ServiceTable { id: &id, ..ServiceTable::orders(CLIENT) };
+    let client = ClientTable {
+        grants: &["token-exchange", "client-credentials"],
+        resource: Some(&id),
+        scopes: &[SCOPE],
+        ..ClientTable::with_secret(CLIENT, &SecretHash::compute([7; 16], SECRET))
+    };
+    format!("{EMAIL_RULE}{service}{client}")
 }
 
 #[cfg(test)]

@@ -11,7 +11,12 @@ use exequatur_testkit::certificate;
 use super::files::AUDIENCE;
 use super::process::{Process, require};
 use super::site::Site;
+use crate::services::{
+    AGE_RULE, ALL_CLAIMS, ClientTable, EMAIL_RULE, ROLES_RULE, SCOPE, ServiceTable,
+};
 
+/// A file as an operator writes it, for tests of the commands that read one. [`RegionFile`] does not
+/// write it, because these tests assert its line numbers, and the defaults of what it leaves out.
 pub const REGION: &str = r#"[region]
 name         = "eu-central"
 jurisdiction = "EU"
@@ -69,47 +74,14 @@ upstream_ids = ["gateway"]
 acts_as      = "subject"
 "#;
 
-/// What the region that a test starts has after the first two claim rules of [`REGION`]. The directory
-/// must have the JWK set of each client.
-const END: &str = r#"[status_list]
+/// The status lists and the audit stream of a [`Region`].
+const PUBLICATIONS: &str = r#"
+[status_list]
 publish_every = "1s"
 
 [[audit.stream]]
 name = "soc"
 to   = "file:events.jsonl"
-
-[[claim]]
-from   = "/birthdate"
-class  = "identity"
-action = { coarsen = "age-over", years = 18 }
-to     = "age_over_18"
-
-[[resource]]
-id            = "https://api.eu.example/orders"
-scopes        = ["orders:read", "orders:write"]
-claims        = ["roles", "age_over_18", "email_domain"]
-introspect_as = ["orders-api"]
-
-[[client]]
-id     = "orders-api"
-auth   = { private_key_jwt = "orders-api.jwks" }
-grants = []
-
-[[client]]
-id           = "orders-gateway"
-auth         = { private_key_jwt = "orders-gateway.jwks" }
-grants       = ["token-exchange"]
-resources    = ["https://api.eu.example/orders"]
-upstream_ids = ["gateway"]
-acts_as      = "subject"
-
-[[client]]
-id           = "orders-batch"
-auth         = { private_key_jwt = "orders-batch.jwks", assertion_audience = "issuer-or-token-endpoint" }
-grants       = ["token-exchange"]
-resources    = ["https://api.eu.example/orders"]
-upstream_ids = ["gateway"]
-acts_as      = "subject"
 "#;
 
 /// A running region; it ends when this value is dropped.
@@ -123,17 +95,16 @@ pub struct Region {
 
 impl Region {
     /// Writes the files, runs `init` and `run`, and returns when the region says that it is ready.
+    /// The directory must have `orders-api.jwks`, `orders-gateway.jwks` and `orders-batch.jwks`.
     pub fn start(directory: &Path, upstream: &str) -> Self {
         let file = require(RegionFile::new(super::files::REGIONS[0], upstream));
         // A path puts RFC 8414's insertion of the well-known part to the test.
         let issuer = format!("https://localhost:{}/eu-central", file.public.port());
-        let rules: Vec<&str> = REGION.split("\n[[claim]]").skip(1).take(2).collect();
-        let tables = format!("\n[[claim]]{}\n{END}", rules.join("\n[[claim]]"));
         let file = RegionFile {
             issuer: issuer.clone(),
             peer: None,
             tls: true,
-            tables,
+            tables: tables(),
             users: "eu",
             audience: AUDIENCE.to_owned(),
             ..file
@@ -145,6 +116,21 @@ impl Region {
             serve(&mut site.command(&["run"]), &site.path("run.log"), site.node.file.operations);
         Self { issuer, ca_file, _process: process }
     }
+}
+
+/// Returns the tables of a [`Region`], whose clients all sign assertions.
+fn tables() -> String {
+    let service = ServiceTable {
+        scopes: &[SCOPE, "orders:write"],
+        claims: ALL_CLAIMS,
+        ..ServiceTable::orders("orders-api")
+    };
+    let client = |id: &'static str| ClientTable::with_keys(id, &format!("{id}.jwks"));
+    let api = ClientTable { grants: &[], resource: None, ..client("orders-api") };
+    let gateway = client("orders-gateway");
+    let mut batch = client("orders-batch");
+    batch.auth += r#", assertion_audience = "issuer-or-token-endpoint""#;
+    format!("{EMAIL_RULE}{ROLES_RULE}{AGE_RULE}{PUBLICATIONS}{service}{api}{gateway}{batch}")
 }
 
 /// The arguments that name the files of a region in a directory.

@@ -13,9 +13,10 @@ use std::{
 use exequatur_admin_api::MemoryConnector;
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
+use exequatur_dev::kit::AUDIENCE;
 use exequatur_lab::{
     load::request::SecretClient,
-    services::{Borders, reader_table, services, stand_in_table},
+    services::{Borders, LOGOUT_AUDIENCE, reader_table, service_tables, stand_in_table},
 };
 use exequatur_membership::LoadedConfig;
 use rand::rngs::SmallRng;
@@ -336,6 +337,9 @@ pub(super) fn region_file(
         (String::new(), String::new())
     };
     let url = if layout.has_server(home) { "postgres://localhost/none" } else { "sqlite:none" };
+    // Logouts require a federation, and a region with borders is in one.
+    let logouts = borders.map(|_| format!("logout_audience = [\"{LOGOUT_AUDIENCE}\"]\n"));
+    let logouts = logouts.unwrap_or_default();
     let mut file = format!(
         r#"[region]
 name         = "{name}"
@@ -365,8 +369,16 @@ software = {{ file = "none", passphrase_file = "none" }}
 
 [store]
 url = "{url}"
-"#
-    ) + &services(ISSUER, name, client, &others, borders);
+
+[[upstream]]
+name         = "global"
+preset       = "keycloak"
+issuer       = "{ISSUER}"
+audience     = ["{AUDIENCE}"]
+home_region  = {{ from = "/region", values = ["{name}"] }}
+lifetime_max = "1h"
+{logouts}"#
+    ) + &service_tables(client, &others, borders);
     let before = (home + count - 1) % count;
     if layout.stand_ins {
         file += &stand_in_table(named(before));
