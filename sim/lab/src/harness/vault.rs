@@ -17,6 +17,8 @@ use crate::vault;
 
 /// The path of the transit engine of `eu-central`.
 pub const MOUNT: &str = vault::Vault::MOUNT;
+/// The least permissions of that region, in HCL.
+pub const POLICY: &str = vault::Vault::POLICY;
 
 /// Servers in a temporary directory. An error of theirs fails the test.
 pub struct Vault {

@@ -7,7 +7,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use exequatur_dev::kit::{Process, recipe::nginx_including};
+use exequatur_dev::kit::Process;
+use exequatur_lab::recipe::nginx_including;
 use exequatur_platform::{net::loopback::free_port, sync::lock};
 use exequatur_testkit::{
     http::{Answer, HttpRequest},

@@ -10,7 +10,6 @@ use std::{
 };
 
 use exequatur_core::region::RegionId;
-use exequatur_dev::kit;
 use exequatur_keystore::{
     DEADLINE_DEFAULT, Defect, KeyStore, KeyStoreError, KeyStoreExt as _, Purpose, RemoteStore as _,
     SignError, Signer,
@@ -20,7 +19,7 @@ use exequatur_keystore::{
 use exequatur_lab::harness::{
     markdown::matches,
     process::Process,
-    vault::{MOUNT, Vault},
+    vault::{MOUNT, POLICY, Vault},
 };
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_testkit::wait::{retry, wait_for, wait_until};
@@ -167,7 +166,7 @@ fn wrong_settings_are_named() {
     let vault = Vault::start(1);
     let right = || config(&vault);
     with_key(right());
-    vault.set_policy(&(kit::Vault::POLICY.replace(MOUNT, "other") + kit::Vault::POLICY));
+    vault.set_policy(&(POLICY.replace(MOUNT, "other") + POLICY));
     for (wrong, expected) in [
         (TransitConfig { mount: "other".to_owned(), ..right() }, "no Transit engine at `other`"),
         (TransitConfig { ca_file: None, ..right() }, "has a certificate that is trusted"),
@@ -356,8 +355,8 @@ fn the_doctor_names_each_capability_that_the_policy_lacks() {
     assert_eq!((faults(), vault.key_paths("doctor").len()), (String::new(), 0));
     let mut tried = 0;
     for capability in ["list", "read", "update", "delete"] {
-        for (at, word) in kit::Vault::POLICY.match_indices(&format!("\"{capability}\"")) {
-            let (before, after) = kit::Vault::POLICY.split_at(at);
+        for (at, word) in POLICY.match_indices(&format!("\"{capability}\"")) {
+            let (before, after) = POLICY.split_at(at);
             vault.set_policy(&format!("{before}{}", after.replacen(word, "\"patch\"", 1)));
             let path = before.rsplit("path \"").next().unwrap().split('"').next().unwrap();
             let said = faults();

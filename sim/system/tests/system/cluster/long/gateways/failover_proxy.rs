@@ -7,7 +7,7 @@ use exequatur_dev::kit;
 use exequatur_lab::{
     cluster::http::post,
     harness::{process::require, proxy::replaced},
-    recipe::{FailoverProxy, nginx_including, part, read_page},
+    recipe::{FailoverProxy, SYSTEM_AUTHORITIES, nginx_including, part, read_page},
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
@@ -99,7 +99,7 @@ fn exported_file_follows_a_lost_region_and_returns() {
     let distrusting = FailoverProxy {
         listen: of_kit,
         directory: elsewhere.path().to_owned(),
-        authority: Some(kit::recipe::SYSTEM_AUTHORITIES.into()),
+        authority: Some(SYSTEM_AUTHORITIES.into()),
         routes: Vec::new(),
     };
     let distrusting = require(distrusting.start(&site.node));
