@@ -1,17 +1,26 @@
-//! The load generator: keep-alive HTTP/1.1 connections in a closed loop. Each connection sends the
-//! next request as soon as the previous one is answered. Requests are prepared as bytes before the
-//! window, so that the generator has almost no work per request. This module does not know their
-//! contents.
+//! The load generator of tests, drills and benchmarks. A caller says what one turn of a client does,
+//! and judges the results.
 //!
-//! A closed loop measures the capacity of a server. The latencies are those at saturation. Drills
-//! send the same requests at fixed times, with [`ask`].
+//! | a caller needs | it uses |
+//! |---|---|
+//! | turns at fixed times, so that a stall counts in full | [`open_loop`] |
+//! | one turn after the other | [`closed_loop`], or [`during`] some other work |
+//! | such loops in the background | [`Tasks`] |
+//! | turns that block, in the background | [`Threads`] |
+//! | the capacity of a server, and its latencies at saturation | [`run`] |
+//! | the responses to a fixed number of requests | [`ask`], [`collect`], [`collect_each`], [`burst`] |
+//!
+//! The last two rows use keep-alive HTTP/1.1 connections. Their requests are [prepared](request) as
+//! bytes, so that the generator has almost no work per request.
 
+mod engine;
 mod histogram;
 pub mod request;
 pub mod response;
 
 use std::{
     io,
+    ops::ControlFlow,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -23,11 +32,13 @@ use futures_util::future::try_join_all;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    task::JoinSet,
 };
 
-pub use self::histogram::Histogram;
 use self::response::{ResponseError, ResponseHeader};
+pub use self::{
+    engine::{Pacing, SHORT_PAUSE, Tasks, Threads, closed_loop, during, open_loop},
+    histogram::Histogram,
+};
 use crate::federation::network::Place;
 
 /// Maximum time to wait for a response, or for the end of a window.
@@ -40,12 +51,14 @@ const SHOWN_BYTES_MAX: usize = 400;
 /// Initial size of a connection's buffer. A response fits, with its header and body.
 const BUFFER_BYTES: usize = 4 * 1024;
 
-/// The parameters of the load.
+/// The parameters of a measurement with [`run`].
 #[derive(Clone, Debug)]
 pub struct Load {
+    /// The server's listener, which speaks plain HTTP.
     pub place: Place,
     /// The number of simultaneous connections.
     pub connections: usize,
+    /// The supply from which all connections take their next request.
     pub requests: Requests,
     /// A text that every response contains.
     pub expected: &'static str,
@@ -71,6 +84,7 @@ pub enum Requests {
 /// The measurements of a window.
 #[derive(Clone, Debug)]
 pub struct Measurement {
+    /// Successful responses in the window, divided by its length.
     pub per_second: u64,
     /// Responses with another status than 200.
     pub refused: u64,
@@ -81,33 +95,43 @@ pub struct Measurement {
 /// The reason why a window failed, with the server's response if there was one.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
+    /// The server has not answered in time, so the effect of the request is unknown.
     #[error("no response within {} s", ANSWER_WITHIN.as_secs())]
     Late,
+    /// The warm-up has used up all of [`Requests::Once`].
     #[error("all prepared requests were sent before the window began: prepare more per second")]
     RanOut,
+    /// The status or the end of the response cannot be determined.
     #[error(transparent)]
     Response(#[from] ResponseError),
+    /// The server has refused the request.
     #[error("expected status 200, got {status}: {body}")]
     Status {
+        /// Any HTTP status other than 200 and 202.
         status: u16,
         /// The beginning of the body. An error response contains no token.
         body: String,
     },
+    /// The connection could not be opened, or has ended before the response did.
     #[error("the connection failed: {0}")]
     Transport(#[from] io::Error),
     /// The response has status 200, but not the expected contents. The body is not shown, because
     /// it may contain a token.
     #[error("the response has status 200 but does not contain `{expected}`")]
-    Unexpected { expected: &'static str },
+    Unexpected {
+        /// The text of [`Load::expected`].
+        expected: &'static str,
+    },
 }
 
-/// Sends requests for the warm-up and the window.
+/// Sends requests for the warm-up and the window. Each connection sends the next request as soon as
+/// the previous one is answered. The first error of a connection ends all of them.
 pub async fn run(load: &Load) -> Result<Measurement, LoadError> {
     let begins = Instant::now() + load.warm_up;
     let ends = begins + load.window;
     let shared =
         Arc::new(LoadState { load: load.clone(), sent: AtomicUsize::new(0), begins, ends });
-    let mut connections = JoinSet::new();
+    let mut connections = Tasks::default();
     for _ in 0..load.connections {
         connections.spawn(connection(Arc::clone(&shared)));
     }
@@ -151,12 +175,34 @@ pub async fn collect_each(
     requests: &[impl AsRef<[u8]>],
     connections: usize,
 ) -> Result<Vec<Vec<u8>>, LoadError> {
+    send_shares(place, requests, connections, Some(ANSWER_WITHIN)).await
+}
+
+/// Does what [`collect_each`] does, but without a timeout: a slow response to a burst is part of the
+/// measurement, and no error.
+pub async fn burst(
+    place: &Place,
+    requests: &[Vec<u8>],
+    connections: usize,
+) -> Result<Vec<Vec<u8>>, LoadError> {
+    send_shares(place, requests, connections, None).await
+}
+
+async fn send_shares(
+    place: &Place,
+    requests: &[impl AsRef<[u8]>],
+    connections: usize,
+    answer_within: Option<Duration>,
+) -> Result<Vec<Vec<u8>>, LoadError> {
     let share = requests.len().div_ceil(connections).max(1);
     let ask = async |first| {
         let mut connection = Connection::open(place).await?;
         let mut answers = Vec::new();
         for request in requests.iter().skip(first).take(share).map(AsRef::as_ref) {
-            let answer = tokio::time::timeout(ANSWER_WITHIN, connection.exchange(request)).await;
+            let answer = match answer_within {
+                Some(limit) => tokio::time::timeout(limit, connection.exchange(request)).await,
+                None => Ok(connection.exchange(request).await),
+            };
             answers.push(answer.map_err(|_| LoadError::Late)??.to_vec());
         }
         Ok::<_, LoadError>(answers)
@@ -185,6 +231,7 @@ impl LoadState {
 }
 
 /// The latencies, the time of the last response that counted, and the number of refusals.
+#[derive(Clone)]
 struct Tally {
     latencies: Histogram,
     last: Option<Instant>,
@@ -197,10 +244,10 @@ impl Tally {
     }
 }
 
-async fn gather(connections: &mut JoinSet<Result<Tally, LoadError>>) -> Result<Tally, LoadError> {
+async fn gather(connections: &mut Tasks<Result<Tally, LoadError>>) -> Result<Tally, LoadError> {
     let mut all = Tally::new()?;
     while let Some(ended) = connections.join_next().await {
-        let tally = ended.map_err(io::Error::other)??;
+        let tally = ended?;
         all.latencies.merge(&tally.latencies);
         all.last = all.last.max(tally.last);
         all.refused += tally.refused;
@@ -212,32 +259,31 @@ async fn gather(connections: &mut JoinSet<Result<Tally, LoadError>>) -> Result<T
 async fn connection(shared: Arc<LoadState>) -> Result<Tally, LoadError> {
     let mut connection = Connection::open(&shared.load.place).await?;
     let mut tally = Tally::new()?;
-    while let Some((number, request)) = shared.next() {
+    let turn = async move || {
+        let Some((number, request)) = shared.next() else {
+            return ControlFlow::Break(Ok(tally.clone()));
+        };
         let sent = Instant::now();
         let outcome = connection.exchange(request).await;
         let answered = Instant::now();
-        let body = match outcome {
-            Err(LoadError::Status { .. }) if shared.load.counts_refusals => {
-                tally.refused += 1;
-                if answered > shared.ends {
-                    break;
+        let is_over = answered > shared.ends;
+        match outcome {
+            Err(LoadError::Status { .. }) if shared.load.counts_refusals => tally.refused += 1,
+            Err(error) => return ControlFlow::Break(Err(error)),
+            Ok(body) => {
+                let expected = shared.load.expected;
+                if number.is_multiple_of(SAMPLE_EVERY) && !contains(body, expected.as_bytes()) {
+                    return ControlFlow::Break(Err(LoadError::Unexpected { expected }));
                 }
-                continue;
+                if !is_over && answered >= shared.begins {
+                    tally.latencies.record(answered - sent);
+                    tally.last = Some(answered);
+                }
             }
-            outcome => outcome?,
-        };
-        if number.is_multiple_of(SAMPLE_EVERY) && !contains(body, shared.load.expected.as_bytes()) {
-            return Err(LoadError::Unexpected { expected: shared.load.expected });
         }
-        if answered > shared.ends {
-            break;
-        }
-        if answered >= shared.begins {
-            tally.latencies.record(answered - sent);
-            tally.last = Some(answered);
-        }
-    }
-    Ok(tally)
+        if is_over { ControlFlow::Break(Ok(tally.clone())) } else { ControlFlow::Continue(()) }
+    };
+    closed_loop(Pacing::Continuous, turn).await
 }
 
 /// One keep-alive connection.
@@ -247,6 +293,7 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Connects without Nagle's algorithm, which would add to the latencies.
     pub async fn open(place: &Place) -> Result<Self, LoadError> {
         let stream = place.connect().await?;
         stream.set_nodelay(true)?;

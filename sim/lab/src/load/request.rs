@@ -95,14 +95,12 @@ impl SecretClient {
 
     /// Returns a request that revokes a token.
     pub fn revoke(&self, host: &str, token: &str) -> Vec<u8> {
-        let form = Serializer::new(String::new()).append_pair("token", token).finish();
-        post(host, "/revoke", Some(&self.authorization), &form)
+        post(host, "/revoke", Some(&self.authorization), &token_body(token))
     }
 
     /// Returns a request that introspects a token.
     pub fn introspect(&self, host: &str, token: &str) -> Vec<u8> {
-        let form = Serializer::new(String::new()).append_pair("token", token).finish();
-        post(host, "/introspect", Some(&self.authorization), &form)
+        post(host, "/introspect", Some(&self.authorization), &token_body(token))
     }
 
     /// Returns a gateway's question about a request with a token.
@@ -137,6 +135,7 @@ impl KeyClient {
         self.id
     }
 
+    /// Returns the key that signs the assertions. The region needs its public part.
     pub const fn key(&self) -> &Es256Key {
         &self.key
     }
@@ -172,6 +171,7 @@ impl KeyClient {
 /// The server and the resource of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
+    /// The value of the header `Host`.
     pub host: &'a str,
     /// The region's issuer, which is an assertion's audience.
     pub issuer: &'a str,
@@ -217,6 +217,16 @@ pub fn redemption_body(resource: &str, grant: &str) -> String {
         .finish()
 }
 
+/// Returns the form of [`SecretClient::introspect`] and [`SecretClient::revoke`].
+pub fn token_body(token: &str) -> String {
+    encode_form(&[("token", token)])
+}
+
+/// Returns names and values as `application/x-www-form-urlencoded`.
+pub fn encode_form(pairs: &[(&str, &str)]) -> String {
+    Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
 fn exchange_form(resource: &str, subject_token: &str) -> Serializer<'static, String> {
     let mut form = Serializer::new(String::new());
     form.append_pair("grant_type", GRANT_TOKEN_EXCHANGE)
@@ -239,8 +249,7 @@ pub fn in_place_of(region: &str, request: &[u8]) -> Vec<u8> {
 
 /// Returns a provider's report of a logout (OpenID Connect Back-Channel Logout 1.0 section 2.5).
 pub fn log_out(host: &str, logout_token: &str) -> Vec<u8> {
-    let form = Serializer::new(String::new()).append_pair("logout_token", logout_token).finish();
-    post(host, "/logout", None, &form)
+    post(host, "/logout", None, &encode_form(&[("logout_token", logout_token)]))
 }
 
 /// Returns the push of a security event (RFC 8935 section 2.1).

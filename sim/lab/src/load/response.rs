@@ -10,19 +10,24 @@ pub const BODY_BYTES_MAX: usize = 64 * 1024;
 /// The fields of a response header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseHeader {
+    /// The three digits of the status line.
     pub status: u16,
     /// The length of the header, including its empty line.
     pub bytes: usize,
+    /// The value of `Content-Length`, which is at most [`BODY_BYTES_MAX`].
     pub body_bytes: usize,
 }
 
 /// The reason why a response cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseError {
+    /// The server speaks another protocol, or the status is not a number.
     #[error("the response does not begin with an HTTP/1.1 status line")]
     StatusLine,
+    /// The length of the body is unknown. Chunked responses are not supported.
     #[error("the response has no valid `Content-Length`")]
     ContentLength,
+    /// The header or the body is longer than its limit.
     #[error("the response head exceeds {HEAD_BYTES_MAX} bytes, or its body {BODY_BYTES_MAX} bytes")]
     TooLarge,
 }
