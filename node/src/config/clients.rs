@@ -8,7 +8,7 @@ use exequatur_admin_api::model::{ApplyOutcome, SecretUses};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::authenticate::{SECRET_CHARS, check_secret};
 use exequatur_membership::LoadedConfig;
-use exequatur_platform::entropy::{Entropy, EntropyError, draw};
+use exequatur_platform::entropy::{Entropy, EntropyError, draw, draw_alphanumeric};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},
     config::secret_hash_text,
@@ -29,8 +29,6 @@ use crate::{
     run::system_seams,
 };
 
-/// The characters of a secret.
-const BASE62: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// The key with the hashes of a client's secrets, and the key with the file of them.
 const HASHES: &str = "secret_sha256";
 const HASH_FILE: &str = "secret_hash_file";
@@ -438,17 +436,7 @@ fn salted_hash(entropy: &dyn Entropy, secret: &str) -> Result<String, EntropyErr
 
 /// Creates a secret of 43 characters from an alphabet of 62, which has 256 bits.
 pub fn new_secret(entropy: &dyn Entropy) -> Result<Zeroizing<String>, EntropyError> {
-    let mut secret = Zeroizing::new(String::with_capacity(SECRET_CHARS));
-    while secret.len() < SECRET_CHARS {
-        let byte = draw::<1>(entropy)?[0];
-        // Larger values are rejected, because they would make some characters more likely.
-        if byte < 248
-            && let Some(character) = BASE62.get(usize::from(byte % 62))
-        {
-            secret.push(char::from(*character));
-        }
-    }
-    Ok(secret)
+    draw_alphanumeric(entropy, SECRET_CHARS)
 }
 
 #[cfg(test)]

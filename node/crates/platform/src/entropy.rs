@@ -2,8 +2,12 @@
 //! implementation.
 
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use zeroize::Zeroizing;
 
 use crate::failpoint;
+
+/// The characters of a secret.
+const BASE62: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// A source of unpredictable bytes.
 pub trait Entropy: Send + Sync {
@@ -28,6 +32,27 @@ pub fn draw<const N: usize>(entropy: &dyn Entropy) -> Result<[u8; N], EntropyErr
     failpoint!("entropy-repeats", Ok([7; N]));
     entropy.fill(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Returns a secret of `length` ASCII letters and digits, which needs no encoding in a form or a header.
+///
+/// # Errors
+/// See [`Entropy::fill`].
+pub fn draw_alphanumeric(
+    entropy: &dyn Entropy,
+    length: usize,
+) -> Result<Zeroizing<String>, EntropyError> {
+    let mut secret = Zeroizing::new(String::with_capacity(length));
+    while secret.len() < length {
+        let byte = draw::<1>(entropy)?[0];
+        // Larger values are rejected, because they would make some characters more likely.
+        if byte < 248
+            && let Some(character) = BASE62.get(usize::from(byte % 62))
+        {
+            secret.push(char::from(*character));
+        }
+    }
+    Ok(secret)
 }
 
 /// The random number generator of aws-lc-rs, which is seeded by the operating system.

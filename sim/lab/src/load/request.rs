@@ -3,7 +3,6 @@
 //! (RFC 7662 section 2.1).
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use exequatur_cli::new_secret;
 use exequatur_core::{
     oauth::{
         CLIENT_ASSERTION_JWT_BEARER, GRANT_JWT_BEARER, GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE,
@@ -12,7 +11,8 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_dev::kit::key::{Es256Key, KeyError};
-use exequatur_platform::entropy::{Entropy, SystemEntropy, draw};
+use exequatur_exchange::authenticate::SECRET_CHARS;
+use exequatur_platform::entropy::{Entropy, SystemEntropy, draw, draw_alphanumeric};
 use exequatur_policy::client::SecretHash;
 use exequatur_verify::jose::base64url;
 use form_urlencoded::Serializer;
@@ -41,7 +41,7 @@ impl SecretClient {
 
     /// Creates a client with a secret from `entropy`.
     pub fn draw(id: &'static str, entropy: &dyn Entropy) -> Result<Self, KeyError> {
-        let secret = new_secret(entropy).map_err(|_| KeyError)?;
+        let secret = draw_alphanumeric(entropy, SECRET_CHARS).map_err(|_| KeyError)?;
         let salt = draw(entropy).map_err(|_| KeyError)?;
         let authorization = basic(id, &secret);
         let hash = SecretHash::compute(salt, &secret);
