@@ -15,7 +15,6 @@ use exequatur_lab::{
     services::{RESOURCE, SCOPE},
 };
 use exequatur_policy::config::secret_hash_text;
-use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::{Options, Run, TARGET, TOKEN, report::column};
@@ -82,52 +81,42 @@ impl Arguments {
 
     async fn measure_lab(&self, run: &Run, lab: &Lab) -> Result<Outcome, LabError> {
         let places: Vec<Place> = (0..lab.len()).map(|node| lab.public(node)).collect();
-        let tally = Cell::new(Tally::default());
-        let is_over = Cell::new(false);
-        let load = try_join_all(places.iter().map(|place| send(run, place, &tally, &is_over)));
+        let tally = &Cell::new(Tally::default());
+        let turns = places.iter().map(|place| async move || send(run, place, tally).await);
         let changes = async {
             let mut new_clients = Vec::new();
             for round in 0..self.rounds {
                 new_clients.push(change(lab.node(0), &places, round).await?);
             }
             let plan = measure_plan(run, lab.node(0)).await?;
-            is_over.set(true);
-            Ok((new_clients, plan))
+            Ok::<_, LabError>((new_clients, plan))
         };
-        let (_, (new_clients, plan)) = tokio::try_join!(load, changes)?;
+        let (new_clients, plan) = load::during(changes, turns).await?;
         Ok(Outcome { requests: tally.get(), new_clients, plan })
     }
 }
 
-/// Sends exchanges to a machine until the changes are over. A connection that fails counts as a
-/// failed request.
-async fn send(
-    run: &Run,
-    place: &Place,
-    tally: &Cell<Tally>,
-    is_over: &Cell<bool>,
-) -> Result<(), LabError> {
-    while !is_over.get() {
-        let load = Load {
-            place: place.clone(),
-            connections: CONNECTIONS,
-            requests: Requests::Cycle([run.exchange()?].into()),
-            expected: TOKEN,
-            warm_up: Duration::ZERO,
-            window: WINDOW,
-            counts_refusals: true,
-        };
-        let (answered, failed) = match load::run(&load).await {
-            Ok(window) => (window.latencies.total(), window.refused),
-            Err(error) => {
-                eprintln!("a request failed: {error}");
-                tokio::time::sleep(RETRY).await;
-                (0, 1)
-            }
-        };
-        tally
-            .update(|sum| Tally { answered: sum.answered + answered, failed: sum.failed + failed });
-    }
+/// Sends exchanges to a machine for one window. A connection that fails counts as a failed
+/// request.
+async fn send(run: &Run, place: &Place, tally: &Cell<Tally>) -> Result<(), LabError> {
+    let load = Load {
+        place: place.clone(),
+        connections: CONNECTIONS,
+        requests: Requests::Cycle([run.exchange()?].into()),
+        expected: TOKEN,
+        warm_up: Duration::ZERO,
+        window: WINDOW,
+        counts_refusals: true,
+    };
+    let (answered, failed) = match load::run(&load).await {
+        Ok(window) => (window.latencies.total(), window.refused),
+        Err(error) => {
+            eprintln!("a request failed: {error}");
+            tokio::time::sleep(RETRY).await;
+            (0, 1)
+        }
+    };
+    tally.update(|sum| Tally { answered: sum.answered + answered, failed: sum.failed + failed });
     Ok(())
 }
 

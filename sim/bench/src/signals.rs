@@ -1,7 +1,7 @@
 //! The rows of `exequatur-bench federation` about security events. They compare two ways in one program, so a
 //! base does not run.
 
-use std::{cell::Cell, time::Instant};
+use std::time::Instant;
 
 use exequatur_dev::kit::AUDIENCE;
 use exequatur_lab::{
@@ -9,7 +9,6 @@ use exequatur_lab::{
     load::{self, Connection, LoadError, request},
 };
 use exequatur_verify::jose::UnverifiedJws;
-use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{
@@ -68,23 +67,15 @@ async fn compare(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
 async fn burst(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
     let users = log_in(lab, BURST).await?;
     let exchange = run.exchange()?;
-    let is_over = Cell::new(false);
     let events = users.iter().map(|user| user.disabled.clone());
+    let mut served = Vec::new();
     let started = Instant::now();
-    let pushing = async {
-        let answers = send(lab, 0, events.collect()).await;
-        is_over.set(true);
-        answers
+    let mut connection = Connection::open(&lab.public(0)).await?;
+    let exchanging = async || {
+        served.push(connection.exchange(&exchange).await.is_ok());
+        Ok(())
     };
-    let exchanging = async {
-        let mut connection = Connection::open(&lab.public(0)).await?;
-        let mut served = Vec::new();
-        while !is_over.get() {
-            served.push(connection.exchange(&exchange).await.is_ok());
-        }
-        Ok(served)
-    };
-    let (_, served) = tokio::try_join!(pushing, exchanging)?;
+    load::during(send(lab, 0, events.collect()), [exchanging]).await?;
     let seconds = started.elapsed().as_secs_f64();
     // Entries are applied in order, so a region that refuses this token has the whole burst.
     for last in log_in(lab, 1).await? {
@@ -153,13 +144,5 @@ async fn count_other_answers(
 
 /// Sends each request once, and returns the answers in the same order.
 async fn send(lab: &Lab, node: usize, requests: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, LoadError> {
-    let shares = requests.chunks(requests.len().div_ceil(SENDERS)).map(async |share| {
-        let mut connection = Connection::open(&lab.public(node)).await?;
-        let mut answers = Vec::new();
-        for request in share {
-            answers.push(connection.exchange(request).await?.to_vec());
-        }
-        Ok::<_, LoadError>(answers)
-    });
-    Ok(try_join_all(shares).await?.concat())
+    load::burst(&lab.public(node), &requests, SENDERS).await
 }

@@ -3,6 +3,7 @@
 
 use std::{
     num::NonZeroU8,
+    ops::ControlFlow,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -16,7 +17,7 @@ use exequatur_keystore::{
 };
 use exequatur_lab::{
     federation::{Keys, Lab, LabError, Setup},
-    load,
+    load::{self, Pacing, closed_loop},
     vault::Vault,
 };
 use exequatur_platform::seams::Seams;
@@ -88,13 +89,18 @@ pub(super) async fn measure_batches(run: &mut Run, vault: &Vault) -> Result<(), 
 /// Returns the verified signatures a second of callers that each wait for one at a time.
 async fn rate(key: &dyn Signer, window: Duration) -> Result<f64, LabError> {
     let started = Instant::now();
-    let caller = async |_| {
+    let caller = |_| {
         let mut count = 0_u32;
-        while started.elapsed() < window {
-            key.sign(&MESSAGE).await?;
+        closed_loop(Pacing::Continuous, async move || {
+            if started.elapsed() >= window {
+                return ControlFlow::Break(Ok(count));
+            }
+            if let Err(error) = key.sign(&MESSAGE).await {
+                return ControlFlow::Break(Err(error));
+            }
             count += 1;
-        }
-        Ok::<_, LabError>(count)
+            ControlFlow::Continue(())
+        })
     };
     let count: u32 = try_join_all((0..CONNECTIONS).map(caller)).await?.into_iter().sum();
     Ok(f64::from(count) / started.elapsed().as_secs_f64())
