@@ -15,7 +15,7 @@ use exequatur_drill::Class;
 use exequatur_lab::{
     federation::{Lab, LabError, STAND_IN, network::Place, provider::Provider},
     load::{
-        self, LoadError,
+        self, LoadError, Tasks, open_loop,
         request::{SecretClient, Target, in_place_of},
     },
     services::RESOURCE,
@@ -23,7 +23,7 @@ use exequatur_lab::{
 use exequatur_platform::sync::lock;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
-use tokio::{task::JoinSet, time::Instant};
+use tokio::time::Instant;
 
 use super::stage::{GIVEN_UP_AFTER, cleared};
 
@@ -118,7 +118,7 @@ struct Parts {
     /// Live tokens, by region.
     tokens: Mutex<BTreeMap<usize, Vec<String>>>,
     /// The tasks that introspect revoked tokens in other regions.
-    watching: Mutex<JoinSet<()>>,
+    watching: Mutex<Tasks>,
 }
 
 impl Clients {
@@ -173,6 +173,11 @@ impl Clients {
         Some(self.0.hosts.get(region)?.split_once('.')?.0)
     }
 
+    fn exchange_request(&self, host: &str, subject: &str) -> Vec<u8> {
+        // Only a client assertion names the issuer, and this client has a secret.
+        self.0.client.exchange(&Target { host, issuer: "", resource: RESOURCE }, subject)
+    }
+
     /// Sends a request to a region, or to its stand-in if its clients are `away`.
     async fn send(
         &self,
@@ -196,8 +201,7 @@ impl Clients {
         let away = self.is_away(region);
         let home = self.name(region)?;
         let subject = parts.provider.mint_for(RETURNING_USER, home, parts.provider.now()).ok()?;
-        let target = Target { host: self.host(region, away)?, issuer: "", resource: RESOURCE };
-        let request = parts.client.exchange(&target, &subject);
+        let request = self.exchange_request(self.host(region, away)?, &subject);
         let answer = self.send(region, away, request).await.ok()?;
         let answer: Value = serde_json::from_slice(&answer).ok()?;
         let token = UnverifiedJws::parse(answer.get("access_token")?.as_str()?).ok()?;
@@ -242,25 +246,26 @@ impl Clients {
 
     /// Sends requests in every region until the future is dropped.
     pub(super) async fn run(self) {
-        let mut in_progress = JoinSet::new();
-        let mut due = Instant::now();
-        for turn in 0_usize.. {
-            due += EVERY;
-            tokio::time::sleep_until(due).await;
-            while in_progress.try_join_next().is_some() {}
-            if self.0.is_load_over.load(Ordering::Relaxed) {
-                continue;
-            }
-            for region in (0..self.0.places.len()).filter(|region| !self.is_gone(*region)) {
+        let turns = |number: usize, due: Instant| {
+            let class = match number % 10 {
+                0..5 => Class::Issue,
+                5..9 => Class::Introspect,
+                _ => Class::Revoke,
+            };
+            let turn = |region| {
                 let clients = self.clone();
-                let class = match turn % 10 {
-                    0..5 => Class::Issue,
-                    5..9 => Class::Introspect,
-                    _ => Class::Revoke,
-                };
-                in_progress.spawn(async move { clients.once(region, class, due).await });
-            }
-        }
+                async move {
+                    clients.once(region, class, due).await;
+                }
+            };
+            let regions = (0..self.0.places.len()).filter(|region| self.has_load(*region));
+            regions.map(turn).collect::<Vec<_>>()
+        };
+        open_loop(EVERY, turns).await;
+    }
+
+    fn has_load(&self, region: usize) -> bool {
+        !self.0.is_load_over.load(Ordering::Relaxed) && !self.is_gone(region)
     }
 
     /// Sends one request, which was due at `due`. Returns whether it was served.
@@ -283,8 +288,7 @@ impl Clients {
                 let Ok(subject) = parts.provider.mint(home) else {
                     return false;
                 };
-                let target = Target { host, issuer: "", resource: RESOURCE };
-                parts.client.exchange(&target, &subject)
+                self.exchange_request(host, &subject)
             }
             // No token has been issued yet.
             (_, None) => return false,
@@ -341,7 +345,7 @@ impl Clients {
             return;
         }
         let mut watching = lock(&self.0.watching);
-        while watching.try_join_next().is_some() {}
+        watching.discard_ended();
         for region in (0..self.0.places.len()).filter(|region| *region != home) {
             let clients = self.clone();
             let token = token.to_owned();
@@ -376,8 +380,7 @@ impl Clients {
         let parts = &self.0;
         let Some(host) = self.host(region, false) else { return false };
         let Ok(subject) = parts.provider.mint(home) else { return false };
-        let target = Target { host, issuer: "", resource: RESOURCE };
-        let request = parts.client.exchange(&target, &subject);
+        let request = self.exchange_request(host, &subject);
         let answer = self.send(region, false, request).await;
         matches!(answer, Err(LoadError::Status { status: 400, body }) if body.contains("home_region_elsewhere"))
     }
@@ -387,8 +390,7 @@ impl Clients {
         let home = self.name(region).ok_or("there is no such region")?;
         let host = self.host(region, away).ok_or("there is no such region")?;
         let subject = self.0.provider.mint(home)?;
-        let target = Target { host, issuer: "", resource: RESOURCE };
-        Ok(self.send(region, away, self.0.client.exchange(&target, &subject)).await?)
+        Ok(self.send(region, away, self.exchange_request(host, &subject)).await?)
     }
 
     /// Returns a new token of a region. The clients do not get it, so they never revoke it.

@@ -34,6 +34,7 @@ use tokio::{
 pub(super) use self::recovery::KeyStoreFate;
 use exequatur_lab::{
     federation::{Keys, Lab, LabError, Parties, STAND_IN, Setup},
+    load::Tasks,
     services::service_tables,
 };
 
@@ -61,6 +62,8 @@ const STEP_EVERY: Duration = Duration::from_secs(1);
 /// A running drill. All its processes end when it is dropped.
 pub(super) struct ApiStage {
     // The users end first, so that they count no failure at the end.
+    load: Tasks,
+    /// The service behind the gateway.
     tasks: JoinSet<()>,
     users: Users,
     front: Front,
@@ -126,13 +129,14 @@ impl ApiStage {
         wait_until_healthy(&lab, &[HOME, OTHER, THIRD]).await?;
         let began = Instant::now();
         let users = Users::new(&lab, &front, &authority, began)?;
+        let mut load = Tasks::default();
         // The drill `services` has other users.
         if name != Name::Services {
             // A task of their own keeps the users on time while the script waits for a command.
-            tasks.spawn(users.clone().run());
+            load.spawn(users.clone().run());
         }
         let observed = DrillObservations::default();
-        Ok(Self { tasks, users, front, lab, servers, authority, began, observed, changes: 0 })
+        Ok(Self { load, tasks, users, front, lab, servers, authority, began, observed, changes: 0 })
     }
 
     pub(super) async fn play(&mut self, name: Name, how: &DrillOptions) -> Result<(), LabError> {
@@ -158,6 +162,7 @@ impl ApiStage {
 
     /// Stops the users, and returns the names of the regions and all observations.
     pub(super) fn finish(mut self) -> (Vec<&'static str>, DrillObservations, ClientObservations) {
+        self.load.stop();
         self.tasks.abort_all();
         let regions = (0..=HOME).map(|region| self.lab.name(region)).collect();
         (regions, self.observed, self.users.take_requests())

@@ -17,7 +17,10 @@ use exequatur_dev::kit::{Authority, http_client};
 use exequatur_drill::Class;
 use exequatur_lab::{
     federation::{Lab, LabError, Parties},
-    load::request::{SecretClient, exchange_body},
+    load::{
+        open_loop,
+        request::{SecretClient, exchange_body},
+    },
     recipe::Issuer,
     services::RESOURCE,
 };
@@ -27,10 +30,7 @@ use reqwest::{
     header::{AUTHORIZATION, CONTENT_TYPE, HOST},
 };
 use serde::Deserialize;
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use super::{
     super::workload::{ClientObservations, Operation, Outcome, RETURNING_USER},
@@ -139,19 +139,16 @@ impl Users {
 
     /// Calls the API until the future is dropped.
     pub(super) async fn run(self) {
-        let mut in_progress = JoinSet::new();
-        let mut due = Instant::now();
-        for user in [User::New, User::Returning].into_iter().cycle() {
-            due += EVERY;
-            sleep_until(due).await;
-            while in_progress.try_join_next().is_some() {}
+        let turns = |turn: usize, due: Instant| {
+            let user = if turn.is_multiple_of(2) { User::New } else { User::Returning };
             let number = self.calls().begin(due - self.0.began, user);
             let users = self.clone();
-            in_progress.spawn(async move {
+            [async move {
                 let result = users.call(user).await;
                 users.calls().end(number, Answer { at: users.0.began.elapsed(), result });
-            });
-        }
+            }]
+        };
+        open_loop(EVERY, turns).await;
     }
 
     /// Sends a client's form to the token endpoint of a side, and returns the status. The request
@@ -195,12 +192,8 @@ impl Users {
     }
 
     async fn exchange(&self, user: User) -> Result<Token, String> {
-        let Parts { parties: Parties { provider, .. }, region, .. } = &*self.0;
-        let global = match user {
-            User::New => provider.mint(region),
-            User::Returning => provider.mint_for(RETURNING_USER, region, provider.now()),
-        };
-        let form = exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?);
+        let number = (user == User::Returning).then_some(RETURNING_USER);
+        let form = log_in(&self.0.parties, self.0.region, number)?;
         let sent = Instant::now();
         let (mut side, mut response) = self.ask_who_serves(&form).await;
         if is_sent_on(&response) {
@@ -264,10 +257,7 @@ impl Users {
     }
 
     fn token_request(&self, side: Side, client: &SecretClient, form: String) -> RequestBuilder {
-        self.request(side, Method::POST, "/token")
-            .header(AUTHORIZATION, client.authorization())
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(form)
+        with_form(self.request(side, Method::POST, "/token"), client, form)
     }
 
     /// Returns a request to a path below the issuer of a side.
@@ -297,6 +287,28 @@ impl Users {
 fn is_sent_on(response: &Response) -> bool {
     let Ok((StatusCode::SERVICE_UNAVAILABLE, body)) = response else { return false };
     serde_json::from_str(body).is_ok_and(|Refusal { error_id }| SENT_ON.contains(&&*error_id))
+}
+
+/// Logs in the user with this number, or a new user. Returns the form that exchanges the global token.
+pub(super) fn log_in(parties: &Parties, home: &str, user: Option<u64>) -> Result<String, String> {
+    let provider = &parties.provider;
+    let global = match user {
+        Some(number) => provider.mint_for(number, home, provider.now()),
+        None => provider.mint(home),
+    };
+    Ok(exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?))
+}
+
+/// Adds a client's credentials and an encoded form to a request.
+pub(super) fn with_form(
+    request: RequestBuilder,
+    client: &SecretClient,
+    form: String,
+) -> RequestBuilder {
+    request
+        .header(AUTHORIZATION, client.authorization())
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .body(form)
 }
 
 pub(super) async fn send(request: RequestBuilder) -> Response {

@@ -213,8 +213,7 @@ impl ApiStage {
         let fault = self.now();
         block_in_place(|| self.destroy(round))?;
         let tally: Arc<Mutex<Tally>> = Arc::default();
-        let watch = probes.clone().watch(prepared.withdrawn.clone(), Arc::clone(&tally));
-        let watch = self.tasks.spawn(watch);
+        let mut watch = probes.watch(&prepared.withdrawn, &tally);
         let switched = self.wait_for_switch(fault).await?;
 
         block_in_place(|| self.install(round, &prepared))?;
@@ -242,7 +241,7 @@ impl ApiStage {
         self.check_bundle(&prepared.safe.join(BUNDLE), &prepared.proof);
         self.check_federation(&before).await?;
 
-        watch.abort();
+        watch.stop();
         let tally = lock(&tally).clone();
         self.judge_attempts(probes, &tally, fault);
         self.judge_calls(switched, returning).await?;

@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
+    ops::ControlFlow,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -11,25 +12,21 @@ use std::{
 use exequatur_dev::kit::{Authority, http_client};
 use exequatur_lab::{
     federation::{Lab, LabError, Parties, network::Network},
-    load::request::{
-        SecretClient, client_credentials_body, exchange_body, grant_body, redemption_body,
+    load::{
+        Pacing, Tasks, closed_loop,
+        request::{SecretClient, client_credentials_body, grant_body, redemption_body, token_body},
     },
     services::RESOURCE,
 };
 use exequatur_platform::sync::lock;
-use futures_util::future::join_all;
-use reqwest::{
-    Client,
-    header::{AUTHORIZATION, CONTENT_TYPE, HOST},
-};
+use reqwest::{Client, header::HOST};
 use serde_json::Value;
-use tokio::time::sleep;
 
 use super::{
     super::{
         HOME, MACHINES, OTHER, THIRD,
         front::Front,
-        users::{body_of, send},
+        users::{body_of, log_in, send, with_form},
     },
     page::machine_name,
 };
@@ -127,21 +124,24 @@ impl Probes {
     }
 
     /// Tries all that was withdrawn at each machine of the home region and at the stand-in, until the
-    /// future is dropped.
-    pub(super) async fn watch(self, withdrawn: Withdrawn, tally: Arc<Mutex<Tally>>) {
-        let endpoints = self.machines.iter().chain([&self.stand_in]);
-        let watches: Vec<_> = endpoints.map(|at| self.watch_one(at, &withdrawn, &tally)).collect();
-        join_all(watches).await;
+    /// result is stopped or dropped.
+    pub(super) fn watch(&self, withdrawn: &Withdrawn, tally: &Arc<Mutex<Tally>>) -> Tasks {
+        let mut tasks = Tasks::default();
+        for at in self.machines.iter().chain([&self.stand_in]) {
+            tasks.spawn(self.clone().watch_one(at.clone(), withdrawn.clone(), Arc::clone(tally)));
+        }
+        tasks
     }
 
-    async fn watch_one(&self, at: &Endpoint, withdrawn: &Withdrawn, tally: &Mutex<Tally>) {
-        loop {
+    async fn watch_one(self, at: Endpoint, withdrawn: Withdrawn, tally: Arc<Mutex<Tally>>) {
+        let turn = async move || {
             for withdrawal in Withdrawal::ALL {
-                let answer = self.attempt(at, withdrawn, withdrawal).await;
-                *lock(tally).entry((at.name, withdrawal, answer)).or_default() += 1;
+                let answer = self.attempt(&at, &withdrawn, withdrawal).await;
+                *lock(&tally).entry((at.name, withdrawal, answer)).or_default() += 1;
             }
-            sleep(EVERY).await;
-        }
+            ControlFlow::<()>::Continue(())
+        };
+        closed_loop(Pacing::Pause(EVERY), turn).await;
     }
 
     /// Tries to use what is withdrawn. Returns [`ACCEPTED`], or else what the endpoint did.
@@ -164,10 +164,8 @@ impl Probes {
 
     /// Returns a token for a user who has just logged in, so that only a block refuses the user.
     pub(super) async fn exchange(&self, at: &Endpoint, user: u64) -> Result<String, String> {
-        let Parties { provider, client } = &self.parties;
-        let global = provider.mint_for(user, at.region, provider.now());
-        let form = exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?);
-        self.token(at, client, form).await
+        let form = log_in(&self.parties, at.region, Some(user))?;
+        self.token(at, &self.parties.client, form).await
     }
 
     /// Returns a token that a client gets for itself.
@@ -193,9 +191,7 @@ impl Probes {
     }
 
     async fn check_active(&self, at: &Endpoint, token: &str) -> Result<(), String> {
-        // A token has no character that a form encodes.
-        let form = format!("token={token}");
-        let answer = self.post(at, "/introspect", &self.parties.client, form).await?;
+        let answer = self.post(at, "/introspect", &self.parties.client, token_body(token)).await?;
         match answer.get("active").and_then(Value::as_bool) {
             Some(true) => Ok(()),
             Some(false) => Err(INACTIVE.to_owned()),
@@ -221,14 +217,8 @@ impl Probes {
         client: &SecretClient,
         form: String,
     ) -> Result<Value, String> {
-        let request = self
-            .http
-            .post(format!("{}{path}", at.url))
-            .header(HOST, &at.host)
-            .header(AUTHORIZATION, client.authorization())
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(form);
-        let body = body_of(at.name, send(request).await)?;
+        let request = self.http.post(format!("{}{path}", at.url)).header(HOST, &at.host);
+        let body = body_of(at.name, send(with_form(request, client, form)).await)?;
         serde_json::from_str(&body).map_err(|_| format!("the answer of {} is not JSON", at.name))
     }
 }

@@ -6,6 +6,7 @@
 
 use std::{
     net::SocketAddr,
+    ops::ControlFlow,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -14,33 +15,26 @@ use exequatur_dev::kit::http_client;
 use exequatur_drill::Class;
 use exequatur_lab::{
     federation::{Lab, LabError, Parties},
-    load::request::exchange_body,
-    services::RESOURCE,
+    load::{Pacing, Tasks, closed_loop, request::token_body},
 };
 use exequatur_platform::{error_chain::with_causes, sync::lock};
-use reqwest::{
-    Client, StatusCode,
-    header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE},
-};
+use reqwest::{Client, StatusCode, header::CONNECTION};
 use serde_json::Value;
-use tokio::{
-    task::JoinSet,
-    time::{Instant, Interval, MissedTickBehavior, interval, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
     super::{
         HOME, STEP_EVERY, STEP_WITHIN,
         calls::Side,
         recovery::claim,
-        users::{Response, TokenResponse, Users, body_of, send},
+        users::{Response, TokenResponse, Users, body_of, log_in, send, with_form},
     },
     programs::Endpoint,
     verdict::{Call, Caller, Calls, Reply},
 };
 
-/// Interval between two calls of a user.
-const EVERY: Duration = Duration::from_millis(500);
+/// The times of a user's calls. A user waits for each answer, and does not catch up.
+const PACING: Pacing = Pacing::AtMostEvery(Duration::from_millis(500));
 /// A client renews its token this long before the expiry, so that no 401 is due to that.
 const RENEWED_BEFORE: Duration = Duration::from_secs(30);
 /// The numbers of the users who keep their tokens. New users count from 0.
@@ -102,7 +96,7 @@ impl Load {
     }
 
     /// Starts the valid users of a service.
-    pub(super) fn start_users(&self, endpoint: &Arc<Endpoint>, tasks: &mut JoinSet<()>) {
+    pub(super) fn start_users(&self, endpoint: &Arc<Endpoint>, tasks: &mut Tasks) {
         for user in RETURNING_USERS.map(Some).into_iter().chain([None]) {
             tasks.spawn(self.clone().visit(Arc::clone(endpoint), user));
         }
@@ -112,12 +106,10 @@ impl Load {
     async fn visit(self, endpoint: Arc<Endpoint>, user: Option<u64>) {
         let caller = if user.is_some() { Caller::Returning } else { Caller::New };
         let mut kept: Option<Token> = None;
-        let mut ticks = ticks();
-        loop {
-            ticks.tick().await;
+        let turn = async move || {
             let _open = endpoint.port.read().await;
             let sent = self.0.began.elapsed();
-            kept = kept.filter(|token| user.is_some() && token.lasts(RENEWED_BEFORE));
+            kept = kept.take().filter(|token| user.is_some() && token.lasts(RENEWED_BEFORE));
             let mut reply = self.call(&endpoint, caller, user, &mut kept).await;
             let mut replaced = None;
             if let Reply::Status(side, StatusCode::UNAUTHORIZED) = reply {
@@ -127,23 +119,25 @@ impl Load {
             }
             let period = sent..self.0.began.elapsed();
             self.calls().add(Call { service: endpoint.service, caller, period, replaced, reply });
-        }
+            ControlFlow::<()>::Continue(())
+        };
+        closed_loop(PACING, turn).await;
     }
 
     /// Calls a service until the future is dropped: with this token whatever the answer is, or each
     /// time after a new login of the revoked user.
     pub(super) async fn probe(self, endpoint: Arc<Endpoint>, caller: Caller, token: Option<Token>) {
         let service = endpoint.service;
-        let mut ticks = ticks();
-        loop {
-            ticks.tick().await;
+        let turn = async move || {
             let _open = endpoint.port.read().await;
             let sent = self.0.began.elapsed();
             let mut held = token.clone();
             let reply = self.call(&endpoint, caller, Some(REVOKED_USER), &mut held).await;
             let period = sent..self.0.began.elapsed();
             self.calls().add(Call { service, caller, period, replaced: None, reply });
-        }
+            ControlFlow::<()>::Continue(())
+        };
+        closed_loop(PACING, turn).await;
     }
 
     /// Calls a service with the token in `kept`. If there is none, it gets one and keeps it.
@@ -197,20 +191,14 @@ impl Load {
 
     /// Returns whether the region that serves calls a token active.
     pub(super) async fn is_active(&self, token: &Token) -> Result<bool, LabError> {
-        // A token has no character that a form encodes.
-        let response = self.post("/introspect", format!("token={}", token.text)).await;
+        let response = self.post("/introspect", token_body(&token.text)).await;
         let answer: Value = serde_json::from_str(&body_of("the failover proxy", response)?)?;
         Ok(answer.get("active").and_then(Value::as_bool) == Some(true))
     }
 
     /// Returns a token for a user who has just logged in, or for a new user.
     async fn exchange(&self, user: Option<u64>, is_counted: bool) -> Result<Token, String> {
-        let provider = &self.0.parties.provider;
-        let global = match user {
-            Some(number) => provider.mint_for(number, self.0.region, provider.now()),
-            None => provider.mint(self.0.region),
-        };
-        let form = exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?);
+        let form = log_in(&self.0.parties, self.0.region, user)?;
         let sent = Instant::now();
         let response = self.post("/token", form).await;
         let token = response.as_ref().ok().and_then(|(_, body)| read_token(body, sent));
@@ -225,8 +213,7 @@ impl Load {
 
     async fn post(&self, path: &str, form: String) -> Response {
         let request = self.0.http.post(format!("http://{}{path}", self.0.proxy));
-        let request = request.header(AUTHORIZATION, self.0.parties.client.authorization());
-        send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)).await
+        send(with_form(request, &self.0.parties.client, form)).await
     }
 }
 
@@ -238,11 +225,4 @@ fn read_token(body: &str, sent: Instant) -> Option<Token> {
     // The lifetime counts from the beginning of a second.
     let until = sent + Duration::from_secs(issued.expires_in.saturating_sub(1));
     Some(Token { text: issued.access_token, side, until })
-}
-
-/// Returns the times of a user's calls. A user waits for each answer, and does not catch up.
-fn ticks() -> Interval {
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }

@@ -14,9 +14,9 @@ mod verdict;
 use std::{fs, ops::Range, time::Duration};
 
 use exequatur_drill::Control;
-use exequatur_lab::federation::LabError;
+use exequatur_lab::{federation::LabError, load::Tasks};
 use tokio::{
-    task::{AbortHandle, JoinSet, block_in_place},
+    task::{JoinSet, block_in_place},
     time::sleep,
 };
 
@@ -37,6 +37,10 @@ const EARLY_USER: u64 = REVOKED_USER + 1;
 /// The services, and their users.
 struct Scene {
     // The users end first, so that they count no failure at the end.
+    users: Tasks,
+    /// The callers who must be refused, each at all services.
+    probes: Vec<Tasks>,
+    /// What the programs need in the background.
     tasks: JoinSet<()>,
     load: Load,
     programs: Programs,
@@ -56,9 +60,12 @@ impl ApiStage {
             Programs::prepare(&self.lab, &self.front, &self.authority, &mut tasks)
         })?;
         let load = Load::new(&self.lab, programs.proxy_address, self.users.clone(), self.began)?;
-        let mut scene = Scene { tasks, load, programs };
+        let mut scene =
+            Scene { users: Tasks::default(), probes: Vec::new(), tasks, load, programs };
         // The future is too large for the stack of every caller.
         let played = Box::pin(self.play_services(&mut scene)).await;
+        scene.users.stop();
+        scene.probes.iter_mut().for_each(Tasks::stop);
         scene.tasks.abort_all();
 
         // A drill that has ended early needs its evidence most.
@@ -81,18 +88,18 @@ impl ApiStage {
         for service in Service::ALL {
             scene.programs.start(service).await?;
             let endpoint = scene.programs.endpoint(service)?;
-            scene.load.start_users(&endpoint, &mut scene.tasks);
+            scene.load.start_users(&endpoint, &mut scene.users);
             scene.wait_for_calls(&[service], &Caller::VALID, self.now()).await?;
         }
         self.ends();
 
         self.begins("the services get the stand-in's token from that evacuation".to_owned());
         let of_home = scene.load.wait_for_token(REVOKED_USER, Side::Home).await?;
-        scene.start_probes(Caller::RevokedWithHomeToken, Some(&of_home))?;
-        scene.start_probes(Caller::RevokedLogin, None)?;
-        let early_probes = scene.start_probes(Caller::Early, Some(&early))?;
+        scene.probes.push(scene.start_probes(Caller::RevokedWithHomeToken, Some(&of_home))?);
+        scene.probes.push(scene.start_probes(Caller::RevokedLogin, None)?);
+        let mut early_probes = scene.start_probes(Caller::Early, Some(&early))?;
         let before_loss = self.observe(scene, &Caller::BEFORE_LOSS).await?;
-        early_probes.iter().for_each(AbortHandle::abort);
+        early_probes.stop();
         self.require_unexpired("the stand-in's early token has not expired", &[&early]);
         self.ends();
 
@@ -104,7 +111,7 @@ impl ApiStage {
         self.ends();
 
         let of_stand_in = scene.load.wait_for_token(REVOKED_USER, Side::StandIn).await?;
-        scene.start_probes(Caller::RevokedWithStandInToken, Some(&of_stand_in))?;
+        scene.probes.push(scene.start_probes(Caller::RevokedWithStandInToken, Some(&of_stand_in))?);
         self.observe(scene, &[Caller::RevokedWithStandInToken]).await?;
         self.begins("a user who has tokens of both regions is blocked".to_owned());
         self.block_at_stand_in()?;
@@ -198,16 +205,11 @@ impl ApiStage {
 
 impl Scene {
     /// Lets a caller who must be refused call every service, with this token or else with new ones.
-    fn start_probes(
-        &mut self,
-        caller: Caller,
-        token: Option<&Token>,
-    ) -> Result<Vec<AbortHandle>, LabError> {
-        let mut probes = Vec::new();
+    fn start_probes(&self, caller: Caller, token: Option<&Token>) -> Result<Tasks, LabError> {
+        let mut probes = Tasks::default();
         for service in Service::ALL {
             let endpoint = self.programs.endpoint(service)?;
-            let probe = self.load.clone().probe(endpoint, caller, token.cloned());
-            probes.push(self.tasks.spawn(probe));
+            probes.spawn(self.load.clone().probe(endpoint, caller, token.cloned()));
         }
         Ok(probes)
     }
