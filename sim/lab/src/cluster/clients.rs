@@ -3,26 +3,27 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
-    thread::{JoinHandle, park_timeout},
+    thread::park_timeout,
     time::Duration,
 };
 
 use super::{
     http::{Answer, exchange_of, post},
-    pause, wait_until,
+    wait_until,
 };
+use crate::load::{SHORT_PAUSE, Threads};
 
 /// The longest time for which a region may refuse a client while it grows.
 const REFUSED_SECONDS_MAX: u64 = 10;
 
 /// A client that exchanges a token and asks about the result, until this value is dropped. It asks
 /// one machine after the other, as behind a load balancer. It fails the test if none of them serves
-/// it within [`REFUSED_SECONDS_MAX`].
+/// it within ten seconds.
 pub struct Clients {
     region: Arc<Region>,
-    caller: Option<JoinHandle<()>>,
+    caller: Threads,
 }
 
 #[derive(Default)]
@@ -31,16 +32,15 @@ struct Region {
     machines: Mutex<Vec<String>>,
     /// How often the client got what it wanted.
     served: AtomicUsize,
-    over: AtomicBool,
 }
 
 impl Clients {
-    /// Starts with one machine and a global token.
+    /// Starts the client with the public address of one machine, and a global token.
     pub fn start(machine: String, subject: String) -> Self {
         let region = Arc::new(Region { machines: Mutex::new(vec![machine]), ..Region::default() });
         let shared = Arc::clone(&region);
-        let caller = std::thread::spawn(move || shared.generate_traffic(&subject));
-        Self { region, caller: Some(caller) }
+        let caller = Threads::start(SHORT_PAUSE, move || shared.take_turn(&subject));
+        Self { region, caller }
     }
 
     /// Adds a machine to the load balancer.
@@ -54,34 +54,24 @@ impl Clients {
         // The first answers may have been on their way.
         let enough = count() + 2;
         wait_until("a client that is served", || {
-            assert!(!self.caller.iter().any(JoinHandle::is_finished), "the client has failed");
+            self.caller.check();
             count() >= enough
         });
     }
 
-    /// Ends it, and fails the test if it was refused for too long.
-    pub fn stop(mut self) {
-        self.region.over.store(true, Ordering::Relaxed);
-        self.caller.take().unwrap().join().unwrap();
-    }
-}
-
-impl Drop for Clients {
-    fn drop(&mut self) {
-        self.region.over.store(true, Ordering::Relaxed);
+    /// Ends the client, and fails the test if it was refused for too long.
+    pub fn stop(self) {
+        self.caller.stop();
     }
 }
 
 impl Region {
-    fn generate_traffic(&self, subject: &str) {
-        while !self.over.load(Ordering::Relaxed) {
-            let issued = self.ask("/token", &exchange_of(subject));
-            let token = issued.json["access_token"].as_str().unwrap();
-            let known = self.ask("/introspect", &[("token", token)]);
-            assert_eq!(known.json["active"], true, "{known:?}");
-            self.served.fetch_add(1, Ordering::Relaxed);
-            pause();
-        }
+    fn take_turn(&self, subject: &str) {
+        let issued = self.ask("/token", &exchange_of(subject));
+        let token = issued.json["access_token"].as_str().unwrap();
+        let known = self.ask("/introspect", &[("token", token)]);
+        assert_eq!(known.json["active"], true, "{known:?}");
+        self.served.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The answer of the first machine that has one. If none has, the client waits for the shortest

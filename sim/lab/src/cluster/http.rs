@@ -15,6 +15,7 @@ use exequatur_testkit::{
 };
 
 use super::{Lab, wait_for};
+use crate::load::request::encode_form;
 
 pub use crate::harness::files::{CLIENT, SECRET};
 
@@ -135,6 +136,11 @@ pub fn exchange_of(subject: &str) -> [(&str, &str); 3] {
     ]
 }
 
+/// Returns the form that asks for the next token of a login (RFC 6749 section 6).
+pub fn refresh_of(token: &str) -> [(&str, &str); 2] {
+    [("grant_type", "refresh_token"), ("refresh_token", token)]
+}
+
 /// Sends a form to an endpoint as the client.
 pub fn post(address: impl ToSocketAddrs, path: &str, form: &[(&str, &str)]) -> io::Result<Answer> {
     form_request(path, form).try_send(address)
@@ -142,7 +148,7 @@ pub fn post(address: impl ToSocketAddrs, path: &str, form: &[(&str, &str)]) -> i
 
 /// Returns the client's request with a form.
 pub fn form_request(path: &str, form: &[(&str, &str)]) -> HttpRequest {
-    let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+    let body = encode_form(form);
     let request = HttpRequest::new("POST", path).header("Authorization", &basic(CLIENT, SECRET));
     let request = request.header("Content-Type", FORM);
     HttpRequest { body: body.into(), ..request }

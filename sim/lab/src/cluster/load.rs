@@ -2,11 +2,7 @@
 //! them may ever be missing.
 
 use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::JoinHandle,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -15,6 +11,7 @@ use exequatur_ledger::{Ledger, LedgerPosition, StatusTarget};
 use exequatur_verify::status_list::ListId;
 
 use super::{lines::Lines, wait_until};
+use crate::load::Threads;
 
 /// Tokens that one proposal of the load revokes.
 const TOKENS: u32 = 4;
@@ -56,17 +53,17 @@ struct RevokedRange {
 pub struct AcknowledgedRevocations(Mutex<Vec<RevokedRange>>);
 
 impl Switchboard {
-    /// One more node, which does not run yet.
-    pub fn add(&self, region: u16) {
+    /// Adds a node of the region with this number. The node does not run yet.
+    pub(crate) fn add(&self, region: u16) {
         self.0.lock().unwrap().push(Line { region, lines: None, next: 0 });
     }
 
-    /// A node has started, or ended.
-    pub fn connect(&self, node: usize, lines: Option<Arc<Lines>>) {
+    /// Sets the streams of a node that has started, or `None` for one that has ended.
+    pub(crate) fn connect(&self, node: usize, lines: Option<Arc<Lines>>) {
         self.0.lock().unwrap()[node].lines = lines;
     }
 
-    /// The streams of a driven node that runs.
+    /// Returns the streams of a driven node. Fails the test if the node does not run.
     pub fn lines(&self, node: usize) -> Arc<Lines> {
         self.0.lock().unwrap()[node].lines.clone().unwrap()
     }
@@ -98,8 +95,8 @@ impl Switchboard {
 }
 
 impl AcknowledgedRevocations {
-    /// How many proposals.
-    pub fn count(&self) -> usize {
+    /// Returns the number of acknowledged proposals.
+    fn count(&self) -> usize {
         self.0.lock().unwrap().len()
     }
 
@@ -109,8 +106,8 @@ impl AcknowledgedRevocations {
         wait_until("more acknowledged revocations", || self.count() >= enough);
     }
 
-    /// Fails the test if a ledger lacks one.
-    pub fn require_all_in(&self, ledger: &Ledger, whose: &str) {
+    /// Fails the test if a ledger lacks one of the revocations. `whose` names it in the message.
+    pub(crate) fn require_all_in(&self, ledger: &Ledger, whose: &str) {
         // No token is as young as this one, so that only its own index covers it.
         let youngest = LedgerPosition { epoch: u32::MAX, index: u64::MAX };
         for RevokedRange { owner, list, first } in self.0.lock().unwrap().iter() {
@@ -124,67 +121,35 @@ impl AcknowledgedRevocations {
     }
 }
 
-/// Proposals at every node at once, one after the other, until this value is dropped.
-pub struct Load {
-    over: Arc<AtomicBool>,
-    callers: Vec<JoinHandle<()>>,
-}
-
-impl Load {
-    pub fn start(
-        nodes: &[usize],
-        switchboard: &Arc<Switchboard>,
-        acknowledged: &Arc<AcknowledgedRevocations>,
-    ) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let callers = nodes.iter().map(|node| {
-            let node = *node;
-            let over = Arc::clone(&over);
-            let switchboard = Arc::clone(switchboard);
-            let acknowledged = Arc::clone(acknowledged);
-            std::thread::spawn(move || {
-                while !over.load(Ordering::Relaxed) {
-                    switchboard.revoke(node, &acknowledged);
-                    std::thread::park_timeout(EVERY);
-                }
-            })
+/// Lets each of these nodes propose one revocation after the other.
+pub(super) fn start(
+    nodes: &[usize],
+    switchboard: &Arc<Switchboard>,
+    acknowledged: &Arc<AcknowledgedRevocations>,
+) -> Threads {
+    let mut callers = Threads::default();
+    for &node in nodes {
+        let switchboard = Arc::clone(switchboard);
+        let acknowledged = Arc::clone(acknowledged);
+        callers.spawn(EVERY, move || {
+            switchboard.revoke(node, &acknowledged);
         });
-        let callers = callers.collect();
-        Self { over, callers }
     }
-
-    /// Ends it, when everything that was asked is answered.
-    pub fn stop(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        for caller in self.callers.drain(..) {
-            let ended = caller.join();
-            assert!(ended.is_ok() || std::thread::panicking(), "a caller panicked");
-        }
-    }
+    callers
 }
 
-impl Drop for Load {
-    fn drop(&mut self) {
-        // A test that fails must not wait for callers of paused nodes.
-        if std::thread::panicking() {
-            self.over.store(true, Ordering::Relaxed);
-        } else {
-            self.end();
-        }
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-#[test]
-fn a_revocation_that_is_missing_is_noticed() {
-    let acknowledged = AcknowledgedRevocations::default();
-    let ledger = Ledger::new(exequatur_core::fixed::FixedBytes([1; 32]));
-    acknowledged.require_all_in(&ledger, "an empty ledger");
-    let owner = RegionNumber::new(1).unwrap();
-    acknowledged.0.lock().unwrap().push(RevokedRange { owner, list: ListId::new(7), first: 0 });
-    let missing = std::panic::AssertUnwindSafe(|| acknowledged.require_all_in(&ledger, "it"));
-    assert!(std::panic::catch_unwind(missing).is_err());
+    #[test]
+    fn a_revocation_that_is_missing_is_noticed() {
+        let acknowledged = AcknowledgedRevocations::default();
+        let ledger = Ledger::new(exequatur_core::fixed::FixedBytes([1; 32]));
+        acknowledged.require_all_in(&ledger, "an empty ledger");
+        let owner = RegionNumber::new(1).unwrap();
+        acknowledged.0.lock().unwrap().push(RevokedRange { owner, list: ListId::new(7), first: 0 });
+        let missing = std::panic::AssertUnwindSafe(|| acknowledged.require_all_in(&ledger, "it"));
+        assert!(std::panic::catch_unwind(missing).is_err());
+    }
 }

@@ -24,12 +24,15 @@ use files::{NO_ISSUER, REGIONS};
 use http::Addresses;
 use invariants::History;
 use lines::Lines;
-use load::{AcknowledgedRevocations, Answer, Load, Switchboard};
+use load::{AcknowledgedRevocations, Answer, Switchboard};
 use network::Network;
 use site::Site;
 use status::Status;
 
-use crate::harness::process::{Process, require};
+use crate::{
+    harness::process::{Process, require},
+    load::Threads,
+};
 
 pub use crate::harness::{files, site};
 pub use machines::UPDATE_PAGE;
@@ -390,13 +393,13 @@ impl Lab {
     }
 
     /// Proposes at every node at once until the load is stopped.
-    pub fn load(&self) -> Load {
+    pub fn load(&self) -> Threads {
         self.load_at(&(0..self.sites.len()).collect::<Vec<_>>())
     }
 
     /// Proposes at these nodes at once until the load is stopped.
-    pub fn load_at(&self, nodes: &[usize]) -> Load {
-        Load::start(nodes, &self.switchboard, &self.acknowledged)
+    pub fn load_at(&self, nodes: &[usize]) -> Threads {
+        load::start(nodes, &self.switchboard, &self.acknowledged)
     }
 
     /// Proposes one revocation at a node.

@@ -10,11 +10,6 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
 };
 
 use exequatur_dev::kit::{Output, output};
@@ -27,10 +22,11 @@ use exequatur_lab::{
         process::{Process, require},
         repository::root,
     },
+    load::{SHORT_PAUSE, Threads, request::encode_form},
 };
 use exequatur_testkit::{
     http::{Answer, FORM, HttpRequest, basic},
-    wait::{pause, retry},
+    wait::retry,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -78,40 +74,13 @@ pub(super) struct Tutorial {
     directory: TempDir,
 }
 
-/// A client in a thread of its own.
-pub(super) struct Load<T> {
-    is_running: Arc<AtomicBool>,
-    thread: JoinHandle<Vec<T>>,
-}
-
-impl<T: Send + 'static> Load<T> {
-    pub(super) fn start(mut request: impl FnMut() -> T + Send + 'static) -> Self {
-        let is_running = Arc::new(AtomicBool::new(true));
-        let flag = Arc::clone(&is_running);
-        let thread = thread::spawn(move || {
-            let mut results = Vec::new();
-            while flag.load(Ordering::Relaxed) {
-                results.push(request());
-                pause();
-            }
-            results
-        });
-        Self { is_running, thread }
-    }
-
-    pub(super) fn stop(self) -> Vec<T> {
-        self.is_running.store(false, Ordering::Relaxed);
-        self.thread.join().unwrap()
-    }
-}
-
 /// Does what `client.sh` does.
 pub(super) fn exchange(host: Ipv4Addr) -> Result<String, String> {
     let send = |request: HttpRequest, port| {
         request.try_send(SocketAddr::from((host, port))).map_err(|error| error.to_string())
     };
     let post = |path: &str, form: &[(&str, &str)]| {
-        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let body = encode_form(form);
         HttpRequest {
             body: body.into(),
             ..HttpRequest::new("POST", path).header("Content-Type", FORM)
@@ -145,7 +114,7 @@ impl Tutorial {
         tutorial.follow("Start one region");
         tutorial.effort = Effort::default();
 
-        let client = Load::start(move || exchange(host));
+        let client = Threads::start(SHORT_PAUSE, move || exchange(host));
         tutorial.follow("Add two regions");
         tutorial.follow("Open a border and name a stand-in");
         let results = client.stop();

@@ -1,11 +1,6 @@
 //! Changes of the federation document: who must approve them, and what goes on meanwhile.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use exequatur_lab::{
     cluster::{
@@ -14,6 +9,7 @@ use exequatur_lab::{
         wait_for, wait_until,
     },
     harness::files::REGIONS,
+    load::Threads,
 };
 use exequatur_testkit::wait::retry;
 
@@ -152,26 +148,17 @@ fn changes_of_the_document_restart_nothing_and_fail_no_request() {
     world.exchange(0, "ada");
     let global = world.sign(&world.claims("ada", HOME, 60));
     let address = world.lab.sites[0].public();
-    let is_done = AtomicBool::new(false);
-    let refusals = thread::scope(|scope| {
-        let client = scope.spawn(|| {
-            let asking =
-                std::iter::repeat_with(|| post(&address, "/token", &exchange_of(&global)).unwrap());
-            let answers = asking.take_while(|_| !is_done.load(Ordering::Relaxed));
-            answers.map(|answer| answer.error_id().to_owned()).collect::<BTreeSet<_>>()
-        });
-        let operated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            for value in ["a", "b", "c"] {
-                claim(&world.lab, 1, value);
-                for node in [0, 2] {
-                    decide(&world.lab, node, &["us-east"]);
-                }
-                wait_until("the further users", || world.refusal_of(1, value).is_empty());
-            }
-        }));
-        is_done.store(true, Ordering::Relaxed);
-        operated.map(|()| client.join().unwrap()).unwrap()
+    let client = Threads::start(Duration::ZERO, move || {
+        post(&address, "/token", &exchange_of(&global)).unwrap().error_id().to_owned()
     });
+    for value in ["a", "b", "c"] {
+        claim(&world.lab, 1, value);
+        for node in [0, 2] {
+            decide(&world.lab, node, &["us-east"]);
+        }
+        wait_until("the further users", || world.refusal_of(1, value).is_empty());
+    }
+    let refusals = BTreeSet::from_iter(client.stop());
     // A pause of the machine can cause other refusals.
     assert!(refusals.contains("") && !refusals.contains("policy_changing"), "{refusals:?}");
     for node in 0..3 {

@@ -1,7 +1,10 @@
 //! Logins that a region keeps (RFC 6749 section 6): each refresh token is good once, and one that comes again when
 //! its answer must have been received ends the login (RFC 9700 section 4.14.2).
 
-use exequatur_lab::cluster::{Lab, http::Answer};
+use exequatur_lab::cluster::{
+    Lab,
+    http::{Answer, refresh_of},
+};
 use exequatur_platform::failpoints::USED_LONG_AGO;
 
 use super::super::revocation::{TrackedToken, World};
@@ -18,7 +21,7 @@ pub(super) fn keep(lab: &Lab, node: usize) {
 }
 
 fn refresh(world: &World, token: &str) -> Answer {
-    let form = [("grant_type", "refresh_token"), ("refresh_token", token)];
+    let form = refresh_of(token);
     world.ask_until(HOME, "/token", &form, |reply| reply.status != 503)
 }
 

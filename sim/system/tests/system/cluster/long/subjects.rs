@@ -2,7 +2,7 @@
 //! at a stand-in that has served them.
 
 use exequatur_lab::{
-    cluster::{wait_for, wait_until},
+    cluster::{http::refresh_of, wait_for, wait_until},
     harness::{files::REGIONS, site::CommandOutput},
 };
 use serde_json::Value;
@@ -177,7 +177,7 @@ fn a_person_is_reported_and_erased_in_every_region_that_has_served_them() {
         world.lab.sites[node].exequatur(&["audit", "verify"]).done();
     }
     let refresh = |token: &str| {
-        let form = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        let form = refresh_of(token);
         world.ask_until(HOME, "/token", &form, |reply| reply.status != 503).status
     };
     assert_eq!((refresh(&refresh_token), refresh(&others)), (400, 200));

@@ -8,9 +8,9 @@ use std::{
     process::Command,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
-    thread::{JoinHandle, park_timeout},
+    thread::park_timeout,
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ use exequatur_lab::{
     cluster::{
         Lab, UPDATE_PAGE,
         http::{exchange_of, wall_seconds},
-        pause, wait_until,
+        wait_until,
     },
     harness::{
         postgres::database,
@@ -27,6 +27,7 @@ use exequatur_lab::{
         proxy::{certify, haproxy, replaced, request},
         site::Site,
     },
+    load::{SHORT_PAUSE, Threads, request::encode_form},
     recipe::BALANCED_MACHINES,
 };
 use serde_json::Value;
@@ -66,9 +67,8 @@ fn rolling_update_refuses_no_client() {
     let (_haproxy, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
     let served = AtomicUsize::new(0);
-    let over = AtomicBool::new(false);
     let deferred = Mutex::default();
-    let clients = Clients::start(Region { proxy, authority, subject, served, deferred, over });
+    let clients = Clients::start(Region { proxy, authority, subject, served, deferred });
 
     for machine in 0..MACHINES.len() {
         clients.are_served();
@@ -108,9 +108,9 @@ fn wait_until_updated(site: &Site) {
 /// refused or interrupted fails the test.
 struct Clients {
     region: Arc<Region>,
-    callers: Vec<JoinHandle<()>>,
-    /// Returns whether the machine has paused.
-    watcher: Option<JoinHandle<bool>>,
+    callers: Threads,
+    /// Collects the seconds in which the machine runs.
+    watcher: Threads<u64>,
 }
 
 /// The region as its clients see it.
@@ -124,19 +124,18 @@ struct Region {
     served: AtomicUsize,
     /// The bodies of answers with status 503 and `Retry-After`.
     deferred: Mutex<Vec<String>>,
-    over: AtomicBool,
 }
 
 impl Clients {
     fn start(region: Region) -> Self {
         let region = Arc::new(region);
-        let callers = (0..CLIENTS).map(|_| {
+        let watcher = Threads::start(SHORT_PAUSE, wall_seconds);
+        let mut callers = Threads::default();
+        for _ in 0..CLIENTS {
             let region = Arc::clone(&region);
-            std::thread::spawn(move || region.generate_traffic())
-        });
-        let watched = Arc::clone(&region);
-        let watcher = Some(std::thread::spawn(move || watched.has_paused()));
-        Self { callers: callers.collect(), watcher, region }
+            callers.spawn(SHORT_PAUSE, move || region.take_turn());
+        }
+        Self { region, callers, watcher }
     }
 
     /// Waits until the clients were served several times more.
@@ -144,60 +143,39 @@ impl Clients {
         let count = || self.region.served.load(Ordering::Relaxed);
         let enough = count() + 4 * CLIENTS * REQUESTS;
         wait_until("clients that are served", || {
-            assert!(!self.callers.iter().any(JoinHandle::is_finished), "a client was refused");
+            self.callers.check();
             count() >= enough
         });
     }
 
     /// Ends the clients, and fails the test if one of them was refused. Only a pause of the machine
     /// excuses the status 503, because views become stale and leaders change in it.
-    fn stop(mut self) {
-        self.region.over.store(true, Ordering::Relaxed);
-        self.callers.drain(..).for_each(|caller| caller.join().unwrap());
-        let has_paused = self.watcher.take().unwrap().join().unwrap();
+    fn stop(self) {
+        self.callers.stop();
+        let mut seconds = self.watcher.stop();
+        seconds.push(wall_seconds());
+        let has_paused = seconds.windows(2).any(|pair| pair[1] > pair[0] + 1);
         let deferred = self.region.deferred.lock().unwrap();
         assert!(deferred.is_empty() || has_paused, "clients were refused: {deferred:#?}");
     }
 }
 
-impl Drop for Clients {
-    fn drop(&mut self) {
-        self.region.over.store(true, Ordering::Relaxed);
-    }
-}
-
 impl Region {
-    /// Returns whether the machine stands still for more than a second before the test ends.
-    fn has_paused(&self) -> bool {
-        let mut last = wall_seconds();
-        let mut has_paused = false;
-        while !has_paused && !self.over.load(Ordering::Relaxed) {
-            pause();
-            let now = wall_seconds();
-            has_paused = now > last + 1;
-            last = now;
-        }
-        has_paused
-    }
-
-    /// Exchanges a global token, and asks about the result, until the test ends.
-    fn generate_traffic(&self) {
-        while !self.over.load(Ordering::Relaxed) {
-            let issued = self.ask("/token", &exchange_of(&self.subject));
-            if let Some(issued) = issued.last() {
-                let token = issued["access_token"].as_str().unwrap();
-                let known = self.ask("/introspect", &[("token", token)]);
-                assert!(known.iter().all(|answer| answer["active"] == true), "{known:?}");
-                self.served.fetch_add(known.len(), Ordering::Relaxed);
-            }
-            pause();
+    /// Exchanges a global token, and asks about the result.
+    fn take_turn(&self) {
+        let issued = self.ask("/token", &exchange_of(&self.subject));
+        if let Some(issued) = issued.last() {
+            let token = issued["access_token"].as_str().unwrap();
+            let known = self.ask("/introspect", &[("token", token)]);
+            assert!(known.iter().all(|answer| answer["active"] == true), "{known:?}");
+            self.served.fetch_add(known.len(), Ordering::Relaxed);
         }
     }
 
     /// Sends a form several times over one connection. If the region asks for a later request, this
     /// waits as long as it says, and returns only the answers before.
     fn ask(&self, path: &str, form: &[(&str, &str)]) -> Vec<Value> {
-        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let body = encode_form(form);
         let arguments = ["--fail-early", "--write-out", OUTCOME, "--data", &body];
         let mut curl = request(self.proxy, &self.authority, path, &arguments);
         let url = curl.get_args().last().unwrap().to_owned();

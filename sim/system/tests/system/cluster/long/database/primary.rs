@@ -2,11 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -16,6 +12,7 @@ use exequatur_lab::{
         pause, wait_until,
     },
     harness::process::Process,
+    load::Threads,
     postgres::{PostgresServer, Relay, url_at},
 };
 use exequatur_platform::failpoints::{DATABASE_SESSION, DATABASE_STATEMENT};
@@ -170,42 +167,28 @@ fn a_failover_to_a_synchronous_standby_under_load_loses_nothing() {
     assert_eq!(machines.world.revoke_until_acknowledged(0, &revoked.token).status, 200);
 
     let subject = machines.subject_token();
-    let got = Mutex::default();
-    let stop = AtomicBool::new(false);
-    let got: &Mutex<Vec<_>> = &got;
-    thread::scope(|clients| {
-        let _stop = StopOnDrop(&stop);
-        for machine in 0..3 {
-            let address = machines.world.lab.sites[machine].public();
-            let form = exchange_of(&subject);
-            let stop = &stop;
-            clients.spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    let answer = post(&address, "/token", &form).unwrap();
-                    match answer.json["access_token"].as_str() {
-                        Some(token) => got.lock().unwrap().push(World::issued(token)),
-                        None => pause(),
-                    }
-                }
-            });
-        }
-        wait_until("a load", || got.lock().unwrap().len() > 100);
-        old.crash().unwrap();
-        new.promote().unwrap();
-        machines.all_issue("the promotion");
-    });
+    let got = Arc::new(Mutex::new(Vec::new()));
+    let mut clients = Threads::default();
+    for machine in 0..3 {
+        let address = machines.world.lab.sites[machine].public();
+        let subject = subject.clone();
+        let got = Arc::clone(&got);
+        clients.spawn(Duration::ZERO, move || {
+            let answer = post(&address, "/token", &exchange_of(&subject)).unwrap();
+            match answer.json["access_token"].as_str() {
+                Some(token) => got.lock().unwrap().push(World::issued(token)),
+                None => pause(),
+            }
+        });
+    }
+    wait_until("a load", || got.lock().unwrap().len() > 100);
+    old.crash().unwrap();
+    new.promote().unwrap();
+    machines.all_issue("the promotion");
+    clients.stop();
     machines.issued.append(&mut got.lock().unwrap());
     assert!((0..3).all(|machine| !machines.world.is_active(machine, &revoked)));
     machines.finish(&new);
-}
-
-/// Ends the clients, also if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]

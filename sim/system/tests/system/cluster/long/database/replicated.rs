@@ -1,7 +1,10 @@
 //! A region whose database has a standby, and what its clients and auditors do.
 
 use exequatur_lab::{
-    cluster::{http::Answer, wait_until},
+    cluster::{
+        http::{Answer, refresh_of},
+        wait_until,
+    },
     harness::site::CommandOutput,
     postgres::{PostgresServer, Relay, url_at},
 };
@@ -77,7 +80,7 @@ impl ReplicatedRegion {
     }
 
     pub(super) fn try_refresh(&self, machine: usize, token: &str) -> Answer {
-        let form = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        let form = refresh_of(token);
         self.world.ask_until(machine, "/token", &form, |reply| reply.status != 503)
     }
 

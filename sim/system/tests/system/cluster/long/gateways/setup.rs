@@ -3,12 +3,13 @@
 
 use std::{env, fs, time::Duration};
 
+use exequatur_lab::load::{SHORT_PAUSE, Threads};
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use serde_json::json;
 
 use super::{
-    super::super::tutorial::{CREDENTIALS, HOME, Load, STAND_IN, Tutorial, exchange},
+    super::super::tutorial::{CREDENTIALS, HOME, STAND_IN, Tutorial, exchange},
     Gateway, Recipe, start_service,
 };
 
@@ -48,7 +49,7 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     };
     wait_until("the service", || call().is_some());
 
-    let client = Load::start(call.clone());
+    let client = Threads::start(SHORT_PAUSE, call.clone());
     let start = now();
     let report = tutorial.run_drill();
     let successes: Vec<_> = client.stop().into_iter().flatten().chain([now()]).collect();
@@ -56,7 +57,7 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
 
     wait_until("the service", || call().is_some());
     drop(tutorial.jobs.remove(&tutorial.path("eu")).unwrap());
-    let client = Load::start(call.clone());
+    let client = Threads::start(SHORT_PAUSE, call.clone());
     let start = now();
     // The tutorial's region fails over by itself.
     wait_until("the service", || call().is_some());

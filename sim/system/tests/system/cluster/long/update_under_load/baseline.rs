@@ -4,7 +4,7 @@ use std::fs;
 
 use exequatur_lab::{
     cluster::{
-        http::{Answer, exchange_of},
+        http::{Answer, exchange_of, refresh_of},
         wait_until,
     },
     harness::site::Site,
@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{
     AP, EU, EU_MACHINES, US,
     federation::{Federation, final_answer},
-    load::{Endpoint, ask_for_grant, redeem, refresh_of},
+    load::{Endpoint, ask_for_grant, redeem},
 };
 use crate::cluster::revocation::OF_PERSON;
 

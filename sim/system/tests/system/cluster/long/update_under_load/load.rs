@@ -12,9 +12,8 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+        atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
-    thread::{JoinHandle, park_timeout},
     time::Duration,
 };
 
@@ -22,10 +21,11 @@ use exequatur_core::oauth::GRANT_JWT_BEARER;
 use exequatur_dev::kit::blocking_http_client;
 use exequatur_lab::{
     cluster::{
-        http::{Answer, CLIENT, SECRET, exchange_of, wall_seconds},
+        http::{Answer, CLIENT, SECRET, exchange_of, refresh_of, wall_seconds},
         wait_until,
     },
     harness::{files::REGIONS, process::require},
+    load::{Threads, request::encode_form},
 };
 use exequatur_testkit::http::{FORM, basic};
 
@@ -53,7 +53,7 @@ impl Endpoint {
         let client = require(blocking_http_client(ca));
         let base = format!("{}://{address}{prefix}", if ca.is_some() { "https" } else { "http" });
         Self(Arc::new(move |path, form| {
-            let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+            let body = encode_form(form);
             let request = client.post(format!("{base}{path}")).header("Content-Type", FORM);
             let request = request.header("Authorization", basic(CLIENT, SECRET)).body(body);
             let answer = request.send().and_then(|response| {
@@ -80,7 +80,7 @@ pub(super) struct Endpoints {
 /// Clients that run until this value is dropped.
 pub(super) struct Load {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Threads,
 }
 
 struct Shared {
@@ -102,7 +102,6 @@ struct Shared {
     standstills: Mutex<Vec<(u64, u64)>>,
     /// The last second in which the machine was seen to run.
     watched_until: AtomicU64,
-    is_over: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -133,15 +132,16 @@ impl Load {
             switches: AtomicUsize::new(0),
             standstills: Mutex::default(),
             watched_until: AtomicU64::new(wall_seconds()),
-            is_over: AtomicBool::new(false),
         });
-        let mut threads = vec![repeat(&shared, Shared::watch_the_machine)];
+        let watched = Arc::clone(&shared);
+        let mut threads = Threads::start(PAUSE, move || watched.watch_the_machine());
         for (number, round) in CLIENTS.into_iter().enumerate() {
-            threads.push(repeat(&shared, move |shared| {
-                if round(shared).is_some() {
+            let shared = Arc::clone(&shared);
+            threads.spawn(PAUSE, move || {
+                if round(&shared).is_some() {
                     shared.rounds[number].fetch_add(1, SeqCst);
                 }
-            }));
+            });
         }
         Self { shared, threads }
     }
@@ -153,6 +153,7 @@ impl Load {
         let before: Vec<usize> = rounds().collect();
         wait_until("clients that are served", || {
             self.shared.assert_no_failure(step);
+            self.threads.check();
             rounds().zip(&before).all(|(now, before)| now >= before + ROUNDS)
         });
     }
@@ -165,10 +166,9 @@ impl Load {
     }
 
     /// Ends the clients, checks that no request has failed, and returns the counts as a sentence.
-    pub(super) fn finish(mut self) -> String {
-        let shared = &self.shared;
-        shared.is_over.store(true, SeqCst);
-        self.threads.drain(..).for_each(|thread| thread.join().unwrap());
+    pub(super) fn finish(self) -> String {
+        let Self { shared, threads } = self;
+        threads.stop();
         shared.watch_the_machine();
         shared.assert_no_failure("the end");
         format!(
@@ -181,22 +181,6 @@ impl Load {
             shared.standstills.lock().unwrap().len(),
         )
     }
-}
-
-impl Drop for Load {
-    fn drop(&mut self) {
-        self.shared.is_over.store(true, SeqCst);
-    }
-}
-
-fn repeat(shared: &Arc<Shared>, work: impl Fn(&Shared) + Send + 'static) -> JoinHandle<()> {
-    let shared = Arc::clone(shared);
-    std::thread::spawn(move || {
-        while !shared.is_over.load(SeqCst) {
-            work(&shared);
-            park_timeout(PAUSE);
-        }
-    })
 }
 
 impl Shared {
@@ -289,10 +273,6 @@ impl Shared {
         }
         self.use_token("an exchange that the stand-in has sent back", home, answer)
     }
-}
-
-pub(super) fn refresh_of(token: &str) -> [(&str, &str); 2] {
-    [("grant_type", "refresh_token"), ("refresh_token", token)]
 }
 
 /// Asks for a grant that leads to the third region.
