@@ -85,6 +85,23 @@ pub(super) struct Probes {
     third: Endpoint,
 }
 
+/// A client that tries all that was withdrawn at one endpoint.
+struct Watcher {
+    probes: Probes,
+    at: Endpoint,
+    withdrawn: Withdrawn,
+    tally: Arc<Mutex<Tally>>,
+}
+
+impl Watcher {
+    async fn try_all(&self) {
+        for withdrawal in Withdrawal::ALL {
+            let answer = self.probes.attempt(&self.at, &self.withdrawn, withdrawal).await;
+            *lock(&self.tally).entry((self.at.name, withdrawal, answer)).or_default() += 1;
+        }
+    }
+}
+
 impl Withdrawal {
     pub(super) const ALL: [Self; 4] =
         [Self::BlockBeforeBackup, Self::BlockAfterBackup, Self::RevokedToken, Self::RemovedClient];
@@ -128,20 +145,18 @@ impl Probes {
     pub(super) fn watch(&self, withdrawn: &Withdrawn, tally: &Arc<Mutex<Tally>>) -> Tasks {
         let mut tasks = Tasks::default();
         for at in self.machines.iter().chain([&self.stand_in]) {
-            tasks.spawn(self.clone().watch_one(at.clone(), withdrawn.clone(), Arc::clone(tally)));
+            let watcher = Watcher {
+                probes: self.clone(),
+                at: at.clone(),
+                withdrawn: withdrawn.clone(),
+                tally: Arc::clone(tally),
+            };
+            tasks.spawn(closed_loop(Pacing::Pause(EVERY), async move || {
+                watcher.try_all().await;
+                ControlFlow::Continue(())
+            }));
         }
         tasks
-    }
-
-    async fn watch_one(self, at: Endpoint, withdrawn: Withdrawn, tally: Arc<Mutex<Tally>>) {
-        let turn = async move || {
-            for withdrawal in Withdrawal::ALL {
-                let answer = self.attempt(&at, &withdrawn, withdrawal).await;
-                *lock(&tally).entry((at.name, withdrawal, answer)).or_default() += 1;
-            }
-            ControlFlow::<()>::Continue(())
-        };
-        closed_loop(Pacing::Pause(EVERY), turn).await;
     }
 
     /// Tries to use what is withdrawn. Returns [`ACCEPTED`], or else what the endpoint did.

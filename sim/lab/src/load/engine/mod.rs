@@ -43,8 +43,8 @@ pub enum Pacing {
 /// A slow server gets fewer requests. So a closed loop measures capacity, but a stall delays only one
 /// request.
 ///
-/// In one of the [`Tasks`], `turn` must own what it uses (`async move`). Otherwise the compiler cannot
-/// prove that the loop is `Send`.
+/// In one of the [`Tasks`], `turn` must own what it uses (`async move`), and those types must have no
+/// lifetime argument, not even `'static`. Otherwise the compiler cannot prove that the loop is `Send`.
 pub async fn closed_loop<T>(pacing: Pacing, mut turn: impl AsyncFnMut() -> ControlFlow<T>) -> T {
     // Each pacing has its own loop, so that a benchmark does nothing between two requests.
     match pacing {
