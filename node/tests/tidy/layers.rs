@@ -21,9 +21,10 @@ const HOMES: [(&str, &[&str]); 15] = [
     (
         "sqlx",
         &[
-            "node/crates/store/src",
+            "node/crates/store",
             "sim/system/tests/system/store",
-            "node/crates/evidence/src/bundles/period_tests",
+            "sim/system/tests/system/postgres",
+            "node/crates/evidence/tests/periods",
         ],
     ),
     ("tonic", RPC),

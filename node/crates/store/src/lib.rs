@@ -14,8 +14,6 @@ mod backend;
 mod batch;
 mod checkpoint_keys;
 mod column;
-#[cfg(test)]
-mod conformance;
 mod deletions;
 mod erasure_orders;
 mod error;

@@ -7,8 +7,6 @@ mod bucket;
 mod completeness;
 mod export;
 mod files;
-#[cfg(test)]
-mod period_tests;
 mod plan;
 mod selection;
 mod verdict;
@@ -18,6 +16,7 @@ mod wording;
 pub use self::{
     bucket::BucketPlace,
     export::{BundleExport, ExportOutput, LeftOut},
+    selection::{Selection, SelectionError, Sink},
     verdict::Verdict,
     verify::{BundleCheck, read_keys},
     wording::describe_records,

@@ -32,21 +32,25 @@ const RECENT: Ttl = Ttl::from_seconds(7_200);
 const RECENT_TILES: usize = 4;
 
 /// Takes the path and the content of a file.
-pub(super) type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), AuditError>;
+pub type Sink<'a> = &'a mut dyn FnMut(&str, &[u8]) -> Result<(), AuditError>;
 
 /// The reason why the files of a bundle are not whole.
 #[derive(Debug)]
-pub(super) enum SelectionError {
+pub enum SelectionError {
     /// The rows of a log do not match its checkpoint, as the clause says. A bundle without it may succeed.
     Mismatch {
+        /// The log to leave out.
         log: LogId,
+        /// The clause for the operator.
         how: String,
     },
+    /// A failure that leaving out a log would not avoid.
     Other(AuditError),
 }
 
-/// The files of a bundle so far.
-pub(super) struct Selection<'a> {
+/// The files of a bundle so far, under checkpoints that the caller chooses. They are not verified:
+/// [`BundleExport`](super::BundleExport) also checks the result.
+pub struct Selection<'a> {
     reader: &'a dyn LogReader,
     sink: Sink<'a>,
     period: Range<UnixTime>,
@@ -101,7 +105,7 @@ struct Cursor {
 
 impl<'a> Selection<'a> {
     /// Begins a bundle. Without `has_records` it gets only checkpoints and hashes.
-    pub(super) fn new(
+    pub fn new(
         reader: &'a dyn LogReader,
         sink: Sink<'a>,
         period: Range<UnixTime>,
@@ -122,7 +126,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Adds a log from where the database expects the period, up to a record that is after the period.
-    pub(super) async fn add_log(
+    pub async fn add_log(
         &mut self,
         id: LogId,
         path: LogPath,
@@ -171,7 +175,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Adds the records before the period that the rule needs, and those that name the deleted ones.
-    pub(super) async fn add_beginnings(&mut self) -> Result<(), SelectionError> {
+    pub async fn add_beginnings(&mut self) -> Result<(), SelectionError> {
         loop {
             self.explain_deletions().await?;
             let next = self.logs.iter().find(|(_, log)| !self.begins_early_enough(log));
@@ -189,7 +193,7 @@ impl<'a> Selection<'a> {
 
     /// Adds a heartbeat from after the period. The first one names no log that began later. The newest
     /// one knows of more logs that have ended, and serves if no heartbeat closely follows the period.
-    pub(super) async fn add_roster(&mut self) -> Result<(), SelectionError> {
+    pub async fn add_roster(&mut self) -> Result<(), SelectionError> {
         let after = self.period.end.plus(ORDER_MARGIN);
         for (id, tiles) in self.later_tiles() {
             let mut at = self.logs.get(&id).and_then(|log| log.last_at);
@@ -227,7 +231,7 @@ impl<'a> Selection<'a> {
 
     /// Adds the hashes that connect the tiles with the checkpoints. Returns the numbers of the records
     /// around the period in each log.
-    pub(super) async fn finish(self) -> Result<BTreeMap<LogPath, Range<u64>>, SelectionError> {
+    pub async fn finish(self) -> Result<BTreeMap<LogPath, Range<u64>>, SelectionError> {
         let mut runs = BTreeMap::new();
         for (id, mut log) in self.logs {
             let mut reader = TileReader::new(self.reader, id);

@@ -28,8 +28,10 @@ impl LiveTokenKey {
         Some(Self(Arc::new(LessSafeKey::new(key))))
     }
 
-    /// Encrypts a plain column whose first token is `first`.
-    pub(crate) fn seal(&self, first: &IssuedToken, mut column: Vec<u8>) -> Option<Vec<u8>> {
+    /// Encrypts a plain column whose first token is `first`. Returns `None` if the cryptographic
+    /// library fails.
+    #[must_use]
+    pub fn seal(&self, first: &IssuedToken, mut column: Vec<u8>) -> Option<Vec<u8>> {
         let entry = [first.list_id.to_be_bytes().as_slice(), &first.index.to_be_bytes()].concat();
         let nonce = Nonce::try_assume_unique_for_key(&entry).ok()?;
         self.0.seal_in_place_append_tag(nonce, Aad::empty(), &mut column).ok()?;

@@ -10,8 +10,7 @@ use sqlx::{
 };
 use tempfile::TempDir;
 
-/// The environment variable with the URL of the server on which tests create databases.
-const POSTGRES_URL: &str = "EXEQUATUR_TEST_POSTGRES_URL";
+use crate::postgres::server_url;
 
 /// These select a line for each column: its table, its name, its type, and 1 if it is in the primary key.
 const SQLITE_COLUMNS: &str = "SELECT t.name || ' ' || c.name || ' ' || c.type || ' ' || (c.pk > 0) \
@@ -108,7 +107,7 @@ impl Database {
         let (location, server) = match engine {
             Engine::Sqlite => (Location::Sqlite { path: directory.path().join("region.db") }, None),
             Engine::Postgres => {
-                let server = postgres_server();
+                let server = server_url();
                 let id = u64::from_be_bytes(draw(&SystemEntropy::default()).unwrap());
                 let name = format!("exequatur_test_{id:016x}");
                 administer(&server, format!("CREATE DATABASE {name}")).await;
@@ -241,13 +240,6 @@ impl Database {
             }
         }
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "`make test` sets the server's URL")]
-fn postgres_server() -> String {
-    std::env::var(POSTGRES_URL).unwrap_or_else(|_| {
-        panic!("{POSTGRES_URL} is not set: run `make test`, or use `.ci/with-postgres.sh`")
-    })
 }
 
 async fn administer(server: &str, statement: String) {
