@@ -7,7 +7,7 @@ const HOMES: [(&str, &[&str]); 15] = [
     ("cryptoki", &["node/crates/keystore/pkcs11-calls", "node/crates/keystore/src/pkcs11"]),
     ("cryptoki_sys", &["node/crates/keystore/pkcs11-calls", "sim/faulty-hsm"]),
     // The mock issuer must not become a part of the program `exequatur`.
-    ("exequatur_dev", &["node/dev", "node/tests", "node/src/config/export/nginx/long", "sim"]),
+    ("exequatur_dev", &["node/dev", "node/tests", "sim"]),
     ("exequatur_lab", &["node/tests", "sim"]),
     ("exequatur_sim", &["sim"]),
     ("object_store", &["node/crates/evidence/src/archives", "node/crates/aws/src"]),

@@ -100,14 +100,4 @@ mod tests {
         let error = installed_module(&["/nowhere/libsofthsm2.so"]).unwrap_err().to_string();
         assert!(error.contains("`softhsm2`") && error.contains("libsofthsm2.so"), "{error}");
     }
-
-    #[test]
-    fn a_slot_has_its_token_and_its_pin_in_its_directory() {
-        let outer = tempfile::tempdir().unwrap();
-        let slot = Slot::create(outer.path(), "eu-central").unwrap();
-        assert!(slot.module.exists());
-        assert_eq!(std::fs::read_to_string(&slot.pin_file).unwrap().len(), 16);
-        let tokens = std::fs::read_dir(outer.path().join("softhsm2-tokens")).unwrap().count();
-        assert_eq!(tokens, 1);
-    }
 }

@@ -4,9 +4,6 @@
 //! Other regions choose the issuers of stand-ins, and nginx reads the file as root. nginx has no way
 //! to escape `$`, so a value with any character that it might interpret is refused.
 
-#[cfg(test)]
-mod long;
-
 use std::{
     fs,
     net::{AddrParseError, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},

@@ -7,6 +7,7 @@ mod doctor;
 mod faults;
 mod pkcs11;
 mod rollback_guard;
+mod slot;
 mod softhsm;
 mod software;
 
