@@ -21,6 +21,7 @@ use exequatur_policy::{
 use exequatur_server::node::{Host, Node, StartError};
 use exequatur_store::Location;
 use exequatur_traces::Traces;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{runtime::Runtime, sync::oneshot};
 
 use crate::{http::HttpRequest, wait::wait_until};
@@ -106,6 +107,7 @@ impl RunningNode {
         let seams = seams.clone();
         let (report, started) = mpsc::channel();
         let (stop, stopped) = oneshot::channel();
+        raise_file_limit();
         let thread = std::thread::Builder::new()
             .name("node".to_owned())
             .spawn(move || {
@@ -159,6 +161,14 @@ impl RunningNode {
             assert!(ended || std::thread::panicking(), "the node did not stop in order");
         }
     }
+}
+
+/// Under `cargo test`, one process has a node for each core. On a large machine they need more than the
+/// usual 1,024 open files.
+fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    // Where this is refused, the present limit may still be enough.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
 impl Drop for RunningNode {

@@ -180,17 +180,24 @@ pub mod testing {
 
     use std::{
         fmt::Debug,
-        sync::{Arc, Mutex},
+        sync::{Arc, LazyLock, Mutex},
     };
 
     use tracing::{
-        Event, Level, Metadata, Subscriber,
+        Dispatch, Event, Level, Metadata, Subscriber,
         field::Field,
         span::{Attributes, Id, Record},
         subscriber::{DefaultGuard, set_default},
     };
+    use tracing_subscriber::{filter::LevelFilter, layer::SubscriberExt as _, registry};
 
     use crate::sync::lock;
+
+    /// A second subscriber, which wants nothing. `tracing` remembers for the whole process whether a line
+    /// is wanted. While only one subscriber exists, it asks that of the thread which reaches the line
+    /// first. So a test that does not listen would hide the line from one that does.
+    static SECOND: LazyLock<Dispatch> =
+        LazyLock::new(|| Dispatch::new(registry().with(LevelFilter::OFF)));
 
     /// The lines that this project's crates log on one thread, at `info` and above: the message and
     /// the fields of each.
@@ -201,6 +208,7 @@ pub mod testing {
         /// Records the lines of this thread until the guard is dropped.
         #[must_use]
         pub fn listen(&self) -> DefaultGuard {
+            LazyLock::force(&SECOND);
             set_default(self.clone())
         }
 
@@ -255,6 +263,16 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn a_line_is_recorded_although_another_thread_has_reached_it_first() {
+        let log = || tracing::info!("a line");
+        let lines = testing::LogLines::default();
+        let _listening = lines.listen();
+        std::thread::spawn(log).join().unwrap();
+        log();
+        assert_eq!(lines.take(), ["a line"]);
+    }
 
     #[test]
     fn warnings_of_raft_need_the_level_debug() {

@@ -1,7 +1,7 @@
 //! Tests with files that were modified by another program. Each modification is detected or has no
 //! effect, and the log never returns data that was not written.
 
-use std::panic;
+use std::{panic, sync::Once};
 
 use exequatur_ledger::{
     LogEntry, LogState,
@@ -32,9 +32,18 @@ async fn small_log() -> (SimulatedDisk, Vec<u8>) {
     (disk, bytes)
 }
 
-/// Suppresses the messages of expected panics in the database.
+/// Suppresses the messages of expected panics in the database. The hook belongs to the process, so it
+/// still reports all other panics: those of failed tests.
 fn without_panic_messages() {
-    panic::set_hook(Box::new(|_| {}));
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let report = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !info.location().is_some_and(|place| place.file().contains("/redb")) {
+                report(info);
+            }
+        }));
+    });
 }
 
 /// Opens the log, and returns true if it was rejected as damaged. Otherwise checks that its content
