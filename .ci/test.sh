@@ -35,4 +35,5 @@ if [[ -z ${TMPDIR:-} ]] && in_memory; then
     export TMPDIR
     chmod 711 "$TMPDIR" # PostgreSQL has a user of its own
 fi
-.ci/with-postgres.sh cargo nextest run --workspace --profile "$profile" "$@"
+# Slow tests are ignored for the sake of `cargo test`. Here the profile selects them.
+.ci/with-postgres.sh cargo nextest run --workspace --run-ignored all --profile "$profile" "$@"

@@ -254,6 +254,7 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn a_week_of_hourly_rotation_leaves_room() {
         // With an overlap of 30 days, a key signs for 4.3 days.
         for (overlap, made_min) in [(7 * 3_600, 160), (30 * 86_400, 2)] {

@@ -273,6 +273,7 @@ mod long {
     }
 
     #[tokio::test]
+    #[ignore = "slow: make test-long"]
     async fn a_revision_that_is_too_large_is_left_out_with_a_warning_and_the_copy_arrives() {
         let pair = Box::pin(Pair::new()).await;
         let outcome = pair.apply(&format!("{}{}", service("new"), noise(34_000))).await;

@@ -555,6 +555,7 @@ mod tests {
         use super::*;
 
         #[tokio::test]
+        #[ignore = "slow: make test-long"]
         async fn a_server_that_hangs_is_asked_once() {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             let mut server = FakeBucket::start(Behaviour::default());

@@ -650,6 +650,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "slow: make test-long"]
     async fn a_turn_that_hangs_is_reported_while_it_runs() {
         let archived = Archived::new().await;
         let mut archiver = archived.archiver(&archived.database);

@@ -146,21 +146,25 @@ mod long {
     use super::{SQLITE, check};
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn first_250_cases() {
         check(SQLITE, 250, 2);
     }
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn second_250_cases() {
         check(SQLITE, 250, 3);
     }
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn third_250_cases() {
         check(SQLITE, 250, 4);
     }
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn fourth_250_cases() {
         check(SQLITE, 250, 5);
     }

@@ -59,6 +59,7 @@ mod long {
     const UNTRUSTED: &str = "subject_token_untrusted";
 
     #[test]
+    #[ignore = "slow: make test-long"]
     fn every_request_gets_its_expected_response() {
         let lab = Lab::start();
         let mut table = table(&lab);
@@ -68,6 +69,7 @@ mod long {
 
     /// A token with an unknown key id gets 503 until then.
     #[test]
+    #[ignore = "slow: make test-long"]
     fn every_untrusted_token_is_refused_after_the_next_fetch() {
         let lab = Lab::start();
         let mut cases = exchanges(&lab);

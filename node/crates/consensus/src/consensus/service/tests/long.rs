@@ -16,6 +16,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "slow: make test-long"]
 async fn idle_streams_end_without_blocking_other_connections() {
     let federation = Federation::start(&[1]).await;
     let mut idle = client(&federation.members[&2].node, node_id(3));
@@ -35,6 +36,7 @@ async fn idle_streams_end_without_blocking_other_connections() {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-long"]
 async fn a_call_on_a_silent_lane_ends_and_the_next_one_passes_after_healing() {
     let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
