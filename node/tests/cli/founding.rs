@@ -1,11 +1,7 @@
 //! Tests of `init`: a region founds a federation that others join, and a node reports an error if its
 //! directory or rollback guard has changed.
 
-use std::{
-    fs,
-    path::PathBuf,
-    sync::atomic::{AtomicUsize, Ordering},
-};
+use std::{fs, path::PathBuf};
 
 use exequatur_dev::kit::copy_keys;
 use exequatur_lab::harness::{
@@ -13,9 +9,6 @@ use exequatur_lab::harness::{
     files::{NO_ISSUER, REGIONS, loopback_host, region_file},
     site::{self, Site},
 };
-
-/// Numbers the nodes of all tests in this process, so that each has an address of its own.
-static NEXT_NODE: AtomicUsize = AtomicUsize::new(0);
 
 /// Regions, each with a directory of its own. No node runs.
 pub(crate) struct Federation {
@@ -27,8 +20,7 @@ impl Federation {
     /// Writes only the region files.
     fn unformed(regions: usize) -> Self {
         let place = tempfile::tempdir().unwrap();
-        let sites = REGIONS.into_iter().take(regions).map(|region| {
-            let node = NEXT_NODE.fetch_add(1, Ordering::Relaxed);
+        let sites = REGIONS.into_iter().take(regions).enumerate().map(|(node, region)| {
             let file = region_file(region, loopback_host(node), NO_ISSUER);
             Site::new(&place.path().join(region.name), file)
         });
