@@ -63,7 +63,7 @@ interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
 	.ci/install.sh long-packages nextest
-	cargo nextest run -p exequatur --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'test(/^cluster::/) and not test(interop::)')
+	cargo nextest run --workspace --run-ignored all --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'binary(system) and test(/^cluster::/) and not test(interop::)')
 
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
@@ -94,11 +94,11 @@ mutants: ## changes the code that verifies tokens in 200 places, and checks that
 	.ci/mutants.sh $(ARGS)
 
 sim-campaign: ## simulated worlds under faults, SEEDS=1..10000 WORLD=faults DURATION=120; it continues where it was interrupted
-	cargo build --profile sim -p exequatur-sim
+	.ci/build-sim.sh exequatur-sim
 	target/sim/exequatur-sim run --world $(or $(WORLD),faults) --seeds $(or $(SEEDS),1..10000) --seconds $(or $(DURATION),120) --journal $(or $(JOURNAL),target/sim/campaign-$(or $(WORLD),faults).jsonl) $(ARGS)
 
 sim-mutants: ## injects known defects into nodes, and checks that a world detects each
-	cargo build --profile sim -p exequatur-sim
+	.ci/build-sim.sh exequatur-sim
 	target/sim/exequatur-sim mutants $(ARGS)
 
 drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
@@ -107,14 +107,14 @@ drill: ## loses a part of a real federation, NAME=leader-loss; the report is in 
 	$(if $(filter database-failover,$(NAME)),.ci/install.sh postgresql)
 	$(if $(filter region-loss evacuated-apply routine region-recovery services,$(NAME)),.ci/install.sh postgresql proxies)
 	$(if $(filter services,$(NAME)),.ci/examples.sh)
-	cargo build --release -p exequatur -p exequatur-sim
-	target/release/exequatur-sim drill $(or $(NAME),leader-loss) $(ARGS)
+	.ci/build-sim.sh exequatur exequatur-drills
+	target/sim/exequatur-drills $(or $(NAME),leader-loss) $(ARGS)
 
 drills: ## every drill, one after the other; the reports are in target/drills (needs root)
 	.ci/install.sh drills interpreters python javascript postgresql proxies
 	.ci/examples.sh
-	cargo build --release -p exequatur -p exequatur-sim
-	target/release/exequatur-sim drill all $(ARGS)
+	.ci/build-sim.sh exequatur exequatur-drills
+	target/sim/exequatur-drills all $(ARGS)
 
 sim-scale: ## what more regions cost, from 3 to 30: a table and charts in target/sim/scale
 	cargo build -p exequatur-sim

@@ -1,28 +1,40 @@
 #!/usr/bin/env bash
-# Runs a benchmark: .ci/bench.sh NAME BASE [ARGUMENT]... BASE is a commit to compare with, or empty. Only `exequatur` of
-# that commit is built, in a worktree of its own, target/base. The benchmark of this tree runs both programs.
+# Runs a benchmark on the release build of `exequatur`: .ci/bench.sh NAME BASE [ARGUMENT]... BASE is a commit to compare
+# with, or empty. Its program is built once, and kept as BASELINES/COMMIT/exequatur. The default of BASELINES is
+# target/baselines. The benchmark of this tree runs both programs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly BASE_TREE=target/base
-# Both programs are built with the same packages selected, so that their libraries get the same features.
-readonly BUILD=(cargo build --release --target-dir target -p exequatur -p exequatur-sim)
+readonly BASELINES=${BASELINES:-target/baselines}
+# One package, as in a release, so that the program gets no feature that only the simulator needs.
+readonly BUILD=(cargo build --locked --release --target-dir target -p exequatur)
+
+# build_baseline COMMIT PROGRAM. The sources are outside of this folder, whose .cargo/config.toml would apply to them.
+build_baseline() (
+    sources=$(mktemp -d)
+    trap 'rm -rf -- "$sources"' EXIT
+    git archive "$1" | tar --extract --directory "$sources"
+    (cd "$sources" && "${BUILD[@]}")
+    # An interrupted copy must not count as the program.
+    install -D "$sources/target/release/exequatur" "$2.new"
+    mv "$2.new" "$2"
+)
 
 name=$1 base=$2
 shift 2
-command=(target/release/exequatur-sim bench "$name" "$@")
+command=(target/sim/exequatur-bench "$name" "$@")
 
 if [[ -n $base ]]; then
-    base=$(git rev-parse --verify "$base^{commit}")
-    if [[ -e $BASE_TREE/.git ]]; then
-        git -C "$BASE_TREE" checkout --quiet --detach "$base"
-    else
-        git worktree add --quiet --force --detach "$BASE_TREE" "$base"
+    if ! commit=$(git rev-parse --quiet --verify "$base^{commit}"); then
+        echo "bench: BASE is '$base', expected a commit: check it, or run 'git fetch --unshallow'" >&2
+        exit 2
     fi
-    (cd "$BASE_TREE" && "${BUILD[@]}" --bin exequatur)
-    command+=(--base "$BASE_TREE/target/release/exequatur")
+    baseline=$BASELINES/$commit/exequatur
+    [[ -x $baseline ]] || build_baseline "$commit" "$baseline"
+    command+=(--base "$baseline")
 fi
 "${BUILD[@]}"
+CARGO_TARGET_DIR=target .ci/build-sim.sh exequatur-bench
 if [[ $name =~ ^(apply|audit|keycloak|store)$ ]]; then
     .ci/install.sh postgresql
 fi
@@ -30,7 +42,7 @@ if [[ $name == federation ]]; then
     .ci/install.sh networks
 fi
 if [[ $name == keys ]]; then
-    cargo build --release --target-dir target -p exequatur-faulty-hsm
+    cargo build --profile sim --target-dir target -p exequatur-faulty-hsm
     .ci/install.sh vault
     command=(.ci/hsms.sh "${command[@]}" --vault target/conda/bin/vault)
 fi

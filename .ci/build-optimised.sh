@@ -6,6 +6,5 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 [[ -z ${EXEQUATUR_PROGRAMS:-} ]] || exit 0
-# In one command, so that `exequatur` gets the simulator's feature `failpoints`.
-cargo build --profile sim -p exequatur -p exequatur-sim
+.ci/build-sim.sh exequatur exequatur-sim exequatur-drills
 echo "EXEQUATUR_PROGRAMS=$(realpath "${CARGO_TARGET_DIR:-target}/sim")" >> "$NEXTEST_ENV"
