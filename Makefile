@@ -3,11 +3,11 @@
 
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
-.PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
+.PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
 .PHONY: ci version sign push announce mutants advisories bench-demo verify check-report
 
 help: ## this list
-	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
+	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
 
 demo: ## three regions on loopback: what each sees of a user, a revocation, a failover
 	cargo build --profile demo -p exequatur -p exequatur-dev
@@ -80,8 +80,11 @@ sign push announce:
 sdk: ## only the SDK, for Python, TypeScript, Java and Go, in target/packages
 	.ci/sdk.sh
 
-test-release: ## builds a release twice, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)
+test-release: ## builds a release, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)
 	.ci/test-release.sh $(ARGS)
+
+test-reproducible: ## builds a release in two folders, and requires the same bytes
+	.ci/test-reproducible.sh $(ARGS)
 
 keep-release: ## keeps a region of this release, which later programs must open; after `make release`
 	.ci/install.sh python

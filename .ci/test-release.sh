@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Tests a release: .ci/test-release.sh [--program FILE]. Needs root and micromamba.
 #
-# Two builds in two folders must give the same files. The Debian package is then installed in a new Debian system, which
-# systemd-nspawn boots without a network. There, the commands of node/docs/install.md get a token from a region whose
-# provider is that of `exequatur-dev demo`, update the package, return to the old one and remove it. `--program`
-# packages a program that is already built.
+# The Debian package is built, and installed in a new Debian system, which systemd-nspawn boots without a network.
+# There, the commands of node/docs/install.md get a token from a region whose provider is that of `exequatur-dev demo`,
+# update the package, return to the old one and remove it. `--program` packages a program that is already built.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -19,17 +18,6 @@ say() { printf '%s\n' "test-release: $*" >&2; }
 
 work=$(mktemp -d)
 trap 'rm -rf -- "$work"' EXIT
-
-# A copy outside of this folder does not see its .cargo/config.toml.
-build_twice() {
-    export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-    mkdir "$work/sources"
-    git ls-files -z | tar --create --null --files-from=- | tar --extract --directory "$work/sources"
-    .ci/release.sh "$@" "$PACKAGES"
-    "$work/sources/.ci/release.sh" "$@" "$work/packages"
-    say 'comparing both builds'
-    diff "$PACKAGES/SHA256SUMS" "$work/packages/SHA256SUMS"
-}
 
 validate() {
     python3 -m venv "$work/venv"
@@ -215,7 +203,7 @@ run_system() {
 
 .ci/install.sh release release-tests
 system=$work/system test=$work/system/root/test
-build_twice "$@"
+.ci/release.sh "$@" "$PACKAGES"
 validate
 install_sdk
 make_system
