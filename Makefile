@@ -4,7 +4,10 @@
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
-.PHONY: ci version sign push announce mutants advisories bench-demo verify check-report
+.PHONY: ci version sign push announce mutants advisories bench-demo
+.PHONY: verify verify-series verify-status report
+
+include .ci/verify/steps.mk
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
@@ -20,7 +23,7 @@ screenshot: ## renews the picture of the status page in the README
 test: ## the tests of a change; installs what is missing and starts a PostgreSQL of its own
 	.ci/test.sh $(ARGS)
 
-test-long: ## the slow tests of real processes: before a release, and when CONTRIBUTING.md says so (needs root)
+test-long: ## the slow tests of real processes: ARGS=cluster runs those with that word (needs root)
 	.ci/test.sh --long $(ARGS)
 
 check: ## the read-only gate: format, lints, tidy, documentation, dependencies, scripts
@@ -43,11 +46,17 @@ ci: ## `make check` and `make test`, with the settings for a clean clone
 advisories: ## known vulnerabilities and yanked versions of dependencies; without GitHub, ADVISORY_DB=CLONE
 	.ci/advisories.sh
 
-verify: ## all that a release needs, with a report; it continues where it was interrupted, and ARGS=--status lists the steps (needs root)
-	@python3 .ci/verify $(ARGS)
+verify: ## the steps that a release's commit needs and has not passed; `make verify/STEP` runs one (needs root and micromamba)
+	@$(MAKE) --no-print-directory --keep-going $(addprefix verify/,$(COMMIT_STEPS))
 
-check-report: ## requires that `make verify` has passed on an ancestor of HEAD, and that only its report has changed since
-	@python3 .ci/verify --check-release
+verify-series: ## the same for the steps that run once in a series: other trials, full drills, benchmarks, a second build
+	@$(MAKE) --no-print-directory --keep-going $(addprefix verify/,$(SERIES_STEPS))
+
+verify-status: ## lists the steps, and fails if this commit lacks a result that a release needs
+	@$(VERIFY) status
+
+report: ## copies new results to sim/results, and writes the report and the figures in the pages
+	@$(VERIFY) report $(ARGS)
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all

@@ -1,21 +1,92 @@
-"""`make verify`: command.py with the steps of steps.py."""
+"""Records and reports the results of the steps in steps.mk. make calls it from the top of the repository."""
 
-import os
-import pathlib
+import argparse
+import signal
 import sys
 
-from command import main
-from report import describe_machine
-from runner import Refusal
-from steps import STEPS
-
-TOP = pathlib.Path(__file__).resolve().parents[2]
+import report
+import results
+from record import record
+from results import REPORTED, Refusal
 
 
-def prepare():
-    if os.geteuid() != 0:
-        raise Refusal("the long tests, trials and drills need root: run it as root")
-    return describe_machine(TOP)
+def run_step(arguments, steps):
+    step = arguments.step
+    if step not in steps:
+        raise Refusal(f"there is no step `{step}`: `make verify-status` lists them")
+    result = results.latest(step)
+    if arguments.again or results.objection(result, step in arguments.series_steps):
+        result = record(step, arguments.command)
+    reason = f": {result['reason']}" if result.get("reason") else ""
+    print(f"{step}: {result['result']} on {result['commit'][:8]}{reason}")
+    return 1 if result["result"] == "fail" else 0
 
 
-sys.exit(main(TOP, STEPS, prepare))
+def show_status(arguments, steps):
+    missing = 0
+    for step in steps:
+        result = results.latest(step)
+        objection = results.objection(result, step in arguments.series_steps)
+        missing += bool(objection)
+        word = "outdated" if objection and result["result"] == "pass" else result["result"]
+        print(f"{word:12} {step:32} {result.get('commit', ''):8.8} {objection or result.get('reason') or ''}".rstrip())
+    if missing:
+        raise Refusal(f"a release lacks {missing} of {len(steps)} results: run `make verify` and `make verify-series`")
+    if any(results.latest(step) != results.read(REPORTED, step) for step in steps):
+        raise Refusal(f"{REPORTED} lacks new results: run `make report`, and commit what it writes")
+    report.require_quoted(arguments.commit_steps, arguments.series_steps)
+
+
+def write_report(arguments, steps):
+    if arguments.check:
+        report.require_quoted(arguments.commit_steps, arguments.series_steps)
+        return
+    for step in steps:
+        if (result := results.latest(step)) != results.read(REPORTED, step):
+            results.write(REPORTED, step, result)
+    for path in set(REPORTED.rglob("*.json")) - {REPORTED / f"{step}.json" for step in steps}:
+        path.unlink()
+        print(f"removed {path}, whose step no longer exists")
+    for page, text in report.changed_pages(arguments.commit_steps, arguments.series_steps).items():
+        page.write_text(text, encoding="utf-8")
+        print(f"wrote {page}")
+
+
+def parse():
+    parser = argparse.ArgumentParser(prog="verify", description=__doc__)
+    parser.add_argument("--commit-steps", type=str.split, required=True)
+    parser.add_argument("--series-steps", type=str.split, required=True)
+    commands = parser.add_subparsers(required=True)
+    recording = commands.add_parser("record")
+    recording.add_argument("--again", action="store_true", help="run the step although its result counts")
+    recording.add_argument("step")
+    recording.add_argument("command", nargs=argparse.REMAINDER)
+    recording.set_defaults(action=run_step)
+    commands.add_parser("status").set_defaults(action=show_status)
+    reporting = commands.add_parser("report")
+    reporting.add_argument("--check", action="store_true", help=f"only require that the pages quote {REPORTED}")
+    reporting.set_defaults(action=write_report)
+    return parser.parse_args()
+
+
+def interrupt(number, frame):
+    # make passes SIGTERM on, so it can arrive twice. The second must not stop the ending of the step's processes.
+    signal.signal(number, lambda *_: None)
+    raise KeyboardInterrupt
+
+
+def main():
+    arguments = parse()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        # `nohup` ignores SIGHUP on purpose.
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, interrupt)
+    try:
+        return arguments.action(arguments, arguments.commit_steps + arguments.series_steps)
+    except Refusal as refusal:
+        return f"verify: {refusal}"
+    except KeyboardInterrupt:
+        return "verify: interrupted; the same command continues with this step"
+
+
+sys.exit(main())

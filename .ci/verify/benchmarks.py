@@ -21,8 +21,6 @@ class Row:
 @dataclasses.dataclass(frozen=True)
 class Benchmark:
     title: str
-    # The arguments of make.
-    make: list[str]
     rows: list[Row]
 
     def judge(self, figures):
@@ -40,7 +38,7 @@ def none(key, measure):
     return Row(key, measure, most=0, is_binding=True)
 
 
-def federation(title, make, acknowledged_ms, visible_ms, revocations):
+def federation(title, acknowledged_ms, visible_ms, revocations):
     rows = [
         Row("idle_rss_mib", "idle memory, MiB", most=64),
         Row(
@@ -53,7 +51,7 @@ def federation(title, make, acknowledged_ms, visible_ms, revocations):
         Row("burst_events_per_s", "`account-disabled` events a second, in a burst of 10,000"),
         none("burst_lost", "tokens that are still accepted after that burst"),
     ]
-    return Benchmark(title, make, rows)
+    return Benchmark(title, rows)
 
 
 def verifier_rows():
@@ -67,7 +65,6 @@ def verifier_rows():
 BENCHMARKS = {
     "exchange": Benchmark(
         "Token exchange",
-        ["bench-exchange"],
         [
             Row("idle_rss_mib", "idle memory, MiB", most=40),
             Row("ready_ms", "from a restart until ready, ms", most=300),
@@ -90,7 +87,6 @@ BENCHMARKS = {
     ),
     "traces": Benchmark(
         "Traces",
-        ["bench-traces", "ARGS=--pairs 151"],
         [
             Row("off_per_s", "exchanges a second without traces"),
             Row("control_ratio", "the second node without traces, over the first"),
@@ -101,7 +97,6 @@ BENCHMARKS = {
     ),
     "keycloak": Benchmark(
         "Beside Keycloak",
-        ["bench-keycloak"],
         [
             Row("exchanges_per_s", "exchanges a second"),
             Row("keycloak_per_s", "those of Keycloak"),
@@ -116,10 +111,9 @@ BENCHMARKS = {
             Row("api_requests_per_user_period", "requests to the user API for each user and `cache_for`", most=1),
         ],
     ),
-    "verifiers": Benchmark("Verifiers for Java and Go", ["bench-verifiers"], list(verifier_rows())),
+    "verifiers": Benchmark("Verifiers for Java and Go", list(verifier_rows())),
     "audit": Benchmark(
         "A large audit log",
-        ["bench-audit", "ARGS=--only=postgres,map"],
         [
             Row("subject_report_large_s", "`subject report` for a person with 100 of 10 million records, s"),
             Row("subject_report_growth", "that time over the time in a log of 2 million records", most=2),
@@ -131,7 +125,6 @@ BENCHMARKS = {
     ),
     "store": Benchmark(
         "The database",
-        ["bench-store"],
         [
             Row("sqlite_per_s", "exchanges a second with SQLite"),
             Row("postgres_per_s", "exchanges a second with PostgreSQL"),
@@ -149,7 +142,6 @@ BENCHMARKS = {
     ),
     "apply": Benchmark(
         "Changes",
-        ["bench-apply"],
         [
             Row("applies", "applies"),
             Row("requests", "exchanges meanwhile"),
@@ -160,7 +152,6 @@ BENCHMARKS = {
     ),
     "keys": Benchmark(
         "Keys",
-        ["bench-keys"],
         [
             Row("exchange_per_s", "exchanges a second with SoftHSM2, each signature verified", least=4_800),
             Row("softhsm_to_bare", "signatures of a node's pool, over those of a simple loop", least=0.95),
@@ -171,19 +162,9 @@ BENCHMARKS = {
             none("transit_sealed_failed_requests", "failed revocations and introspections while Vault is sealed"),
         ],
     ),
-    "federation": federation("The federation on loopback", ["bench-federation"], None, 10, 8_000),
+    "federation": federation("The federation on loopback", None, 10, 8_000),
     # The targets are 1.1 round trips to the nearest region (70 ms), and 1.5 of the longest (220 ms) and 10 ms.
-    "federation-wan": federation("The federation in a wide area", ["bench-federation", "ARGS=--wan"], 77, 340, 5_000),
-    "demo": Benchmark(
-        "The demo",
-        ["bench-demo"],
-        [
-            Row("demo_s", "`make demo` from a clean clone until its story ends, s"),
-            Row("base_s", "the same for the previous release, s"),
-            # Both times are from one machine, so that is no excuse here.
-            Row("ratio", "the first over the second", most=1.25, is_binding=True),
-        ],
-    ),
+    "federation-wan": federation("The federation in a wide area", 77, 340, 5_000),
 }
 
 

@@ -4,77 +4,23 @@ A block is what lies between the lines `<!-- report: NAME -->` and `<!-- /report
 names.
 """
 
-import copy
-import json
 import math
 import os
-import platform
+import pathlib
 import re
-import subprocess
 
 from benchmarks import BENCHMARKS
-from runner import Refusal, git
+from results import BLOCK, REPORTED, Refusal, git, read
 
 PAGE = "sim/docs/verification.md"
-DATA = "sim/docs/verification.json"
-BLOCK = re.compile(r"^<!-- report: (?P<name>\S+) -->\n.*?^<!-- /report -->$", re.MULTILINE | re.DOTALL)
 BLOCK_START = re.compile(r"^ *<!-- report:", re.MULTILINE)
 NOT_MEASURED = "not measured"
 # A node keeps a token for its lifetime, here five minutes, and for ten minutes after that.
 LIVE_SECONDS = 900
 DAY_SECONDS = 86_400
-
-
-def describe_machine(top):
-    """Returns the class of this machine and its compiler, without anything that names the machine."""
-    with open("/proc/cpuinfo", encoding="utf-8") as file:
-        model = re.search(r"^model name\s*: (.*)", file.read(), re.MULTILINE)
-    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
-    processor = f"{model[1]}, {platform.machine()}" if model else platform.machine()
-    system = platform.freedesktop_os_release().get("PRETTY_NAME", "Linux")
-    kernel = ".".join(platform.release().split(".")[:2])
-    try:
-        rust = subprocess.run(["rustc", "--version"], cwd=top, capture_output=True, text=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        raise Refusal(f"`rustc --version` failed ({error}): install Rust") from None
-    cores = len(os.sched_getaffinity(0))
-    return f"{cores} cores ({processor}), {memory:.0f} GiB, {system}, Linux {kernel}, {rust.strip()}"
-
-
-def build(journal, steps):
-    """Returns the report of a journal."""
-    results = [journal.result(step) for step in journal.expand(steps)]
-    starts = [entry for entry in journal.events if entry["event"] == "start"]
-    has_passed = all(result["result"] == "pass" for result in results)
-    return {
-        "commit": journal.commit,
-        "passed": has_passed,
-        "began": min((start["at"] for start in starts), default=None),
-        "ended": max((result["at"] for result in results if "at" in result), default=None),
-        "machines": list(dict.fromkeys(start["machine"] for start in starts)),
-        "steps": results,
-        # For `merge`. Nothing is left to continue once every step has passed.
-        "journal": [] if has_passed else journal.export(),
-    }
-
-
-def merge(journal, steps, path):
-    """Adds what another machine has run on the same commit, from the report that `--write` has written there."""
-    try:
-        other = json.loads(path.read_text(encoding="utf-8"))
-        commit = other["commit"]
-        events = other["journal"] if commit else []
-        # An event that cannot be read would stay in the journal, and stop every later run.
-        trial = copy.copy(journal)
-        trial.events = events
-        build(trial, steps)
-    except (OSError, ValueError, LookupError, TypeError) as error:
-        raise Refusal(f"cannot read {path} ({error!r}), expected a copy of {DATA} after `--write`") from None
-    if not events:
-        raise Refusal(f"{path} has nothing to continue: no step has run, or every step has passed")
-    if commit != journal.commit:
-        raise Refusal(f"{path} is of {commit}, but HEAD is {journal.commit}: run `git switch --detach {commit}`")
-    journal.merge(events)
+# The targets for the steps of a release's commit on two cores: for all of them, and for each.
+COMMIT_SECONDS_MAX = 4 * 3600
+STEP_SECONDS_MAX = 90 * 60
 
 
 def number(value):
@@ -91,20 +37,27 @@ def table(head, rows):
     return "\n".join([lines[0], f"|{rule}|", *lines[1:]])
 
 
-def duration(seconds):
-    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+def duration(seconds, most=math.inf):
+    if seconds is None:
+        return NOT_MEASURED
+    text = f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+    return f"**{text}, missed** (≤ {duration(most)})" if seconds > most else text
 
 
 class Quoter:
-    """Returns the texts of blocks for one page."""
+    """Returns the text of one block. Its arguments map the names of steps to their results."""
 
-    def __init__(self, report, page):
-        self.report = report
+    def __init__(self, of_commit, of_series, page):
+        self.of_commit = of_commit
+        self.of_series = of_series
+        self.steps = of_commit | of_series
         self.page = page
-        self.steps = {step["name"]: step for step in report["steps"]}
+        # The steps that the block has used, whose commits it names.
+        self.quoted = set()
 
     def figure(self, step, key):
         """Returns a figure of a step that has passed. Other pages than the report quote no failed step."""
+        self.quoted.add(step)
         found = self.steps.get(step, {})
         is_quoted = found.get("result") == "pass" or self.page == PAGE
         return found.get("figures", {}).get(key) if is_quoted else None
@@ -114,14 +67,16 @@ class Quoter:
         return NOT_MEASURED if value is None else f"{number(value * factor)} {unit}".strip()
 
     def members(self, group):
-        return {name.split("/")[1]: step for name, step in self.steps.items() if name.startswith(f"{group}/")}
+        return [name for name in self.steps if name.split("/")[0] == group]
 
     def source(self):
         link = os.path.relpath(PAGE, os.path.dirname(self.page) or ".")
-        if not self.report["commit"]:
-            return f"This commit has not been [verified]({link}) yet, so there are no figures."
-        outcome = "" if self.report["passed"] else ", which **has not passed**"
-        return f"From the [verification]({link}) of commit {self.report['commit'][:8]}{outcome}."
+        quoted = [step for name, step in self.steps.items() if name in self.quoted]
+        commits = dict.fromkeys(f"{step['commit'][:8]} ({step['version']})" for step in quoted if "commit" in step)
+        if not commits:
+            return f"The [verification]({link}) has no figures for this yet."
+        outcome = "" if all(step["result"] == "pass" for step in quoted) else " **Not all of these steps have passed.**"
+        return f"From the [verification]({link}) of commit {' and '.join(commits)}.{outcome}"
 
     def quote(self, head, rows):
         return f"{table(head, rows)}\n\n{self.source()}"
@@ -199,30 +154,21 @@ class Quoter:
         rows = [[f"{rate:,}", *needs(rate)] for rate in (100, 1_000, 10_000)]
         return self.quote([*head, "disk, a day:", "WAL, a day:"], rows)
 
-    def durations(self):
-        def total(name):
-            steps = [step for each, step in self.steps.items() if name in ("", each, each.split("/")[0])]
-            is_complete = steps and all(step["result"] == "pass" for step in steps)
-            return duration(sum(step["seconds"] for step in steps)) if is_complete else NOT_MEASURED
+    def total(self, names, most=math.inf):
+        self.quoted.update(names)
+        steps = [self.steps[name] for name in names]
+        is_complete = steps and all(step["result"] in ("pass", "not checked") for step in steps)
+        return duration(sum(step.get("seconds", 0) for step in steps) if is_complete else None, most)
 
-        demo = self.figure("bench/demo", "demo_s")
-        rows = [
-            ["`make demo` from a clean clone, until its story ends", duration(demo) if demo else NOT_MEASURED],
-            ["`make check`", total("check")],
-            ["`make test`", total("test")],
-            ["`make test-long`", total("test-long")],
-            ["the trials of `make interop`", total("interop")],
-            ["the campaign of worlds", total("worlds")],
-            ["`make sim-mutants`", total("sim-mutants")],
-            ["`make drills ARGS=--full`", total("drills")],
-            ["the benchmarks", total("bench")],
-            ["`make test-release`", total("test-release")],
-            ["all of `make verify`", total("")],
-        ]
+    def durations(self):
+        rows = [[f"`make {name}`", self.total(self.members(name))] for name in ("check", "test", "test-long")]
+        rows.append(["`make verify`, which includes these", self.total(self.of_commit, COMMIT_SECONDS_MAX)])
+        rows.append(["`make verify-series`", self.total(self.of_series)])
         return self.quote(["", "time:"], rows)
 
     def worlds(self):
-        kinds = [step["figures"] for step in self.members("worlds").values() if step.get("figures")]
+        self.quoted.update(self.members("worlds"))
+        kinds = [figures for name in self.members("worlds") if (figures := self.steps[name].get("figures"))]
         if not kinds:
             return self.source()
         return (
@@ -232,21 +178,16 @@ class Quoter:
             f"{sum(len(kind['failed_seeds']) for kind in kinds)} failed worlds.\n{self.source()}"
         )
 
-    def findings(self, step):
-        """Returns what the report's table says about a step besides its result."""
-        group, _, member = step["name"].partition("/")
-        figures = step.get("figures")
-        if tests := step.get("tests"):
-            return f"{tests['passed']:,} tests passed, {len(tests['failed'])} failed"
+    def findings(self, name):
+        """Returns what the report's table says about the figures of a step."""
+        group, _, member = name.partition("/")
+        figures = self.steps[name].get("figures")
         if not figures:
             return ""
-        if "members" in figures:
-            return f"builds the program, which lists {len(figures['members'])}"
+        if group in ("test", "test-long", "test-interop"):
+            return f"{figures['passed']:,} tests passed, {len(figures['failed'])} failed"
         if group == "advisories":
-            return (
-                f"database {figures['commit'][:8]} of {figures['date']}, {figures['age_days']} days old "
-                f"(accepted: {figures['age_days_max']}). Later advisories were not checked"
-            )
+            return f"database {figures['commit'][:8]} of {figures['date']}, {figures['age_days']} days old"
         if group == "interop":
             checks = "1 check" if figures["checks"] == 1 else f"{figures['checks']} checks"
             return f"{checks} with {'; '.join(figures['software'])}"
@@ -265,38 +206,35 @@ class Quoter:
             return f"**misses** {', '.join(missed)}" if missed else ""
         return ""
 
-    def results(self):
-        report = self.report
-        if not report["commit"]:
-            return "**This commit has not been verified yet.** `make verify` writes its results here."
-        steps = report["steps"]
-        passed = sum(step["result"] == "pass" for step in steps)
-        verdict = "has passed" if report["passed"] else "has not passed"
-        facts = [f"**Commit {report['commit']} {verdict}:** {passed} of {len(steps)} steps.", ""]
-        facts += [f"- From {report['began']} to {report['ended']}"] if report["ended"] else []
-        facts += [f"- On {machine}" for machine in report["machines"]]
+    def section(self, steps, total_most=math.inf, each_most=math.inf):
         rows = [
             [
-                f"`{step['name']}`",
+                f"`{name}`",
                 "pass" if step["result"] == "pass" else f"**{step['result']}**",
-                str(step["attempts"]),
-                duration(step["seconds"]) if "seconds" in step else "",
-                self.findings(step),
+                f"{step['commit'][:8]} ({step['version']})" if "commit" in step else "",
+                step.get("at", "")[:10],
+                duration(step["seconds"], each_most) if "seconds" in step else "",
+                "; ".join(filter(None, [step.get("reason"), self.findings(name)])),
             ]
-            for step in steps
+            for name, step in steps.items()
         ]
-        failures = [f"- `{step['name']}`: {reason}" for step in steps for reason in step.get("failures", [])]
-        for step in steps:
-            counts = step.get("tests", {}).get("failures", {})
-            for test, count in counts.items():
-                # Apart, because a test of the pages would take `exequatur config::a` for a command.
-                binary, name = test.split()
-                failures.append(f"- `{name}` of `{binary}` in `{step['name']}`: failures: {count}")
-        parts = ["\n".join(facts), table(["step", "result", "attempts:", "time:", "findings"], rows)]
+        passed = sum(step["result"] == "pass" for step in steps.values())
+        summary = f"{passed} of {len(steps)} steps have passed. Their time: {self.total(steps, total_most)}."
+        return f"{summary}\n\n{table(['step', 'result', 'commit', 'date', 'time:', 'findings'], rows)}"
+
+    def results(self):
+        machines = dict.fromkeys(f"- On {step['machine']}" for step in self.steps.values() if "machine" in step)
+        failures = [f"- `{name}`: {reason}" for name, step in self.steps.items() for reason in step.get("failures", [])]
+        parts = ["\n".join(machines)]
+        parts += ["### For each release", self.section(self.of_commit, COMMIT_SECONDS_MAX, STEP_SECONDS_MAX)]
+        parts += ["### Once in a series", self.section(self.of_series)]
         parts += ["### Attempts that failed", "\n".join(failures) or "None."]
         for name, benchmark in BENCHMARKS.items():
             parts += [f"### {benchmark.title}", self.benchmark(name)]
         return "\n\n".join(parts)
+
+    def benchmark_with_source(self, name):
+        return f"{self.benchmark(name)}\n\n{self.source()}"
 
 
 def describe_drill(figures):
@@ -312,22 +250,21 @@ def describe_drill(figures):
 
 BLOCKS = {
     "results": Quoter.results,
-    "source": Quoter.source,
     "keycloak": Quoter.keycloak,
     "speed": Quoter.speed,
     "sizing": Quoter.sizing,
     "durations": Quoter.durations,
     "worlds": Quoter.worlds,
-} | {f"bench/{name}": lambda quoter, name=name: quoter.benchmark(name) for name in BENCHMARKS}
+} | {f"bench/{name}": lambda quoter, name=name: quoter.benchmark_with_source(name) for name in BENCHMARKS}
 
 
-def fill(text, page, report):
+def fill(text, page, of_commit, of_series):
     """Returns a page with the report's figures in its blocks."""
-    quoter = Quoter(report, page)
 
     def block(found):
         if found["name"] not in BLOCKS:
             raise Refusal(f"{page} has the block `{found['name']}`, expected one of {', '.join(BLOCKS)}")
+        quoter = Quoter(of_commit, of_series, page)
         return f"<!-- report: {found['name']} -->\n\n{BLOCKS[found['name']](quoter)}\n\n<!-- /report -->"
 
     filled, count = BLOCK.subn(block, text)
@@ -337,66 +274,16 @@ def fill(text, page, report):
     return filled
 
 
-def pages(top):
-    """Returns the text of each page that has a block."""
-    names = git(top, "ls-files", "-z", "*.md").split("\0")
-    texts = {name: (top / name).read_text(encoding="utf-8") for name in names if (top / name).is_file()}
-    return {name: text for name, text in texts.items() if BLOCK_START.search(text)}
+def changed_pages(commit_steps, series_steps):
+    """Returns the new text of each page whose blocks differ from the reported results."""
+    of_commit = {step: read(REPORTED, step) for step in commit_steps}
+    of_series = {step: read(REPORTED, step) for step in series_steps}
+    pages = map(pathlib.Path, git("ls-files", "-z", "*.md").split("\0"))
+    texts = {page: page.read_text(encoding="utf-8") for page in pages if page.is_file()}
+    filled = {page: fill(text, str(page), of_commit, of_series) for page, text in texts.items()}
+    return {page: text for page, text in filled.items() if text != texts[page]}
 
 
-def load(top):
-    return json.loads((top / DATA).read_text(encoding="utf-8"))
-
-
-def write(top, report):
-    filled = {page: fill(text, page, report) for page, text in pages(top).items()}
-    filled[DATA] = json.dumps(report, indent=1, ensure_ascii=False) + "\n"
-    for name, text in filled.items():
-        (top / name).write_text(text, encoding="utf-8")
-
-
-def require_quoted(top):
-    """Refuses pages whose blocks are not what the report in the checkout gives."""
-    report = load(top)
-    if stale := [page for page, text in pages(top).items() if fill(text, page, report) != text]:
-        raise Refusal(f"blocks of {', '.join(stale)} differ from {DATA}: run `make verify ARGS=--pages`")
-
-
-def require_release(top, steps):
-    """Refuses HEAD unless an ancestor has passed every step, and each later commit changes only the report.
-
-    There is more than one such commit if an unfinished report has carried the run to another machine.
-    """
-    report = load(top)
-    if not report["commit"]:
-        raise Refusal(f"{DATA} is of no commit: run `make verify`, and commit what it writes")
-    history = git(top, "rev-list", "--first-parent", "HEAD").split()
-    if report["commit"] not in history:
-        raise Refusal(
-            f"the report is of {report['commit']}, which HEAD does not follow: run `make verify`, "
-            "or `git fetch --unshallow` if the history is incomplete"
-        )
-
-    passed = {step["name"]: step for step in report["steps"] if step["result"] == "pass"}
-    members = [member for step in steps if step.name in passed for member in step.members(passed[step.name]["figures"])]
-    if missing := [step.name for step in [*steps, *members] if step.name not in passed]:
-        raise Refusal(f"the report has no pass of {', '.join(missing)}: run `make verify` on {report['commit']}")
-
-    for commit in history[: history.index(report["commit"])]:
-        require_only_report(top, commit)
-    require_quoted(top)
-
-
-def require_only_report(top, commit):
-    """Refuses a commit that changes more than the report's data and the text within blocks."""
-
-    def outside_blocks(revision, name):
-        return BLOCK.sub(r"<!-- report: \g<name> -->", git(top, "show", f"{revision}:{name}"))
-
-    for line in git(top, "diff", "--raw", "--no-renames", f"{commit}^", commit).splitlines():
-        change, name = line.split("\t")
-        is_edit = change.startswith(":100644 100644 ")
-        is_page = is_edit and name.endswith(".md")
-        is_within_blocks = is_page and outside_blocks(f"{commit}^", name) == outside_blocks(commit, name)
-        if not (is_edit and name == DATA) and not is_within_blocks:
-            raise Refusal(f"{commit} changes {name} outside the report's blocks: run `make verify` on that change")
+def require_quoted(commit_steps, series_steps):
+    if pages := changed_pages(commit_steps, series_steps):
+        raise Refusal(f"blocks of {', '.join(map(str, pages))} differ from {REPORTED}: run `make report`")
