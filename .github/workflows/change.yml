@@ -31,4 +31,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: Swatinem/rust-cache@c19371144df3bb44fab255c43d04cbc2ab54d1c4 # v2.9.1
+        with:
+          # Pull requests read the cache of `main`. Their own would push it out.
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: make ci

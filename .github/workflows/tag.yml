@@ -15,6 +15,7 @@ env:
 
 jobs:
   # A build runs the scripts of other people's packages, so this job can neither sign nor publish.
+  # It has no cache: whatever can write to a cache could change the published program.
   build:
     runs-on: ubuntu-24.04
     container:
