@@ -9,8 +9,9 @@ use std::{
 
 use exequatur_dev::kit::{Node, PATIENCE, REGION_FILE};
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup, network::Place},
+    federation::{Lab, LabError, Setup},
     load::{self, Load, Requests, request::client_credentials},
+    network::Place,
     postgres::PostgresServer,
     services::{RESOURCE, SCOPE},
 };

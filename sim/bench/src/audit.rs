@@ -9,8 +9,9 @@ use std::{
 
 use exequatur_dev::kit::REGIONS;
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties, Setup, provider::subject_prefix},
+    federation::{Lab, LabError, Parties, Setup},
     load::{self, Requests},
+    provider::subject_prefix,
 };
 use futures_util::future::try_join_all;
 use serde_json::Value;

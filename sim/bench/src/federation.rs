@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use exequatur_dev::kit::wait_for;
 use exequatur_lab::{
-    federation::{Lab, LabError, Links, Parties, Setup, network::Place},
+    federation::{Lab, LabError, Links, Parties, Setup},
     load::{self, Connection, Histogram, LoadError, Requests, request::Target},
+    network::Place,
 };
 use futures_util::future::try_join_all;
 

@@ -30,10 +30,9 @@ use exequatur_dev::kit::{
     AUDIENCE, Process,
     key::{Es256Key, KeyError},
 };
-use exequatur_lab::federation::{
-    LabError, Parties, confined_command,
-    network::{Network, Place},
-    wait_until_ready,
+use exequatur_lab::{
+    federation::{LabError, Parties, confined_command, wait_until_ready},
+    network::{Namespace, Place},
 };
 use exequatur_platform::{
     clock::{Clock, SystemClock},
@@ -95,7 +94,7 @@ impl Floor {
         std::fs::write(&settings, serde_json::to_vec(&Settings::new(&run.parties))?)?;
         let this = std::env::current_exe()?;
         let place = Place::from(free_port()?);
-        let mut command = confined_command(&Network::default(), Some(NODE_CORE), &this);
+        let mut command = confined_command(&Namespace::default(), Some(NODE_CORE), &this);
         command.args(["floor", "--listen", &place.address.to_string()]);
         let mut process = Process::start(command.arg("--settings").arg(settings), &log)?;
         wait_until_ready(&mut process, &place).await?;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use exequatur_dev::kit::Process;
 use exequatur_lab::{
-    federation::{Lab, LabError, network::Place},
+    federation::{Lab, LabError},
     load::{self, Histogram, Load, Measurement, Requests},
+    network::Place,
 };
 
 use super::report::Series;

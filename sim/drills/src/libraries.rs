@@ -34,7 +34,8 @@ impl Libraries {
         let home = lab.name(HOME);
         let other = lab.name(STAND_IN.1);
         let here = lab.public(HOME);
-        let there = lab.wan()?.lead_across(STAND_IN, &here.network, lab.public(STAND_IN.1))?;
+        let there =
+            lab.network()?.lead_across(STAND_IN, &here.namespace, lab.public(STAND_IN.1))?;
         let nodes = [(home, here.address), (other, there)];
         let nodes = nodes.map(|(name, at)| (format!("{name}.id.example"), format!("http://{at}")));
         let federation = lab.node(HOME).run(&["config", "export"])?;

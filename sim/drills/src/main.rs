@@ -33,7 +33,8 @@ use clap::{Parser, Subcommand, ValueEnum as _};
 use exequatur_drill::{History, Verdict};
 use exequatur_lab::{
     built,
-    federation::{Keys, Lab, LabError, Links, Parties, Setup, wan::Quality},
+    federation::{Keys, Lab, LabError, Links, Parties, Setup},
+    network::Quality,
 };
 use exequatur_platform::error_chain::with_causes;
 use tokio::{signal::ctrl_c, time::Instant};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion, files};
-use exequatur_lab::federation::{LabError, provider::subject_prefix};
+use exequatur_lab::{federation::LabError, provider::subject_prefix};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -167,7 +167,7 @@ impl Stage<'_> {
         let lost = self.lab.len() - 1;
         let home = self.name(lost);
         self.begins(format!("{home} is disconnected, and its users try the other regions"));
-        self.lab.wan()?.isolate(lost, true);
+        self.lab.network()?.stall_region(lost);
         let from = self.now();
         let length = self.pace.loss(20, 600);
         let mut tried = 0_u32;
@@ -181,7 +181,7 @@ impl Stage<'_> {
         }
         let until = self.now();
         self.observed.controls.push(self.is_cut(lost, from));
-        self.lab.wan()?.isolate(lost, false);
+        self.lab.network()?.resume();
         self.ends();
         let back = self.until_acknowledged(lost).await;
         self.observed.recovery.push(back);

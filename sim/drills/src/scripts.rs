@@ -5,7 +5,8 @@ use std::{fs, net::TcpStream, time::Duration};
 use exequatur_drill::{Class, Control, Criterion, files};
 use exequatur_lab::{
     built,
-    federation::{Lab, LabError, MAX_RTT_MS, STAND_IN, time_election},
+    federation::{Lab, LabError, MAX_RTT_MS, STAND_IN},
+    laboratory::time_election,
     load,
 };
 use tokio::{
@@ -152,33 +153,32 @@ impl Stage<'_> {
         let length = self.pace.loss(14, 120);
         let leader = self.leader()?;
         self.begins(format!("{} leads and is disconnected", self.name(leader)));
-        self.lab.wan()?.isolate(leader, true);
+        self.lab.network()?.stall_region(leader);
         let from = self.now();
         sleep(length).await;
         self.leader_other_than(Some(leader))?;
         self.observed.controls.push(self.is_cut(leader, from));
-        self.lab.wan()?.isolate(leader, false);
+        self.lab.network()?.resume();
         self.ends();
         sleep(CALM).await;
 
         let leader = self.leader()?;
         let other = (leader + 1) % self.lab.len();
         self.begins(format!("{} receives nothing from {}", self.name(other), self.name(leader)));
-        self.lab.wan()?.set(leader, other, false);
+        self.lab.network()?.stall(leader, other);
         sleep(length).await;
-        self.lab.wan()?.set(leader, other, true);
+        self.lab.network()?.resume();
         self.ends();
         sleep(CALM).await;
 
         self.begins("the first and the last region cannot reach each other".to_owned());
         let last = self.lab.len() - 1;
-        self.lab.wan()?.set(0, last, false);
-        self.lab.wan()?.set(last, 0, false);
+        self.lab.network()?.stall(0, last);
+        self.lab.network()?.stall(last, 0);
         sleep(length).await;
         let through = self.until_acknowledged(1).await;
         self.observed.criteria.push(Criterion::at_most("bridge_s", through, failover_bound()));
-        self.lab.wan()?.set(0, last, true);
-        self.lab.wan()?.set(last, 0, true);
+        self.lab.network()?.resume();
         self.ends();
         let back = self.until_acknowledged(last).await;
         self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));

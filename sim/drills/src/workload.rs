@@ -13,11 +13,13 @@ use std::{
 
 use exequatur_drill::Class;
 use exequatur_lab::{
-    federation::{Lab, LabError, STAND_IN, network::Place, provider::Provider},
+    federation::{Lab, LabError, STAND_IN},
     load::{
         self, LoadError, Tasks, open_loop,
         request::{SecretClient, Target, in_place_of},
     },
+    network::Place,
+    provider::Provider,
     services::RESOURCE,
 };
 use exequatur_platform::sync::lock;

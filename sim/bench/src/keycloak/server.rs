@@ -11,11 +11,9 @@ use exequatur_cli::new_secret;
 use exequatur_core::oauth::{GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE, TokenType};
 use exequatur_dev::kit::{self, AUDIENCE, Process};
 use exequatur_lab::{
-    federation::{
-        LabError, confined_command,
-        network::{Network, Place},
-    },
+    federation::{LabError, confined_command},
     load::{self, request},
+    network::{Namespace, Place},
     postgres::PostgresServer,
     services::{AUTHORIZED_PARTY, SCOPE},
 };
@@ -71,7 +69,7 @@ impl Keycloak {
         let address = free_port()?;
         let secret = new_secret(&SystemEntropy::default()).map_err(|_| "cannot draw a secret")?;
         let secret = secret.as_str().to_owned();
-        let mut java = confined_command(&Network::default(), None, &folder.join("java/bin/java"));
+        let mut java = confined_command(&Namespace::default(), None, &folder.join("java/bin/java"));
         java.args(LAUNCHER).args(java_options.split_whitespace());
         java.arg(format!("-Dkc.home.dir={}", home.display()));
         java.arg("-cp").arg(home.join("lib/quarkus-run.jar"));

@@ -5,7 +5,8 @@ use std::{fs, net::SocketAddr, path::Path, process::Command};
 use axum::{Router, http::HeaderMap};
 use exequatur_dev::kit::{Authority, Process};
 use exequatur_lab::{
-    federation::{Lab, LabError, STAND_IN, certify, confined_command, network::Network},
+    federation::{Lab, LabError, STAND_IN, certify, confined_command},
+    network::Namespace,
     recipe::{self, BALANCED_HOST, BALANCED_MACHINES, GatewayFiles, Issuer},
     services::{RESOURCE, SCOPE},
 };
@@ -49,7 +50,8 @@ impl Front {
         let haproxy = recipe::balancer(&directory, home.address, &own)?;
         let haproxy = start(&haproxy, &directory.join("haproxy.log"), home.address)?;
 
-        let across = lab.wan()?.lead_across(STAND_IN, &Network::default(), lab.public(OTHER))?;
+        let across =
+            lab.network()?.lead_across(STAND_IN, &Namespace::default(), lab.public(OTHER))?;
         let stand_in = Issuer { address: across, host: lab.host(OTHER).to_owned() };
         let files = GatewayFiles {
             directory: directory.clone(),
@@ -75,7 +77,7 @@ impl Front {
 
 /// Starts a proxy that cannot outlive the drill, and waits until it listens.
 pub(super) fn start(proxy: &Command, log: &Path, address: SocketAddr) -> Result<Process, LabError> {
-    let mut command = confined_command(&Network::default(), None, proxy.get_program().as_ref());
+    let mut command = confined_command(&Namespace::default(), None, proxy.get_program().as_ref());
     let mut process = Process::start(command.args(proxy.get_args()), log)?;
     process.wait_until_listening(address)?;
     Ok(process)

@@ -17,6 +17,7 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Runs `exequatur backup` on a machine, and again while its node cannot record that.
     pub fn new(site: &Site) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let files = ["backup", "first", "second"]

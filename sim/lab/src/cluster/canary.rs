@@ -23,8 +23,11 @@ const UNPACKED_MAX: u64 = 1024 * 1024;
 /// Where a marker was found, and how it was written there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hit {
+    /// The marker as the test gave it.
     pub marker: String,
+    /// The encoding, such as `base64` or `hash in hex`.
     pub form: &'static str,
+    /// A path, or the name that the test gave to the bytes.
     pub place: String,
 }
 
@@ -42,6 +45,7 @@ struct Form {
 }
 
 impl Canary {
+    /// Computes all forms of the markers, each of which has at least six bytes.
     pub fn new<'m>(markers: impl IntoIterator<Item = &'m str>) -> Self {
         let mut canary = Self { exact: HashMap::new(), folded: HashMap::new() };
         for marker in markers {

@@ -3,7 +3,6 @@
 use std::{
     fs, io,
     net::{SocketAddr, ToSocketAddrs},
-    process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -15,7 +14,7 @@ use exequatur_testkit::{
 };
 
 use super::{Lab, wait_for};
-use crate::load::request::encode_form;
+use crate::{load::request::encode_form, network::Place};
 
 pub use crate::harness::files::{CLIENT, SECRET};
 
@@ -29,29 +28,21 @@ pub fn wall_seconds() -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
     public: SocketAddr,
+    /// The listener for `/readyz` and `/metrics`.
     pub operations: SocketAddr,
 }
 
 impl Lab {
     /// Sends a form to a node as the client, from inside the node's network if it has one of its own.
     pub fn post(&self, node: usize, path: &str, form: &[(&str, &str)]) -> io::Result<Answer> {
-        let address = self.sites[node].public();
-        let Some(network) = &self.network else { return post(address, path, form) };
-        let prefix = network.prefix(node);
-        let mut curl = Command::new(&prefix[0]);
-        curl.args(&prefix[1..]).args(["curl", "-sSi", "--noproxy", "*", "--max-time", "60"]);
-        curl.args(["-H", "Expect:", "-H", &format!("Authorization: {}", basic(CLIENT, SECRET))]);
-        for (name, value) in form {
-            curl.arg("--data-urlencode").arg(format!("{name}={value}"));
-        }
-        let output = curl.arg(format!("http://{address}{path}")).output()?;
-        Answer::read(&output.stdout)
-            .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
+        let Place { namespace, address } = self.public(node);
+        let request = form_request(path, form);
+        namespace.within(|| request.try_send(address))
     }
 
     /// Gives regions in networks of their own, which do not reach the provider, its keys as a file.
     pub fn hand_out_provider_keys(&self) {
-        if self.network.is_none() {
+        if !self.plan.networks {
             return;
         }
         let issuer = &self.issuer;

@@ -15,6 +15,7 @@ use std::{
 /// An answer comes at the latest when the node's own patience ends, unless the node is paused.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
+/// The connection to one process of a driven node. Several threads can ask at once.
 pub struct Lines {
     state: Mutex<State>,
 }
@@ -27,7 +28,7 @@ struct State {
 }
 
 impl Lines {
-    pub fn new(input: ChildStdin, output: ChildStdout) -> Arc<Self> {
+    pub(super) fn new(input: ChildStdin, output: ChildStdout) -> Arc<Self> {
         let state = State { input, next: 1, waiting: Some(BTreeMap::new()) };
         let lines = Arc::new(Self { state: Mutex::new(state) });
         let reading = Arc::clone(&lines);

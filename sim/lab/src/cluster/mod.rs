@@ -1,23 +1,39 @@
-//! Three nodes, their files, their network, and everything that a test does to them.
+//! The layer of tests on the [`Laboratory`].
+//!
+//! An error fails the test. Every status is checked against the [`invariants`] of consensus, and a
+//! [driven](Program::Driven) node proposes what the test tells it to.
+
+#![expect(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a failed step should fail the test"
+)]
 
 pub mod backup;
 pub mod canary;
 pub mod clients;
-pub mod global;
 pub mod http;
 pub mod invariants;
 pub mod lines;
 pub mod load;
 mod machines;
-pub mod network;
-pub mod node;
+mod program;
 pub mod status;
 mod waits;
 
-use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fs,
+    ops::{Deref, DerefMut},
+    path::PathBuf,
+    process::Command,
+    sync::Arc,
+};
 
-use exequatur_dev::kit::{self, Node};
-use exequatur_platform::failpoints::NEXT_RELEASE;
+use exequatur_dev::kit;
+use exequatur_platform::{error_chain::with_causes, failpoints::NEXT_RELEASE};
 use exequatur_testkit::certificate::Authority;
 pub use exequatur_testkit::wait::{pause, wait_for, wait_until};
 use files::{NO_ISSUER, REGIONS};
@@ -25,18 +41,20 @@ use http::Addresses;
 use invariants::History;
 use lines::Lines;
 use load::{AcknowledgedRevocations, Answer, Switchboard};
-use network::Network;
 use site::Site;
 use status::Status;
 
 use crate::{
+    federation::LabError,
     harness::process::{Process, require},
+    laboratory::Laboratory,
     load::Threads,
+    network::{Distance, Namespace, Network},
 };
 
 pub use crate::harness::{files, site};
 pub use machines::UPDATE_PAGE;
-pub use node::Program;
+pub use program::Program;
 
 /// The regions of the plainest federation. Each has one node.
 pub const FOUNDERS: usize = 3;
@@ -44,7 +62,9 @@ pub const FOUNDERS: usize = 3;
 /// How a test's federation differs from the plainest.
 #[derive(Clone, Copy)]
 pub struct Plan {
+    /// What the process of every node runs.
     pub program: Program,
+    /// The number of founders, at most five.
     pub regions: usize,
     /// Whether nodes have networks of their own, which can be cut.
     pub networks: bool,
@@ -59,6 +79,7 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Three regions that run `exequatur`. This needs no privilege and no other program.
     pub const PRODUCT: Self = Self {
         program: Program::Exequatur,
         regions: FOUNDERS,
@@ -68,19 +89,23 @@ impl Plan {
         small_disk: None,
         max_rtt_ms: None,
     };
+    /// Three regions that serve their clients over TLS.
     pub const TLS: Self = Self { tls: true, ..Self::PRODUCT };
+    /// Three regions whose nodes take proposals from the test.
     pub const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
+    /// Three driven nodes with a [`Network`] between them.
     pub const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
 }
 
-/// A federation on one machine. Fields are dropped in their order: processes first.
+/// A [`Laboratory`] for a test, as a [`Plan`] describes it. Every test ends with [`Self::finish`].
 pub struct Lab {
-    nodes: Vec<Option<Process>>,
+    laboratory: Laboratory,
     plan: Plan,
-    pub sites: Vec<Site>,
+    /// A certificate authority for each founder. The first one also certifies all public listeners.
     pub authorities: Vec<Authority>,
-    network: Option<Network>,
+    /// The connections to the driven nodes that run.
     pub switchboard: Arc<Switchboard>,
+    /// The revocations that [`Self::finish`] requires in every snapshot.
     pub acknowledged: Arc<AcknowledgedRevocations>,
     history: History,
     /// How often each node has said that it took new certificates.
@@ -93,7 +118,6 @@ pub struct Lab {
     started_with: BTreeMap<usize, String>,
     /// The global issuer of the regions.
     issuer: String,
-    directory: tempfile::TempDir,
 }
 
 impl Lab {
@@ -107,11 +131,12 @@ impl Lab {
     /// A federation whose nodes do not run. Its regions take the tokens of a global issuer. With a
     /// `database` on PostgreSQL, the first region can get further machines.
     pub fn prepare(plan: Plan, issuer: &str, database: Option<&str>) -> Self {
+        let network = plan.networks.then(|| or_fail(create_network(plan.regions)));
         let mut lab = Self::empty(plan, issuer);
         for region in 0..plan.regions {
             lab.add_site(region, database.filter(|_| region == 0));
         }
-        site::form(&mut lab.sites);
+        or_fail(lab.laboratory.form(network));
         if plan.regions > 1 {
             lab.started_with = (0..plan.regions).map(|node| (node, String::new())).collect();
         }
@@ -124,11 +149,7 @@ impl Lab {
         for node in 0..self.sites.len() {
             self.launch(node);
         }
-        let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
-        let voters = if nodes.len() == 2 { 1 } else { nodes.len() };
-        require(kit::wait_for_leader(&nodes, voters));
-        require(kit::apply_all(&nodes));
-        require(kit::approve_all(&nodes));
+        require(self.put_in_service());
     }
 
     /// Gives a node that is refused another directory, as the refusal says, and starts it.
@@ -198,17 +219,14 @@ impl Lab {
     /// A lab without nodes.
     fn empty(plan: Plan, issuer: &str) -> Self {
         let directory = tempfile::Builder::new().prefix("exq").tempdir().unwrap();
-        let network = plan.networks.then(|| Network::new(plan.regions));
         Self {
-            nodes: Vec::new(),
+            laboratory: Laboratory::new(directory),
             plan,
-            sites: Vec::new(),
             authorities: REGIONS
                 .iter()
                 .take(plan.regions)
                 .map(|region| Authority::new(region.name))
                 .collect(),
-            network,
             switchboard: Arc::default(),
             acknowledged: Arc::default(),
             history: History::default(),
@@ -217,7 +235,6 @@ impl Lab {
             small_disks: plan.small_disk.into_iter().collect(),
             started_with: BTreeMap::new(),
             issuer: issuer.to_owned(),
-            directory,
         }
     }
 
@@ -225,9 +242,7 @@ impl Lab {
     /// `store`, or an SQLite file.
     fn add_site(&mut self, region: usize, store: Option<&str>) -> usize {
         let number = self.sites.len();
-        let network = self.network.as_ref();
-        let host =
-            network.map_or_else(|| files::loopback_host(number), |network| network.host(number));
+        let host = files::loopback_host(number);
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
         file.max_rtt_ms = self.plan.max_rtt_ms.unwrap_or(file.max_rtt_ms);
@@ -235,17 +250,15 @@ impl Lab {
             file.tls = true;
             file.issuer = format!("https://{}", file.public);
         }
-        let directory = self.directory.path().join(number.to_string());
+        let directory = self.directory().join(number.to_string());
         if self.plan.hsm && region == 0 {
             file.slot = Some(require(kit::Slot::create(&directory, REGIONS[region].name)));
         }
-        let mut site = Site::new(&directory, file);
-        site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
+        let site = Site::new(&directory, file);
         if self.plan.tls {
             site.certify_listener(&self.authorities[0]);
         }
-        self.sites.push(site);
-        self.nodes.push(None);
+        or_fail(self.laboratory.add(site));
         self.switchboard.add(u16::try_from(region + 1).unwrap());
         number
     }
@@ -291,13 +304,13 @@ impl Lab {
 
     /// The network, which only [`Plan::NETWORKS`] has.
     pub fn network(&self) -> &Network {
-        self.network.as_ref().expect("the plan has no networks")
+        or_fail(self.laboratory.network())
     }
 
     /// The running node.
     #[track_caller]
     pub fn node(&mut self, node: usize) -> &mut Process {
-        self.nodes[node].as_mut().expect("the node does not run")
+        or_fail(self.laboratory.process_mut(node))
     }
 
     /// Starts a node. Returns at once, unless its file has changed since its last start: that is applied.
@@ -309,14 +322,15 @@ impl Lab {
 
     /// Starts a node, and returns whether its file has changed since its last start.
     pub fn launch(&mut self, node: usize) -> bool {
-        assert!(self.nodes[node].is_none(), "the node runs already");
+        assert!(self.process(node).is_err(), "the node runs already");
         let mut command = self.run_command(node);
         let log = self.sites[node].path("run.log");
-        let mut started = self.plan.program.start(&mut command, &log);
-        let streams = started.child.stdin.take().zip(started.child.stdout.take());
+        let program = self.plan.program;
+        require(self.laboratory.start(node, |_| program.start(&mut command, &log)));
+        let child = &mut self.node(node).child;
+        let streams = child.stdin.take().zip(child.stdout.take());
         self.switchboard.connect(node, streams.map(|(input, output)| Lines::new(input, output)));
         self.history.started(node);
-        self.nodes[node] = Some(started);
         let file = fs::read_to_string(self.sites[node].path("region.toml")).unwrap();
         self.started_with.insert(node, file.clone()).is_some_and(|before| before != file)
     }
@@ -326,7 +340,7 @@ impl Lab {
         let mut command = self.run_command(node);
         let log = self.sites[node].path("refused.log");
         fs::remove_file(&log).ok();
-        let mut started = self.plan.program.start(&mut command, &log);
+        let mut started = Process::from(require(self.plan.program.start(&mut command, &log)));
         let status = started.ended();
         assert_eq!(status.code(), Some(1), "{}", started.log());
         started.log()
@@ -358,20 +372,17 @@ impl Lab {
     /// Ends a node at once.
     pub fn kill(&mut self, node: usize) {
         self.switchboard.connect(node, None);
-        drop(self.nodes[node].take().expect("the node does not run"));
+        assert!(self.process(node).is_ok(), "node {node} is not running");
+        self.laboratory.kill(node);
     }
 
     /// Ends a node by SIGTERM and waits for it.
     pub fn stop(&mut self, node: usize) {
         self.switchboard.connect(node, None);
-        let mut stopped = self.nodes[node].take().expect("the node does not run");
+        let stopped = self.node(node);
         let status = stopped.terminate();
         assert!(status.success(), "{status}\n{}", stopped.log());
-    }
-
-    /// Numbers of the nodes that run.
-    pub fn running(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].is_some()).collect()
+        self.laboratory.kill(node);
     }
 
     /// What a node says of itself, checked against what it said before.
@@ -379,11 +390,6 @@ impl Lab {
         let status = self.sites[node].status()?;
         self.history.note(node, &status);
         Some(status)
-    }
-
-    /// The nodes that run, without this one.
-    pub fn others(&self, node: usize) -> Vec<usize> {
-        self.running().into_iter().filter(|other| *other != node).collect()
     }
 
     /// Which node has this id.
@@ -418,11 +424,40 @@ impl Lab {
     /// Heals what can be healed, waits until everything has arrived, and checks what consensus
     /// promises. Every test ends with it.
     pub fn finish(mut self) {
-        if let Some(network) = &self.network {
-            network.heal();
+        if self.plan.networks {
+            self.network().heal().unwrap();
         }
         invariants::check(&mut self);
     }
+}
+
+impl Deref for Lab {
+    type Target = Laboratory;
+
+    fn deref(&self) -> &Laboratory {
+        &self.laboratory
+    }
+}
+
+impl DerefMut for Lab {
+    fn deref_mut(&mut self) -> &mut Laboratory {
+        &mut self.laboratory
+    }
+}
+
+/// Returns the value, or fails the test with the laboratory's message.
+#[track_caller]
+fn or_fail<T>(result: Result<T, LabError>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{}", with_causes(&*error)),
+    }
+}
+
+/// Creates a network without delays, in which each region has a namespace of its own.
+fn create_network(regions: usize) -> Result<Network, LabError> {
+    let namespaces = (0..regions).map(|_| Namespace::create()).collect::<Result<Vec<_>, _>>()?;
+    Ok(Network::new(namespaces, Distance::Near)?)
 }
 
 /// The words before a program that put its directories `cluster` and `anchor` on one disk of limited

@@ -7,20 +7,35 @@ use super::site::Site;
 /// A federation as one node sees it.
 #[derive(Clone, Debug)]
 pub struct Status {
+    /// The id of the node that has answered.
     pub node: String,
+    /// Its role in Raft, such as `leader` or `follower`.
     pub state: String,
+    /// The id of the node that it takes for the leader.
     pub leader: Option<String>,
+    /// The highest term of Raft that it has seen.
     pub term: u64,
+    /// The index of the last entry in its log.
     pub last: Option<u64>,
+    /// The last index that it knows a quorum to have.
     pub committed: Option<u64>,
+    /// The last index that its ledger reflects.
     pub applied: Option<u64>,
+    /// The last index that its newest snapshot covers.
     pub snapshot: Option<u64>,
+    /// The last index that it has deleted from its log.
     pub purged: Option<u64>,
+    /// The digest of its ledger at `applied`.
     pub digest: String,
+    /// The version of the federation document.
     pub policy_version: u64,
+    /// The ids of the nodes with a vote.
     pub voters: Vec<String>,
+    /// The ids of the nodes without a vote.
     pub learners: Vec<String>,
+    /// Whether a quorum remains after the loss of any one region.
     pub survives_any_region: bool,
+    /// The problems that an operator is shown, one sentence each.
     pub warnings: Vec<String>,
 }
 
@@ -34,6 +49,7 @@ impl Site {
 }
 
 impl Status {
+    /// Parses the output of the command. Panics if a member is missing.
     pub fn read(text: &str) -> Self {
         let status: Value = serde_json::from_str(text).unwrap();
         let index = |name: &str| status[name].as_u64();
@@ -63,6 +79,7 @@ impl Status {
         }
     }
 
+    /// Whether the node believes that it leads. A deposed leader may still do so.
     pub fn leads(&self) -> bool {
         self.state == "leader"
     }

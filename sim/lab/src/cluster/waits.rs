@@ -26,7 +26,7 @@ impl Lab {
 
     /// Fails the test when a node that was started has ended by itself.
     fn require_running(&mut self, node: usize) {
-        if let Some(running) = &mut self.nodes[node] {
+        if let Ok(running) = self.laboratory.process_mut(node) {
             running.require_running();
         }
     }
@@ -55,8 +55,7 @@ impl Lab {
             let leads = self.status(to).is_some_and(|status| status.leads());
             if !leads {
                 // The command may come too early. The loop repeats it.
-                let _ =
-                    self.sites[to].exequatur(&["node", "drain", "--leadership-only", "--to", &id]);
+                self.ask_to_hand_over(to, &id).ok();
             }
             leads
         });

@@ -1,15 +1,12 @@
-//! Real regions on one machine, for benchmarks and drills. The kit of `exequatur-dev` writes their
-//! files, and forms their federation by invites. This module adds the distance between regions.
-
-mod leader;
-pub mod network;
-pub mod provider;
-pub mod wan;
+//! The layer of drills and benchmarks on the [`Laboratory`].
+//!
+//! It returns errors, and waits for processes without blocking the load. Its files are on a real disk,
+//! and its nodes can be far apart or bound to a core.
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     fs,
+    ops::Deref,
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
@@ -22,14 +19,11 @@ use exequatur_dev::kit::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-pub use self::leader::time_election;
-use self::{
-    network::{Network, Place},
-    provider::Provider,
-    wan::{Quality, RELAYS, Wan},
-};
 use crate::{
+    laboratory::Laboratory,
     load::{self, request::SecretClient},
+    network::{Distance, Namespace, Network, Place, Quality, RELAYS},
+    provider::Provider,
     services::{Borders, service_tables, stand_in_table},
 };
 
@@ -53,7 +47,9 @@ pub type LabError = Box<dyn std::error::Error + Send + Sync>;
 /// Labs with the same parties accept the same requests.
 #[derive(Clone)]
 pub struct Parties {
+    /// The issuer of the tokens that are exchanged.
     pub provider: Arc<Provider>,
+    /// The id and secret with which requests authenticate.
     pub client: SecretClient,
 }
 
@@ -77,6 +73,7 @@ pub enum Keys {
 /// The way from one region to another.
 #[derive(Clone, Copy, Default)]
 pub enum Links {
+    /// All nodes share the machine's network, and connect directly.
     #[default]
     Loopback,
     /// Each region has its own network, and relays with the round trips of real regions connect
@@ -94,7 +91,9 @@ pub struct Setup {
     /// `true` if the users of each region may enter the region before it, and those of the first one
     /// the last. No region then introspects another's tokens.
     pub borders: bool,
+    /// Where each region keeps its keys.
     pub keys: Keys,
+    /// How the nodes of different regions reach each other.
     pub links: Links,
     /// `true` if a region can [stand in](STAND_IN) for another.
     pub stand_in: bool,
@@ -121,24 +120,13 @@ pub struct Setup {
     pub keep_files: bool,
 }
 
-/// The nodes of a federation, with their processes and networks. They end when this value is
-/// dropped. A node is named by its index, and methods panic if there is no such node.
+/// A [`Laboratory`] for a drill or a benchmark, as a [`Setup`] describes it.
 pub struct Lab {
-    machines: Vec<Machine>,
+    laboratory: Laboratory,
     /// The first node of the [main region](Setup::main_region).
     main: usize,
-    wan: Option<Wan>,
+    /// The provider and the client that all regions trust.
     pub parties: Parties,
-    directory: TempDir,
-}
-
-struct Machine {
-    node: Node,
-    network: Network,
-    /// The id of the node. It is known after the first start.
-    id: String,
-    /// The last process, and the time of its start.
-    process: Option<(Process, Instant)>,
 }
 
 impl Parties {
@@ -174,8 +162,21 @@ impl Default for Setup {
 impl Setup {
     /// Returns the region that may have PostgreSQL and several machines: the one with a stand-in, or
     /// else the first.
-    const fn main_region(&self) -> usize {
+    pub const fn main_region(&self) -> usize {
         if self.stand_in { STAND_IN.0 } else { 0 }
+    }
+
+    /// Creates the network between the regions, and from each of them to the provider.
+    fn create_network(&self, provider: &Provider) -> Result<Option<Network>, LabError> {
+        let Links::Wan(quality) = self.links else { return Ok(None) };
+        let namespace = |region| match self.database_of(region) {
+            Some(_) => Ok(Namespace::default()),
+            None => Namespace::create(),
+        };
+        let namespaces = (0..self.regions).map(namespace).collect::<Result<Vec<_>, _>>()?;
+        let network = Network::new(namespaces, Distance::Far(quality))?;
+        network.lead_out(provider.address())?;
+        Ok(Some(network))
     }
 
     /// Returns the URL of a region's PostgreSQL database.
@@ -188,23 +189,15 @@ impl Setup {
 impl Lab {
     /// Forms a federation with a build of `exequatur`. Its nodes are not started.
     pub fn form(program: &Path, setup: &Setup, parties: &Parties) -> Result<Self, LabError> {
-        // Networks come first, so that missing privileges are reported at once.
-        let network = |region| match setup.links {
-            Links::Wan(_) if setup.database_of(region).is_none() => Network::create(),
-            Links::Wan(_) | Links::Loopback => Ok(Network::default()),
-        };
-        let networks = (0..setup.regions).map(network).collect::<Result<Vec<_>, _>>()?;
-        let directory = create_directory(setup.keep_files)?;
-        let nodes = create_nodes(directory.path(), program, setup, parties)?;
-        kit::form(&nodes)?;
-        let machines = nodes.into_iter().zip(networks);
-        let machines = machines.map(|(node, network)| Machine::new(node, network, setup.core));
-        let machines: Vec<Machine> = machines.collect();
-        let wan = match setup.links {
-            Links::Loopback => None,
-            Links::Wan(quality) => Some(connect(&machines, quality, &parties.provider)?),
-        };
-        Ok(Self { machines, main: setup.main_region(), wan, parties: parties.clone(), directory })
+        // The network comes first, so that missing privileges are reported at once.
+        let network = setup.create_network(&parties.provider)?;
+        let mut laboratory = Laboratory::new(create_directory(setup.keep_files)?);
+        let nodes = create_nodes(laboratory.directory(), program, setup, parties)?;
+        for node in nodes {
+            laboratory.add(Node { prefix: confinement(setup.core), ..node }.into())?;
+        }
+        laboratory.form(network)?;
+        Ok(Self { laboratory, main: setup.main_region(), parties: parties.clone() })
     }
 
     /// Starts all nodes, waits until they are ready and have votes, and applies their files.
@@ -213,9 +206,8 @@ impl Lab {
         for node in 0..self.len() {
             self.ready(node).await?;
         }
-        self.wait_for_votes()?;
-        kit::apply_all(&self.nodes())?;
-        Ok(kit::approve_all(&self.nodes())?)
+        self.put_in_service()?;
+        self.learn_ids()
     }
 
     /// Grows the main region, which runs, to three machines. The new nodes follow all others.
@@ -232,62 +224,44 @@ impl Lab {
                     node.write(name, &first.read(name)?)?;
                 }
             }
-            if let (Some(wan), Some(peer)) = (&self.wan, peer) {
-                wan.add_peer(self.main, &peer.into())?;
-            }
             kit::add_machine(first, &node)?;
-            self.machines.push(Machine::new(node, Network::default(), None));
-            self.start(self.len() - 1)?;
-            self.ready(self.len() - 1).await?;
+            let added = self.laboratory.add(Node { prefix: confinement(None), ..node }.into())?;
+            self.start(added)?;
+            self.ready(added).await?;
         }
-        self.wait_for_votes()
+        self.wait_for_votes()?;
+        self.learn_ids()
     }
 
-    /// Waits until the votes are given out, and learns the ids of the nodes. Each region has one vote,
-    /// or each machine of the only region.
-    fn wait_for_votes(&mut self) -> Result<(), LabError> {
-        let regions: BTreeSet<_> = (0..self.len()).map(|node| self.name(node)).collect();
-        let voters = if regions.len() == 1 { self.len() } else { regions.len() };
-        kit::wait_for_leader(&self.nodes(), voters)?;
-        for machine in &mut self.machines {
-            let status = machine.node.status()?;
+    /// Asks each node for its id.
+    fn learn_ids(&mut self) -> Result<(), LabError> {
+        for site in &mut self.laboratory.sites {
+            let status = site.node.status()?;
             let id = status.get("node").and_then(|id| id.as_str());
-            id.ok_or("`exequatur status` names no node")?.clone_into(&mut machine.id);
+            site.id = Some(id.ok_or("`exequatur status` names no node")?.to_owned());
         }
         Ok(())
     }
 
-    /// Returns the directory with the files of all nodes.
-    pub fn directory(&self) -> &Path {
-        self.directory.path()
-    }
-
     /// Returns the number of nodes.
+    #[expect(clippy::len_without_is_empty, reason = "a federation has at least one node")]
     pub fn len(&self) -> usize {
-        self.machines.len()
+        self.sites.len()
     }
 
+    /// Returns the files of a node, with which commands run on its machine.
     pub fn node(&self, node: usize) -> &Node {
-        &self.machines[node].node
+        &self.sites[node].node
     }
 
     /// Returns a node whose program and environment can be changed for its next start.
     pub fn node_mut(&mut self, node: usize) -> &mut Node {
-        &mut self.machines[node].node
+        &mut self.laboratory.sites[node].node
     }
 
-    /// Returns copies of all nodes, which can run commands on another thread.
-    pub fn nodes(&self) -> Vec<Node> {
-        self.machines.iter().map(|machine| machine.node.clone()).collect()
-    }
-
+    /// Returns the id of a node in the ledger. It is empty after [`Self::destroy`].
     pub fn id(&self, node: usize) -> &str {
-        &self.machines[node].id
-    }
-
-    /// Returns the name of a node's region.
-    pub fn name(&self, node: usize) -> &'static str {
-        self.node(node).file.region.name
+        self.sites[node].id().unwrap_or_default()
     }
 
     /// Returns the name of a node in reports: that of its region, unless the region has several.
@@ -301,65 +275,47 @@ impl Lab {
         self.node(node).file.issuer.trim_start_matches("https://")
     }
 
-    /// Returns the place at which clients reach a node.
-    pub fn public(&self, node: usize) -> Place {
-        let Machine { node, network, .. } = &self.machines[node];
-        Place { network: network.clone(), address: node.file.public }
-    }
-
     /// Returns the place at which probes reach a node.
     pub fn operations(&self, node: usize) -> Place {
-        let Machine { node, network, .. } = &self.machines[node];
-        Place { network: network.clone(), address: node.file.operations }
+        Place { address: self.node(node).file.operations, ..self.public(node) }
     }
 
     /// Returns a command that runs a program on a node's machine.
     pub fn command_on(&self, node: usize, program: &Path) -> Command {
-        confined_command(&self.machines[node].network, None, program)
+        confined_command(&self.public(node).namespace, None, program)
     }
 
-    /// Returns the last process of a node.
-    pub fn process(&self, node: usize) -> Result<&Process, LabError> {
-        let process = self.machines[node].process.as_ref().map(|(process, _)| process);
-        process.ok_or_else(|| format!("node {node} is not running").into())
-    }
-
+    /// Starts a node, and returns at once. A process that it still has is killed.
     pub fn start(&mut self, node: usize) -> Result<(), LabError> {
-        self.kill(node);
-        let started = Instant::now();
-        self.machines[node].process = Some((self.node(node).start()?, started));
-        Ok(())
+        Ok(self.laboratory.start(node, Node::start)?)
     }
 
     /// Waits until a node is ready. Returns the time since its start.
     pub async fn ready(&mut self, node: usize) -> Result<Duration, LabError> {
-        let Machine { node: files, network, process, .. } = &mut self.machines[node];
-        let (process, started) =
-            process.as_mut().ok_or_else(|| format!("node {node} is not running"))?;
-        let place = Place { network: network.clone(), address: files.file.operations };
+        let place = self.operations(node);
+        let process = self.laboratory.process_mut(node)?;
         wait_until_ready(process, &place).await?;
-        Ok(started.elapsed())
+        self.uptime(node)
     }
 
     /// Stops a node like an operator, and waits until it has ended.
     pub async fn stop(&mut self, node: usize) -> Result<(), LabError> {
-        if let Some((process, _)) = &mut self.machines[node].process {
-            process.signal(Signal::TERM)?;
-        }
+        let process = self.laboratory.process_mut(node)?;
+        Process::signal(process, Signal::TERM)?;
         let ended = self.wait_for_exit(node, PATIENCE).await;
         ended.map(drop).ok_or_else(|| format!("node {node} does not stop").into())
     }
 
     /// Kills a node. Unlike a power failure, this loses no data that the system has not written.
     pub fn kill(&mut self, node: usize) {
-        self.machines[node].process = None;
+        self.laboratory.kill(node);
     }
 
     /// Kills a node, and deletes all its files. A new machine with the same addresses takes its place,
     /// and has only a region file.
     pub fn destroy(&mut self, node: usize) -> Result<(), LabError> {
         self.kill(node);
-        self.machines[node].id.clear();
+        self.laboratory.sites[node].id = None;
         let Node { directory, program, file, .. } = self.node(node);
         fs::remove_dir_all(directory)?;
         Node::new(directory, program, file.clone())?;
@@ -377,7 +333,7 @@ impl Lab {
     /// Waits until a node has ended by itself. Returns the end of its output, or `None` if the node
     /// still runs after `within`.
     pub async fn wait_for_exit(&mut self, node: usize, within: Duration) -> Option<String> {
-        let (process, _) = self.machines[node].process.as_mut()?;
+        let process = self.laboratory.process_mut(node).ok()?;
         let started = Instant::now();
         while process.check_running().is_ok() {
             if started.elapsed() >= within {
@@ -387,17 +343,13 @@ impl Lab {
         }
         Some(process.log_end())
     }
-
-    /// Returns the relays between the regions.
-    pub fn wan(&self) -> Result<&Wan, LabError> {
-        self.wan.as_ref().ok_or_else(|| "the regions have no relays between them".into())
-    }
 }
 
-impl Machine {
-    fn new(mut node: Node, network: Network, core: Option<usize>) -> Self {
-        node.prefix = confinement(&network, core);
-        Self { node, network, id: String::new(), process: None }
+impl Deref for Lab {
+    type Target = Laboratory;
+
+    fn deref(&self) -> &Laboratory {
+        &self.laboratory
     }
 }
 
@@ -478,39 +430,21 @@ pub fn certify(authority: &Authority, host: &str, directory: &Path) -> Result<()
     Ok(authority.issue(&[host, "127.0.0.1", &RELAYS.to_string()])?.write(directory, "tls")?)
 }
 
-/// Starts the relays between the networks of regions, and from each of them to the provider.
-fn connect(
-    machines: &[Machine],
-    quality: Option<Quality>,
-    provider: &Provider,
-) -> Result<Wan, LabError> {
-    let peer = |Machine { node, network, .. }: &Machine| {
-        Some(Place { network: network.clone(), address: node.file.peer? })
-    };
-    let peers: Option<Vec<Place>> = machines.iter().map(peer).collect();
-    let wan = Wan::start(&peers.ok_or("a lone machine has no links")?, quality)?;
-    for machine in machines.iter().filter(|machine| machine.network.is_separate()) {
-        wan.lead_out(&machine.network, provider.address())?;
-    }
-    Ok(wan)
-}
-
-/// Returns the words before a program that run it in a network and on a core. The kernel kills the
+/// Returns the words before a program that run it on a core. The kernel kills the
 /// program when the thread that has started it ends, for whatever reason.
-fn confinement(network: &Network, core: Option<usize>) -> Vec<OsString> {
+fn confinement(core: Option<usize>) -> Vec<OsString> {
     let mut words: Vec<String> = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
-    words.extend(network.prefix());
     if let Some(core) = core {
         words.extend(["taskset".to_owned(), "--cpu-list".to_owned(), core.to_string()]);
     }
     words.into_iter().map(OsString::from).collect()
 }
 
-/// Returns a command that runs a program in a network and on a core, and no longer than its caller.
-pub fn confined_command(network: &Network, core: Option<usize>, program: &Path) -> Command {
-    let mut words = confinement(network, core).into_iter();
+/// Returns a command that runs a program in a namespace and on a core, and no longer than its caller.
+pub fn confined_command(namespace: &Namespace, core: Option<usize>, program: &Path) -> Command {
+    let mut words = confinement(core).into_iter();
     let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).arg(program);
+    command.args(words).args(namespace.prefix()).arg(program);
     command
 }
 
@@ -532,6 +466,7 @@ pub async fn wait_until_ready(process: &mut Process, place: &Place) -> Result<()
 
 /// Creates a directory below `target/bench`, which is deleted with the returned value unless `keep`
 /// is set. A temporary directory may be in memory, where a durable write costs nothing.
+#[expect(clippy::print_stderr, reason = "whoever keeps the files needs their path")]
 pub fn create_directory(keep: bool) -> Result<TempDir, LabError> {
     let this = std::env::current_exe()?;
     let parent: PathBuf = this.ancestors().nth(2).unwrap_or(Path::new(".")).join("bench");

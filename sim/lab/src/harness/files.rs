@@ -39,11 +39,11 @@ pub fn loopback_host(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, high, low, u8::try_from(node + 1).unwrap())
 }
 
-/// Returns the file of a machine at `host`. In a network of its own, only clients inside it reach it.
+/// Returns the file of a machine at `host`.
 pub fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> RegionFile {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     RegionFile {
-        public: (if host.is_loopback() { host } else { Ipv4Addr::LOCALHOST }, PUBLIC_PORT).into(),
+        public: (host, PUBLIC_PORT).into(),
         operations: any_port,
         peer: Some((host, PEER_PORT).into()),
         audience: AUDIENCE.to_owned(),

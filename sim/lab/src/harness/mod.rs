@@ -1,5 +1,12 @@
 //! What tests of the program have in common: its files, other programs, and regions.
 
+#![expect(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a failed step should fail the test"
+)]
+
 pub mod admin_api;
 pub mod cli;
 pub mod files;

@@ -94,6 +94,12 @@ impl Process {
     }
 }
 
+impl From<kit::Process> for Process {
+    fn from(process: kit::Process) -> Self {
+        Self(process)
+    }
+}
+
 impl Deref for Process {
     type Target = kit::Process;
 

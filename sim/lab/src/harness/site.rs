@@ -24,7 +24,7 @@ pub fn program() -> PathBuf {
 pub struct Site {
     /// The machine, with commands that return their errors.
     pub node: Node,
-    id: Option<String>,
+    pub(crate) id: Option<String>,
 }
 
 /// What a command said.
@@ -72,6 +72,12 @@ pub fn form(sites: &mut [Site]) {
     let nodes: Vec<Node> = sites.iter().map(|site| site.node.clone()).collect();
     for (site, id) in sites.iter_mut().zip(require(kit::form(&nodes))) {
         site.id = Some(id);
+    }
+}
+
+impl From<Node> for Site {
+    fn from(node: Node) -> Self {
+        Self { node, id: None }
     }
 }
 

@@ -39,7 +39,7 @@ pub use self::{
     engine::{Pacing, SHORT_PAUSE, Tasks, Threads, closed_loop, during, open_loop},
     histogram::Histogram,
 };
-use crate::federation::network::Place;
+use crate::network::Place;
 
 /// Maximum time to wait for a response, or for the end of a window.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

@@ -11,11 +11,12 @@ use std::{
 
 use exequatur_dev::kit::{Authority, http_client};
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties, network::Network},
+    federation::{Lab, LabError, Parties},
     load::{
         Pacing, Tasks, closed_loop,
         request::{SecretClient, client_credentials_body, grant_body, redemption_body, token_body},
     },
+    network::Namespace,
     services::RESOURCE,
 };
 use exequatur_platform::sync::lock;
@@ -126,7 +127,7 @@ impl Probes {
             host: lab.host(machine).to_owned(),
         };
         let third =
-            lab.wan()?.lead_across((HOME, THIRD), &Network::default(), lab.public(THIRD))?;
+            lab.network()?.lead_across((HOME, THIRD), &Namespace::default(), lab.public(THIRD))?;
         let other = endpoint(OTHER, front.stand_in.address);
         let region = lab.name(HOME);
         let url = format!("{}/for/{region}", other.url);

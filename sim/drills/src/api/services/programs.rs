@@ -10,7 +10,8 @@ use std::{
 
 use exequatur_dev::kit::{self, Authority, Process};
 use exequatur_lab::{
-    federation::{Lab, LabError, confined_command, network::Network},
+    federation::{Lab, LabError, confined_command},
+    network::Namespace,
     recipe::{FailoverProxy, Issuer},
     services::RESOURCE,
 };
@@ -103,7 +104,7 @@ impl Programs {
         let proxy = front::start(&nginx, &directory.join("nginx.log"), proxy_address)?;
 
         let tunnels = free_port()?;
-        let listener = TcpListener::from_std(Network::default().listen(tunnels)?)?;
+        let listener = TcpListener::from_std(Namespace::default().listen(tunnels)?)?;
         tasks.spawn(serve_tunnels(listener, routes));
 
         let surroundings = Surroundings {
@@ -201,7 +202,7 @@ impl Surroundings<'_> {
         let export = [&["config", "export", "spring", RESOURCE][..], options].concat();
         let settings = self.directory.join(format!("{}.properties", service.name()));
         fs::write(&settings, self.lab.node(HOME).run(&export)?)?;
-        let mut command = confined_command(&Network::default(), None, Path::new("java"));
+        let mut command = confined_command(&Namespace::default(), None, Path::new("java"));
         command.args(JVM_OPTIONS).args([
             format!("-Dhttps.proxyHost={}", self.tunnels.ip()),
             format!("-Dhttps.proxyPort={}", self.tunnels.port()),
@@ -224,7 +225,7 @@ impl Surroundings<'_> {
         flags: &[&str],
         address: SocketAddr,
     ) -> Result<Command, LabError> {
-        let mut command = confined_command(&Network::default(), None, &built(service.name())?);
+        let mut command = confined_command(&Namespace::default(), None, &built(service.name())?);
         command.args(["-listen", &address.to_string(), "-audience", RESOURCE]).args(flags);
         command.env("HTTPS_PROXY", format!("http://{}", self.tunnels));
         command.env_remove("NO_PROXY").env_remove("no_proxy");

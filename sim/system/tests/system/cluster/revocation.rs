@@ -4,11 +4,11 @@
 use exequatur_lab::{
     cluster::{
         Lab, Plan,
-        global::FakeProvider,
         http::{Answer, CLIENT, exchange_of, follow, get, wall_seconds},
         wait_for, wait_until,
     },
     harness::site::CommandOutput,
+    provider::Provider,
 };
 use exequatur_testkit::{jwt::payload_of, wait::retry};
 use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
@@ -23,7 +23,7 @@ pub(super) struct TrackedToken {
 /// Regions that serve clients, and their provider.
 pub(super) struct World {
     pub(super) lab: Lab,
-    global: FakeProvider,
+    global: Provider,
 }
 
 impl World {
@@ -69,7 +69,7 @@ impl World {
         database: Option<&str>,
         change: impl FnOnce(&mut Lab),
     ) -> Self {
-        let global = FakeProvider::start();
+        let global = Provider::start().unwrap();
         let mut lab = Lab::prepare(plan, global.issuer(), database);
         change(&mut lab);
         lab.hand_out_provider_keys();
@@ -79,7 +79,7 @@ impl World {
 
     /// The first machine of a region without others, whose database is at `url`.
     pub(super) fn single_region(url: &str) -> Self {
-        let global = FakeProvider::start();
+        let global = Provider::start().unwrap();
         Self {
             lab: Lab::prepare(Plan { regions: 1, ..Plan::PRODUCT }, global.issuer(), Some(url)),
             global,
@@ -98,12 +98,12 @@ impl World {
 
     /// A global token with these claims.
     pub(super) fn sign(&self, claims: &Value) -> String {
-        self.global.sign(claims)
+        self.global.sign(claims).unwrap()
     }
 
     /// The same with another `typ`.
     pub(super) fn sign_as(&self, typ: &str, claims: &Value) -> String {
-        self.global.sign_as(typ, claims)
+        self.global.sign_as(typ, claims).unwrap()
     }
 
     pub(super) fn ask(

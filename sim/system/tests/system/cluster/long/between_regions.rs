@@ -74,13 +74,13 @@ impl World {
 fn a_cut_link_to_the_stand_in_moves_no_user_and_a_region_that_is_cut_off_serves_beside_it() {
     let mut world = form(Plan { networks: true, ..Plan::PRODUCT });
     world.lab.hand_over(THIRD);
-    world.lab.network().cut(HOME, STAND_IN);
+    world.lab.network().cut(HOME, STAND_IN).unwrap();
     world.home_when(THIRD, "a request", |home| home["requests"][0]["by"] == "us-east");
     world.require_no_confirmation(STAND_IN);
     world.exchange(HOME, "ada");
     assert_eq!(world.ask_stand_in("ada", NAME).error_id(), "stand_in_not_asked");
 
-    world.lab.network().cut(HOME, THIRD);
+    world.lab.network().cut(HOME, THIRD).unwrap();
     world.wait_for_automatic_evacuation();
     world.wait_for_local_mode(HOME);
     let token = logout(&world, HOME, &json!({}));
@@ -89,7 +89,7 @@ fn a_cut_link_to_the_stand_in_moves_no_user_and_a_region_that_is_cut_off_serves_
     assert_eq!(answer.error(), (503, "revocation_pending".to_owned()));
     assert_eq!(world.ask_stand_in("ada", NAME).status, 200, "the stand-in has not heard it");
 
-    world.lab.network().heal();
+    world.lab.network().heal().unwrap();
     wait_until("the end of local mode", || {
         world.try_exchange(HOME, "edsger", 60).error_id() == "region_out_of_service"
     });

@@ -211,11 +211,11 @@ fn a_region_that_leads_and_drops_its_link_cannot_evacuate_another_alone() {
     });
     world.wait_until_ready_to_fail_over(Some(10));
     world.lab.hand_over(THIRD);
-    world.lab.network().cut(THIRD, HOME);
+    world.lab.network().cut(THIRD, HOME).unwrap();
     world.home_when(STAND_IN, "a request", |home| home["requests"][0]["is_automatic"] == true);
     let said = world.region_command(THIRD, "evacuate", &["--wait", "20s"]).refused(4);
     assert!(said.contains("no second region has confirmed"), "{said}");
-    world.lab.network().heal();
+    world.lab.network().heal().unwrap();
     let home = world.home_when(STAND_IN, "no request", |home| home["requests"] == json!([]));
     assert_eq!(home["serves"], true);
     assert!(world.acts(STAND_IN, "_evacuation").is_empty());

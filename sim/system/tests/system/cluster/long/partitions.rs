@@ -37,7 +37,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
     let cut_off = lab.leader();
     let majority = lab.others(cut_off);
     let before = lab.status(cut_off).unwrap();
-    lab.network().isolate(cut_off);
+    lab.network().isolate(cut_off).unwrap();
     let switchboard = lab.switchboard.clone();
     let acknowledged = lab.acknowledged.clone();
     let minority = std::thread::spawn(move || switchboard.revoke(cut_off, &acknowledged));
@@ -46,10 +46,10 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
     let load = lab.load_at(&majority);
     run_under_load(&mut lab, &majority);
     assert_eq!(minority.join().unwrap(), Answer::Failed("no-quorum".to_owned()));
-    assert!(lab.network().dropped_packets(cut_off) > 0, "nothing was cut");
+    assert!(lab.network().dropped_packets(cut_off).unwrap() > 0, "nothing was cut");
     load.stop();
 
-    lab.network().heal();
+    lab.network().heal().unwrap();
     let follows = |status: &Status| !status.leads() && status.leader.is_some();
     let after = lab.status_when(cut_off, "that it follows", follows);
     assert!(after.term > before.term, "{before:?}, then {after:?}");
@@ -64,12 +64,12 @@ fn follower_cut_from_its_leader_causes_no_election_storm() {
     let leader = lab.leader();
     let followers = lab.others(leader);
     let load = lab.load_at(&[leader, followers[1]]);
-    lab.network().block_inbound(followers[0], leader);
+    lab.network().block_inbound(followers[0], leader).unwrap();
     let nodes = lab.running();
     run_under_load(&mut lab, &nodes);
-    assert!(lab.network().dropped_packets(followers[0]) > 0, "nothing was lost");
+    assert!(lab.network().dropped_packets(followers[0]).unwrap() > 0, "nothing was lost");
     // The other way round as well, on top of it: the leader hears neither.
-    lab.network().block_inbound(leader, followers[0]);
+    lab.network().block_inbound(leader, followers[0]).unwrap();
     run_under_load(&mut lab, &nodes);
     load.stop();
     lab.finish();
@@ -81,12 +81,12 @@ fn leader_without_responses_steps_down() {
     let deaf = lab.leader();
     let others = lab.others(deaf);
     for other in &others {
-        lab.network().block_inbound(deaf, *other);
+        lab.network().block_inbound(deaf, *other).unwrap();
     }
     lab.leader_among(&others);
     let load = lab.load_at(&others);
     run_under_load(&mut lab, &others);
-    assert!(lab.network().dropped_packets(deaf) > 0, "nothing was lost");
+    assert!(lab.network().dropped_packets(deaf).unwrap() > 0, "nothing was lost");
     load.stop();
     lab.finish();
 }
@@ -98,11 +98,11 @@ fn regions_connected_through_a_third_keep_working() {
     let followers = lab.others(leader);
     let bridge = followers[0];
     let far = followers[1];
-    lab.network().cut(leader, far);
+    lab.network().cut(leader, far).unwrap();
     let load = lab.load_at(&[leader, bridge]);
     let nodes = lab.running();
     run_under_load(&mut lab, &nodes);
-    assert!(lab.network().dropped_packets(far) > 0, "nothing was cut");
+    assert!(lab.network().dropped_packets(far).unwrap() > 0, "nothing was cut");
     load.stop();
     // The one that both reach gets the leadership without a command, and every node has everything
     // despite the cut.
@@ -123,7 +123,7 @@ fn preferred_leader_behind_a_broken_link_hands_over() {
     lab.edit(preferred, |text| text.replace("[region]\n", "[region]\nprefer_leader = true\n"));
     lab.start_all();
     lab.hand_over(preferred);
-    lab.network().cut(preferred, far);
+    lab.network().cut(preferred, far).unwrap();
 
     lab.wait_for_log(preferred, "reason=BrokenLink");
     assert_eq!(lab.leader(), bridge);
@@ -147,10 +147,10 @@ fn flapping_link_causes_no_election_storm() {
     let until = Instant::now() + LONG;
     let mut lost = 0;
     while Instant::now() < until {
-        lab.network().cut(leader, followers[0]);
+        lab.network().cut(leader, followers[0]).unwrap();
         std::thread::park_timeout(FLAP);
-        lost += lab.network().dropped_packets(followers[0]);
-        lab.network().heal();
+        lost += lab.network().dropped_packets(followers[0]).unwrap();
+        lab.network().heal().unwrap();
         std::thread::park_timeout(FLAP);
         lab.acknowledged.wait_for_more(1);
     }
@@ -169,12 +169,12 @@ fn cluster_survives_rolling_one_way_partitions() {
     let load = lab.load();
     for (deaf, hearing) in [([0, 1, 2], [1, 2, 0]), ([2, 0, 1], [0, 2, 1])] {
         for node in deaf {
-            lab.network().clog(node);
+            lab.network().clog(node).unwrap();
             std::thread::park_timeout(APART);
         }
         for node in hearing {
-            assert!(lab.network().dropped_packets(node) > 0, "node {node} was never deaf");
-            lab.network().unclog(node);
+            assert!(lab.network().dropped_packets(node).unwrap() > 0, "node {node} was never deaf");
+            lab.network().unclog(node).unwrap();
             std::thread::park_timeout(APART);
         }
         lab.acknowledged.wait_for_more(5);
@@ -207,11 +207,11 @@ fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
         purged = purged.max(status.purged);
     }
     for sender in lab.running() {
-        lab.network().narrow(sender, "1mbit");
+        lab.network().narrow(sender, "1mbit").unwrap();
     }
-    lab.network().lose(behind, 5);
+    lab.network().lose(behind, 5).unwrap();
     lab.start(behind);
     lab.status_when(behind, "a snapshot", |status| status.snapshot >= purged);
-    assert!(lab.network().dropped_packets(behind) > 0, "nothing was lost");
+    assert!(lab.network().dropped_packets(behind).unwrap() > 0, "nothing was lost");
     lab.finish();
 }

@@ -2,17 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use exequatur_dev::kit::Node;
+use exequatur_dev::kit::{KitError, Node};
 use serde_json::Value;
 
-use super::{Lab, LabError};
+use super::Laboratory;
+use crate::federation::LabError;
 
 /// Interval between two queries.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Maximum time until a leader is elected on a loaded machine.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
 
-impl Lab {
+impl Laboratory {
     /// Waits until a node leads, and returns its index. Ignores the node `deposed`, which may still
     /// believe that it leads.
     pub fn leader(&self, deposed: Option<usize>) -> Result<usize, LabError> {
@@ -28,7 +29,7 @@ impl Lab {
         if self.name(leader) == region {
             return Ok(leader);
         }
-        let status = self.node(leader).status()?;
+        let status = self.sites[leader].node.status()?;
         let votes_there = |member: &&Value| {
             member.get("region").is_some_and(|name| name == region)
                 && member.get("voter") == Some(&Value::Bool(true))
@@ -36,8 +37,14 @@ impl Lab {
         let mut members = status.get("nodes").and_then(Value::as_array).into_iter().flatten();
         let voter = members.find(votes_there).and_then(|voter| voter.get("node")?.as_str());
         let voter = voter.ok_or_else(|| format!("{region} has no voter"))?;
-        self.node(leader).run(&["node", "drain", "--leadership-only", "--to", voter])?;
+        self.ask_to_hand_over(leader, voter)?;
         Err(format!("{} was still the leader", self.name(leader)).into())
+    }
+
+    /// Asks at a node that the voter with this id shall lead. The leader refuses soon after an
+    /// election, and while that voter lags.
+    pub(crate) fn ask_to_hand_over(&self, at: usize, id: &str) -> Result<(), KitError> {
+        self.sites[at].node.run(&["node", "drain", "--leadership-only", "--to", id]).map(drop)
     }
 }
 

@@ -1,4 +1,7 @@
 //! The users of the global provider. Their access tokens have the form of Keycloak's.
+//!
+//! A load has numbered users, whose tokens have a realistic size. A test names its users, and chooses
+//! the time of their login.
 
 use std::{
     ops::Deref,
@@ -10,7 +13,10 @@ use exequatur_dev::kit::{AUDIENCE, GlobalIssuer, KitError, key::KeyError};
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
 
-use crate::services::{AUTHORIZED_PARTY, SCOPE};
+use crate::{
+    harness::{files, process::require},
+    services::{AUTHORIZED_PARTY, SCOPE},
+};
 
 /// The lifetime of tokens. It is far longer than a run, so that no token expires.
 const LIFETIME: Ttl = Ttl::from_seconds(3_600);
@@ -29,12 +35,14 @@ pub fn subject_prefix(region: &str) -> String {
 }
 
 impl Provider {
+    /// Starts a provider with a new key on a loopback port. It ends when the value is dropped.
     pub fn start() -> Result<Self, KitError> {
         let users = AtomicU64::new(0);
         let clock = SystemClock::start();
         Ok(Self { issuer: GlobalIssuer::start()?, users, clock })
     }
 
+    /// Returns the time of the clock that dates new tokens.
     pub fn now(&self) -> UnixTime {
         self.clock.now()
     }
@@ -46,10 +54,31 @@ impl Provider {
 
     /// Issues an access token for a user by number and home region.
     pub fn mint_for(&self, number: u64, region: &str, now: UnixTime) -> Result<String, KeyError> {
-        self.issuer.sign(&self.claims(number, region, now))
+        self.issuer.sign(&self.numbered_claims(number, region, now))
     }
 
-    fn claims(&self, number: u64, region: &str, now: UnixTime) -> Value {
+    /// Issues an access token with the [claims](Self::claims) of a named user.
+    ///
+    /// # Panics
+    /// The cryptographic library fails.
+    pub fn token(&self, person: &str, region: &str, seconds: u64) -> String {
+        require(self.sign(&self.claims(person, region, seconds)).map_err(KitError::from))
+    }
+
+    /// Returns the claims of a named user who is at home in a region and logged in `seconds` ago.
+    pub fn claims(&self, person: &str, region: &str, seconds: u64) -> Value {
+        let now = self.now();
+        json!({
+            "exp": now.plus(LIFETIME), "iat": now, "auth_time": now.seconds() - seconds,
+            "jti": format!("onrtac:{person}"), "iss": self.issuer(),
+            "aud": [files::AUDIENCE, "account"], "sub": person, "typ": "Bearer",
+            "azp": "gateway", "sid": format!("session-of-{person}"), "acr": "1",
+            "realm_access": {"roles": ["reader"]}, "scope": "openid email orders:read",
+            "email": format!("{person}@example.com"), "email_verified": true, "region": region,
+        })
+    }
+
+    fn numbered_claims(&self, number: u64, region: &str, now: UnixTime) -> Value {
         let person = format!("{}-8000-{number:012x}", subject_prefix(region));
         json!({
             "exp": now.plus(LIFETIME),
