@@ -166,7 +166,7 @@ impl Subnet {
 }
 
 #[cfg(test)]
-mod tests {
+mod long {
     use std::{
         io::{ErrorKind, Read as _, Write as _},
         net::{SocketAddr, TcpStream},
