@@ -8,7 +8,6 @@
 
 mod api;
 mod clock;
-mod commands;
 mod database;
 mod keys;
 mod libraries;

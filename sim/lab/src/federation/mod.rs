@@ -3,6 +3,8 @@
 //! It returns errors, and waits for processes without blocking the load. Its files are on a real disk,
 //! and its nodes can be far apart or bound to a core.
 
+mod commands;
+
 use std::{
     ffi::OsString,
     fs,

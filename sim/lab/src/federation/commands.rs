@@ -1,8 +1,9 @@
 //! What drills read from a machine by the commands of an operator or an auditor.
 
-use exequatur_lab::federation::{Lab, LabError};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::task::block_in_place;
+
+use super::{Lab, LabError};
 
 /// The number of records that one `audit show` returns at most.
 const PAGE: u64 = 10_000;
@@ -29,18 +30,14 @@ struct RecordPage<T> {
 
 impl Lab {
     /// Runs a command on a machine, and reads its result.
-    pub(super) fn ask<T: DeserializeOwned>(
-        &self,
-        machine: usize,
-        words: &[&str],
-    ) -> Result<T, LabError> {
+    pub fn ask<T: DeserializeOwned>(&self, machine: usize, words: &[&str]) -> Result<T, LabError> {
         let result = block_in_place(|| self.node(machine).json(words))?;
         Ok(serde_json::from_value(result)?)
     }
 
     /// Returns the error of `audit verify` for the logs of a machine's region. A loss that a node has
     /// recorded is no error.
-    pub(super) fn audit_error(&self, machine: usize) -> Result<Option<String>, LabError> {
+    pub fn audit_error(&self, machine: usize) -> Result<Option<String>, LabError> {
         let output = block_in_place(|| self.node(machine).output(&["audit", "verify"]))?;
         Ok((!matches!(output.code, Some(0 | RECORDED_LOSS))).then_some(output.err))
     }
@@ -50,7 +47,7 @@ impl Lab {
     }
 
     /// Returns the records of all logs of a machine's region, as `audit show` with `options` prints them.
-    pub(super) fn audit_records<T: DeserializeOwned>(
+    pub fn audit_records<T: DeserializeOwned>(
         &self,
         machine: usize,
         options: &[&str],
