@@ -3,11 +3,13 @@
 
 use std::{fs, path::PathBuf};
 
-use exequatur_dev::kit::copy_keys;
-use exequatur_lab::harness::{
-    cli::{Answer, exequatur, region::Region},
-    files::{NO_ISSUER, REGIONS, loopback_host, region_file},
-    site::{self, Site},
+use exequatur_lab::{
+    harness::{
+        cli::{Answer, exequatur, region::Region},
+        files::{NO_ISSUER, REGIONS, loopback_host, region_file},
+        site::{self, Site},
+    },
+    laboratory::copy_keys,
 };
 
 /// Regions, each with a directory of its own. No node runs.

@@ -1,5 +1,4 @@
-//! Forms a federation with the commands of `node/docs/tutorial.md`, and of "To several machines" in
-//! `node/docs/one-region.md`.
+//! Forms a federation with the commands of `node/docs/tutorial.md`.
 //!
 //! All regions are admitted before the
 //! second one starts, so that no other region has to agree.
@@ -144,27 +143,6 @@ pub fn approve_all(nodes: &[Node]) -> Result<(), KitError> {
         }
         if open.is_empty() { Ok(()) } else { Err(open.join("\n")) }
     })
-}
-
-/// Prepares a further machine of a region, which joins the others when it runs. `first` must be
-/// running, and both must name the same PostgreSQL database.
-///
-/// # Errors
-/// A file cannot be copied, or `exequatur init` fails.
-pub fn add_machine(first: &Node, new: &Node) -> Result<(), KitError> {
-    copy_keys(first, new)?;
-    new.init().map(drop)
-}
-
-/// Copies a region's key file, if it has one, to another of its machines.
-///
-/// # Errors
-/// A file cannot be copied.
-pub fn copy_keys(from: &Node, to: &Node) -> Result<(), KitError> {
-    for name in ["keys.sealed", "passphrase"].into_iter().filter(|name| from.path(name).exists()) {
-        fs::copy(from.path(name), to.path(name)).map_err(KitError::at(&to.path(name)))?;
-    }
-    Ok(())
 }
 
 /// Puts the files of running nodes in force, each in its own region.

@@ -22,10 +22,7 @@ mod wait;
 pub use self::{
     certificate::{Authority, CertifiedKey},
     error::KitError,
-    federation::{
-        JoinRequest, Leader, add_machine, apply_all, approve_all, copy_keys, form, invite,
-        wait_for_leader,
-    },
+    federation::{JoinRequest, Leader, apply_all, approve_all, form, invite, wait_for_leader},
     http::{blocking_http_client, http_client},
     issuer::{AUDIENCE, GlobalIssuer, PARTY},
     node::{Node, REGION_FILE, create_directory, write_private},

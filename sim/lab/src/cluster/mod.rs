@@ -47,7 +47,7 @@ use status::Status;
 use crate::{
     federation::LabError,
     harness::process::{Process, require},
-    laboratory::Laboratory,
+    laboratory::{Laboratory, copy_keys},
     load::Threads,
     network::{Distance, Namespace, Network},
 };
@@ -189,7 +189,7 @@ impl Lab {
 
     /// Gives a machine the keys of another one of its region.
     pub fn copy_keys(&self, from: usize, to: usize) {
-        require(kit::copy_keys(&self.sites[from].node, &self.sites[to].node));
+        require(copy_keys(&self.sites[from].node, &self.sites[to].node));
     }
 
     /// Lets an authority of each region certify its node, as in "An authority of your own". The nodes

@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
-    laboratory::Laboratory,
+    laboratory::{Laboratory, copy_keys},
     load::{self, request::SecretClient},
     network::{Distance, Namespace, Network, Place, Quality, RELAYS},
     provider::Provider,
@@ -226,7 +226,8 @@ impl Lab {
                     node.write(name, &first.read(name)?)?;
                 }
             }
-            kit::add_machine(first, &node)?;
+            copy_keys(first, &node)?;
+            node.init()?;
             let added = self.laboratory.add(Node { prefix: confinement(None), ..node }.into())?;
             self.start(added)?;
             self.ready(added).await?;

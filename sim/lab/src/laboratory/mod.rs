@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "callers name the nodes that they have added")]
 
+mod keys;
 mod leader;
 
 use std::{
@@ -14,7 +15,7 @@ use std::{
 use exequatur_dev::kit::{self, KitError, Node};
 use tempfile::TempDir;
 
-pub use self::leader::time_election;
+pub use self::{keys::copy_keys, leader::time_election};
 use crate::{
     federation::LabError,
     harness::{process::Process, site::Site},
