@@ -8,6 +8,7 @@
 
 mod api;
 mod clock;
+mod consensus;
 mod database;
 mod keys;
 mod libraries;
@@ -19,7 +20,7 @@ mod stage;
 mod workload;
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     fs, io,
     path::PathBuf,
@@ -278,6 +279,7 @@ impl Plan<'_> {
             began,
             pace: self.how.pace(),
             given_up: Cell::new(0),
+            statuses: RefCell::default(),
             observed,
         };
         let (interrupted, failure) = tokio::select! {

@@ -81,6 +81,9 @@ impl Stage<'_> {
             }
         }
         sleep(REST).await;
+        if matches!(name, Name::LeaderLoss | Name::NetworkSplit | Name::BackupRestore) {
+            self.judge_snapshots().await;
+        }
         self.judge().await;
         if name == Name::DatabaseFailover {
             self.judge_logs()?;

@@ -1,8 +1,7 @@
 //! A running drill: injects faults and observes the regions.
 
 use std::{
-    cell::Cell,
-    collections::BTreeMap,
+    cell::{Cell, RefCell},
     io::{IsTerminal as _, stderr},
     ops::Range,
     sync::{Arc, Mutex},
@@ -11,7 +10,6 @@ use std::{
 
 use exequatur_drill::{Class, Control, Criterion};
 use exequatur_lab::federation::{Lab, LabError};
-use serde::Deserialize;
 use tokio::{
     task::block_in_place,
     time::{Instant, sleep},
@@ -19,6 +17,7 @@ use tokio::{
 
 use super::{
     Pace,
+    consensus::Statuses,
     database::Servers,
     report::DrillObservations,
     workload::{Clients, Operation, Outcome, STALE_AFTER},
@@ -34,14 +33,6 @@ pub(super) const SERVED_MIN: f64 = 0.999;
 /// until it issues tokens again.
 const NOTICES_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const SERVED_AGAIN_WITHIN: Duration = Duration::from_secs(5);
-
-/// The part of `exequatur status` that describes a node's ledger.
-#[derive(Deserialize)]
-pub(super) struct LedgerStatus {
-    pub(super) term: u64,
-    applied_index: Option<u64>,
-    state_digest: String,
-}
 
 /// Repeats a check until it holds. Returns false if [`GIVEN_UP_AFTER`] passes first.
 pub(super) async fn eventually(mut holds: impl AsyncFnMut() -> bool) -> bool {
@@ -70,6 +61,7 @@ pub(super) struct Stage<'a> {
     pub(super) pace: Pace,
     /// The number of waits for a region's service that reached [`GIVEN_UP_AFTER`].
     pub(super) given_up: Cell<u64>,
+    pub(super) statuses: RefCell<Statuses>,
     pub(super) observed: DrillObservations,
 }
 
@@ -102,10 +94,6 @@ impl Stage<'_> {
     /// Runs a command on a node, and returns its standard output. Fails unless it exits with 0.
     pub(super) fn run(&self, node: usize, words: &[&str]) -> Result<String, LabError> {
         Ok(block_in_place(|| self.lab.node(node).run(words))?)
-    }
-
-    pub(super) fn ledger_status(&self, node: usize) -> Result<LedgerStatus, LabError> {
-        Ok(serde_json::from_value(block_in_place(|| self.lab.node(node).status())?)?)
     }
 
     /// Adds a criterion that holds or not.
@@ -251,29 +239,5 @@ impl Stage<'_> {
         self.observed.criteria.push(Criterion::at_most("last_accept_s", last, STALE_AFTER));
         // A region that never serves again must fail the drill also with `--no-time-limits`.
         self.observed.criteria.push(none("waits_given_up", self.given_up.get()));
-    }
-
-    /// Returns whether every running node applies all entries that one of them had applied at the
-    /// start, and whether nodes that report the same index meanwhile have the same digest (I-C3).
-    async fn ledgers_agree(&self) -> bool {
-        let running = (0..self.lab.len()).filter(|node| self.lab.process(*node).is_ok());
-        let running: Vec<usize> = running.collect();
-        let mut digests = BTreeMap::new();
-        let mut goal = None;
-        let mut differ = false;
-        let have_caught_up = eventually(async || {
-            let mut indexes = Vec::new();
-            for node in &running {
-                let Ok(status) = self.ledger_status(*node) else { return false };
-                let LedgerStatus { applied_index, state_digest, .. } = status;
-                let first = digests.entry(applied_index).or_insert_with(|| state_digest.clone());
-                differ |= *first != state_digest;
-                indexes.push(applied_index);
-            }
-            let goal = *goal.get_or_insert_with(|| indexes.iter().copied().max().flatten());
-            indexes.iter().all(|index| *index >= goal)
-        })
-        .await;
-        have_caught_up && !differ
     }
 }

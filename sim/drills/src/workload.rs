@@ -79,7 +79,7 @@ pub(super) struct AcknowledgedRevocation {
     home: usize,
     /// `true` if the region's stand-in had issued the token.
     away: bool,
-    token: String,
+    pub(super) token: String,
     /// The time of the acknowledgement.
     at: Duration,
 }

@@ -34,6 +34,8 @@ fn drill(arguments: &[&str]) -> (bool, String) {
 /// The criteria that all drills with clients in every region have, apart from durations.
 const COMMON: [&str; 4] =
     ["ledgers_agree", "acknowledged_revocations_lost", "stale_accepts", "waits_given_up"];
+/// The criterion of the drills whose faults hit the replication of the ledger.
+const SNAPSHOTS: &str = "snapshots_are_complete";
 /// The criteria of a region that issues no tokens for a while, apart from durations.
 const SILENCE: [&str; 2] = ["judged_and_revoked", "served_elsewhere"];
 /// The criteria that require 99.9 % of some requests to be served.
@@ -399,7 +401,7 @@ mod long {
 
     #[test]
     fn three_lost_leaders_lose_no_revocation() {
-        require("leader-loss", &[]);
+        require("leader-loss", &[SNAPSHOTS]);
     }
 
     #[test]
@@ -409,12 +411,12 @@ mod long {
 
     #[test]
     fn no_partition_lets_a_region_accept_a_revoked_token() {
-        require("network-split", &[]);
+        require("network-split", &[SNAPSHOTS]);
     }
 
     #[test]
     fn a_node_refuses_an_old_copy_of_its_directory() {
-        require("backup-restore", &["old_directory_refused"]);
+        require("backup-restore", &["old_directory_refused", SNAPSHOTS]);
     }
 
     #[test]

@@ -388,7 +388,7 @@ impl Lab {
     /// What a node says of itself, checked against what it said before.
     pub fn status(&mut self, node: usize) -> Option<Status> {
         let status = self.sites[node].status()?;
-        self.history.note(node, &status);
+        self.history.note(node, &status).unwrap();
         Some(status)
     }
 
