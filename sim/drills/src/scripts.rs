@@ -7,7 +7,7 @@ use exequatur_lab::{
     built,
     federation::{Lab, LabError, MAX_RTT_MS, STAND_IN},
     laboratory::time_election,
-    load,
+    load::{self, LoadError},
 };
 use tokio::{
     task::spawn_blocking,
@@ -42,6 +42,8 @@ const MOVED_WITHIN: Duration = Duration::from_secs(10);
 const NEW_KEY_WITHIN: Duration = Duration::from_secs(60);
 /// Maximum number of terms that begin while three nodes are replaced: two for each.
 const TERMS_MAX: u64 = 6;
+/// The number of tokens that a client revokes from the loss of a leader on.
+const REVOKED_MEANWHILE: usize = 8;
 /// The exit code of a command whose request no second region has confirmed.
 const UNCONFIRMED: i32 = 4;
 
@@ -119,7 +121,53 @@ impl Stage<'_> {
         self.observed.recovery = took;
         let bound = failover_bound();
         self.observed.criteria.push(Criterion::at_most("failover_s", longest, bound));
+        self.revoke_without_leader().await
+    }
+
+    /// Revokes tokens at a follower whose leader is lost. The client repeats no request, so the node
+    /// itself must deliver the revocations that it could not acknowledge.
+    async fn revoke_without_leader(&mut self) -> Result<(), LabError> {
+        // All regions may introspect the first region's tokens.
+        let [asked, leader, third] = [0, 1, 2];
+        self.hand_over(leader).await?;
+        let mut tokens = Vec::new();
+        for _ in 0..REVOKED_MEANWHILE {
+            tokens.push(self.until_issued(asked).await?);
+        }
+        let were_active = self.answers_for_all(third, &tokens, true).await
+            && self.answers_for_all(leader, &tokens, true).await;
+        self.observed.controls.push(Control::new("the tokens were active abroad", were_active));
+
+        self.begins(format!("{} leads and loses its power before revocations", self.name(leader)));
+        self.lab.kill(leader);
+        let mut holds = true;
+        for token in &tokens {
+            // The other two may have elected a leader before the request's deadline, or not.
+            let answer = self.clients.revoke(asked, token).await;
+            holds &= matches!(answer, Ok(()) | Err(LoadError::Status { status: 503, .. }));
+            holds &= self.first_answer(asked, token).await == Some(false);
+        }
+        self.require("revoked_at_home_at_once", holds);
+        self.leader_among(&[asked, third]).await?;
+        let mut have_spread = self.answers_for_all(third, &tokens, false).await;
+        self.lab.start(leader)?;
+        self.lab.ready(leader).await?;
+        have_spread &= self.answers_for_all(leader, &tokens, false).await;
+        self.ends();
+        self.require("pending_revocations_spread", have_spread);
         Ok(())
+    }
+
+    /// Returns whether a region gives this value of `active` for each token within the time limit.
+    async fn answers_for_all(&self, region: usize, tokens: &[String], active: bool) -> bool {
+        for token in tokens {
+            let agrees =
+                async || self.clients.is_active(region, false, token).await == Some(active);
+            if !eventually(agrees).await {
+                return false;
+            }
+        }
+        true
     }
 
     async fn quorum_loss(&mut self) -> Result<(), LabError> {

@@ -413,6 +413,14 @@ impl Clients {
         })
     }
 
+    /// Asks a region once to revoke a token of [`Self::new_token`].
+    pub(super) async fn revoke(&self, region: usize, token: &str) -> Result<(), LoadError> {
+        let host = self.host(region, false).ok_or(io::Error::from(ErrorKind::NotFound))?;
+        self.send(region, false, self.0.client.revoke(host, token)).await?;
+        self.revoked(region, false, token);
+        Ok(())
+    }
+
     /// Returns a public document of a region.
     pub(super) async fn document(&self, region: usize, path: &str) -> Result<String, LabError> {
         let host = self.host(region, false).ok_or("there is no such region")?;

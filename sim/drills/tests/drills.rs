@@ -400,8 +400,11 @@ mod long {
     }
 
     #[test]
-    fn three_lost_leaders_lose_no_revocation() {
-        require("leader-loss", &[SNAPSHOTS]);
+    fn lost_leaders_lose_no_revocation() {
+        require(
+            "leader-loss",
+            &["revoked_at_home_at_once", "pending_revocations_spread", SNAPSHOTS],
+        );
     }
 
     #[test]

@@ -358,33 +358,6 @@ mod long {
     }
 
     #[test]
-    fn revocation_survives_a_leader_killed_meanwhile() {
-        let mut world = World::form();
-        let leader = world.lab.leader();
-        let asked = world.lab.others(leader)[0];
-        let issued: Vec<TrackedToken> =
-            (0..8).map(|n| world.exchange(asked, &format!("person-{n}"))).collect();
-        world.lab.kill(leader);
-        for issued in &issued {
-            let reply = world.revoke(asked, issued);
-            // The other two have elected a leader within two seconds, or not.
-            assert!(matches!(reply.status, 200 | 503), "{reply:?}");
-            assert!(!world.is_active(asked, issued), "{reply:?}");
-        }
-        let survivors = world.lab.running();
-        world.lab.leader_among(&survivors);
-        for issued in &issued {
-            world.wait_until_all_know(asked, issued);
-        }
-        world.lab.start(leader);
-        world.lab.settle();
-        for issued in &issued {
-            world.wait_until_all_know(asked, issued);
-        }
-        world.lab.finish();
-    }
-
-    #[test]
     fn operator_logs_out_blocks_and_unblocks_a_person() {
         let world = World::form();
         let barbara = world.exchange(0, "barbara");
