@@ -7,18 +7,25 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion, files};
-use exequatur_lab::{federation::LabError, provider::subject_prefix};
+use exequatur_lab::{cluster::status::Status, federation::LabError, provider::subject_prefix};
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{
     scripts::{CALM, CATCHES_UP, failover_bound},
-    stage::{GIVEN_UP_AFTER, SERVED_MIN, Stage},
+    stage::{GIVEN_UP_AFTER, SERVED_MIN, Stage, TRY_EVERY, eventually},
     workload::Operation,
 };
 
 /// Maximum time until a node refuses its directory.
 const REFUSES_WITHIN: Duration = Duration::from_secs(15);
+/// The extensions of a folder's backup, and of its last state before the restore.
+const OLD: &str = "old";
+const NEWEST: &str = "newest";
+/// The reason that a leader logs when it refuses a restored node.
+const LOSS_LOGGED: &str = "it has lost data that it had acknowledged";
+/// The next steps in a node's refusal of its directory.
+const ADVICE: [&str; 2] = ["rejoin as a new node", "`exequatur recover`"];
 /// Maximum duration of the search for a changed record.
 const FOUND_WITHIN: Duration = Duration::from_secs(60);
 /// Interval between two users who are sent to the wrong region.
@@ -71,28 +78,74 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Replaces a folder with its copy that has this extension.
+fn restore(folder: &Path, extension: &str) -> io::Result<()> {
+    fs::remove_dir_all(folder)?;
+    copy(&folder.with_extension(extension), folder)
+}
+
 impl Stage<'_> {
     pub(super) async fn backup_restore(&mut self) -> Result<(), LabError> {
-        let node = self.lab.len() - 1;
-        let own = self.lab.node(node).path("cluster");
-        let old = own.with_extension("old");
-        let newest = own.with_extension("newest");
+        let [leader, witness, node] = [0, 1, 2];
+        let directory = self.lab.node(node).path("cluster");
+        let guard = self.lab.node(node).path("anchor");
+        // The slot of SoftHSM2 has a second rollback guard.
+        let slot = self.lab.node(node).path("softhsm2-tokens");
+        let folders = [&directory, &guard, &slot];
         // Stop the node first: a copy of a running node's directory is no backup.
         self.lab.kill(node);
-        copy(&own, &old)?;
+        for folder in folders {
+            copy(folder, &folder.with_extension(OLD))?;
+        }
         self.lab.start(node)?;
         self.lab.ready(node).await?;
+        self.until_acknowledged(node).await;
+        self.hand_over(leader).await?;
+        // Meanwhile the leader and the rollback guard learn of entries that the copy lacks.
         sleep(CALM).await;
-        self.begins(format!("{} starts from an old copy of its directory", self.name(node)));
+
+        // With its old rollback guards the node cannot know, but the leader has seen what it held.
+        self.begins(format!("{} starts from an old directory and old guards", self.name(node)));
         self.lab.kill(node);
         let from = self.now();
-        fs::rename(&own, &newest).and_then(|()| fs::rename(&old, &own))?;
+        for folder in folders {
+            copy(folder, &folder.with_extension(NEWEST))?;
+            restore(folder, OLD)?;
+        }
         self.lab.start(node)?;
-        let said = self.lab.wait_for_exit(node, REFUSES_WITHIN).await;
-        let refused = said.is_some_and(|said| said.contains("rolled back"));
-        self.observed.criteria.push(Criterion::holds("old_directory_refused", refused));
+        let id = self.lab.id(node).to_owned();
+        let warning = format!("node {id} has lost data");
+        let warns = |status: &Status| status.warnings.iter().any(|w| w.starts_with(&warning));
+        let saved = self.lab.node(leader).path("cluster/losses");
+        let process = self.lab.process(leader)?;
+        let is_reported = self.reports(leader, warns).await
+            && eventually(async || process.log().contains(LOSS_LOGGED) && saved.exists()).await;
+        self.require("leader_reports_the_loss", is_reported);
+        self.ends();
+
+        // Without the leader, the copy and the witness could form a quorum that lacks acknowledged
+        // entries. So the node must notice by itself, even if only one guard is current.
+        self.begins(format!("{} starts from an old directory without the leader", self.name(node)));
+        self.lab.kill(node);
+        self.lab.kill(leader);
+        restore(&directory, OLD)?;
+        restore(&slot, OLD)?;
+        restore(&guard, NEWEST)?;
+        let said = self.refusal_at_start(node).await?.unwrap_or_default();
+        self.require("old_directory_refused", said.contains("rolled back"));
+        self.require("refusal_has_advice", ADVICE.iter().all(|part| said.contains(part)));
+        self.lab.start(leader)?;
+        self.leader_among(&[leader, witness]).await?;
+        let is_remembered = self.reports(leader, warns).await;
+        self.run(leader, &["node", "acknowledge-loss", &id])?;
+        let has_ended = self.reports(leader, |status| !warns(status)).await;
+        self.require("loss_is_reported_until_acknowledged", is_remembered && has_ended);
+        self.until_acknowledged(witness).await;
         self.observed.controls.push(self.is_gone(node, from));
-        fs::remove_dir_all(&own).and_then(|()| fs::rename(&newest, &own))?;
+
+        for folder in folders {
+            restore(folder, NEWEST)?;
+        }
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let back = self.until_acknowledged(node).await;
@@ -100,6 +153,17 @@ impl Stage<'_> {
         self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));
         self.observed.recovery.push(back);
         Ok(())
+    }
+
+    /// Starts a node, and returns its output if it exits with 1 within [`REFUSES_WITHIN`].
+    async fn refusal_at_start(&self, node: usize) -> Result<Option<String>, LabError> {
+        let mut process = self.lab.node(node).start()?;
+        let started = Instant::now();
+        while process.check_running().is_ok() && started.elapsed() < REFUSES_WITHIN {
+            sleep(TRY_EVERY).await;
+        }
+        let code = process.child.try_wait()?.and_then(|status| status.code());
+        Ok((code == Some(1)).then(|| process.log()))
     }
 
     pub(super) async fn audit_tamper(&mut self) -> Result<(), LabError> {

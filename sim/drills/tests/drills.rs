@@ -419,7 +419,14 @@ mod long {
 
     #[test]
     fn a_node_refuses_an_old_copy_of_its_directory() {
-        require("backup-restore", &["old_directory_refused", SNAPSHOTS]);
+        let own = [
+            "leader_reports_the_loss",
+            "old_directory_refused",
+            "refusal_has_advice",
+            "loss_is_reported_until_acknowledged",
+            SNAPSHOTS,
+        ];
+        require("backup-restore", &own);
     }
 
     #[test]
