@@ -13,6 +13,7 @@ mod database;
 mod keys;
 mod libraries;
 mod name;
+mod partitions;
 mod records;
 mod report;
 mod scripts;

@@ -200,42 +200,6 @@ impl Stage<'_> {
         Ok(())
     }
 
-    async fn network_split(&mut self) -> Result<(), LabError> {
-        let length = self.pace.loss(14, 120);
-        let leader = self.leader()?;
-        self.begins(format!("{} leads and is disconnected", self.name(leader)));
-        self.lab.network()?.stall_region(leader);
-        let from = self.now();
-        sleep(length).await;
-        self.leader_other_than(Some(leader))?;
-        self.observed.controls.push(self.is_cut(leader, from));
-        self.lab.network()?.resume();
-        self.ends();
-        sleep(CALM).await;
-
-        let leader = self.leader()?;
-        let other = (leader + 1) % self.lab.len();
-        self.begins(format!("{} receives nothing from {}", self.name(other), self.name(leader)));
-        self.lab.network()?.stall(leader, other);
-        sleep(length).await;
-        self.lab.network()?.resume();
-        self.ends();
-        sleep(CALM).await;
-
-        self.begins("the first and the last region cannot reach each other".to_owned());
-        let last = self.lab.len() - 1;
-        self.lab.network()?.stall(0, last);
-        self.lab.network()?.stall(last, 0);
-        sleep(length).await;
-        let through = self.until_acknowledged(1).await;
-        self.observed.criteria.push(Criterion::at_most("bridge_s", through, failover_bound()));
-        self.lab.network()?.resume();
-        self.ends();
-        let back = self.until_acknowledged(last).await;
-        self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));
-        Ok(())
-    }
-
     async fn hsm_loss(&mut self) -> Result<(), LabError> {
         let region = self.lab.len() - 1;
         // SoftHSM2 keeps its tokens in this folder.

@@ -79,12 +79,8 @@ impl Stage<'_> {
     }
 
     pub(super) fn leader(&self) -> Result<usize, LabError> {
-        self.leader_other_than(None)
-    }
-
-    pub(super) fn leader_other_than(&self, deposed: Option<usize>) -> Result<usize, LabError> {
         // Clients continue while the nodes are queried.
-        block_in_place(|| self.lab.leader(deposed))
+        block_in_place(|| self.lab.leader(None))
     }
 
     pub(super) fn name(&self, region: usize) -> &'static str {

@@ -414,7 +414,15 @@ mod long {
 
     #[test]
     fn no_partition_lets_a_region_accept_a_revoked_token() {
-        require("network-split", &[SNAPSHOTS]);
+        let own = [
+            "middle_region_leads",
+            "entries_pass_the_cut",
+            "lone_leader_acknowledges_nothing",
+            "old_leader_follows",
+            "terms",
+            SNAPSHOTS,
+        ];
+        require("network-split", &own);
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! Networks that fail in part. Namespaces need root.
+//!
+//! The drill `network-split` isolates a leader, and cuts its link to one follower. These tests have the
+//! other faults: a leader that only sends, a preferred leader, and links that flap or are slow.
 
 use std::time::{Duration, Instant};
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, load::Answer, status::Status},
+    cluster::{Lab, Plan},
     harness::files::NO_ISSUER,
 };
 use exequatur_testkit::wait::retry;
@@ -31,51 +34,6 @@ fn run_under_load(lab: &mut Lab, nodes: &[usize]) {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
-    let mut lab = Lab::form(Plan::NETWORKS);
-    lab.revoke_until_acknowledged(0);
-    let cut_off = lab.leader();
-    let majority = lab.others(cut_off);
-    let before = lab.status(cut_off).unwrap();
-    lab.network().isolate(cut_off).unwrap();
-    let switchboard = lab.switchboard.clone();
-    let acknowledged = lab.acknowledged.clone();
-    let minority = std::thread::spawn(move || switchboard.revoke(cut_off, &acknowledged));
-
-    lab.leader_among(&majority);
-    let load = lab.load_at(&majority);
-    run_under_load(&mut lab, &majority);
-    assert_eq!(minority.join().unwrap(), Answer::Failed("no-quorum".to_owned()));
-    assert!(lab.network().dropped_packets(cut_off).unwrap() > 0, "nothing was cut");
-    load.stop();
-
-    lab.network().heal().unwrap();
-    let follows = |status: &Status| !status.leads() && status.leader.is_some();
-    let after = lab.status_when(cut_off, "that it follows", follows);
-    assert!(after.term > before.term, "{before:?}, then {after:?}");
-    lab.finish();
-}
-
-/// The load continues, and each of the two faults costs at most [`TERMS_MAX`] terms. The leader need not stay:
-/// it may hand over to the node that reaches both ends of the broken link, which begins a term.
-#[test]
-fn follower_cut_from_its_leader_causes_no_election_storm() {
-    let mut lab = Lab::form(Plan::NETWORKS);
-    let leader = lab.leader();
-    let followers = lab.others(leader);
-    let load = lab.load_at(&[leader, followers[1]]);
-    lab.network().block_inbound(followers[0], leader).unwrap();
-    let nodes = lab.running();
-    run_under_load(&mut lab, &nodes);
-    assert!(lab.network().dropped_packets(followers[0]).unwrap() > 0, "nothing was lost");
-    // The other way round as well, on top of it: the leader hears neither.
-    lab.network().block_inbound(leader, followers[0]).unwrap();
-    run_under_load(&mut lab, &nodes);
-    load.stop();
-    lab.finish();
-}
-
-#[test]
 fn leader_without_responses_steps_down() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let deaf = lab.leader();
@@ -88,29 +46,6 @@ fn leader_without_responses_steps_down() {
     run_under_load(&mut lab, &others);
     assert!(lab.network().dropped_packets(deaf).unwrap() > 0, "nothing was lost");
     load.stop();
-    lab.finish();
-}
-
-#[test]
-fn regions_connected_through_a_third_keep_working() {
-    let mut lab = Lab::form(Plan::NETWORKS);
-    let leader = lab.leader();
-    let followers = lab.others(leader);
-    let bridge = followers[0];
-    let far = followers[1];
-    lab.network().cut(leader, far).unwrap();
-    let load = lab.load_at(&[leader, bridge]);
-    let nodes = lab.running();
-    run_under_load(&mut lab, &nodes);
-    assert!(lab.network().dropped_packets(far).unwrap() > 0, "nothing was cut");
-    load.stop();
-    // The one that both reach gets the leadership without a command, and every node has everything
-    // despite the cut.
-    let id = lab.sites[bridge].id().unwrap().to_owned();
-    lab.status_when(far, "a leader that it reaches", |status| status.leader.as_ref() == Some(&id));
-    lab.revoke_until_acknowledged(far);
-    let last = lab.revoke_until_acknowledged(leader);
-    lab.status_when(far, "all of it", |status| status.applied >= Some(last));
     lab.finish();
 }
 
