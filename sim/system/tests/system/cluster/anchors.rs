@@ -1,5 +1,8 @@
 //! Regions know the heads of each other's audit logs. These only grow, witnesses see them, and no
 //! region can continue from another history.
+//!
+//! The drill `audit-tamper` puts the complete database back before `audit new-origin`. Here the records
+//! stay lost, and the test is short enough for `make test`.
 
 use std::fs;
 

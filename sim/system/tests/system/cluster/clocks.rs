@@ -1,5 +1,8 @@
 //! Wall clocks that are wrong, or are set while a node runs. The age of a view is measured with the
 //! uptime of the machine, so that neither makes an old view look fresh.
+//!
+//! In the drill `clock`, no client of another region may notice the wrong clock. Here a leader gets
+//! one, and rejects the proposals of the others until it has handed over.
 
 use std::{fs, path::PathBuf};
 

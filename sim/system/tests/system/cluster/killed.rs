@@ -1,4 +1,8 @@
 //! Nodes that end without warning.
+//!
+//! The drill `leader-loss` also kills a leader, but needs network namespaces and minutes. So one such
+//! test stays here for `make test`. The long tests kill a follower, all nodes, or a node within a
+//! write.
 
 use exequatur_lab::cluster::{Lab, Plan};
 use exequatur_testkit::wait::wait_for;

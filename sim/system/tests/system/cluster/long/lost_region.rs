@@ -1,4 +1,6 @@
 //! A region loses its only machine with its SQLite database, and returns from a backup.
+//!
+//! The drill `region-recovery` destroys three machines on PostgreSQL, whose keys are in an HSM.
 
 use std::{collections::BTreeSet, ffi::OsString, fs};
 

@@ -1,5 +1,9 @@
 //! A majority that is permanently lost: one survivor continues with all its data. Nodes that did not vote
 //! and survivors that yielded follow it, and the lost ones come back as new nodes.
+//!
+//! In the drill `quorum-loss` the survivor serves clients until it is recovered, and stays alone. Here
+//! a follower has stopped before the loss, or further nodes survive, and the others enter the next
+//! epoch.
 
 use std::{collections::BTreeSet, fs};
 

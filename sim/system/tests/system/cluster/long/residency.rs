@@ -1,5 +1,8 @@
 //! A person's data stays in their home region: whatever another region holds is searched for
 //! markers that stood in every claim (I-D1). So are the spans that any region exports.
+//!
+//! The drill `residency` disconnects a region. This test causes no fault, so that all messages about
+//! the person reach the other regions.
 
 use std::{collections::BTreeSet, path::Path};
 

@@ -1,4 +1,7 @@
 //! Nodes that live save again what a failover has lost.
+//!
+//! The drill `database-failover` lets the nodes repair each loss before the next one, and its clients
+//! use no refresh tokens. Here a failover meets a second one, a purge, a lock or a second primary.
 
 use std::process::Command;
 
