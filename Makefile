@@ -36,7 +36,7 @@ check: ## the read-only gate: format, lints, tidy, documentation, dependencies, 
 	RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
 	@# `make advisories` is separate: its database cannot be reached from every machine, and changes without a commit.
 	cargo deny --locked check bans licenses sources
-	shellcheck .ci/run .ci/*.sh findings/*.sh
+	shellcheck .ci/run .ci/*.sh .ci/apt/*.sh findings/*.sh
 	target/go/bin/go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 	.ci/lint-sdk.sh
 

@@ -2,7 +2,7 @@
 # Installs what is missing and leaves the rest alone: .ci/install.sh WHAT...
 # - compiler: what a build needs besides Rust
 # - interpreters: Python with venv, and Node.js with npm
-# - packages: both, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
+# - packages: both, and the Debian packages that `make test` needs
 # - long-packages: packages, and those that only `make test-long` and drills need
 # - postgresql, proxies: the server, and nginx and HAProxy, for the drills that need them
 # - networks: what gives each region a network of its own
@@ -21,6 +21,9 @@
 # - go: target/go, which is the machine's Go if that is new enough, and otherwise a pinned release
 # - javascript: node_modules with the locked packages of sim/system/third-party/js and of the TypeScript SDK,
 #   which is compiled
+#
+# Only Debian packages need root or sudo. The script first lists all that are missing, and installs them without enabling
+# or starting a service. Without apt, it ends after that list.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -35,171 +38,172 @@ declare -rA GO_SHA256=(
 readonly VAULT=2.0.1
 readonly HELM=kubernetes-helm==3.19.0
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
-# Ends the wait for an apt that hangs.
-readonly APT_WAIT_SECONDS=1800
 
 say() { printf '%s\n' "install: $*" >&2; }
 
-as_root() {
-    if [[ $(id -u) -eq 0 ]]; then
-        "$@"
-    elif command -v sudo >/dev/null; then
-        sudo "$@"
-    else
-        say "root or sudo is needed for: $*"
-        return 1
-    fi
+# The missing programs and files, and the Debian packages that have them.
+missing=() packages=()
+
+# Notes that something is missing: WHAT PACKAGE...
+note_missing() {
+    local line="$1 (Debian: ${*:2})"
+    [[ $(printf '|%s|' "${missing[@]}") != *"|$line|"* ]] || return 0
+    missing+=("$line")
+    packages+=("${@:2}")
 }
 
-# Runs apt-get, and repeats it while another process holds one of its three locks. `DPkg::Lock::Timeout` covers only
-# that of dpkg, not those of the lists and the archives.
-apt_get() {
-    local errors lock last='' deadline=$((SECONDS + APT_WAIT_SECONDS))
-    # Tests start the servers that they need: `SYSTEMD_OFFLINE` prevents the start of the packages' own services.
-    until errors=$(as_root env LC_ALL=C DEBIAN_FRONTEND=noninteractive SYSTEMD_OFFLINE=1 \
-        apt-get -qq "$@" 2>&1 >/dev/null); do
-        if [[ ! $errors =~ 'Could not get lock '([^$'\n']*) ]] || ((SECONDS >= deadline)); then
-            printf '%s\n' "$errors" >&2
+# Looks for a program as sim/lab/src/installed.rs does: NAME PACKAGE... A plain user's PATH lacks Debian's servers.
+need_program() {
+    PATH=$PATH:/usr/sbin command -v "$1" >/dev/null || note_missing "the program $1" "${@:2}"
+}
+
+# Looks for a file at the place where tests expect it: PATTERN PACKAGE
+need_file() {
+    compgen -G "$1" >/dev/null || note_missing "the file $1" "$2"
+}
+
+need_compiler() {
+    need_program cc gcc libc6-dev
+    need_program make make
+}
+
+need_interpreters() {
+    python3 -c 'import ensurepip, venv' 2>/dev/null || note_missing 'python3 with venv and ensurepip' python3-venv
+    need_program node nodejs
+    need_program npm npm
+}
+
+need_softhsm() {
+    need_file /usr/lib/softhsm/libsofthsm2.so softhsm2
+    need_program softhsm2-util softhsm2
+}
+
+need_faketime() {
+    need_file '/usr/lib/*/faketime/libfaketimeMT.so.1' libfaketime
+}
+
+need_postgresql() {
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need_program initdb postgresql
+    need_program psql postgresql-client
+}
+
+need_proxies() {
+    need_program nginx nginx-light
+    need_program haproxy haproxy
+}
+
+need_test_packages() {
+    need_compiler
+    need_interpreters
+    need_softhsm
+    need_faketime
+    need_postgresql
+    need_proxies
+    need_program pkcs11-tool opensc
+    need_program curl curl
+    need_program jq jq
+    need_program pgrep procps
+    need_program pgbouncer pgbouncer
+    need_program promtool prometheus
+}
+
+# Notes what one argument of this script needs from the system. It changes nothing.
+find_missing() {
+    case $1 in
+        compiler) need_compiler ;;
+        interpreters) need_interpreters ;;
+        packages) need_test_packages ;;
+        long-packages)
+            need_test_packages
+            need_program p11-kit p11-kit
+            need_program swtpm swtpm
+            need_file '/usr/lib/*/libtpm2_pkcs11.so.1' libtpm2-pkcs11-1
+            need_program tpm2-abrmd tpm2-abrmd
+            need_program dbus-daemon dbus-daemon
+            need_file '/usr/lib/*/libtss2-tcti-tabrmd.so.0' libtss2-tcti-tabrmd0
+            need_program ip iproute2
+            need_program tc iproute2
+            need_program nft nftables
+            need_program chromium chromium
+            need_program caddy caddy
+            need_program systemd-nspawn systemd-container
+            need_program sudo sudo
+            ;;
+        postgresql) need_postgresql ;;
+        proxies) need_proxies ;;
+        networks) need_program ip iproute2 ;;
+        drills)
+            find_missing networks
+            need_softhsm
+            need_faketime
+            ;;
+        hsms)
+            need_softhsm
+            need_program pkcs11-tool opensc
+            need_program p11-kit p11-kit
+            ;;
+        kryoptic)
+            need_compiler
+            need_program pkg-config pkg-config
+            need_file /usr/include/openssl/evp.h libssl-dev
+            need_file /usr/include/sqlite3.h libsqlite3-dev
+            need_file '/usr/lib/llvm-*/include/clang-c/Index.h' libclang-dev
+            ;;
+        release)
+            need_compiler
+            need_program dpkg-shlibdeps dpkg-dev
+            ;;
+        release-tests)
+            need_program mmdebstrap mmdebstrap
+            need_program systemd-nspawn systemd-container
+            ;;
+        publish) need_program buildah buildah ;;
+        shellcheck) need_program shellcheck shellcheck ;;
+        java)
+            if [[ ! $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] || ((BASH_REMATCH[1] < JAVA_MIN)); then
+                note_missing "javac $JAVA_MIN or later" default-jdk-headless
+            fi
+            need_program mvn maven
+            ;;
+        go)
+            if ! is_current_go target/go/bin/go && ! is_current_go go; then
+                need_program curl curl ca-certificates
+                need_program unzip unzip
+            fi
+            ;;
+        rust-linters | nextest | deny | fuzz | mutants | python | schemathesis | vault | minio | envoy | javascript) ;;
+        *)
+            say "unknown: $1"
+            exit 2
+            ;;
+    esac
+}
+
+install_missing() {
+    ((${#missing[@]} > 0)) || return 0
+    say "this machine lacks:"
+    printf '  %s\n' "${missing[@]}" >&2
+    if ! command -v apt-get >/dev/null; then
+        say "there is no apt-get: install these with this system's tools, and try again"
+        say "a program must be on PATH, and a file may be a link to the place where this system has it"
+        return 1
+    fi
+    mapfile -t packages < <(printf '%s\n' "${packages[@]}" | sort -u)
+    local command=(.ci/apt/install.sh "${packages[@]}")
+    if [[ $(id -u) -ne 0 ]]; then
+        if ! command -v sudo >/dev/null; then
+            say "there is no sudo: run \`${command[*]}\` as root, and try again"
             return 1
         fi
-        lock=${BASH_REMATCH[1]}
-        [[ $lock == "$last" ]] || say "waiting for $lock"
-        last=$lock
-        sleep 1
-    done
-    [[ -z $errors ]] || printf '%s\n' "$errors" >&2
-}
-
-apt_install() {
-    [[ $# -gt 0 ]] || return 0
-    if ! command -v apt-get >/dev/null; then
-        say "this is not Debian: install what Debian calls $*"
-        return 1
+        command=(sudo "${command[@]}")
     fi
-    say "Debian packages $*"
-    apt_get update
-    apt_get install -y --no-install-recommends "$@"
-}
-
-install_compiler() {
-    local missing=()
-    command -v cc >/dev/null || missing+=(gcc libc6-dev)
-    command -v make >/dev/null || missing+=(make)
-    apt_install "${missing[@]}"
-}
-
-install_interpreters() {
-    local missing=()
-    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-    command -v node >/dev/null && command -v npm >/dev/null || missing+=(nodejs npm)
-    apt_install "${missing[@]}"
-}
-
-install_packages() {
-    install_compiler
-    install_interpreters
-    local missing=()
-    [[ -e /usr/lib/softhsm/libsofthsm2.so ]] && command -v softhsm2-util >/dev/null ||
-        missing+=(softhsm2)
-    command -v pkcs11-tool >/dev/null || missing+=(opensc)
-    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
-    command -v curl >/dev/null || missing+=(curl)
-    command -v jq >/dev/null || missing+=(jq)
-    command -v pgrep >/dev/null || missing+=(procps)
-    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
-    [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
-    [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
-    [[ -x /usr/sbin/pgbouncer ]] || missing+=(pgbouncer)
-    command -v promtool >/dev/null || missing+=(prometheus)
-    apt_install "${missing[@]}"
-}
-
-install_long_packages() {
-    install_packages
-    local missing=()
-    command -v p11-kit >/dev/null || missing+=(p11-kit)
-    command -v swtpm >/dev/null || missing+=(swtpm)
-    compgen -G '/usr/lib/*/libtpm2_pkcs11.so.1' >/dev/null || missing+=(libtpm2-pkcs11-1)
-    [[ -e /usr/sbin/tpm2-abrmd ]] || missing+=(tpm2-abrmd)
-    command -v dbus-daemon >/dev/null || missing+=(dbus-daemon)
-    compgen -G '/usr/lib/*/libtss2-tcti-tabrmd.so.0' >/dev/null || missing+=(libtss2-tcti-tabrmd0)
-    command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
-    command -v nft >/dev/null || missing+=(nftables)
-    command -v chromium >/dev/null || missing+=(chromium)
-    [[ -x /usr/bin/caddy ]] || missing+=(caddy)
-    command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
-    command -v sudo >/dev/null || missing+=(sudo)
-    apt_install "${missing[@]}"
-}
-
-install_postgresql() {
-    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql
-}
-
-install_proxies() {
-    local missing=()
-    [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
-    [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
-    apt_install "${missing[@]}"
-}
-
-install_networks() {
-    command -v ip >/dev/null || apt_install iproute2
-}
-
-install_drills() {
-    install_networks
-    local missing=()
-    [[ -e /usr/lib/softhsm/libsofthsm2.so ]] && command -v softhsm2-util >/dev/null ||
-        missing+=(softhsm2)
-    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
-    apt_install "${missing[@]}"
-}
-
-install_hsms() {
-    local missing=()
-    [[ -e /usr/lib/softhsm/libsofthsm2.so ]] && command -v softhsm2-util >/dev/null ||
-        missing+=(softhsm2)
-    command -v pkcs11-tool >/dev/null || missing+=(opensc)
-    command -v p11-kit >/dev/null || missing+=(p11-kit)
-    apt_install "${missing[@]}"
-}
-
-install_kryoptic() {
-    install_compiler
-    local missing=()
-    command -v pkg-config >/dev/null || missing+=(pkg-config)
-    [[ -e /usr/include/openssl/evp.h ]] || missing+=(libssl-dev)
-    [[ -e /usr/include/sqlite3.h ]] || missing+=(libsqlite3-dev)
-    compgen -G '/usr/lib/llvm-*/include/clang-c/Index.h' >/dev/null || missing+=(libclang-dev)
-    apt_install "${missing[@]}"
-}
-
-install_release() {
-    install_compiler
-    command -v dpkg-shlibdeps >/dev/null || apt_install dpkg-dev
-}
-
-install_release_tests() {
-    local missing=()
-    command -v mmdebstrap >/dev/null || missing+=(mmdebstrap)
-    command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
-    apt_install "${missing[@]}"
-    install_from_conda target/helm "$HELM"
-}
-
-install_publish() {
-    command -v buildah >/dev/null || apt_install buildah
-    install_from_conda target/publish cosign==3.0.4 "$HELM"
+    say "running \`${command[*]}\`, which enables and starts no service"
+    "${command[@]}"
 }
 
 install_rust_linters() {
     cargo fmt --version &>/dev/null && cargo clippy --version &>/dev/null && return
     rustup component add rustfmt clippy
-}
-
-install_shellcheck() {
-    command -v shellcheck >/dev/null || apt_install shellcheck
 }
 
 # Creates a directory with one package of conda-forge, whatever channels the user has configured.
@@ -258,13 +262,6 @@ install_from_conda() {
     conda_create "$PWD/$folder" "$@"
 }
 
-install_java() {
-    local missing=()
-    [[ $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= JAVA_MIN)) || missing+=(default-jdk-headless)
-    command -v mvn >/dev/null || missing+=(maven)
-    apt_install "${missing[@]}"
-}
-
 # Succeeds if a program is a Go that can build the modules of this repository.
 is_current_go() {
     local version
@@ -284,11 +281,6 @@ download_go() {
             return 1
             ;;
     esac
-    local missing=()
-    command -v curl >/dev/null || missing+=(curl ca-certificates)
-    command -v unzip >/dev/null || missing+=(unzip)
-    apt_install "${missing[@]}"
-
     say "Go $GO in target/go"
     module=v0.0.1-go$GO.linux-$architecture
     rm -rf "$download"
@@ -339,23 +331,15 @@ install_javascript() {
     done
 }
 
+for what in "$@"; do find_missing "$what"; done
+install_missing
+
+# The rest needs no privileges.
 for what in "$@"; do
     case $what in
-        compiler) install_compiler ;;
-        interpreters) install_interpreters ;;
-        packages) install_packages ;;
-        long-packages) install_long_packages ;;
-        postgresql) install_postgresql ;;
-        proxies) install_proxies ;;
-        networks) install_networks ;;
-        drills) install_drills ;;
-        hsms) install_hsms ;;
-        kryoptic) install_kryoptic ;;
-        release) install_release ;;
-        release-tests) install_release_tests ;;
-        publish) install_publish ;;
+        release-tests) install_from_conda target/helm "$HELM" ;;
+        publish) install_from_conda target/publish cosign==3.0.4 "$HELM" ;;
         rust-linters) install_rust_linters ;;
-        shellcheck) install_shellcheck ;;
         nextest) install_cargo_subcommand cargo-nextest 0.9.151 0.9.132 ;;
         deny) install_cargo_subcommand cargo-deny 0.20.2 0.19.0 ;;
         fuzz) install_cargo_subcommand cargo-fuzz 0.13.2 ;;
@@ -365,12 +349,7 @@ for what in "$@"; do
         vault) install_from_conda target/conda "vault==$VAULT" ;;
         minio) install_from_conda target/minio "${MINIO[@]}" ;;
         envoy) install_envoy ;;
-        java) install_java ;;
         go) install_go ;;
         javascript) install_javascript ;;
-        *)
-            say "unknown: $what"
-            exit 2
-            ;;
     esac
 done

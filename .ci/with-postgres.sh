@@ -13,11 +13,13 @@ readonly CONNECTIONS_MAX=200
 
 say() { printf '%s\n' "postgres: $*" >&2; }
 
-binaries=$(compgen -G '/usr/lib/postgresql/*/bin' | sort -V | tail -n 1) || true
-if [[ -z $binaries ]]; then
-    say "no server below /usr/lib/postgresql: run \`make test\`, or install the package postgresql"
+# Debian has a folder for each version, also for one of which only the client is installed.
+if ! initdb=$(compgen -G '/usr/lib/postgresql/*/bin/initdb' | sort -V | tail -n 1) &&
+    ! initdb=$(PATH=$PATH:/usr/sbin command -v initdb); then
+    say "initdb is neither below /usr/lib/postgresql nor on PATH: run \`.ci/install.sh postgresql\`"
     exit 1
 fi
+binaries=$(dirname "$(realpath "$initdb")")
 
 as_server() {
     if [[ $(id -u) -eq 0 ]]; then runuser -u postgres -- "$@"; else "$@"; fi

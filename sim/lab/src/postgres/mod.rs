@@ -280,13 +280,17 @@ pub fn url_at(address: SocketAddr) -> String {
     format!("postgres://{USER}@{address}/postgres")
 }
 
-/// Returns the path of a program of the newest installed version.
+/// Returns the path of a program of Debian's newest installed version, or else from `PATH`.
 fn program(name: &str) -> io::Result<PathBuf> {
     let version = |path: &Path| path.file_name().and_then(OsStr::to_str)?.parse::<u32>().ok();
     let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten().map(|entry| entry.path());
-    let newest = versions.max_by_key(|path| version(path));
-    newest.map(|path| path.join("bin").join(name)).ok_or_else(|| {
-        io::Error::other(format!("`{VERSIONS}` is empty: install the Debian package `postgresql`"))
+    // Of some versions, only the client may be installed.
+    let servers = versions.filter(|path| path.join("bin/initdb").exists());
+    let newest = servers.max_by_key(|path| version(path)).map(|path| path.join("bin").join(name));
+    newest.or_else(|| crate::installed::find(name)).ok_or_else(|| {
+        io::Error::other(format!(
+            "`{name}` is neither below `{VERSIONS}` nor on PATH: run `.ci/install.sh postgresql`"
+        ))
     })
 }
 

@@ -40,7 +40,7 @@ pub fn balancer(
     let text = replaced(block_in(&read_page("first-production-region.md")?, "haproxy")?, &own)?;
     let file = directory.join("haproxy.cfg");
     write_private(&file, &replaced(&text, machines)?)?;
-    let mut command = Command::new("/usr/sbin/haproxy");
+    let mut command = crate::installed::command("haproxy");
     command.arg("-db").arg("-f").arg(file);
     Ok(command)
 }

@@ -81,7 +81,7 @@ pub fn nginx_including(directory: &Path, files: &[PathBuf]) -> Result<Command, K
     );
     let file = directory.join("nginx.conf");
     write_private(&file, &text)?;
-    let mut command = Command::new("/usr/sbin/nginx");
+    let mut command = crate::installed::command("nginx");
     command.arg("-c").arg(file);
     Ok(command)
 }

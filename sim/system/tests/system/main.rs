@@ -16,6 +16,7 @@ mod cli;
 mod cluster;
 mod faults;
 mod key_stores;
+mod make_test;
 mod postgres;
 mod readme;
 mod store;

@@ -5,7 +5,6 @@ use std::{
     fs,
     net::{SocketAddr, TcpStream},
     path::Path,
-    process::Command,
 };
 
 use exequatur_lab::harness::{
@@ -114,7 +113,7 @@ fn start_nginx(directory: &Path, address: SocketAddr) -> Process {
          http {{ access_log off; {temporary} include verify.conf; include orders.conf; }}\n"
     );
     fs::write(directory.join("nginx.conf"), text).unwrap();
-    let mut command = Command::new("/usr/sbin/nginx");
+    let mut command = exequatur_lab::installed::command("nginx");
     command.arg("-c").arg(directory.join("nginx.conf"));
     command.args(["-g", "daemon off; master_process off;"]);
     let mut process = Process::start(&mut command, &directory.join("nginx.log"));

@@ -40,7 +40,7 @@ fn clients_get_tokens_and_the_feed_through_nginx() {
         file("nginx.pid")
     );
     fs::write(directory.join("nginx.conf"), whole).unwrap();
-    let mut nginx = Command::new("/usr/sbin/nginx");
+    let mut nginx = exequatur_lab::installed::command("nginx");
     nginx
         .arg("-c")
         .arg(directory.join("nginx.conf"))

@@ -3,7 +3,6 @@
 use std::{
     fs,
     net::{TcpListener, TcpStream},
-    process::Command,
     sync::Arc,
     task::{Context, Waker},
     thread,
@@ -83,7 +82,7 @@ fn proxy(vault: &Vault, location: &str) -> (Process, String) {
          http {{ access_log off; server {{ listen {address}; location {location} }} }}"
     );
     fs::write(vault.path("nginx.conf"), settings).unwrap();
-    let mut command = Command::new("/usr/sbin/nginx");
+    let mut command = exequatur_lab::installed::command("nginx");
     command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(vault.path(""));
     let process = Process::start(&mut command, &vault.path("nginx.log"));
     retry("nginx", || TcpStream::connect(address));

@@ -61,7 +61,11 @@ impl Tpm {
             pause();
         }
         let of_manager = ["--session", "--allow-root", &format!("--tcti=swtpm:port={port}")];
-        tpm.add(Command::new("/usr/sbin/tpm2-abrmd").args(of_manager).envs(environment.clone()));
+        tpm.add(
+            exequatur_lab::installed::command("tpm2-abrmd")
+                .args(of_manager)
+                .envs(environment.clone()),
+        );
         (tpm, environment)
     }
 

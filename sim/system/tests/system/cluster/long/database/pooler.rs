@@ -4,7 +4,6 @@ use std::{
     fs,
     net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt as _,
-    process::Command,
 };
 
 use exequatur_lab::{
@@ -40,7 +39,7 @@ impl Pooler {
     fn restart(&mut self, mode: &str) {
         self.process = None;
         self.configure(mode);
-        let mut command = Command::new("/usr/sbin/pgbouncer");
+        let mut command = exequatur_lab::installed::command("pgbouncer");
         if geteuid().is_root() {
             command.args(["--user", "postgres"]);
         }

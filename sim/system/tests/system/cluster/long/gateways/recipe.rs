@@ -92,7 +92,7 @@ impl Recipe {
         let own = [("orders.example.com", format!("http://localhost:{}", address.port()))];
         let text = replaced(&self.read("caddy", "Caddyfile"), &own);
         let file = self.write("Caddyfile", &format!("{{\n\tadmin off\n}}\n{text}"));
-        let mut command = Command::new("/usr/bin/caddy");
+        let mut command = exequatur_lab::installed::command("caddy");
         command.args(["run", "--adapter", "caddyfile", "--config", &file]);
         command.env("SSL_CERT_FILE", &self.files.authority);
         command
@@ -108,7 +108,7 @@ impl Recipe {
             ("/etc/haproxy", self.directory.path().display().to_string()),
         ];
         let text = replaced(&self.read("haproxy", "haproxy.cfg"), &own);
-        let mut command = Command::new("/usr/sbin/haproxy");
+        let mut command = exequatur_lab::installed::command("haproxy");
         command.args(["-f", &self.write("haproxy.cfg", &text)]);
         command
     }

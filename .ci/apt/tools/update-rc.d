@@ -1,0 +1,1 @@
+../no-services.sh
