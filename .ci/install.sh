@@ -6,7 +6,7 @@
 # - long-packages: packages, and those that only `make test-long` and drills need
 # - postgresql, proxies: the server, and nginx and HAProxy, for the drills that need them
 # - networks: what gives each region a network of its own
-# - drills: networks, SoftHSM2 and libfaketime
+# - drills: networks, nftables, SoftHSM2 and libfaketime
 # - hsms: what the modules of .ci/hsms.sh need
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
@@ -133,6 +133,7 @@ find_missing() {
         proxies) need_proxies ;;
         networks) need_program ip iproute2 ;;
         drills)
+            need_program nft nftables
             find_missing networks
             need_softhsm
             need_faketime
