@@ -2,7 +2,7 @@
 //! language, or minutes of time. They are one test program, so that the node is linked once.
 //!
 //! Run them with `make test`. It installs what they need, builds the programs of the workspace, and
-//! gives each test a process of its own, from whose id the test derives addresses and names.
+//! gives each test a process of its own.
 
 #![expect(
     clippy::unwrap_used,
