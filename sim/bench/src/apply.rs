@@ -9,7 +9,8 @@ use std::{
 
 use exequatur_dev::kit::{Node, PATIENCE, REGION_FILE};
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     load::{self, Load, Requests, request::client_credentials},
     network::Place,
     postgres::PostgresServer,
@@ -62,7 +63,7 @@ impl Arguments {
             let database = Some(server.url());
             let keep_files = run.keep_files;
             let setup = Setup { database, grows: true, keep_files, ..Setup::default() };
-            let mut lab = Lab::form(program, &setup, &run.parties)?;
+            let mut lab = DrillLab::form(program, &setup, &run.parties)?;
             lab.start_all().await?;
             lab.add_machines().await?;
             outcomes.push(vec![self.measure_lab(run, &lab).await?]);
@@ -80,7 +81,7 @@ impl Arguments {
         Ok(())
     }
 
-    async fn measure_lab(&self, run: &Run, lab: &Lab) -> Result<Outcome, LabError> {
+    async fn measure_lab(&self, run: &Run, lab: &DrillLab) -> Result<Outcome, LabError> {
         let places: Vec<Place> = (0..lab.len()).map(|node| lab.public(node)).collect();
         let tally = &Cell::new(Tally::default());
         let turns = places.iter().map(|place| async move || send(run, place, tally).await);

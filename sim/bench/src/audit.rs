@@ -9,7 +9,8 @@ use std::{
 
 use exequatur_dev::kit::REGIONS;
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties, Setup},
+    LabError,
+    federation::{DrillLab, Parties, Setup},
     load::{self, Requests},
     provider::subject_prefix,
 };
@@ -135,7 +136,7 @@ async fn measure_load(run: &mut Run) -> Result<(), LabError> {
     while working.len() < WINDOWS {
         let counts = began.elapsed() >= SETTLED;
         let requests = run.exchanges(WINDOW_REQUESTS)?;
-        let measure = async |lab: &Lab| {
+        let measure = async |lab: &DrillLab| {
             let process = lab.process(0)?.id();
             let cpu =
                 || machine::family_seconds(process).ok_or("cannot read the CPU time in /proc");
@@ -161,13 +162,13 @@ async fn measure_load(run: &mut Run) -> Result<(), LabError> {
     Ok(())
 }
 
-async fn start(run: &Run, audit: &str) -> Result<Lab, LabError> {
+async fn start(run: &Run, audit: &str) -> Result<DrillLab, LabError> {
     let setup = single_node(run);
     let tables = setup.tables.clone().map(|tables| tables + audit);
     let setup = Setup { tables, keep_files: run.keep_files, ..setup };
     // These rows compare two configurations of this build.
     let program = run.programs.first().ok_or("there is no program")?;
-    let mut lab = Lab::form(program, &setup, &run.parties)?;
+    let mut lab = DrillLab::form(program, &setup, &run.parties)?;
     lab.start_all().await?;
     fs::create_dir(lab.node(0).path("archive"))?;
     Ok(lab)
@@ -175,7 +176,7 @@ async fn start(run: &Run, audit: &str) -> Result<Lab, LabError> {
 
 /// Returns the bytes of the SQLite file without its free pages, which later rows use. The header has
 /// them (Database File Format, section 1.3) once the node has stopped.
-async fn used_bytes(lab: &mut Lab) -> Result<f64, LabError> {
+async fn used_bytes(lab: &mut DrillLab) -> Result<f64, LabError> {
     lab.stop(0).await?;
     let node = lab.node(0);
     let mut header = [0; 40];
@@ -189,7 +190,7 @@ async fn used_bytes(lab: &mut Lab) -> Result<f64, LabError> {
 }
 
 /// Returns the seconds that `audit verify` takes for a bundle of the whole log.
-fn time_verification(lab: &Lab, records: u32) -> Result<f64, LabError> {
+fn time_verification(lab: &DrillLab, records: u32) -> Result<f64, LabError> {
     let node = lab.node(0);
     let bundle = "all.tar";
     let keys = "keys.json";
@@ -206,7 +207,7 @@ fn time_verification(lab: &Lab, records: u32) -> Result<f64, LabError> {
 }
 
 /// Returns the seconds that `subject map` takes for a million ids.
-fn time_map(lab: &Lab) -> Result<f64, LabError> {
+fn time_map(lab: &DrillLab) -> Result<f64, LabError> {
     const IDS: usize = 1_000_000;
     let node = lab.node(0);
     let prefix = subject_prefix(REGIONS[0].name);
@@ -223,7 +224,7 @@ fn time_map(lab: &Lab) -> Result<f64, LabError> {
 }
 
 /// Returns the seconds that a verb of `exequatur subject` takes.
-fn time_subject(lab: &Lab, verb: &str) -> Result<f64, LabError> {
+fn time_subject(lab: &DrillLab, verb: &str) -> Result<f64, LabError> {
     let node = lab.node(0);
     let region = REGIONS[0].name;
     node.write("person", &format!("{}-8000-{PERSON:012x}", subject_prefix(region)))?;

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use exequatur_dev::kit::wait_for;
 use exequatur_lab::{
-    federation::{Lab, LabError, Links, Parties, Setup},
+    LabError,
+    federation::{DrillLab, Links, Parties, Setup},
     load::{self, Connection, Histogram, LoadError, Requests, request::Target},
     network::Place,
 };
@@ -64,7 +65,7 @@ impl Arguments {
         measure_foreign_introspection(run, &labs).await?;
 
         eprintln!("revocations, one at a time");
-        let watch = async |lab: &mut Lab| watch(lab, &run.tokens(lab, WATCHED).await?).await;
+        let watch = async |lab: &mut DrillLab| watch(lab, &run.tokens(lab, WATCHED).await?).await;
         let rounds = run.pace.alternate(&mut labs, watch).await?;
         let ms = |times: &Histogram, percent| times.percentile(percent) as f64 / 1_000.0;
         run.report
@@ -82,7 +83,7 @@ impl Arguments {
     }
 
     /// Measures many revocations at once, each of another token.
-    async fn measure_revocations(&self, run: &mut Run, labs: &[Lab]) -> Result<(), LabError> {
+    async fn measure_revocations(&self, run: &mut Run, labs: &[DrillLab]) -> Result<(), LabError> {
         let (pace, connections) = if self.wan {
             (run.pace.stretch(STRETCH_FAR), CALLERS_FAR)
         } else {
@@ -105,7 +106,7 @@ impl Arguments {
     }
 }
 
-pub(super) fn make_first_node_lead(lab: &Lab) -> Result<(), LabError> {
+pub(super) fn make_first_node_lead(lab: &DrillLab) -> Result<(), LabError> {
     Ok(wait_for("the first node to lead", || -> Result<(), LabError> {
         if lab.leader(None)? == 0 {
             return Ok(());
@@ -117,7 +118,7 @@ pub(super) fn make_first_node_lead(lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Measures how fast the second region introspects tokens of the first.
-async fn measure_foreign_introspection(run: &mut Run, labs: &[Lab]) -> Result<(), LabError> {
+async fn measure_foreign_introspection(run: &mut Run, labs: &[DrillLab]) -> Result<(), LabError> {
     let mut requests = Vec::new();
     for lab in labs {
         let tokens = run.tokens(lab, INTROSPECTED).await?;
@@ -138,7 +139,7 @@ async fn measure_foreign_introspection(run: &mut Run, labs: &[Lab]) -> Result<()
 }
 
 /// Revokes tokens one after the other, while the other regions introspect them.
-async fn watch(lab: &Lab, tokens: &[String]) -> Result<Propagation, LabError> {
+async fn watch(lab: &DrillLab, tokens: &[String]) -> Result<Propagation, LabError> {
     let mut times = Propagation { acknowledged: Histogram::new()?, visible: Histogram::new()? };
     let mut observer = Observer::open(lab).await?;
     for token in tokens {
@@ -152,13 +153,13 @@ async fn watch(lab: &Lab, tokens: &[String]) -> Result<Propagation, LabError> {
 
 /// Connections to the first region, and to the others with their hosts.
 pub(super) struct Observer<'l> {
-    lab: &'l Lab,
+    lab: &'l DrillLab,
     home: Connection,
     others: Vec<(Connection, &'l str)>,
 }
 
 impl<'l> Observer<'l> {
-    pub(super) async fn open(lab: &'l Lab) -> Result<Self, LabError> {
+    pub(super) async fn open(lab: &'l DrillLab) -> Result<Self, LabError> {
         let mut others = Vec::new();
         for node in 1..lab.len() {
             others.push((Connection::open(&lab.public(node)).await?, lab.host(node)));
@@ -195,7 +196,7 @@ impl<'l> Observer<'l> {
 
 /// Kills the leader, and starts it again. Returns the seconds from its death until another region
 /// has acknowledged a revocation.
-async fn fail_over(lab: &mut Lab) -> Result<f64, LabError> {
+async fn fail_over(lab: &mut DrillLab) -> Result<f64, LabError> {
     let Parties { provider, client } = lab.parties.clone();
     let leader = lab.leader(None)?;
     let other = (leader + 1) % lab.len();

@@ -31,7 +31,8 @@ use exequatur_dev::kit::{
     key::{Es256Key, KeyError},
 };
 use exequatur_lab::{
-    federation::{LabError, Parties, confined_command, wait_until_ready},
+    LabError,
+    federation::{Parties, confined_command, wait_until_ready},
     network::{Namespace, Place},
 };
 use exequatur_platform::{

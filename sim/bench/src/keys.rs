@@ -9,7 +9,8 @@ use std::{
 
 use exequatur_dev::kit::{Node, SOFTHSM2_CONF, Slot, find_program};
 use exequatur_lab::{
-    federation::{Keys, Lab, LabError, SLOT_LABEL, Setup},
+    LabError,
+    federation::{DrillLab, Keys, SLOT_LABEL, Setup},
     load::{self, Load, Requests},
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -115,11 +116,11 @@ async fn measure_exchanges(run: &mut Run) -> Result<(), LabError> {
 
 /// Creates one region, because a slot holds the keys of one. Returns it with its node for each
 /// program.
-fn share_region(run: &Run, keys: Keys) -> Result<(Lab, Vec<Node>), LabError> {
+fn share_region(run: &Run, keys: Keys) -> Result<(DrillLab, Vec<Node>), LabError> {
     // A program opens the files of an earlier one, so the base creates them.
     let oldest = run.programs.last().ok_or("there is no program")?;
     let setup = Setup { keys, keep_files: run.keep_files, ..Setup::default() };
-    let lab = Lab::form(oldest, &setup, &run.parties)?;
+    let lab = DrillLab::form(oldest, &setup, &run.parties)?;
     let node = |program: &PathBuf| Node { program: program.clone(), ..lab.node(0).clone() };
     let nodes = run.programs.iter().map(node).collect();
     Ok((lab, nodes))
@@ -164,11 +165,15 @@ async fn measure_slow_device(run: &mut Run) -> Result<(), LabError> {
 }
 
 /// Measures windows with and without the revocation of the signing key, in three regions.
-async fn measure_rotation(run: &mut Run, name: &str, labs: &mut [Lab]) -> Result<(), LabError> {
+async fn measure_rotation(
+    run: &mut Run,
+    name: &str,
+    labs: &mut [DrillLab],
+) -> Result<(), LabError> {
     let pace = run.pace.stretch(STRETCH);
     let request = run.exchange()?;
     let traffic = Traffic { row: "rotation", connections: CONNECTIONS / 2, expected: TOKEN };
-    let rotate = async |lab: &mut Lab| {
+    let rotate = async |lab: &mut DrillLab| {
         let requests = Requests::Cycle([request.clone()].into());
         let load = Load { counts_refusals: true, ..pace.load(traffic, lab.public(0), requests) };
         let quiet = load::run(&load).await?;

@@ -7,11 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_lab::{
-    federation::{Lab, LabError},
-    load::Histogram,
-    memory::resident_kib,
-};
+use exequatur_lab::{LabError, federation::DrillLab, load::Histogram, memory::resident_kib};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::{Run, report::Series};
@@ -61,7 +57,7 @@ impl Drop for LoadCore {
 
 /// Observes the nodes of all labs at the same time, while they have no requests. Adds the rows
 /// `idle_rss_mib` and `idle_core_percent` for the largest and the busiest node of each lab.
-pub(super) async fn measure_idle(run: &mut Run, labs: &[Lab]) -> Result<(), LabError> {
+pub(super) async fn measure_idle(run: &mut Run, labs: &[DrillLab]) -> Result<(), LabError> {
     let calm = run.pace.window * u32::try_from(run.pace.rounds)?;
     let observed = calm * 3;
     eprintln!("idle: {} s", (calm + observed).as_secs());
@@ -83,14 +79,14 @@ pub(super) async fn measure_idle(run: &mut Run, labs: &[Lab]) -> Result<(), LabE
 }
 
 /// Returns the resident memory of the largest node of each lab.
-pub(super) fn resident_mib(labs: &[Lab]) -> Result<Vec<Series>, LabError> {
+pub(super) fn resident_mib(labs: &[DrillLab]) -> Result<Vec<Series>, LabError> {
     let mib = |process| resident_kib(process).map(|kib| kib as f64 / 1_024.0);
     let largest = |lab| Ok(vec![for_nodes(lab, mib)?.into_iter().fold(0.0, f64::max)]);
     labs.iter().map(largest).collect()
 }
 
 /// Reads a value for the process of each node.
-fn for_nodes(lab: &Lab, read: impl Fn(u32) -> Option<f64>) -> Result<Series, LabError> {
+fn for_nodes(lab: &DrillLab, read: impl Fn(u32) -> Option<f64>) -> Result<Series, LabError> {
     let value = |node| {
         let process = lab.process(node)?;
         let failed = || format!("cannot read /proc/{}:\n{}", process.id(), process.log_end());

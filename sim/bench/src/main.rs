@@ -34,8 +34,8 @@ use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 use clap::Parser;
 use exequatur_dev::kit::REGIONS;
 use exequatur_lab::{
-    built,
-    federation::{Lab, LabError, Parties, Setup, create_directory},
+    LabError, built,
+    federation::{DrillLab, Parties, Setup, create_directory},
     load::{Requests, request::Target},
     services::RESOURCE,
 };
@@ -221,15 +221,19 @@ impl Run {
     }
 
     /// Forms a lab for each program.
-    fn form(&self, setup: impl Fn() -> Result<Setup, LabError>) -> Result<Vec<Lab>, LabError> {
+    fn form(&self, setup: impl Fn() -> Result<Setup, LabError>) -> Result<Vec<DrillLab>, LabError> {
         let form = |program: &PathBuf| {
-            Lab::form(program, &Setup { keep_files: self.keep_files, ..setup()? }, &self.parties)
+            DrillLab::form(
+                program,
+                &Setup { keep_files: self.keep_files, ..setup()? },
+                &self.parties,
+            )
         };
         self.programs.iter().map(form).collect()
     }
 
     /// Forms a lab for each program, and starts its nodes.
-    async fn start(&self, setup: &Setup) -> Result<Vec<Lab>, LabError> {
+    async fn start(&self, setup: &Setup) -> Result<Vec<DrillLab>, LabError> {
         let mut labs = self.form(|| Ok(setup.clone()))?;
         for lab in &mut labs {
             lab.start_all().await?;
@@ -249,7 +253,7 @@ impl Run {
     }
 
     /// Gets tokens of a lab's first region, all for the same user.
-    async fn tokens(&self, lab: &Lab, count: usize) -> Result<Vec<String>, LabError> {
+    async fn tokens(&self, lab: &DrillLab, count: usize) -> Result<Vec<String>, LabError> {
         let place = lab.public(0);
         let request = self.exchange()?;
         let answers =

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use exequatur_dev::kit::Process;
 use exequatur_lab::{
-    federation::{Lab, LabError},
+    LabError,
+    federation::DrillLab,
     load::{self, Histogram, Load, Measurement, Requests},
     network::Place,
 };
@@ -56,9 +57,9 @@ pub(super) struct Windows {
 
 impl<'a> Server<'a> {
     /// Returns the node with this index of each lab.
-    pub(super) fn in_each(labs: &'a [Lab], node: usize) -> Result<Vec<Self>, LabError> {
+    pub(super) fn in_each(labs: &'a [DrillLab], node: usize) -> Result<Vec<Self>, LabError> {
         let server =
-            |lab: &'a Lab| Ok(Self { place: lab.public(node), process: lab.process(node)? });
+            |lab: &'a DrillLab| Ok(Self { place: lab.public(node), process: lab.process(node)? });
         labs.iter().map(server).collect()
     }
 }

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use exequatur_dev::kit::AUDIENCE;
 use exequatur_lab::{
-    federation::{Lab, LabError, Links, Parties, Setup},
+    LabError,
+    federation::{DrillLab, Links, Parties, Setup},
     load::{self, Connection, LoadError, request},
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -33,7 +34,7 @@ struct User {
 pub(super) async fn measure(run: &mut Run, links: Links) -> Result<(), LabError> {
     eprintln!("security events");
     let setup = Setup { regions: 3, links, signals: true, ..Setup::default() };
-    let mut lab = Lab::form(run.programs.first().ok_or("no program")?, &setup, &run.parties)?;
+    let mut lab = DrillLab::form(run.programs.first().ok_or("no program")?, &setup, &run.parties)?;
     lab.start_all().await?;
     make_first_node_lead(&lab)?;
     ask_until_served(&lab.public(0), &run.exchange()?).await?;
@@ -42,7 +43,7 @@ pub(super) async fn measure(run: &mut Run, links: Links) -> Result<(), LabError>
 }
 
 /// Measures logouts and events in turn, from the request until every region refuses the token.
-async fn compare(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
+async fn compare(run: &mut Run, lab: &DrillLab) -> Result<(), LabError> {
     let users = log_in(lab, 2 * PAIRS).await?;
     let mut observer = Observer::open(lab).await?;
     let mut logouts = Series::new();
@@ -64,7 +65,7 @@ async fn compare(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Disables many accounts at once, each with one attempt, while another user exchanges tokens.
-async fn burst(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
+async fn burst(run: &mut Run, lab: &DrillLab) -> Result<(), LabError> {
     let users = log_in(lab, BURST).await?;
     let exchange = run.exchange()?;
     let events = users.iter().map(|user| user.disabled.clone());
@@ -91,7 +92,7 @@ async fn burst(run: &mut Run, lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Gets a token for each of some new users, and checks that every region accepts it.
-async fn log_in(lab: &Lab, count: usize) -> Result<Vec<User>, LabError> {
+async fn log_in(lab: &DrillLab, count: usize) -> Result<Vec<User>, LabError> {
     let Parties { provider, client } = &lab.parties;
     let logins = (0..count).map(|_| provider.mint(lab.name(0))).collect::<Result<Vec<_>, _>>()?;
     let answers =
@@ -126,7 +127,7 @@ async fn log_in(lab: &Lab, count: usize) -> Result<Vec<User>, LabError> {
 
 /// Introspects the users' tokens in every region, and counts the answers without `expected`.
 async fn count_other_answers(
-    lab: &Lab,
+    lab: &DrillLab,
     users: &[User],
     expected: &[u8],
 ) -> Result<usize, LabError> {
@@ -143,6 +144,10 @@ async fn count_other_answers(
 }
 
 /// Sends each request once, and returns the answers in the same order.
-async fn send(lab: &Lab, node: usize, requests: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, LoadError> {
+async fn send(
+    lab: &DrillLab,
+    node: usize,
+    requests: Vec<Vec<u8>>,
+) -> Result<Vec<Vec<u8>>, LoadError> {
     load::burst(&lab.public(node), &requests, SENDERS).await
 }

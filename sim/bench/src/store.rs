@@ -4,7 +4,8 @@
 use std::{fs, time::Duration};
 
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     load::{self, Requests},
     postgres::{PostgresServer, Relay, url_at},
     services::service_tables,
@@ -62,7 +63,7 @@ enum Rows {
 
 /// A region of one node, with a PostgreSQL server of its own.
 struct Region {
-    lab: Lab,
+    lab: DrillLab,
     _relay: Option<Relay>,
     server: PostgresServer,
 }
@@ -226,7 +227,7 @@ async fn start_regions(
         let database = Some(url_at(address));
         let keep_files = run.keep_files;
         let setup = Setup { database, keep_files, ..setup.clone() };
-        let mut lab = Lab::form(program, &setup, &run.parties)?;
+        let mut lab = DrillLab::form(program, &setup, &run.parties)?;
         lab.start_all().await?;
         if let Some((relay, round_trip)) = relay.as_ref().zip(round_trip) {
             relay.set_delay(round_trip);
@@ -237,7 +238,7 @@ async fn start_regions(
 }
 
 /// Sends each request once, and returns the exchanges per second.
-pub(super) async fn fill(lab: &Lab, requests: &Requests) -> Result<f64, LabError> {
+pub(super) async fn fill(lab: &DrillLab, requests: &Requests) -> Result<f64, LabError> {
     let pace = Pace { rounds: 1, window: FILL_MAX, warm_up: Duration::ZERO };
     let load = pace.load(traffic("tokens", CONNECTIONS), lab.public(0), requests.clone());
     let window = load::run(&load).await?;
@@ -252,7 +253,7 @@ pub(super) async fn fill(lab: &Lab, requests: &Requests) -> Result<f64, LabError
 
 /// Restarts a node. Returns the bytes of its SQLite file, and its resident memory in MiB once it has
 /// read the live tokens.
-async fn restart(lab: &mut Lab) -> Result<(f64, f64), LabError> {
+async fn restart(lab: &mut DrillLab) -> Result<(f64, f64), LabError> {
     lab.stop(0).await?;
     let node = lab.node(0);
     let path = node.directory.join(node.file.store.trim_start_matches("sqlite:"));

@@ -13,7 +13,8 @@ use std::{
 use axum::{Router, extract::DefaultBodyLimit, routing::post};
 use bytes::Bytes;
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     load::Requests,
 };
 use exequatur_platform::entropy::{SystemEntropy, draw};
@@ -97,7 +98,7 @@ async fn compare(run: &mut Run, collector: &str, received: &Received) -> Result<
     let program = run.programs.first().ok_or("the run has no program")?;
     let mut variants = Vec::new();
     for variant in &VARIANTS {
-        let mut lab = Lab::form(program, &setup, &run.parties)?;
+        let mut lab = DrillLab::form(program, &setup, &run.parties)?;
         lab.node_mut(0).environment.extend(variant.environment(collector));
         lab.start_all().await?;
         variants.push(lab);

@@ -16,7 +16,8 @@ use exequatur_keystore::{
     transit::{TransitConfig, TransitKeyStore},
 };
 use exequatur_lab::{
-    federation::{Keys, Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Keys, Setup},
     load::{self, Pacing, closed_loop},
     vault::Vault,
 };
@@ -34,7 +35,7 @@ const SEALED_SECONDS: usize = 60;
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Starts one server with Raft storage and TLS, and three regions of this build that use it.
-pub(super) async fn start(run: &Run, program: &Path) -> Result<(Arc<Vault>, Lab), LabError> {
+pub(super) async fn start(run: &Run, program: &Path) -> Result<(Arc<Vault>, DrillLab), LabError> {
     let program = program.canonicalize()?;
     let directory = run.directory.path().canonicalize()?.join("vault");
     let (vault, tables) = spawn_blocking(move || {
@@ -52,7 +53,7 @@ pub(super) async fn start(run: &Run, program: &Path) -> Result<(Arc<Vault>, Lab)
     };
     Ok((
         Arc::new(vault),
-        Lab::form(run.programs.first().ok_or("there is no program")?, &setup, &run.parties)?,
+        DrillLab::form(run.programs.first().ok_or("there is no program")?, &setup, &run.parties)?,
     ))
 }
 
@@ -110,7 +111,7 @@ async fn rate(key: &dyn Signer, window: Duration) -> Result<f64, LabError> {
 pub(super) async fn measure_seal(
     run: &mut Run,
     vault: Arc<Vault>,
-    lab: &Lab,
+    lab: &DrillLab,
 ) -> Result<(), LabError> {
     let place = lab.public(0);
     let exchange = run.exchange()?;

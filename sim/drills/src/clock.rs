@@ -2,13 +2,13 @@
 
 use std::{fs, path::PathBuf};
 
-use exequatur_lab::federation::{Lab, LabError};
+use exequatur_lab::{LabError, federation::DrillLab};
 
 /// The file in a node's directory with the difference of its clock.
 const OFFSET_FILE: &str = "clock";
 
 /// Restarts a node with its own wall clock, which is correct until it is set.
-pub(super) async fn install(lab: &mut Lab, node: usize) -> Result<(), LabError> {
+pub(super) async fn install(lab: &mut DrillLab, node: usize) -> Result<(), LabError> {
     set(lab, node, "+0s")?;
     lab.stop(node).await?;
     let usual = lab.node(node).environment.clone();
@@ -27,7 +27,7 @@ pub(super) async fn install(lab: &mut Lab, node: usize) -> Result<(), LabError> 
 
 /// Sets a node's own wall clock. `offset` is its difference from the machine's clock, such as
 /// `+300s`.
-pub(super) fn set(lab: &Lab, node: usize, offset: &str) -> Result<(), LabError> {
+pub(super) fn set(lab: &DrillLab, node: usize, offset: &str) -> Result<(), LabError> {
     Ok(lab.node(node).write(OFFSET_FILE, offset)?)
 }
 

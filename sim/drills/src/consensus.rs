@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, thread};
 
 use exequatur_lab::{
+    LabError,
     cluster::{
         invariants::{History, Snapshot, Snapshots},
         status::Status,
     },
-    federation::LabError,
 };
 use exequatur_ledger::{Ledger, LedgerPosition, StatusTarget};
 use exequatur_verify::{jose::UnverifiedJws, status_list::StatusReference};

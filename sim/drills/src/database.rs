@@ -10,7 +10,7 @@ use std::{
 
 use exequatur_drill::{Class, Control, Criterion};
 use exequatur_lab::{
-    federation::LabError,
+    LabError,
     postgres::{PostgresServer, Relay, url_at},
 };
 use exequatur_platform::sync::lock;

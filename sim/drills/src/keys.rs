@@ -1,7 +1,7 @@
 //! The drill `key-compromise`: a signing key is revoked while its region serves.
 
 use exequatur_drill::{Class, Control, Criterion};
-use exequatur_lab::federation::LabError;
+use exequatur_lab::LabError;
 use exequatur_verify::jose::UnverifiedJws;
 use serde::Deserialize;
 use serde_json::Value;

@@ -5,7 +5,8 @@ use std::{path::Path, time::Duration};
 
 use exequatur_dev::kit::Process;
 use exequatur_lab::{
-    federation::{Lab, LabError, STAND_IN},
+    LabError,
+    federation::{DrillLab, STAND_IN},
     services::RESOURCE,
 };
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ pub(super) struct Libraries {
 
 impl Libraries {
     /// Starts the applications, and waits until their own region serves them.
-    pub(super) async fn start(lab: &Lab) -> Result<Self, LabError> {
+    pub(super) async fn start(lab: &DrillLab) -> Result<Self, LabError> {
         let home = lab.name(HOME);
         let other = lab.name(STAND_IN.1);
         let here = lab.public(HOME);
@@ -78,7 +79,7 @@ impl Libraries {
     }
 
     /// Gives the user a new global token, because a drill can last longer than one is valid.
-    pub(super) fn log_in_again(lab: &Lab) -> Result<(), LabError> {
+    pub(super) fn log_in_again(lab: &DrillLab) -> Result<(), LabError> {
         write_plan(lab, serde_json::from_str(&lab.node(HOME).read(PLAN_FILE)?)?)
     }
 
@@ -114,7 +115,7 @@ async fn wait_for_last_line(program: &Process, line: &str, from: Instant) -> Opt
 }
 
 /// Writes the file of the applications, with a new global token.
-fn write_plan(lab: &Lab, mut plan: Value) -> Result<(), LabError> {
+fn write_plan(lab: &DrillLab, mut plan: Value) -> Result<(), LabError> {
     let token = lab.parties.provider.mint(lab.name(HOME))?;
     if let Some(members) = plan.as_object_mut() {
         members.insert("people".to_owned(), json!({ "user": token }));

@@ -33,8 +33,8 @@ use std::{
 use clap::{Parser, Subcommand, ValueEnum as _};
 use exequatur_drill::{History, Verdict};
 use exequatur_lab::{
-    built,
-    federation::{Keys, Lab, LabError, Links, Parties, Setup},
+    LabError, built,
+    federation::{DrillLab, Keys, Links, Parties, Setup},
     network::Quality,
 };
 use exequatur_platform::error_chain::with_causes;
@@ -240,7 +240,7 @@ impl Plan<'_> {
     }
 
     /// Starts the regions, and the database servers if the drill has one region.
-    async fn form(&self) -> Result<(Lab, Option<Servers>), LabError> {
+    async fn form(&self) -> Result<(DrillLab, Option<Servers>), LabError> {
         let name = self.name.text();
         let regions = self.name.regions();
         let parties = Parties::new("drill")?;
@@ -248,7 +248,7 @@ impl Plan<'_> {
             eprintln!("{name}: setting up and starting PostgreSQL and a region of three machines");
             let servers = Servers::start()?;
             let setup = Setup { database: Some(servers.url()), grows: true, ..Setup::default() };
-            let mut lab = Lab::form(&built::program("exequatur")?, &setup, &parties)?;
+            let mut lab = DrillLab::form(&built::program("exequatur")?, &setup, &parties)?;
             lab.start_all().await?;
             lab.add_machines().await?;
             return Ok((lab, Some(servers)));
@@ -257,7 +257,7 @@ impl Plan<'_> {
         let links = self.how.links();
         let setup =
             Setup { regions, keys: Keys::SoftHsm, links, stand_in: true, ..Setup::default() };
-        let mut lab = Lab::form(&self.how.program()?, &setup, &parties)?;
+        let mut lab = DrillLab::form(&self.how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         Ok((lab, None))
     }

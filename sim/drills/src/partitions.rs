@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use exequatur_drill::{Control, Criterion};
-use exequatur_lab::{cluster::status::Status, federation::LabError, load::LoadError};
+use exequatur_lab::{LabError, cluster::status::Status, load::LoadError};
 use tokio::time::sleep;
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion, files};
-use exequatur_lab::{cluster::status::Status, federation::LabError, provider::subject_prefix};
+use exequatur_lab::{LabError, cluster::status::Status, provider::subject_prefix};
 use serde_json::Value;
 use tokio::time::sleep;
 

@@ -4,8 +4,8 @@ use std::{fs, net::TcpStream, time::Duration};
 
 use exequatur_drill::{Class, Control, Criterion, files};
 use exequatur_lab::{
-    built,
-    federation::{Lab, LabError, MAX_RTT_MS, STAND_IN},
+    LabError, built,
+    federation::{DrillLab, MAX_RTT_MS, STAND_IN},
     laboratory::time_election,
     load::{self, LoadError},
 };
@@ -332,8 +332,9 @@ impl Stage<'_> {
         let (region, other) = STAND_IN;
         let name = self.name(region);
         let in_its_stead = self.name(other);
-        let run =
-            |lab: &Lab, at, words: &[&str]| tokio::task::block_in_place(|| lab.node(at).run(words));
+        let run = |lab: &DrillLab, at, words: &[&str]| {
+            tokio::task::block_in_place(|| lab.node(at).run(words))
+        };
         self.check_stand_in()?;
         let before = self.clients.sub_of_returning_user(region).await;
         self.begins(format!("{name} is evacuated and lost, and {in_its_stead} stands in for it"));

@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion};
-use exequatur_lab::federation::{Lab, LabError};
+use exequatur_lab::{LabError, federation::DrillLab};
 use tokio::{
     task::block_in_place,
     time::{Instant, sleep},
@@ -53,7 +53,7 @@ pub(super) fn cleared() -> &'static str {
 
 /// A running drill.
 pub(super) struct Stage<'a> {
-    pub(super) lab: &'a mut Lab,
+    pub(super) lab: &'a mut DrillLab,
     /// The servers of the database, if the nodes are machines of one region.
     pub(super) servers: Option<Arc<Mutex<Servers>>>,
     pub(super) clients: Clients,

@@ -13,7 +13,8 @@ use std::{
 
 use exequatur_drill::Class;
 use exequatur_lab::{
-    federation::{Lab, LabError, STAND_IN},
+    LabError,
+    federation::{DrillLab, STAND_IN},
     load::{
         self, LoadError, Tasks, open_loop,
         request::{SecretClient, Target, in_place_of},
@@ -124,7 +125,7 @@ struct Parts {
 }
 
 impl Clients {
-    pub(super) fn new(lab: &Lab, began: Instant) -> Self {
+    pub(super) fn new(lab: &DrillLab, began: Instant) -> Self {
         let regions = 0..lab.len();
         Self(Arc::new(Parts {
             places: regions.clone().map(|region| lab.public(region)).collect(),

@@ -5,8 +5,8 @@
 //! # Federations
 //!
 //! - [`laboratory`] owns the machines, their processes and their [`network`].
-//! - [`cluster`] is the layer for tests. It panics on an error, and checks invariants.
-//! - [`federation`] is the layer for drills and benchmarks. It is async, and returns errors.
+//! - [`cluster::TestLab`] is the layer for tests. It panics on an error, and checks invariants.
+//! - [`federation::DrillLab`] is the layer for drills and benchmarks. It is async, and returns errors.
 //!
 //! # What surrounds a region
 //!
@@ -35,3 +35,6 @@ pub mod provider;
 pub mod recipe;
 pub mod services;
 pub mod vault;
+
+/// The reason why a test, a drill or a benchmark could not be run. It is only printed.
+pub type LabError = Box<dyn std::error::Error + Send + Sync>;

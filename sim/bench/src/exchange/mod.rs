@@ -6,7 +6,8 @@ use std::cell::Cell;
 
 use exequatur_dev::kit::{REGION_FILE, REGIONS};
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     load::{
         Requests,
         request::{KeyClient, SecretClient},
@@ -125,7 +126,7 @@ impl Arguments {
     async fn measure_new_subjects(
         &self,
         run: &mut Run,
-        plain: &[Lab],
+        plain: &[DrillLab],
         fixture: &Fixture,
     ) -> Result<(), LabError> {
         let floor = Floor::start(run).await?;
@@ -192,7 +193,7 @@ impl Arguments {
 
 impl Fixture {
     /// Starts a region for each program.
-    async fn start(&self, run: &Run, variant: Variant) -> Result<Vec<Lab>, LabError> {
+    async fn start(&self, run: &Run, variant: Variant) -> Result<Vec<DrillLab>, LabError> {
         let keys = run.directory.path().join("client.jwks");
         std::fs::write(&keys, self.key_client.key().to_jwk_set().to_string())?;
         let tables = Some(variant.tables(&run.parties.client, self.key_client.id(), &keys));
@@ -229,11 +230,11 @@ fn for_floor_and_nodes(requests: Requests, servers: usize) -> Vec<Requests> {
     all
 }
 
-async fn measure_start(run: &mut Run, labs: &mut [Lab]) -> Result<(), LabError> {
+async fn measure_start(run: &mut Run, labs: &mut [DrillLab]) -> Result<(), LabError> {
     // Each start adds a status list, which the node then publishes for 70 minutes. So the idle
     // nodes are observed before their restarts.
     machine::measure_idle(run, labs).await?;
-    let restart = async |lab: &mut Lab| {
+    let restart = async |lab: &mut DrillLab| {
         lab.stop(0).await?;
         lab.start(0)?;
         Ok(lab.ready(0).await?.as_secs_f64() * 1_000.0)
@@ -246,7 +247,7 @@ async fn measure_start(run: &mut Run, labs: &mut [Lab]) -> Result<(), LabError> 
 /// Measures requests about tokens that were issued before.
 async fn measure_tokens(
     run: &mut Run,
-    labs: &[Lab],
+    labs: &[DrillLab],
     traffic: Traffic,
     request: impl Fn(&SecretClient, &str) -> Vec<u8>,
 ) -> Result<(), LabError> {

@@ -13,7 +13,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use exequatur_lab::{
-    federation::LabError,
+    LabError,
     load::{self, Requests},
     memory::resident_kib,
     postgres::PostgresServer,

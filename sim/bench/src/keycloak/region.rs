@@ -2,7 +2,8 @@
 
 use exequatur_dev::kit;
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     load::{self, Requests},
     postgres::PostgresServer,
     services::{RATE, service_tables},
@@ -15,7 +16,7 @@ use crate::{CONNECTIONS, Run, TARGET, machine::NODE_CORE, pace::Server, token_fi
 const OTHER_RATE: &str = "{ per_second = 999999, burst = 999999 }";
 
 pub(super) struct Region {
-    lab: Lab,
+    lab: DrillLab,
     _database: PostgresServer,
 }
 
@@ -48,7 +49,7 @@ impl Region {
             ..Setup::default()
         };
         let program = run.programs.first().ok_or("there is no program to measure")?;
-        let mut lab = Lab::form(program, &setup, &run.parties)?;
+        let mut lab = DrillLab::form(program, &setup, &run.parties)?;
         if let Logins::Checked(seconds) = logins {
             let node = lab.node_mut(0);
             node.write("keycloak.secret", &keycloak.secret)?;

@@ -11,7 +11,8 @@ use exequatur_cli::new_secret;
 use exequatur_core::oauth::{GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE, TokenType};
 use exequatur_dev::kit::{self, AUDIENCE, Process};
 use exequatur_lab::{
-    federation::{LabError, confined_command},
+    LabError,
+    federation::confined_command,
     load::{self, request},
     network::{Namespace, Place},
     postgres::PostgresServer,

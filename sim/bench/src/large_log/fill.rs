@@ -16,7 +16,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_dev::kit::{Node, REGION_FILE};
 use exequatur_issuance::secrets::{own_keys, row_key};
 use exequatur_keystore::{KeyStore, Purpose};
-use exequatur_lab::{federation::LabError, postgres::PostgresServer};
+use exequatur_lab::{LabError, postgres::PostgresServer};
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::seams::Seams;
 use exequatur_store::{Head, LogId, format, tip};

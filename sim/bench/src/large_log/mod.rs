@@ -15,7 +15,8 @@ use std::{
 use exequatur_audit::TILE_WIDTH;
 use exequatur_dev::kit::http_client;
 use exequatur_lab::{
-    federation::{Lab, LabError, Setup},
+    LabError,
+    federation::{DrillLab, Setup},
     postgres::PostgresServer,
 };
 use serde_json::Value;
@@ -71,7 +72,7 @@ pub(super) struct Sizes {
 
 /// A region of one node, whose log is filled.
 struct Region {
-    lab: Lab,
+    lab: DrillLab,
     server: PostgresServer,
     shape: Shape,
     filled: Filled,
@@ -174,7 +175,7 @@ impl Region {
             keep_files: run.keep_files,
             ..single_node(run)
         };
-        let mut lab = Lab::form(program, &setup, &run.parties)?;
+        let mut lab = DrillLab::form(program, &setup, &run.parties)?;
         lab.start_all().await?;
         run.tokens(&lab, 1).await?;
         if read_unindexed(&lab).await?.is_none() {
@@ -182,7 +183,7 @@ impl Region {
                 format!("the node of {} has no gauge `{UNINDEXED}`", program.display()).into()
             );
         }
-        let has_checkpoint = async |_: &Lab| {
+        let has_checkpoint = async |_: &DrillLab| {
             Ok::<_, LabError>(server.query("SELECT count(*) FROM final_head")? != "0")
         };
         wait_until(&mut lab, "has saved no checkpoint", has_checkpoint).await?;
@@ -200,7 +201,7 @@ impl Region {
     /// Waits until the node has anchored and indexed the new records, and is idle.
     async fn wait_until_at_rest(&mut self) -> Result<(), LabError> {
         let Self { lab, server, shape, filled, unindexed_bytes } = self;
-        let is_anchored = async |lab: &Lab| {
+        let is_anchored = async |lab: &DrillLab| {
             // The node reads all new records before it answers.
             let status = lab.node(0).status()?;
             Ok::<_, LabError>(
@@ -209,14 +210,14 @@ impl Region {
             )
         };
         wait_until(lab, "has not anchored its log", is_anchored).await?;
-        let is_indexed = async |lab: &Lab| {
+        let is_indexed = async |lab: &DrillLab| {
             // The gauge may be 0 before the node has first looked, so the database must have grown too.
             let has_begun = record_bytes(server, *shape)? >= *unindexed_bytes + 1.0;
             let left = read_unindexed(lab).await?;
             Ok::<_, LabError>(has_begun && left.is_some_and(|left| left < UNINDEXED_MAX))
         };
         wait_until(lab, "has not built its index", is_indexed).await?;
-        let is_idle = async |lab: &Lab| {
+        let is_idle = async |lab: &DrillLab| {
             let process = lab.process(0)?.id();
             let cpu = || machine::core_seconds(process).ok_or("cannot read the CPU time in /proc");
             let before = cpu()?;
@@ -306,7 +307,7 @@ fn for_each(
 }
 
 /// Returns the gauge [`UNINDEXED`] of a running node, or `None` if the node has no such gauge.
-async fn read_unindexed(lab: &Lab) -> Result<Option<f64>, LabError> {
+async fn read_unindexed(lab: &DrillLab) -> Result<Option<f64>, LabError> {
     let url = format!("http://{}/metrics", lab.node(0).file.operations);
     let metrics = http_client(None)?.get(url).send().await?.error_for_status()?.text().await?;
     let value = metrics.lines().find_map(|line| line.strip_prefix(UNINDEXED)?.strip_prefix(' '));
@@ -316,9 +317,9 @@ async fn read_unindexed(lab: &Lab) -> Result<Option<f64>, LabError> {
 /// Waits until a condition holds for the node. A condition that fails is tried again, unless the node has
 /// ended. `otherwise` completes the error's sentence about the node.
 async fn wait_until(
-    lab: &mut Lab,
+    lab: &mut DrillLab,
     otherwise: &str,
-    holds: impl AsyncFn(&Lab) -> Result<bool, LabError>,
+    holds: impl AsyncFn(&DrillLab) -> Result<bool, LabError>,
 ) -> Result<(), LabError> {
     let started = Instant::now();
     loop {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use exequatur_audit::{Salts, SealedRecord, TILE_WIDTH, seal};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::audit::PersonalKeys;
-use exequatur_lab::{federation::LabError, provider::subject_prefix};
+use exequatur_lab::{LabError, provider::subject_prefix};
 use exequatur_store::{LogId, format};
 use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};

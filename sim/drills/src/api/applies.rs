@@ -5,7 +5,7 @@ use std::time::Duration;
 use exequatur_dev::kit::{PATIENCE, REGION_FILE};
 use exequatur_drill::Control;
 use exequatur_lab::{
-    federation::LabError,
+    LabError,
     load::request::{SecretClient, client_credentials_body},
     services::{ClientTable, RESOURCE, SCOPE},
 };

@@ -5,7 +5,8 @@ use std::{fs, net::SocketAddr, path::Path, process::Command};
 use axum::{Router, http::HeaderMap};
 use exequatur_dev::kit::{Authority, Process};
 use exequatur_lab::{
-    federation::{Lab, LabError, STAND_IN, certify, confined_command},
+    LabError,
+    federation::{DrillLab, STAND_IN, certify, confined_command},
     network::Namespace,
     recipe::{self, BALANCED_HOST, BALANCED_MACHINES, GatewayFiles, Issuer},
     services::{RESOURCE, SCOPE},
@@ -29,7 +30,7 @@ pub(super) struct Front {
 impl Front {
     /// Starts the proxies, and the service as one of `tasks`.
     pub(super) async fn start(
-        lab: &Lab,
+        lab: &DrillLab,
         authority: &Authority,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, LabError> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_drill::{Control, Criterion};
-use exequatur_lab::federation::LabError;
+use exequatur_lab::LabError;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::{task::block_in_place, time::sleep};
 

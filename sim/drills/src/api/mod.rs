@@ -33,7 +33,8 @@ use tokio::{
 
 pub(super) use self::recovery::KeyStoreFate;
 use exequatur_lab::{
-    federation::{Keys, Lab, LabError, Parties, STAND_IN, Setup},
+    LabError,
+    federation::{DrillLab, Keys, Parties, STAND_IN, Setup},
     load::Tasks,
     services::service_tables,
 };
@@ -67,7 +68,7 @@ pub(super) struct ApiStage {
     tasks: JoinSet<()>,
     users: Users,
     front: Front,
-    lab: Lab,
+    lab: DrillLab,
     servers: Servers,
     /// The authority of all certificates that clients see.
     authority: Arc<Authority>,
@@ -121,7 +122,7 @@ impl ApiStage {
         if name == Name::Services {
             setup.tables.get_or_insert_default().push_str(&services::status_list_table());
         }
-        let mut lab = Lab::form(&how.program()?, &setup, &parties)?;
+        let mut lab = DrillLab::form(&how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         lab.add_machines().await?;
         let mut tasks = JoinSet::new();
@@ -254,7 +255,7 @@ fn count_evacuation_records(events: &[AuditEvent], period: &Range<UnixTime>) -> 
 }
 
 /// Waits until `exequatur status` exits with 0 on these machines, as an operator does between two steps.
-async fn wait_until_healthy(lab: &Lab, machines: &[usize]) -> Result<(), LabError> {
+async fn wait_until_healthy(lab: &DrillLab, machines: &[usize]) -> Result<(), LabError> {
     for machine in machines {
         let status = || lab.node(*machine).run(&["status"]).map_err(|error| error.to_string());
         until("a healthy federation", status).await?;

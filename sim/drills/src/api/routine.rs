@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use exequatur_drill::{Control, Criterion};
-use exequatur_lab::{built, federation::LabError};
+use exequatur_lab::{LabError, built};
 use tokio::{task::block_in_place, time::sleep};
 
 use super::{

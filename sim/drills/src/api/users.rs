@@ -16,7 +16,8 @@ use std::{
 use exequatur_dev::kit::{Authority, http_client};
 use exequatur_drill::Class;
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties},
+    LabError,
+    federation::{DrillLab, Parties},
     load::{
         open_loop,
         request::{SecretClient, exchange_body},
@@ -104,7 +105,7 @@ pub(super) type Response = Result<(StatusCode, String), reqwest::Error>;
 
 impl Users {
     pub(super) fn new(
-        lab: &Lab,
+        lab: &DrillLab,
         front: &Front,
         authority: &Authority,
         began: Instant,

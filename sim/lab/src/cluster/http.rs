@@ -13,7 +13,7 @@ use exequatur_testkit::{
     http::{FORM, HttpRequest, basic},
 };
 
-use super::{Lab, wait_for};
+use super::{TestLab, wait_for};
 use crate::{load::request::encode_form, network::Place};
 
 pub use crate::harness::files::{CLIENT, SECRET};
@@ -32,7 +32,7 @@ pub struct Addresses {
     pub operations: SocketAddr,
 }
 
-impl Lab {
+impl TestLab {
     /// Sends a form to a node as the client, from inside the node's network if it has one of its own.
     pub fn post(&self, node: usize, path: &str, form: &[(&str, &str)]) -> io::Result<Answer> {
         let Place { namespace, address } = self.public(node);

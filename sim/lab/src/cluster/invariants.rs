@@ -12,7 +12,7 @@ use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::Ledger;
 use exequatur_verify::jose::sha256;
 
-use super::{Lab, status::Status, wait_for, wait_until};
+use super::{TestLab, status::Status, wait_for, wait_until};
 
 /// What all nodes have said so far.
 #[derive(Default)]
@@ -112,7 +112,7 @@ impl Snapshots {
 }
 
 /// Has every node that runs write a snapshot, and checks that it holds what it must.
-pub fn check(lab: &mut Lab) {
+pub fn check(lab: &mut TestLab) {
     let running = lab.running();
     // The log of a leader has every entry that was acknowledged.
     let leader = lab.leader();

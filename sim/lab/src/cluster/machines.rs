@@ -4,12 +4,12 @@
 use exequatur_dev::kit::Region;
 use exequatur_testkit::wait::retry;
 
-use super::{Lab, files::REGIONS, site::CommandOutput, wait_for, wait_until};
+use super::{TestLab, files::REGIONS, site::CommandOutput, wait_for, wait_until};
 
 /// The page with the steps of an update.
 pub const UPDATE_PAGE: &str = include_str!("../../../../node/docs/update.md");
 
-impl Lab {
+impl TestLab {
     /// Adds a machine with the files and keys of the first one, and runs `init` there.
     pub fn add_machine(&mut self, url: &str) -> usize {
         let machine = self.add_files(url);

@@ -45,7 +45,7 @@ use site::Site;
 use status::Status;
 
 use crate::{
-    federation::LabError,
+    LabError,
     harness::process::{Process, require},
     laboratory::{Laboratory, copy_keys},
     load::Threads,
@@ -98,7 +98,7 @@ impl Plan {
 }
 
 /// A [`Laboratory`] for a test, as a [`Plan`] describes it. Every test ends with [`Self::finish`].
-pub struct Lab {
+pub struct TestLab {
     laboratory: Laboratory,
     plan: Plan,
     /// A certificate authority for each founder. The first one also certifies all public listeners.
@@ -120,7 +120,7 @@ pub struct Lab {
     issuer: String,
 }
 
-impl Lab {
+impl TestLab {
     /// A federation that has a leader, and in which the node of each region votes.
     pub fn form(plan: Plan) -> Self {
         let mut lab = Self::prepare(plan, NO_ISSUER, None);
@@ -431,7 +431,7 @@ impl Lab {
     }
 }
 
-impl Deref for Lab {
+impl Deref for TestLab {
     type Target = Laboratory;
 
     fn deref(&self) -> &Laboratory {
@@ -439,7 +439,7 @@ impl Deref for Lab {
     }
 }
 
-impl DerefMut for Lab {
+impl DerefMut for TestLab {
     fn deref_mut(&mut self) -> &mut Laboratory {
         &mut self.laboratory
     }

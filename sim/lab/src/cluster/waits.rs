@@ -2,12 +2,12 @@
 
 use exequatur_testkit::wait::{retry, wait_for, wait_until};
 
-use super::{Lab, status::Status};
+use super::{TestLab, status::Status};
 
 /// What a node logs when it has taken new certificates or authorities.
 const RELOADED: &str = "new certificates between nodes are in use";
 
-impl Lab {
+impl TestLab {
     /// Waits until a node says something.
     pub fn status_when(
         &mut self,

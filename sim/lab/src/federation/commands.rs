@@ -3,7 +3,8 @@
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::task::block_in_place;
 
-use super::{Lab, LabError};
+use super::DrillLab;
+use crate::LabError;
 
 /// The number of records that one `audit show` returns at most.
 const PAGE: u64 = 10_000;
@@ -28,7 +29,7 @@ struct RecordPage<T> {
     records: Vec<T>,
 }
 
-impl Lab {
+impl DrillLab {
     /// Runs a command on a machine, and reads its result.
     pub fn ask<T: DeserializeOwned>(&self, machine: usize, words: &[&str]) -> Result<T, LabError> {
         let result = block_in_place(|| self.node(machine).json(words))?;

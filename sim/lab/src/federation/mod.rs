@@ -22,6 +22,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
+    LabError,
     laboratory::{Laboratory, copy_keys},
     load::{self, request::SecretClient},
     network::{Distance, Namespace, Network, Place, Quality, RELAYS},
@@ -41,9 +42,6 @@ const MAIN_SLOT: &str = "hsm";
 const MACHINES: [&str; 3] = ["eu-central-1", "eu-central-2", "eu-central-3"];
 /// Interval between two checks whether a process is ready, or has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-
-/// The reason why a benchmark or a drill could not be run. It is only printed.
-pub type LabError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The global provider, and the client that exchanges, introspects and revokes in every region.
 /// Labs with the same parties accept the same requests.
@@ -108,7 +106,7 @@ pub struct Setup {
     /// The URL of an empty PostgreSQL database for the [main region](Self::main_region). That region
     /// then runs in the machine's network, like the database.
     pub database: Option<String>,
-    /// `true` if the only region can [get more machines](Lab::add_machines).
+    /// `true` if the only region can [get more machines](DrillLab::add_machines).
     pub grows: bool,
     /// The issuer of global tokens, in place of the provider of the [`Parties`].
     pub upstream: Option<String>,
@@ -123,7 +121,7 @@ pub struct Setup {
 }
 
 /// A [`Laboratory`] for a drill or a benchmark, as a [`Setup`] describes it.
-pub struct Lab {
+pub struct DrillLab {
     laboratory: Laboratory,
     /// The first node of the [main region](Setup::main_region).
     main: usize,
@@ -188,7 +186,7 @@ impl Setup {
 }
 
 #[expect(clippy::indexing_slicing, reason = "callers name the nodes of their own setup")]
-impl Lab {
+impl DrillLab {
     /// Forms a federation with a build of `exequatur`. Its nodes are not started.
     pub fn form(program: &Path, setup: &Setup, parties: &Parties) -> Result<Self, LabError> {
         // The network comes first, so that missing privileges are reported at once.
@@ -348,7 +346,7 @@ impl Lab {
     }
 }
 
-impl Deref for Lab {
+impl Deref for DrillLab {
     type Target = Laboratory;
 
     fn deref(&self) -> &Laboratory {

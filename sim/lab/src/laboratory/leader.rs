@@ -6,7 +6,7 @@ use exequatur_dev::kit::{KitError, Node};
 use serde_json::Value;
 
 use super::Laboratory;
-use crate::federation::LabError;
+use crate::LabError;
 
 /// Interval between two queries.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

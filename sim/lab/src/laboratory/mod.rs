@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 pub use self::{keys::copy_keys, leader::time_election};
 use crate::{
-    federation::LabError,
+    LabError,
     harness::{process::Process, site::Site},
     network::{Namespace, Network, Place},
 };
@@ -28,7 +28,7 @@ use crate::{
 /// founders, one of each region, so the index of a founder is also that of its region.
 ///
 /// Nodes are started and stopped through a layer, which dereferences to this type:
-/// [`crate::cluster::Lab`] or [`crate::federation::Lab`].
+/// [`crate::cluster::TestLab`] or [`crate::federation::DrillLab`].
 pub struct Laboratory {
     // Fields are dropped in their order: processes first, files last.
     machines: Vec<Machine>,

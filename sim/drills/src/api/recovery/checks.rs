@@ -8,7 +8,7 @@ use std::{
 };
 
 use exequatur_core::time::Ttl;
-use exequatur_lab::federation::{Lab, LabError};
+use exequatur_lab::{LabError, federation::DrillLab};
 use exequatur_platform::{clock::rfc3339, error_chain::with_causes};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::Value;
@@ -174,7 +174,7 @@ impl ApiStage {
     }
 
     /// Counts a fault unless a check succeeds in time.
-    async fn expect_soon(&mut self, fault: Fault, check: impl Fn(&Lab) -> Result<(), String>) {
+    async fn expect_soon(&mut self, fault: Fault, check: impl Fn(&DrillLab) -> Result<(), String>) {
         let result = until("the check to succeed", || check(&self.lab)).await;
         if let Err(error) = result {
             self.found(fault, 1, &with_causes(&*error));
@@ -194,17 +194,17 @@ pub(super) async fn repeat<T>(request: impl AsyncFn() -> Result<T, String>) -> R
     }
 }
 
-fn status(lab: &Lab, machine: usize) -> Result<Status, String> {
+fn status(lab: &DrillLab, machine: usize) -> Result<Status, String> {
     let status = lab.node(machine).status().map_err(|error| error.to_string())?;
     serde_json::from_value(status).map_err(|error| format!("the output of `status`: {error}"))
 }
 
 /// Returns the ids of the nodes that run on the home region's machines.
-fn home_nodes(lab: &Lab) -> Result<BTreeSet<String>, String> {
+fn home_nodes(lab: &DrillLab) -> Result<BTreeSet<String>, String> {
     MACHINES.into_iter().map(|machine| Ok(status(lab, machine)?.node)).collect()
 }
 
-fn check_members(lab: &Lab, before: &Before) -> Result<(), String> {
+fn check_members(lab: &DrillLab, before: &Before) -> Result<(), String> {
     let new = home_nodes(lab)?;
     if new.len() != MACHINES.len() || !new.is_disjoint(&before.nodes) {
         return Err(format!("the new nodes are {new:?}, and the lost ones {:?}", before.nodes));
@@ -224,7 +224,7 @@ fn check_members(lab: &Lab, before: &Before) -> Result<(), String> {
 }
 
 /// Checks in every region that no approval waits, and that the stand-in would take over by itself.
-fn check_agreements(lab: &Lab) -> Result<(), String> {
+fn check_agreements(lab: &DrillLab) -> Result<(), String> {
     for machine in [HOME, OTHER, THIRD] {
         let Status { agreements, failover, .. } = status(lab, machine)?;
         if let Some(open) = agreements.first() {
@@ -242,7 +242,7 @@ fn check_agreements(lab: &Lab) -> Result<(), String> {
     Ok(())
 }
 
-fn check_loss_reported(lab: &Lab) -> Result<(), String> {
+fn check_loss_reported(lab: &DrillLab) -> Result<(), String> {
     for machine in MACHINES {
         if !status(lab, machine)?.faults.iter().any(|fault| fault.name == AUDIT_LOSS) {
             return Err(format!("{} does not warn of `{AUDIT_LOSS}`", machine_name(machine)));
@@ -251,7 +251,7 @@ fn check_loss_reported(lab: &Lab) -> Result<(), String> {
     Ok(())
 }
 
-fn check_health(lab: &Lab, before: &Before) -> Result<(), String> {
+fn check_health(lab: &DrillLab, before: &Before) -> Result<(), String> {
     for (name, machine) in PROMPTS {
         lab.node(machine).run(&["status"]).map_err(|error| error.to_string())?;
         for HealthFault { name: check, reason } in status(lab, machine)?.faults {
@@ -264,7 +264,7 @@ fn check_health(lab: &Lab, before: &Before) -> Result<(), String> {
 }
 
 /// Returns what a bundle proves with the keys that a machine exports.
-fn verify_bundle(lab: &Lab, bundle: &Path, machine: usize) -> Result<Proof, String> {
+fn verify_bundle(lab: &DrillLab, bundle: &Path, machine: usize) -> Result<Proof, String> {
     let node = lab.node(machine);
     let keys = node.json(&["audit", "export", "keys"]).map_err(|error| error.to_string())?;
     node.write("keys.json", &keys.to_string()).map_err(|error| error.to_string())?;

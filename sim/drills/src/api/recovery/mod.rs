@@ -18,7 +18,7 @@ use std::{
 use clap::ValueEnum;
 use exequatur_dev::kit::REGION_FILE;
 use exequatur_drill::{Control, Criterion};
-use exequatur_lab::{federation::LabError, load::request::SecretClient};
+use exequatur_lab::{LabError, load::request::SecretClient};
 use exequatur_platform::sync::lock;
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;

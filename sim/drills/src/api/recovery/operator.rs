@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use exequatur_dev::kit::{self, Output};
-use exequatur_lab::federation::LabError;
+use exequatur_lab::LabError;
 use tokio::task::block_in_place;
 
 use super::{

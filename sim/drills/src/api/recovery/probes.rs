@@ -11,7 +11,8 @@ use std::{
 
 use exequatur_dev::kit::{Authority, http_client};
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties},
+    LabError,
+    federation::{DrillLab, Parties},
     load::{
         Pacing, Tasks, closed_loop,
         request::{SecretClient, client_credentials_body, grant_body, redemption_body, token_body},
@@ -119,7 +120,11 @@ impl Withdrawal {
 }
 
 impl Probes {
-    pub(super) fn new(lab: &Lab, front: &Front, authority: &Authority) -> Result<Self, LabError> {
+    pub(super) fn new(
+        lab: &DrillLab,
+        front: &Front,
+        authority: &Authority,
+    ) -> Result<Self, LabError> {
         let endpoint = |machine: usize, address: SocketAddr| Endpoint {
             name: machine_name(machine),
             region: lab.name(machine),

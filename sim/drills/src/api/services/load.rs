@@ -14,7 +14,8 @@ use std::{
 use exequatur_dev::kit::http_client;
 use exequatur_drill::Class;
 use exequatur_lab::{
-    federation::{Lab, LabError, Parties},
+    LabError,
+    federation::{DrillLab, Parties},
     load::{Pacing, Tasks, closed_loop, request::token_body},
 };
 use exequatur_platform::{error_chain::with_causes, sync::lock};
@@ -75,7 +76,7 @@ impl Token {
 
 impl Load {
     pub(super) fn new(
-        lab: &Lab,
+        lab: &DrillLab,
         proxy: SocketAddr,
         counter: Users,
         began: Instant,

@@ -14,7 +14,7 @@ mod verdict;
 use std::{fs, ops::Range, time::Duration};
 
 use exequatur_drill::Control;
-use exequatur_lab::{federation::LabError, load::Tasks};
+use exequatur_lab::{LabError, load::Tasks};
 use tokio::{
     task::{JoinSet, block_in_place},
     time::sleep,

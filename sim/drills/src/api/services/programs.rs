@@ -10,7 +10,8 @@ use std::{
 
 use exequatur_dev::kit::{self, Authority, Process};
 use exequatur_lab::{
-    federation::{Lab, LabError, confined_command},
+    LabError,
+    federation::{DrillLab, confined_command},
     network::Namespace,
     recipe::{FailoverProxy, Issuer},
     services::RESOURCE,
@@ -63,7 +64,7 @@ struct Program {
 
 /// What the commands of the services name.
 struct Surroundings<'a> {
-    lab: &'a Lab,
+    lab: &'a DrillLab,
     front: &'a Front,
     directory: PathBuf,
     authority: PathBuf,
@@ -78,7 +79,7 @@ impl Programs {
     /// Starts the failover proxy, and the libraries' way to the regions as one of `tasks`. No
     /// service runs yet.
     pub(super) fn prepare(
-        lab: &Lab,
+        lab: &DrillLab,
         front: &Front,
         authority: &Authority,
         tasks: &mut JoinSet<()>,

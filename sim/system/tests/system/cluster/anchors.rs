@@ -6,19 +6,19 @@
 
 use std::fs;
 
-use exequatur_lab::cluster::{Lab, Plan, wait_for, wait_until};
+use exequatur_lab::cluster::{Plan, TestLab, wait_for, wait_until};
 use serde_json::Value;
 
 use super::revocation::World;
 
 /// Seconds that a checkpoint and then its witnesses may take are far below what is waited for.
-fn audit_logs(lab: &Lab, node: usize) -> Vec<Value> {
+fn audit_logs(lab: &TestLab, node: usize) -> Vec<Value> {
     let said = lab.sites[node].exequatur(&["--output", "json", "status"]);
     let status: Value = serde_json::from_str(&said.out).unwrap_or_default();
     status["audit_logs"].as_array().cloned().unwrap_or_default()
 }
 
-fn anchored(lab: &Lab, node: usize, region: &str) -> u64 {
+fn anchored(lab: &TestLab, node: usize, region: &str) -> u64 {
     let logs = audit_logs(lab, node);
     logs.iter().filter(|log| log["region"] == region).filter_map(|l| l["anchored"].as_u64()).sum()
 }
@@ -91,7 +91,7 @@ mod long {
 
     #[test]
     fn each_region_anchors_its_log_and_witnesses_those_of_others() {
-        let lab = Lab::form(Plan::PRODUCT);
+        let lab = TestLab::form(Plan::PRODUCT);
         for node in lab.running() {
             let logs = wait_for("anchored logs that witnesses have seen", || {
                 let logs = audit_logs(&lab, node);

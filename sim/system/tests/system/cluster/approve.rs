@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, canary::Canary, wait_for, wait_until},
+    cluster::{Plan, TestLab, canary::Canary, wait_for, wait_until},
     harness::{files::REGIONS, process::run_to_end, site::Site},
 };
 use exequatur_testkit::jwt::payload_of;
@@ -169,7 +169,7 @@ fn an_old_row_does_not_bring_back_a_withdrawn_approval() {
     let asker = REGIONS[THIRD].name;
     world.lab.edit(THIRD, |text| text.replace("values = [", "values = [\"ch\", "));
     world.lab.apply(THIRD);
-    let decide = |lab: &Lab, more: &[&str]| {
+    let decide = |lab: &TestLab, more: &[&str]| {
         wait_until("a decision", || {
             let said = lab.sites[HOME].exequatur(&[&["approve", asker, "--yes"], more].concat());
             matches!(said.code, Some(0 | 4))

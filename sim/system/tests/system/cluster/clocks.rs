@@ -7,7 +7,7 @@
 use std::{fs, path::PathBuf};
 
 use exequatur_lab::cluster::{
-    Lab,
+    TestLab,
     http::{Addresses, wall_seconds},
     wait_for, wait_until,
 };
@@ -27,12 +27,12 @@ fn library() -> String {
 }
 
 /// The file that says by how much the clock of a node is wrong.
-fn offset_file(lab: &Lab, node: usize) -> PathBuf {
+fn offset_file(lab: &TestLab, node: usize) -> PathBuf {
     lab.sites[node].path("clock")
 }
 
 /// Sets the clock of a node: how far it is from the machine's.
-pub(super) fn set(lab: &Lab, node: usize, offset: &str) {
+pub(super) fn set(lab: &TestLab, node: usize, offset: &str) {
     let file = offset_file(lab, node);
     // Whole or not at all: a node reads it all the time.
     let aside = file.with_extension("aside");
@@ -41,7 +41,7 @@ pub(super) fn set(lab: &Lab, node: usize, offset: &str) {
 }
 
 /// Gives a node a wall clock of its own when it starts next.
-pub(super) fn set_own_clock(lab: &mut Lab, node: usize, offset: &str) {
+pub(super) fn set_own_clock(lab: &mut TestLab, node: usize, offset: &str) {
     set(lab, node, offset);
     let file = offset_file(lab, node).display().to_string();
     lab.run_with(
@@ -56,8 +56,8 @@ pub(super) fn set_own_clock(lab: &mut Lab, node: usize, offset: &str) {
 }
 
 /// A federation in which one node has a wall clock of its own.
-fn form(wrong: usize, offset: &str) -> (Lab, Vec<Addresses>) {
-    Lab::form_serving(REFUSE, |lab| {
+fn form(wrong: usize, offset: &str) -> (TestLab, Vec<Addresses>) {
+    TestLab::form_serving(REFUSE, |lab| {
         // A node with a wrong clock cannot join.
         lab.start_all();
         lab.running().into_iter().for_each(|node| lab.stop(node));

@@ -4,7 +4,7 @@
 //! test stays here for `make test`. The long tests kill a follower, all nodes, or a node within a
 //! write.
 
-use exequatur_lab::cluster::{Lab, Plan};
+use exequatur_lab::cluster::{Plan, TestLab};
 use exequatur_testkit::wait::wait_for;
 
 /// Acknowledged proposals that show that a federation works.
@@ -16,7 +16,7 @@ const CALLS_A_SECOND_MAX: usize = 100;
 
 #[test]
 fn killed_leader_loses_no_acknowledged_revocation() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = TestLab::form(Plan::DRIVEN);
     let load = lab.load();
     lab.acknowledged.wait_for_more(SOME);
     let killed = lab.leader();
@@ -38,16 +38,16 @@ mod long {
 
     #[test]
     fn a_follower_that_is_killed_does_not_stop_the_others() {
-        let mut lab = Lab::form(Plan::DRIVEN);
+        let mut lab = TestLab::form(Plan::DRIVEN);
         let load = lab.load();
         let leader = lab.leader();
         let term = lab.status(leader).unwrap().term;
         let follower = lab.others(leader)[0];
         let id = lab.sites[follower].id().unwrap().to_owned();
         let before = lab.node(leader).log().len();
-        let logged = |lab: &mut Lab| lab.node(leader).log().split_off(before);
+        let logged = |lab: &mut TestLab| lab.node(leader).log().split_off(before);
         // Returns the first complete line with this message since the follower became silent.
-        let wait_for_message = |lab: &mut Lab, message: &str| {
+        let wait_for_message = |lab: &mut TestLab, message: &str| {
             wait_for(message, || {
                 let log = logged(lab);
                 let since = log.get(log.find(&format!("{SILENT} node={id}"))?..)?;
@@ -83,7 +83,7 @@ mod long {
 
     #[test]
     fn nodes_that_are_killed_at_once_come_back_in_every_order() {
-        let mut lab = Lab::form(Plan::DRIVEN);
+        let mut lab = TestLab::form(Plan::DRIVEN);
         for [first, second, third] in
             [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]
         {
@@ -106,7 +106,7 @@ mod long {
 
     #[test]
     fn node_recovers_from_a_crash_at_each_step() {
-        let mut lab = Lab::form(Plan::DRIVEN);
+        let mut lab = TestLab::form(Plan::DRIVEN);
         for step in ["log-sync", "log-answer", "published"] {
             let load = lab.load();
             let leader = lab.leader();

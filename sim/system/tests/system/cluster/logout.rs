@@ -1,7 +1,7 @@
 //! A provider notifies a region of a logout.
 
 use exequatur_lab::{
-    cluster::{Lab, http::Answer, wait_until},
+    cluster::{TestLab, http::Answer, wait_until},
     harness::files::REGIONS,
 };
 use exequatur_testkit::jwt::with;
@@ -34,7 +34,7 @@ pub(super) fn assert_saved(answer: &Answer) {
 }
 
 /// Has the first region pass logouts on to the second, and the second back to the first.
-pub(super) fn forward(lab: &Lab) {
+pub(super) fn forward(lab: &TestLab) {
     for (from, to) in [(0, 1), (1, 0)] {
         let name = REGIONS[to].name;
         let address = lab.sites[to].public();

@@ -3,7 +3,7 @@
 
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         http::{Answer, CLIENT, exchange_of, follow, get, wall_seconds},
         wait_for, wait_until,
     },
@@ -22,7 +22,7 @@ pub(super) struct TrackedToken {
 
 /// Regions that serve clients, and their provider.
 pub(super) struct World {
-    pub(super) lab: Lab,
+    pub(super) lab: TestLab,
     global: Provider,
 }
 
@@ -31,7 +31,7 @@ impl World {
         Self::form_after(|_| ())
     }
 
-    pub(super) fn form_after(done: impl FnOnce(&Lab)) -> Self {
+    pub(super) fn form_after(done: impl FnOnce(&TestLab)) -> Self {
         Self::form_with(Plan::DRIVEN, done)
     }
 
@@ -40,7 +40,7 @@ impl World {
         Self::form_with(Plan::PRODUCT, |_| ())
     }
 
-    pub(super) fn form_with(plan: Plan, done: impl FnOnce(&Lab)) -> Self {
+    pub(super) fn form_with(plan: Plan, done: impl FnOnce(&TestLab)) -> Self {
         Self::start(plan, None, done)
     }
 
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// `done` is called when the federation is formed, before its nodes start.
-    pub(super) fn start(plan: Plan, database: Option<&str>, done: impl FnOnce(&Lab)) -> Self {
+    pub(super) fn start(plan: Plan, database: Option<&str>, done: impl FnOnce(&TestLab)) -> Self {
         Self::start_after(plan, database, |lab| done(lab))
     }
 
@@ -67,10 +67,10 @@ impl World {
     pub(super) fn start_after(
         plan: Plan,
         database: Option<&str>,
-        change: impl FnOnce(&mut Lab),
+        change: impl FnOnce(&mut TestLab),
     ) -> Self {
         let global = Provider::start().unwrap();
-        let mut lab = Lab::prepare(plan, global.issuer(), database);
+        let mut lab = TestLab::prepare(plan, global.issuer(), database);
         change(&mut lab);
         lab.hand_out_provider_keys();
         lab.start_all();
@@ -81,7 +81,7 @@ impl World {
     pub(super) fn single_region(url: &str) -> Self {
         let global = Provider::start().unwrap();
         Self {
-            lab: Lab::prepare(Plan { regions: 1, ..Plan::PRODUCT }, global.issuer(), Some(url)),
+            lab: TestLab::prepare(Plan { regions: 1, ..Plan::PRODUCT }, global.issuer(), Some(url)),
             global,
         }
     }

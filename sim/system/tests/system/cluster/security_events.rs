@@ -2,7 +2,7 @@
 
 use exequatur_lab::{
     cluster::{
-        Lab,
+        TestLab,
         http::{Answer, wall_seconds},
         wait_for, wait_until,
     },
@@ -22,7 +22,7 @@ pub(super) fn with_transmitter(text: &str, forward: bool) -> String {
     text.replacen("\n[[claim]]", &format!("security_events = {table}\n\n[[claim]]"), 1)
 }
 
-fn configure(lab: &Lab) {
+fn configure(lab: &TestLab) {
     forward(lab);
     (0..2).for_each(|node| lab.edit(node, |text| with_transmitter(text, true)));
 }
@@ -95,7 +95,7 @@ mod long {
     #[test]
     fn without_the_database_an_account_is_blocked_but_not_released() {
         let server = PostgresServer::start_primary().unwrap();
-        let configure = |lab: &Lab| lab.edit(0, |text| with_transmitter(text, false));
+        let configure = |lab: &TestLab| lab.edit(0, |text| with_transmitter(text, false));
         let world = World::start(Plan::DRIVEN, Some(&server.url()), configure);
         let issued = world.exchange(0, "ada");
         server.crash().unwrap();

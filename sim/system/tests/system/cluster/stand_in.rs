@@ -5,7 +5,7 @@ use std::process::Command;
 
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         http::{Answer, CLIENT, SECRET, exchange_of},
         wait_for, wait_until,
     },
@@ -22,11 +22,11 @@ const THIRD: usize = 2;
 const PATH: &str = "/for/eu-central";
 
 /// Lets the stand-in serve the region's users. The lab's operators approve that.
-pub(super) fn prepare(lab: &Lab) {
+pub(super) fn prepare(lab: &TestLab) {
     name_stand_in(lab, HOME);
 }
 
-fn name_stand_in(lab: &Lab, node: usize) {
+fn name_stand_in(lab: &TestLab, node: usize) {
     lab.edit(node, |text| text.replacen("\n[listen]", "stand_ins.us-east = \"US\"\n\n[listen]", 1));
 }
 
@@ -136,7 +136,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
 fn a_removed_stand_in_loses_its_role_while_another_region_is_down() {
     let mut world = World::form_with(Plan::PRODUCT, prepare);
     let home = REGIONS[HOME].name;
-    let is_exported = |lab: &Lab, node: usize| {
+    let is_exported = |lab: &TestLab, node: usize| {
         lab.sites[node].exequatur(&["config", "export"]).done().contains(PATH)
     };
     wait_until("the stand-in", || is_exported(&world.lab, HOME) && is_exported(&world.lab, OTHER));

@@ -2,7 +2,7 @@
 //! revoked, and the block that is sealed in it for the other.
 
 use exequatur_lab::{
-    cluster::{Lab, http::CLIENT, wait_until},
+    cluster::{TestLab, http::CLIENT, wait_until},
     harness::files::REGIONS,
 };
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const ELSEWHERE: usize = 2;
 
 /// Lets the service of the first region ask in the second, which is given a key for it, and in the
 /// third, which is not.
-fn open_the_border(lab: &Lab) {
+fn open_the_border(lab: &TestLab) {
     let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
     for node in [ABROAD, ELSEWHERE] {
         let table = format!(

@@ -4,7 +4,7 @@
 use exequatur_core::oauth::{GRANT_JWT_BEARER, GRANT_TOKEN_EXCHANGE, TokenType};
 use exequatur_lab::{
     cluster::{
-        Lab,
+        TestLab,
         http::{Answer, CLIENT, exchange_of},
         wait_until,
     },
@@ -25,13 +25,13 @@ const ELSEWHERE: usize = 2;
 const RULE: &str = "support-abroad";
 
 /// One region lets its people out, another takes them in.
-pub(super) fn open_the_border(lab: &Lab) {
+pub(super) fn open_the_border(lab: &TestLab) {
     add_transfer_rule(lab, HOME, RULE, ABROAD);
     add_import_rule(lab, ABROAD, HOME);
 }
 
 /// Writes the rule by which people leave a region for another.
-pub(in crate::cluster) fn add_transfer_rule(lab: &Lab, node: usize, rule: &str, to: usize) {
+pub(in crate::cluster) fn add_transfer_rule(lab: &TestLab, node: usize, rule: &str, to: usize) {
     let to = REGIONS[to].name;
     lab.edit(node, |text| {
         text.to_owned()
@@ -53,7 +53,7 @@ owner       = "privacy-office"
 }
 
 /// Writes the rule by which people from another region come.
-pub(super) fn add_import_rule(lab: &Lab, node: usize, from: usize) {
+pub(super) fn add_import_rule(lab: &TestLab, node: usize, from: usize) {
     let from = REGIONS[from].name;
     lab.edit(node, |text| {
         let grants = "\"client-credentials\"]";
@@ -71,7 +71,7 @@ scopes   = ["orders:read"]
 }
 
 /// Lets the orders service call a billing service; `more` is the rest of the latter's table.
-pub(super) fn allow_billing_call(lab: &Lab, node: usize, more: &str) {
+pub(super) fn allow_billing_call(lab: &TestLab, node: usize, more: &str) {
     let billing = "https://billing.example";
     let readers = format!("introspect_as = [\"{CLIENT}\"]\n");
     let tables = format!(
@@ -263,7 +263,7 @@ fn home_revocation_ends_tokens_across_the_border() {
 }
 
 /// Lets the orders service call a billing service, and that one a service of the other region.
-fn allow_cross_region_calls(lab: &Lab) {
+fn allow_cross_region_calls(lab: &TestLab) {
     open_the_border(lab);
     let to = REGIONS[ABROAD].name;
     let calls = format!(

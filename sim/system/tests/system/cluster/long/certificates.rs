@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_lab::{
-    cluster::{Lab, Plan, pause},
+    cluster::{Plan, TestLab, pause},
     harness::files::{NO_ISSUER, REGIONS},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
@@ -20,7 +20,7 @@ fn now() -> UnixTime {
 
 #[test]
 fn own_authorities_are_checked_and_used_as_documented() {
-    let mut lab = Lab::prepare(Plan::PRODUCT, NO_ISSUER, None);
+    let mut lab = TestLab::prepare(Plan::PRODUCT, NO_ISSUER, None);
     lab.start_all();
     lab.use_own_authorities();
     let site = &lab.sites[0];
@@ -37,7 +37,7 @@ fn own_authorities_are_checked_and_used_as_documented() {
 
 #[test]
 fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart() {
-    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    let mut lab = TestLab::prepare(Plan::DRIVEN, NO_ISSUER, None);
     lab.start_all();
     lab.use_own_authorities();
     let expiring = 2;
@@ -80,7 +80,7 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
 
 #[test]
 fn an_authority_is_replaced_under_load_while_both_are_trusted() {
-    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    let mut lab = TestLab::prepare(Plan::DRIVEN, NO_ISSUER, None);
     lab.start_all();
     lab.use_own_authorities();
     lab.start_all();
@@ -88,7 +88,7 @@ fn an_authority_is_replaced_under_load_while_both_are_trusted() {
     let replaced = lab.leader();
     let region = REGIONS[replaced].name;
     let next = Authority::new(region);
-    let trust = |lab: &Lab, bundle: &str, in_document: usize| {
+    let trust = |lab: &TestLab, bundle: &str, in_document: usize| {
         write_whole(&lab.sites[replaced].path("nodes-ca.pem"), bundle);
         lab.apply(replaced);
         lab.wait_for_authorities(in_document);

@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         http::{Answer, exchange_of, post},
         pause, wait_until,
     },
@@ -25,7 +25,7 @@ const THIRD: usize = 2;
 
 /// Releases the claim that [`has_claim`] looks for, or the same under another name. Both changes withdraw
 /// a claim, and neither needs the stand-in's approval, because the class stays.
-fn set_claim(lab: &Lab, node: usize, is_released: bool) {
+fn set_claim(lab: &TestLab, node: usize, is_released: bool) {
     let claim = "\"email_domain\"";
     let other = "\"domain\"";
     let (from, to) = if is_released { (other, claim) } else { (claim, other) };
@@ -170,7 +170,7 @@ fn an_older_copy_is_served_only_on_request_and_until_a_current_one_arrives() {
 }
 
 /// Replaces the database of a stopped node by that in a directory.
-fn restore_database(lab: &Lab, node: usize, backup: &Path) {
+fn restore_database(lab: &TestLab, node: usize, backup: &Path) {
     let url = lab.sites[node].store().unwrap();
     for suffix in ["", "-wal", "-shm"] {
         let name = format!("{}{suffix}", url.strip_prefix("sqlite:").unwrap());

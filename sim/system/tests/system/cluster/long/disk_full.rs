@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf};
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, wait_until},
+    cluster::{Plan, TestLab, wait_until},
     harness::{postgres::database, site},
 };
 
@@ -98,7 +98,7 @@ fn full_disks_acknowledge_nothing_and_recover() {
 #[test]
 fn a_follower_without_room_delays_no_other_and_catches_up_without_a_restart() {
     let small = 2;
-    let mut lab = Lab::form(Plan { small_disk: Some((small, SIZE)), ..Plan::DRIVEN });
+    let mut lab = TestLab::form(Plan { small_disk: Some((small, SIZE)), ..Plan::DRIVEN });
     let others = lab.others(small);
     if lab.leader() == small {
         lab.hand_over(others[0]);
@@ -115,7 +115,7 @@ fn a_follower_without_room_delays_no_other_and_catches_up_without_a_restart() {
     lab.finish();
 }
 
-fn fill(lab: &mut Lab, node: usize) -> PathBuf {
+fn fill(lab: &mut TestLab, node: usize) -> PathBuf {
     let filler = lab.sites[node].path("cluster/filler");
     let filler = lab.node(node).sees(&filler);
     site::fill(&filler);

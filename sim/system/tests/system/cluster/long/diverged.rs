@@ -3,11 +3,11 @@
 use std::{fs, path::PathBuf};
 
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
-use exequatur_lab::cluster::{Lab, Plan};
+use exequatur_lab::cluster::{Plan, TestLab};
 use exequatur_ledger::{Batch, Command, Header, Ledger, Proposal, Tick, membership::NodeId};
 use exequatur_verify::jose::sha256;
 
-fn newest(lab: &Lab, node: usize) -> PathBuf {
+fn newest(lab: &TestLab, node: usize) -> PathBuf {
     let folder = lab.sites[node].path("cluster/snapshots");
     let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|file| file.extension().is_some_and(|e| e == "snapshot")).max().unwrap()
@@ -15,7 +15,7 @@ fn newest(lab: &Lab, node: usize) -> PathBuf {
 
 #[test]
 fn diverged_node_stops_and_the_others_continue() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = TestLab::form(Plan::DRIVEN);
     let odd = lab.others(lab.running()[0])[0];
     lab.revoke_until_acknowledged(odd);
     lab.sites[odd].exequatur(&["node", "debug", "snapshot"]).done();

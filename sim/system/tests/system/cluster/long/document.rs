@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use exequatur_lab::{
     cluster::{
-        Lab,
+        TestLab,
         http::{exchange_of, post},
         wait_for, wait_until,
     },
@@ -18,13 +18,13 @@ use super::{super::revocation::World, lost_region::verify_bundle};
 const HOME: &str = REGIONS[0].name;
 
 /// Lets a region's file claim the users with a further value.
-fn claim(lab: &Lab, node: usize, value: &str) {
+fn claim(lab: &TestLab, node: usize, value: &str) {
     lab.edit(node, |text| text.replace("values = [", &format!("values = [\"{value}\", ")));
     lab.apply(node);
 }
 
 /// Decides about the proposal of a region as soon as it has arrived, and returns what the command says.
-fn decide(lab: &Lab, node: usize, words: &[&str]) -> String {
+fn decide(lab: &TestLab, node: usize, words: &[&str]) -> String {
     wait_for("a proposal", || {
         let said = lab.sites[node].exequatur(&[&["approve", "--yes"], words].concat());
         matches!(said.code, Some(0 | 4)).then_some(said.out)
@@ -32,7 +32,7 @@ fn decide(lab: &Lab, node: usize, words: &[&str]) -> String {
 }
 
 /// Removes the only node of the third region. The first region then decides.
-pub(super) fn remove_last_node(lab: &Lab, id: &str) {
+pub(super) fn remove_last_node(lab: &TestLab, id: &str) {
     let remove = ["node", "remove", id, "--yes-permanently", id, "--deciding", HOME];
     wait_until("the removal of its node", || {
         [0, 1].iter().any(|node| lab.sites[*node].exequatur(&remove).code == Some(0))
@@ -97,7 +97,7 @@ fn a_region_leaves_when_the_others_approve_and_its_number_is_not_used_again() {
     let id = world.lab.sites[2].id().unwrap().to_owned();
     let remove = ["region", "remove", gone, "--yes"];
     // The keys of that region in one member of the list, which are those of its logs or of a witness.
-    let keys_of_gone = |lab: &Lab, member: &str, of_logs: bool| -> BTreeSet<String> {
+    let keys_of_gone = |lab: &TestLab, member: &str, of_logs: bool| -> BTreeSet<String> {
         let list = lab.sites[0].node.json(&["audit", "export", "keys"]).unwrap();
         let rows = list[member].as_array().into_iter().flatten();
         let rows = rows.filter(|row| row["region"] == gone && row["log"].is_string() == of_logs);

@@ -4,7 +4,7 @@
 use std::fs;
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, wait_until},
+    cluster::{Plan, TestLab, wait_until},
     harness::{files::REGIONS, process::Process, site::CommandOutput},
     postgres::PostgresServer,
 };
@@ -20,7 +20,7 @@ const NAME: &str = REGIONS[HOME].name;
 const PAGE: &str = include_str!("../../../../../../node/docs/failover.md");
 
 /// Gives the first region the two lines of the page, with the shortest time that it advises.
-pub(super) fn turn_on(lab: &Lab) {
+pub(super) fn turn_on(lab: &TestLab) {
     let line = PAGE
         .lines()
         .map(str::trim)

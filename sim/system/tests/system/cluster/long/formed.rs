@@ -1,10 +1,10 @@
 //! A federation without drift, and a region whose configuration has changed.
 
-use exequatur_lab::cluster::{Lab, Plan, wait_for};
+use exequatur_lab::cluster::{Plan, TestLab, wait_for};
 
 #[test]
 fn keys_sign_once_all_nodes_have_them() {
-    let mut lab = Lab::form(Plan::PRODUCT);
+    let mut lab = TestLab::form(Plan::PRODUCT);
     lab.leader();
     for node in lab.running() {
         // Whatever is missing of keys and configurations is a warning.

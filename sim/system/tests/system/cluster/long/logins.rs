@@ -2,7 +2,7 @@
 //! its answer must have been received ends the login (RFC 9700 section 4.14.2).
 
 use exequatur_lab::cluster::{
-    Lab,
+    TestLab,
     http::{Answer, refresh_of},
 };
 use exequatur_platform::failpoints::USED_LONG_AGO;
@@ -12,7 +12,7 @@ use super::super::revocation::{TrackedToken, World};
 const HOME: usize = 0;
 
 /// Lets the client of a region continue logins.
-pub(super) fn keep(lab: &Lab, node: usize) {
+pub(super) fn keep(lab: &TestLab, node: usize) {
     let after = "acts_as      = \"subject\"\n";
     lab.edit(node, |text| {
         assert!(text.contains(after), "{text}");

@@ -3,7 +3,7 @@
 
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         http::{Answer, exchange_of, wall_seconds},
         wait_for, wait_until,
     },
@@ -30,7 +30,7 @@ const THIRD: usize = 2;
 const NAME: &str = REGIONS[HOME].name;
 
 /// Names the stand-in, and lets both regions accept the same events.
-fn prepare(lab: &Lab) {
+fn prepare(lab: &TestLab) {
     stand_in::prepare(lab);
     let clients = "revocation_clients = [\"app\"], typ_optional";
     for node in [HOME, STAND_IN] {

@@ -3,11 +3,11 @@
 
 use std::fs;
 
-use exequatur_lab::cluster::{Lab, Plan};
+use exequatur_lab::cluster::{Plan, TestLab};
 
 #[test]
 fn wiped_node_is_refused_and_rejoins_with_new_id() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = TestLab::form(Plan::DRIVEN);
     lab.revoke_until_acknowledged(0);
     let leader = lab.leader();
     // Not the first node: the final check needs its file with the genesis.

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ffi::OsString, fs};
 use exequatur_core::oauth::TokenType;
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         backup::{Backup, KEY_FILES},
         http::exchange_of,
         wait_for, wait_until,
@@ -67,7 +67,7 @@ pub(super) fn block(world: &World, node: usize, person: &str) {
 }
 
 /// Waits until a node knows a member of the ledger in place of another one.
-pub(super) fn wait_until_replaced(lab: &mut Lab, node: usize, old: &str, new: &str) {
+pub(super) fn wait_until_replaced(lab: &mut TestLab, node: usize, old: &str, new: &str) {
     lab.status_when(node, "the new node in place of the lost one", |status| {
         let has = |id: &str| status.voters.iter().chain(&status.learners).any(|known| known == id);
         has(new) && !has(old)
@@ -76,7 +76,7 @@ pub(super) fn wait_until_replaced(lab: &mut Lab, node: usize, old: &str, new: &s
 
 /// Opens the border between the first two regions in both directions. The second region stands in for the
 /// first, and the first for the third.
-fn connect(lab: &Lab) {
+fn connect(lab: &TestLab) {
     open_the_border(lab);
     add_transfer_rule(lab, US, "support-back", EU);
     add_import_rule(lab, EU, US);
@@ -98,7 +98,7 @@ pub(super) fn wait_for_border(world: &World, from: usize, to: usize) {
 }
 
 /// Waits until the status of a node names no reason why one region could not stand in for another.
-fn wait_until_ready_to_stand_in(lab: &Lab, stand_in: usize, home: usize) {
+fn wait_until_ready_to_stand_in(lab: &TestLab, stand_in: usize, home: usize) {
     retry("a stand-in that is ready", || {
         let status = lab.sites[stand_in].node.status().unwrap_or_default();
         let faults = &status["regions"][home]["stand_in_faults"][REGIONS[stand_in].name];
@@ -129,7 +129,7 @@ pub(super) fn verify_bundle(site: &Site, bundle: &str) -> Result<Value, String> 
 }
 
 /// Recovers the first region without its keys, starts it, and approves it once in each other region.
-fn recover_by_invite(lab: &mut Lab, backup: &Backup) -> Value {
+fn recover_by_invite(lab: &mut TestLab, backup: &Backup) -> Value {
     let uninvited = [&["recover", "--yes"][..], &backup.arguments()].concat();
     let said = lab.sites[EU].exequatur(&uninvited).refused(3);
     assert!(said.contains("`exequatur region invite eu-central`"), "{said}");
@@ -151,7 +151,7 @@ fn personal_parts(site: &Site) -> String {
 }
 
 /// Loses the first region two revisions and an erasure after its backup, and checks that `recover` brings all back.
-fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut Lab, &Backup) -> Value) {
+fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut TestLab, &Backup) -> Value) {
     let mut world = World::form_with(Plan::PRODUCT, connect);
     let [of_eu, of_ap] = [EU, AP].map(|node| world.exchange(node, "ada"));
     wait_until_ready_to_stand_in(&world.lab, EU, AP);

@@ -3,19 +3,19 @@
 use std::fs;
 
 use exequatur_lab::{
-    cluster::{Lab, Plan},
+    cluster::{Plan, TestLab},
     harness::{files::NO_ISSUER, postgres::database},
 };
 use exequatur_testkit::wait::retry;
 
 use super::super::revocation::World;
 
-fn id(lab: &Lab, node: usize) -> String {
+fn id(lab: &TestLab, node: usize) -> String {
     lab.sites[node].id().unwrap().to_owned()
 }
 
 /// Waits until exactly these nodes are the members, and all of them vote.
-fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
+fn wait_for_voters(lab: &mut TestLab, nodes: [usize; 3]) {
     let ids = nodes.map(|node| id(lab, node));
     for node in nodes {
         lab.status_when(node, "one set of voters", |status| {
@@ -29,7 +29,7 @@ fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
 }
 
 /// Removes a running node by a command at another one. The caller checks the members afterwards.
-fn remove(lab: &Lab, at: usize, id: &str) {
+fn remove(lab: &TestLab, at: usize, id: &str) {
     let said = lab.sites[at].exequatur(&["node", "remove", id, "--yes-permanently", id]);
     // A command that meets an election is repeated, and its first attempt may still take effect.
     if !said.err.contains(&format!("node {id} is not a member")) {
@@ -38,7 +38,7 @@ fn remove(lab: &Lab, at: usize, id: &str) {
 }
 
 /// Lets a driven node revoke this number of login sessions.
-pub(super) fn revoke_sessions(lab: &Lab, node: usize, sessions: usize) {
+pub(super) fn revoke_sessions(lab: &TestLab, node: usize, sessions: usize) {
     /// Sessions in one question to a node. A question that fails is repeated as a whole, so it must be
     /// small enough for a busy machine.
     const AT_ONCE: usize = 500;
@@ -113,7 +113,7 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     /// The bytes that a leader sends without an acknowledgement, in 32 chunks.
     const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
     let url = database("snapshot");
-    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, Some(&url));
+    let mut lab = TestLab::prepare(Plan::DRIVEN, NO_ISSUER, Some(&url));
     lab.start_all();
     let founders = lab.running();
     // The revocations of each region are a table of their own.

@@ -1,7 +1,7 @@
 //! A region of three machines: operators know them by name, and get the figures of all from each.
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, http::get, wait_until},
+    cluster::{Plan, TestLab, http::get, wait_until},
     harness::{files::CLIENT, postgres::database, site::CommandOutput},
 };
 use exequatur_testkit::wait::retry;
@@ -12,7 +12,7 @@ use super::{
     drills::{passed, signed_report},
 };
 
-fn name(lab: &Lab, machine: usize, name: &str) {
+fn name(lab: &TestLab, machine: usize, name: &str) {
     lab.edit(machine, |text| {
         text.replace("[cluster]\n", &format!("[cluster]\nname = \"{name}\"\n"))
     });

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use exequatur_lab::{
-    cluster::{Lab, Plan},
+    cluster::{Plan, TestLab},
     harness::files::NO_ISSUER,
 };
 use exequatur_testkit::wait::retry;
@@ -20,8 +20,8 @@ const LONG: Duration = Duration::from_secs(5);
 const TERMS_MAX: u64 = 2;
 
 /// Lets time pass in which the load must continue, and few terms begin.
-fn run_under_load(lab: &mut Lab, nodes: &[usize]) {
-    let highest = |lab: &mut Lab| {
+fn run_under_load(lab: &mut TestLab, nodes: &[usize]) {
+    let highest = |lab: &mut TestLab| {
         nodes.iter().filter_map(|node| lab.status(*node)).map(|status| status.term).max().unwrap()
     };
     let before = highest(lab);
@@ -35,7 +35,7 @@ fn run_under_load(lab: &mut Lab, nodes: &[usize]) {
 
 #[test]
 fn leader_without_responses_steps_down() {
-    let mut lab = Lab::form(Plan::NETWORKS);
+    let mut lab = TestLab::form(Plan::NETWORKS);
     let deaf = lab.leader();
     let others = lab.others(deaf);
     for other in &others {
@@ -54,7 +54,7 @@ fn preferred_leader_behind_a_broken_link_hands_over() {
     let preferred = 0;
     let far = 1;
     let bridge = 2;
-    let mut lab = Lab::prepare(Plan { networks: true, ..Plan::PRODUCT }, NO_ISSUER, None);
+    let mut lab = TestLab::prepare(Plan { networks: true, ..Plan::PRODUCT }, NO_ISSUER, None);
     lab.edit(preferred, |text| text.replace("[region]\n", "[region]\nprefer_leader = true\n"));
     lab.start_all();
     lab.hand_over(preferred);
@@ -74,7 +74,7 @@ fn preferred_leader_behind_a_broken_link_hands_over() {
 #[test]
 fn flapping_link_causes_no_election_storm() {
     const FLAP: Duration = Duration::from_millis(200);
-    let mut lab = Lab::form(Plan::NETWORKS);
+    let mut lab = TestLab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let followers = lab.others(leader);
     let before = lab.status(leader).unwrap().term;
@@ -100,7 +100,7 @@ fn flapping_link_causes_no_election_storm() {
 #[test]
 fn cluster_survives_rolling_one_way_partitions() {
     const APART: Duration = Duration::from_millis(500);
-    let lab = Lab::form(Plan::NETWORKS);
+    let lab = TestLab::form(Plan::NETWORKS);
     let load = lab.load();
     for (deaf, hearing) in [([0, 1, 2], [1, 2, 0]), ([2, 0, 1], [0, 2, 1])] {
         for node in deaf {
@@ -122,7 +122,7 @@ fn cluster_survives_rolling_one_way_partitions() {
 fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
     /// Login sessions in the ledger: some 40 bytes each in a snapshot.
     const SESSIONS: usize = 8_000;
-    let mut lab = Lab::form(Plan::NETWORKS);
+    let mut lab = TestLab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let behind = lab.others(leader)[0];
     lab.kill(behind);

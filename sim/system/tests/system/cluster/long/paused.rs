@@ -1,10 +1,10 @@
 //! A leader that is stopped and does not know it.
 
-use exequatur_lab::cluster::{Lab, Plan, load::Answer, status::Status};
+use exequatur_lab::cluster::{Plan, TestLab, load::Answer, status::Status};
 
 #[test]
 fn a_leader_that_wakes_up_writes_nothing_in_its_old_term() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = TestLab::form(Plan::DRIVEN);
     let load = lab.load();
     lab.acknowledged.wait_for_more(20);
     let paused = lab.leader();

@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, fs};
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, wait_for},
+    cluster::{Plan, TestLab, wait_for},
     harness::{postgres::database, site::copy_directory},
 };
 use serde_json::Value;
@@ -23,7 +23,7 @@ fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
 
 #[test]
 fn recovery_keeps_revocations_and_others_rejoin() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = TestLab::form(Plan::DRIVEN);
     let load = lab.load();
     lab.acknowledged.wait_for_more(50);
     load.stop();
@@ -86,7 +86,7 @@ fn recovery_keeps_revocations_and_others_rejoin() {
 }
 
 /// A stopped survivor: where its log ends, its id, its number.
-fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
+fn survivor(lab: &TestLab, node: usize) -> ([u64; 2], String, usize) {
     let said = lab.sites[node].exequatur(&["--output", "json", "recover"]).done();
     let said: Value = serde_json::from_str(&said).unwrap();
     let last = [0, 1].map(|part| said["last_entry"][part].as_u64().unwrap());
@@ -96,7 +96,7 @@ fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
 #[test]
 fn second_survivor_yields_and_follows_the_new_epoch() {
     // Of three voters, two survivors would be a majority.
-    let mut lab = Lab::form(Plan { regions: 5, ..Plan::DRIVEN });
+    let mut lab = TestLab::form(Plan { regions: 5, ..Plan::DRIVEN });
     lab.revoke_until_acknowledged(0);
     let lost = [1, 3, 4];
     for node in lost {
@@ -175,7 +175,7 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
 }
 
 /// Returns the keys of audit logs that a node exports, each with the name of its region.
-pub(super) fn keys_of_logs(lab: &Lab, node: usize) -> BTreeSet<(String, String)> {
+pub(super) fn keys_of_logs(lab: &TestLab, node: usize) -> BTreeSet<(String, String)> {
     let list =
         wait_for("the keys", || lab.sites[node].node.json(&["audit", "export", "keys"]).ok());
     let rows = list["keys"].as_array().unwrap().iter().filter(|row| row["log"].is_string());

@@ -3,7 +3,7 @@
 use std::fs;
 
 use exequatur_lab::{
-    cluster::{Lab, wait_for, wait_until},
+    cluster::{TestLab, wait_for, wait_until},
     harness::postgres::database,
 };
 use exequatur_platform::failpoints::ABSENCE_IS_SHORT;
@@ -11,18 +11,18 @@ use exequatur_platform::failpoints::ABSENCE_IS_SHORT;
 use super::super::revocation::{TrackedToken, World};
 
 /// Returns a region of several machines, and its database.
-fn region(name: &str, machines: usize, prepare: impl Fn(&mut Lab, usize)) -> (World, String) {
+fn region(name: &str, machines: usize, prepare: impl Fn(&mut TestLab, usize)) -> (World, String) {
     let url = database(name);
     let mut world = World::single_region(&url);
     world.lab.grow(&url, machines, prepare);
     (world, url)
 }
 
-fn id(lab: &Lab, machine: usize) -> String {
+fn id(lab: &TestLab, machine: usize) -> String {
     lab.sites[machine].id().unwrap().to_owned()
 }
 
-fn return_empty(lab: &mut Lab, machine: usize) {
+fn return_empty(lab: &mut TestLab, machine: usize) {
     lab.sites[machine].move_state_aside();
     lab.sites[machine].init();
     lab.start(machine);
@@ -40,7 +40,7 @@ fn revoked(world: &World, machine: usize, person: &str) -> TrackedToken {
 }
 
 /// Replaces every machine, the leader first. Each ends as soon as `may_go` returns for the last one.
-fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
+fn replace_all(name: &str, may_go: impl Fn(&mut TestLab, usize)) {
     let (mut world, _) = region(name, 3, |_, _| ());
     let kept = token(&world, 0, "ada");
     let ended = revoked(&world, 0, "grace");
@@ -92,7 +92,7 @@ fn three_machines_are_replaced_as_fast_as_each_new_one_is_ready() {
 }
 
 /// Exchanges the addresses at which two stopped machines listen for other nodes.
-fn swap_addresses(lab: &Lab, [one, other]: [usize; 2]) {
+fn swap_addresses(lab: &TestLab, [one, other]: [usize; 2]) {
     let line = |machine: usize| {
         let text = fs::read_to_string(lab.sites[machine].path("region.toml")).unwrap();
         text.lines().find(|line| line.starts_with("peer ")).unwrap().to_owned()

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use exequatur_lab::cluster::{
-    Lab, Plan, Program,
+    Plan, Program, TestLab,
     canary::{Canary, Hit},
     http::exchange_of,
 };
@@ -52,7 +52,7 @@ fn marker(claim: &str) -> &'static str {
 }
 
 /// Everything that a node has written and says, beside what it was asked.
-fn held(lab: &mut Lab, canary: &Canary, node: usize) -> BTreeSet<Hit> {
+fn held(lab: &mut TestLab, canary: &Canary, node: usize) -> BTreeSet<Hit> {
     let addresses = lab.addresses(node);
     let process = format!("/proc/{}", lab.node(node).pid());
     let applied = lab.status(node).unwrap().applied;

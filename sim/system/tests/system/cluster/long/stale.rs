@@ -2,7 +2,7 @@
 //! it says of itself, compared with when it was asked for: a slow machine makes no test fail.
 
 use exequatur_lab::cluster::{
-    Lab,
+    TestLab,
     http::{Addresses, Answer, wall_seconds},
     pause, wait_for, wait_until,
 };
@@ -24,8 +24,8 @@ local_max     = "30s"
 "#;
 
 /// Forms a federation whose nodes use these settings, and returns it with their addresses.
-fn form(settings: &str) -> (Lab, Vec<Addresses>) {
-    let (lab, addresses) = Lab::form_serving(settings, |_| ());
+fn form(settings: &str) -> (TestLab, Vec<Addresses>) {
+    let (lab, addresses) = TestLab::form_serving(settings, |_| ());
     for node in &addresses {
         // Regions have acknowledged each other's keys too.
         wait_until("a ready node", || node.readiness().status == 200);

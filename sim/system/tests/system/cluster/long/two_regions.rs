@@ -5,7 +5,7 @@ use std::fs;
 use exequatur_dev::kit;
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         backup::{Backup, KEY_FILES},
         http::get,
         status::Status,
@@ -43,7 +43,7 @@ struct Tiebreaker {
 
 impl Tiebreaker {
     /// Runs the commands of "Add a tiebreaker", each in the region of its prompt.
-    fn add(lab: &Lab) -> Self {
+    fn add(lab: &TestLab) -> Self {
         let directory = tempfile::Builder::new().prefix("exq").tempdir().unwrap();
         let site =
             Site::new(directory.path(), region_file(REGIONS[2], loopback_host(2), NO_ISSUER));
@@ -134,7 +134,7 @@ fn check_hidden_from_users(world: &World) {
 }
 
 /// Gives the first region further users, with the approval of the second alone.
-fn check_users_need_no_third_operator(lab: &Lab, third: &Site) {
+fn check_users_need_no_third_operator(lab: &TestLab, third: &Site) {
     lab.edit(EU, |text| text.replace("values = [", "values = [\"uk\", "));
     lab.apply(EU);
     retry("further users", || {
@@ -287,7 +287,7 @@ fn the_deciding_region_is_lost_and_returns_into_the_next_epoch() {
 }
 
 /// Waits until both regions know that the node of one of them has the only vote, and leads.
-fn wait_until_it_decides(lab: &mut Lab, deciding: usize) {
+fn wait_until_it_decides(lab: &mut TestLab, deciding: usize) {
     let id = lab.sites[deciding].id().unwrap().to_owned();
     for node in [EU, US] {
         lab.status_when(node, "one voter that leads", |status| {
@@ -296,7 +296,7 @@ fn wait_until_it_decides(lab: &mut Lab, deciding: usize) {
     }
 }
 
-fn move_votes(lab: &mut Lab, from: usize, to: usize) {
+fn move_votes(lab: &mut TestLab, from: usize, to: usize) {
     retry("moved votes", || {
         let said = lab.sites[from].exequatur(&["region", "move-votes", "--to", REGIONS[to].name]);
         if said.code == Some(0) { Ok(()) } else { Err(said) }

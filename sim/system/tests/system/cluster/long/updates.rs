@@ -20,7 +20,7 @@ use std::{
 use exequatur_lab::{
     built,
     cluster::{
-        Lab, UPDATE_PAGE,
+        TestLab, UPDATE_PAGE,
         http::{exchange_of, wall_seconds},
         wait_until,
     },
@@ -86,7 +86,7 @@ fn rolling_update_refuses_no_client() {
 }
 
 /// Lets a machine serve clients over TLS, and probes at the port on the page.
-pub(super) fn configure(lab: &Lab, machine: usize, certificates: &Path) {
+pub(super) fn configure(lab: &TestLab, machine: usize, certificates: &Path) {
     let operations = lab.sites[machine].public().replace(":8443", ":9090");
     let file = |name: &str| certificates.join(name).display().to_string();
     let certificate = file("tls.pem");

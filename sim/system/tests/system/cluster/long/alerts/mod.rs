@@ -7,7 +7,7 @@ use std::{fs, net::TcpStream, process::Command, time::Duration};
 
 use exequatur_lab::{
     cluster::{
-        FOUNDERS, Lab, Plan,
+        FOUNDERS, Plan, TestLab,
         http::{Addresses, Answer, wall_seconds},
         wait_until,
     },
@@ -179,7 +179,7 @@ impl Drill {
         MetricsSample::scrape(&self.targets)
     }
 
-    fn lab(&mut self) -> &mut Lab {
+    fn lab(&mut self) -> &mut TestLab {
         &mut self.world.lab
     }
 

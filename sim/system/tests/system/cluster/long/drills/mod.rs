@@ -3,7 +3,7 @@
 pub(super) mod silent;
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, wait_for, wait_until},
+    cluster::{Plan, TestLab, wait_for, wait_until},
     harness::site::Site,
 };
 use exequatur_testkit::wait::retry;
@@ -118,7 +118,7 @@ fn region_stops_issuing_only_during_the_drill() {
 
 #[test]
 fn leader_returns_by_itself_after_the_drill() {
-    let mut lab = Lab::form(Plan::PRODUCT);
+    let mut lab = TestLab::form(Plan::PRODUCT);
     let leader = lab.leader();
     let [follower, other] = lab.others(leader)[..] else { panic!("there are three nodes") };
     let plan = ["drill", "start", "--dry-run", "leader-loss", "--for", "5s"];

@@ -1,7 +1,7 @@
 //! The drill in which a region falls silent: the others notice it, and the silence ends whatever fails.
 
 use exequatur_lab::{
-    cluster::{Lab, Plan, http::get, wait_until},
+    cluster::{Plan, TestLab, http::get, wait_until},
     harness::postgres::database,
 };
 use exequatur_testkit::wait::retry;
@@ -23,7 +23,7 @@ const THIRD: usize = 2;
 const SILENT: [&str; 4] = ["region-loss", "--silent", "--for", "20m"];
 
 /// Gives the first region a stand-in that takes over without an operator.
-pub(crate) fn with_failover(lab: &Lab) {
+pub(crate) fn with_failover(lab: &TestLab) {
     stand_in::prepare(lab);
     lab.edit(HOME, |text| {
         text.replacen("\n[listen]", "failover = { after = \"10s\" }\n\n[listen]", 1)

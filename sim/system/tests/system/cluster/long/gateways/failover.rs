@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use exequatur_lab::cluster::{Lab, wait_for};
+use exequatur_lab::cluster::{TestLab, wait_for};
 use exequatur_testkit::pages::Pages;
 use serde_json::Value;
 
@@ -38,7 +38,7 @@ impl Scene {
         Self::with(prepare)
     }
 
-    fn with(prepare: fn(&Lab)) -> Self {
+    fn with(prepare: fn(&TestLab)) -> Self {
         let world = World::form_with(Plan::TLS, prepare);
         world.wait_for_status("us-east is ready to stand in");
         Self { world, service: start_service() }

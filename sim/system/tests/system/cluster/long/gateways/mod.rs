@@ -13,7 +13,7 @@ use std::{
 
 use exequatur_lab::{
     cluster::{
-        Lab, Plan,
+        Plan, TestLab,
         http::{Answer, CLIENT, SECRET, exchange_of, wall_seconds},
         wait_until,
     },
@@ -50,7 +50,7 @@ const FORGED: [&str; 8] = [
 ];
 
 /// Lets the region refuse when it is cut off, and gives its service a second scope.
-fn configure(lab: &Lab) {
+fn configure(lab: &TestLab) {
     lab.edit(HOME, |text| {
         let scopes = "scopes = [\"orders:read\"]";
         let text = text.replacen(scopes, "scopes = [\"orders:read\", \"orders:write\"]", 1);
@@ -69,7 +69,7 @@ struct Region {
 }
 
 impl Region {
-    fn at(lab: &Lab, node: usize) -> Self {
+    fn at(lab: &TestLab, node: usize) -> Self {
         let site = &lab.sites[node];
         let path =
             if node == HOME { String::new() } else { format!("/for/{}", REGIONS[HOME].name) };

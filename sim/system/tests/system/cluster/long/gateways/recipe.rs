@@ -9,7 +9,7 @@ use exequatur_lab::{
 use exequatur_testkit::{http::basic, pages::Pages};
 use tempfile::TempDir;
 
-use super::{CLIENT, HOME, Lab, REGIONS, Region, SECRET};
+use super::{CLIENT, HOME, REGIONS, Region, SECRET, TestLab};
 
 /// What a `server` of nginx may have already. It must not answer in place of the region.
 const FRIENDLY_ERRORS: &str = "error_page 502 = /sorry; location = /sorry { return 200; }";
@@ -31,7 +31,7 @@ fn socket(address: &str) -> String {
 }
 
 impl Recipe {
-    pub(super) fn new(lab: &Lab, service: &Pages, stand_in: Option<usize>) -> Self {
+    pub(super) fn new(lab: &TestLab, service: &Pages, stand_in: Option<usize>) -> Self {
         let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
         let issuer = |node| {
             let Region { address, host, .. } = Region::at(lab, node);

@@ -4,7 +4,7 @@ use std::{fs, net::SocketAddr};
 
 use exequatur_dev::kit::Authority;
 use exequatur_lab::{
-    cluster::{Lab, Plan, http::Answer},
+    cluster::{Plan, TestLab, http::Answer},
     harness::{
         files::{REGIONS, loopback_host},
         postgres::database,
@@ -100,7 +100,7 @@ pub(super) fn final_answer(request: impl Fn() -> Answer) -> Answer {
 
 /// Adds a machine with the file and the keys of another one, and returns its number. Only its addresses
 /// differ.
-pub(super) fn copy_machine(lab: &mut Lab, first: usize) -> usize {
+pub(super) fn copy_machine(lab: &mut TestLab, first: usize) -> usize {
     let machine = lab.add_region_files(first);
     let [from, to] = [first, machine].map(|number| format!("\"{}:", loopback_host(number)));
     let file = require(lab.sites[first].node.read("region.toml"));
@@ -109,7 +109,7 @@ pub(super) fn copy_machine(lab: &mut Lab, first: usize) -> usize {
     machine
 }
 
-fn write_rules(lab: &Lab) {
+fn write_rules(lab: &TestLab) {
     add_transfer_rule(lab, EU, "support-abroad", AP);
     add_import_rule(lab, AP, EU);
     lab.edit(US, |text| {

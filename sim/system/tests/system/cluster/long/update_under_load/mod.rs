@@ -15,7 +15,7 @@ mod page;
 
 use std::{collections::BTreeSet, fs};
 
-use exequatur_lab::cluster::{Lab, wait_until};
+use exequatur_lab::cluster::{TestLab, wait_until};
 use exequatur_ledger::KEYS_PER_REGION_MAX;
 use exequatur_testkit::wait::retry;
 
@@ -88,7 +88,7 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
 }
 
 /// Checks that a node has found nothing that it cannot read, and that its logs verify.
-fn assert_reads_everything(lab: &Lab, node: usize) {
+fn assert_reads_everything(lab: &TestLab, node: usize) {
     let site = &lab.sites[node];
     for words in [["audit", "verify"], ["audit", "show"], ["config", "history"]] {
         site.exequatur(&words).done();
@@ -113,7 +113,7 @@ impl Update {
         Self { load, federation, baseline, blocks_run: BTreeSet::new() }
     }
 
-    fn lab(&mut self) -> &mut Lab {
+    fn lab(&mut self) -> &mut TestLab {
         &mut self.federation.world.lab
     }
 

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink, path::Path};
 
 use exequatur_dev::kit;
 use exequatur_lab::{
-    cluster::{Lab, UPDATE_PAGE},
+    cluster::{TestLab, UPDATE_PAGE},
     harness::{
         process::{Process, require},
         site::{Site, program},
@@ -56,7 +56,7 @@ impl Block {
 
     /// Runs the commands, each of which must succeed, and returns their output. The lab does what the
     /// package and systemd would do.
-    pub(super) fn run(self, lab: &mut Lab, machine: usize) -> String {
+    pub(super) fn run(self, lab: &mut TestLab, machine: usize) -> String {
         let mut output = String::new();
         for line in self.lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
