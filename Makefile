@@ -4,7 +4,7 @@
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
-.PHONY: ci version sign push announce mutants advisories bench-demo
+.PHONY: ci version sign push announce mutants advisories bench-build
 .PHONY: verify verify-series verify-status report
 
 include .ci/verify/steps.mk
@@ -148,8 +148,8 @@ bench-traces: ## exchanges a second with traces off, for one request in a hundre
 bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder and go-oidc; 3 minutes, without BASE
 	.ci/bench-verifiers.sh "$(BASE)" $(ARGS)
 
-bench-demo: ## `make demo` from a clean clone, in turn with that of the previous release or of BASE; 12 minutes
-	.ci/bench-demo.py --base "$(BASE)" $(ARGS)
+bench-build: ## from a clean clone: the time and size of a release build, `cargo test` and `make demo`; over two hours with BASE
+	.ci/bench-build.py --base "$(BASE)" $(ARGS)
 
 bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx
 	EXEQUATUR_FIGURES=$(CURDIR)/target/bench-setup.json .ci/test.sh --long gateways::setup
