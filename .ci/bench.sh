@@ -6,7 +6,6 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly BASELINES=${BASELINES:-target/baselines}
-# One package, as in a release, so that the program gets no feature that only the simulator needs.
 readonly BUILD=(cargo build --locked --release --target-dir target -p exequatur)
 
 # build_baseline COMMIT PROGRAM. The sources are outside of this folder, whose .cargo/config.toml would apply to them.
@@ -22,7 +21,7 @@ build_baseline() (
 
 name=$1 base=$2
 shift 2
-command=(target/sim/exequatur-bench "$name" "$@")
+command=(target/release/exequatur-bench "$name" "$@")
 
 if [[ -n $base ]]; then
     if ! commit=$(git rev-parse --quiet --verify "$base^{commit}"); then
@@ -33,8 +32,8 @@ if [[ -n $base ]]; then
     [[ -x $baseline ]] || build_baseline "$commit" "$baseline"
     command+=(--base "$baseline")
 fi
-"${BUILD[@]}"
-CARGO_TARGET_DIR=target .ci/build-sim.sh exequatur-bench
+# In one command, so that the libraries of both programs are built once.
+"${BUILD[@]}" -p exequatur-bench
 if [[ $name =~ ^(apply|audit|keycloak|store)$ ]]; then
     .ci/install.sh postgresql
 fi
@@ -42,7 +41,7 @@ if [[ $name == federation ]]; then
     .ci/install.sh networks
 fi
 if [[ $name == keys ]]; then
-    cargo build --profile sim --target-dir target -p exequatur-faulty-hsm
+    cargo build --release --target-dir target -p exequatur-faulty-hsm
     .ci/install.sh vault
     command=(.ci/hsms.sh "${command[@]}" --vault target/conda/bin/vault)
 fi

@@ -156,9 +156,8 @@ fn execute(
     options: &Options,
     measure: impl AsyncFnOnce(&mut Run) -> Result<(), LabError>,
 ) -> Result<(), LabError> {
-    // The profile `sim` has debug assertions too, so only the directory tells the two apart.
-    if built::directory()?.ends_with("debug") {
-        eprintln!("warning: this build is not optimised, so the results are not meaningful");
+    if cfg!(debug_assertions) {
+        eprintln!("warning: this is no release build, so the results are not meaningful");
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut run = Run::new(options)?;
@@ -178,8 +177,7 @@ fn execute(
 }
 
 impl Options {
-    /// Returns the program to measure. The `exequatur` beside the benchmarks is not the default,
-    /// because their profile has assertions and less optimisation than a release.
+    /// Returns the program to measure: the one that is named, or else the release build.
     fn program(&self) -> io::Result<PathBuf> {
         if let Some(program) = &self.program {
             return Ok(program.clone());
