@@ -2,7 +2,7 @@
 # Builds the release of this machine's architecture: .ci/release.sh [--program FILE] [DIRECTORY]
 #
 # DIRECTORY (target/packages) then contains a tarball, a Debian package, a Helm chart, a bill of materials (CycloneDX),
-# the release notes, a tarball with `exequatur-dev`, the SDK and SHA256SUMS.
+# the release notes, a tarball with `exequatur-dev`, one with the symbols of `exequatur`, the SDK and SHA256SUMS.
 # The same sources give the same bytes, in any folder:
 # times are that of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the
 # `exequatur-dev` beside it, for tests.
@@ -30,10 +30,18 @@ build() {
     done
 }
 
+# Writes the symbols of the program to a folder. They are a large part of its size, and only a backtrace or a profile needs them.
+write_symbols() {
+    mkdir -p "$1/usr/bin"
+    objcopy --only-keep-debug "$program" "$1/usr/bin/exequatur.debug"
+    chmod 0644 "$1/usr/bin/exequatur.debug"
+}
+
 # Writes the files to $stage as the Debian package installs them.
 write_files() {
     local usr=$stage/usr shell documents=$stage/usr/share/doc/exequatur
     install -D -m 0755 "$program" "$usr/bin/exequatur"
+    objcopy --strip-all --add-gnu-debuglink="$work/symbols/usr/bin/exequatur.debug" "$usr/bin/exequatur"
     install -D -m 0644 "$FILES/systemd/exequatur.service" "$usr/lib/systemd/system/exequatur.service"
     install -D -m 0644 "$FILES/systemd/sysusers.conf" "$usr/lib/sysusers.d/exequatur.conf"
     install -D -m 0644 "$FILES/systemd/tmpfiles.conf" "$usr/lib/tmpfiles.d/exequatur.conf"
@@ -60,7 +68,7 @@ write_files() {
 # Writes the files of `exequatur-dev` to a folder. It has a mock issuer, so no package of the node contains it.
 write_dev_files() {
     local documents=$1/usr/share/doc/exequatur-dev
-    install -D -m 0755 "$(dirname "$program")/exequatur-dev" "$1/usr/bin/exequatur-dev"
+    install -D -m 0755 --strip "$(dirname "$program")/exequatur-dev" "$1/usr/bin/exequatur-dev"
     install -D -m 0644 --target-directory "$documents" LICENSE-*
     python3 "$FILES/components.py" licenses exequatur-dev | gzip -9n >"$documents/third-party-licenses.gz"
 }
@@ -141,6 +149,8 @@ stage=$work/stage
 mkdir "$stage"
 rm -f -- "$directory"/exequatur[-_]* "$directory/SHA256SUMS"
 
+write_symbols "$work/symbols"
+tarball "$work/symbols" "exequatur-symbols-$suffix"
 write_files
 tarball "$stage" "exequatur-$suffix"
 write_dev_files "$work/dev"

@@ -70,6 +70,18 @@ install_sdk() (
     go build .
 )
 
+# The shipped program has no symbols, and names the file that has them.
+check_symbols() {
+    local folder=$work/symbols tarball
+    mkdir "$folder"
+    for tarball in "$PACKAGES"/exequatur-{[0-9],symbols}*.tar.gz; do
+        tar --extract --file "$tarball" --strip-components=1 --directory "$folder"
+    done
+    [[ $(readelf --section-headers "$folder/bin/exequatur") != *.symtab* ]]
+    [[ $(readelf --string-dump=.gnu_debuglink "$folder/bin/exequatur") == *exequatur.debug* ]]
+    nm "$folder/bin/exequatur.debug" | grep exequatur_server >/dev/null
+}
+
 # Writes the Debian package again under the next version, for the update.
 make_next() {
     local package next
@@ -205,6 +217,7 @@ run_system() {
 system=$work/system test=$work/system/root/test
 .ci/release.sh "$@" "$PACKAGES"
 validate
+check_symbols
 install_sdk
 make_system
 run_system
