@@ -89,7 +89,8 @@ pub struct Consensus {
     pub(super) place: watch::Receiver<Duration>,
 }
 
-/// Sends requests to another node, over any transport. Most are for the leader.
+/// Sends requests to another node. Most are for the leader. The futures are boxed, so that the
+/// crates which await them do not compile the gRPC client again.
 pub(super) trait RemoteNodes: Send + Sync {
     /// Asks the leader to transfer leadership.
     fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> ActionFuture<'_, ()>;

@@ -12,7 +12,7 @@ use exequatur_ledger::{
 use futures_util::future::join_all;
 
 use super::{Answer, Consensus, ForwardResponse, Forwarder};
-use crate::{identity::supported_levels, peer::transport::PeerConnector};
+use crate::identity::supported_levels;
 
 /// The first pause between two attempts. At its start, a node has not read the addresses of the
 /// others yet.
@@ -23,11 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Sends the ticket until the ledger of this node contains it. Never returns.
-pub(super) async fn join<C: PeerConnector>(
-    forwarder: Forwarder<C>,
-    consensus: Arc<Consensus>,
-    ticket: NodeTicket,
-) {
+pub(super) async fn join(forwarder: Forwarder, consensus: Arc<Consensus>, ticket: NodeTicket) {
     // The node does not know the level in force before it has the ledger, so it tries each in turn.
     let supported = supported_levels();
     let mut levels = (supported.lowest..=supported.highest).rev().cycle();

@@ -28,7 +28,6 @@ use super::{
     proposer::{Answer, BatchSubmitter, SubmitError, SubmitFuture},
     state_machine::SharedLedger,
 };
-use crate::peer::transport::PeerConnector;
 
 /// The retry delay when the disk is full. An operator must free space.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -44,9 +43,9 @@ pub(crate) struct Leader {
 }
 
 /// Sends the batches of this node to the leader.
-pub(crate) struct Router<C> {
+pub(crate) struct Router {
     leader: Arc<Leader>,
-    elsewhere: Forwarder<C>,
+    elsewhere: Forwarder,
     own: Bearer,
     /// The time limit for a response from another node.
     patience: Duration,
@@ -225,10 +224,10 @@ pub(super) async fn wait_for_leader_change(
     }
 }
 
-impl<C> Router<C> {
+impl Router {
     pub(crate) const fn new(
         leader: Arc<Leader>,
-        elsewhere: Forwarder<C>,
+        elsewhere: Forwarder,
         own: Bearer,
         patience: Duration,
     ) -> Self {
@@ -236,7 +235,7 @@ impl<C> Router<C> {
     }
 }
 
-impl<C: PeerConnector> BatchSubmitter for Router<C> {
+impl BatchSubmitter for Router {
     fn submit<'a>(&'a self, batch: &'a Batch) -> SubmitFuture<'a> {
         match self.leader.current() {
             None => Box::pin(async { Err(SubmitError::Again) }),

@@ -15,6 +15,7 @@ use exequatur_ledger::{
     membership::{CertifiedNode, NodeId, NodeTicket, RaftTiming},
 };
 use exequatur_platform::clock::Clock;
+use futures_util::future::BoxFuture;
 use openraft::{Config, ConfigError, SnapshotPolicy, errors::Fatal};
 use tokio::sync::watch;
 
@@ -40,7 +41,7 @@ use super::{
     snapshots::restore,
     state_machine::StateMachine,
 };
-use crate::peer::{LocalPeerState, transport::PeerConnector};
+use crate::peer::LocalPeerState;
 
 /// The time limit for one chunk of a snapshot. A slow link needs seconds for it, and a timeout
 /// restarts the transfer. The library's default is 200 ms.
@@ -55,7 +56,7 @@ const ENTRIES_PER_WRITE_MAX: u64 = 4_096;
 const GOSSIP_MAX: Duration = Duration::from_secs(5);
 
 /// The dependencies of consensus.
-pub struct ConsensusParts<C> {
+pub struct ConsensusParts {
     /// This node.
     pub own: Bearer,
     /// The ledger that the node belongs to.
@@ -81,7 +82,7 @@ pub struct ConsensusParts<C> {
     /// The state machine.
     pub machine: StateMachine,
     /// The network to the other nodes.
-    pub network: Network<C>,
+    pub network: Network,
     /// The node's knowledge of other nodes.
     pub local_peer_state: Arc<dyn LocalPeerState>,
     /// The ticket with which the node joins, if it is new or has followed into another epoch.
@@ -178,7 +179,7 @@ impl RequestHandler for LeaderService {
     }
 }
 
-impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
+impl RemoteNodes for (Forwarder, Duration) {
     fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.0.hand_over(leader, to, self.1).await })
     }
@@ -223,9 +224,16 @@ impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
 }
 
 /// Starts consensus. All its tasks end with the current runtime.
-pub async fn start<C: PeerConnector>(
-    parts: ConsensusParts<C>,
-) -> Result<RunningConsensus, StartRaftError> {
+///
+/// The future is boxed, because an `async fn` is compiled in the crate that awaits it, and Raft with it.
+#[must_use]
+pub fn start(
+    parts: ConsensusParts,
+) -> BoxFuture<'static, Result<RunningConsensus, StartRaftError>> {
+    Box::pin(assemble(parts))
+}
+
+async fn assemble(parts: ConsensusParts) -> Result<RunningConsensus, StartRaftError> {
     let config =
         Arc::new(config(parts.ledger, &parts.timing, parts.log.space().has_room()).validate()?);
     let shared = parts.machine.shared();
@@ -317,10 +325,7 @@ fn peer_calls(
 
 /// Keeps connections to all other voters open, so that this node can lead or follow immediately.
 /// Without a leader, it also asks all other nodes, because one of them may belong to a later epoch.
-fn connections<C: PeerConnector>(
-    forwarder: Forwarder<C>,
-    consensus: Arc<Consensus>,
-) -> (&'static str, Task) {
+fn connections(forwarder: Forwarder, consensus: Arc<Consensus>) -> (&'static str, Task) {
     let voters = move || {
         let mut others = consensus.members.voters().unwrap_or_default();
         if consensus.present_leader().is_none() {
@@ -332,8 +337,8 @@ fn connections<C: PeerConnector>(
 }
 
 /// Lets a node that has followed into another epoch join again.
-fn rejoin_task<C: PeerConnector>(
-    forwarder: Forwarder<C>,
+fn rejoin_task(
+    forwarder: Forwarder,
     consensus: &Arc<Consensus>,
     ticket: NodeTicket,
 ) -> (&'static str, Task) {

@@ -3,12 +3,13 @@
 //! proves.
 
 use std::{
-    io,
+    fmt, io,
     sync::{Arc, OnceLock},
 };
 
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::membership::{CertifiedNode, NodeId};
+use futures_util::future::BoxFuture;
 use rustls::{AlertDescription, CertificateError, OtherError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -52,6 +53,42 @@ impl<C: PeerConnector> PeerConnector for Arc<OnceLock<C>> {
 
     async fn connect(&self, node: NodeId) -> Result<SecuredConnection<C::Io>, PeerConnectError> {
         self.get().ok_or(PeerConnectError::NoPeers { node })?.connect(node).await
+    }
+}
+
+/// Any connector, as one type. Raft is generic over its network, so a connector's own type would make
+/// each crate that chooses one compile all of Raft again.
+pub(crate) struct BoxedConnector(Box<dyn Fn(NodeId) -> Connecting + Send + Sync>);
+
+type Connecting = BoxFuture<'static, Result<SecuredConnection<Box<dyn PeerIo>>, PeerConnectError>>;
+
+impl BoxedConnector {
+    pub(crate) fn new(connector: impl PeerConnector) -> Self {
+        let connector = Arc::new(connector);
+        Self(Box::new(move |node| {
+            let connector = Arc::clone(&connector);
+            Box::pin(async move {
+                let SecuredConnection { io, certified, channel } = connector.connect(node).await?;
+                Ok(SecuredConnection { io: Box::new(io) as Box<dyn PeerIo>, certified, channel })
+            })
+        }))
+    }
+}
+
+impl fmt::Debug for BoxedConnector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BoxedConnector").finish_non_exhaustive()
+    }
+}
+
+impl PeerConnector for BoxedConnector {
+    type Io = Box<dyn PeerIo>;
+
+    fn connect(
+        &self,
+        node: NodeId,
+    ) -> impl Future<Output = Result<SecuredConnection<Self::Io>, PeerConnectError>> + Send {
+        self.0(node)
     }
 }
 

@@ -20,12 +20,9 @@ use tokio::sync::watch;
 use tonic::Streaming;
 
 use super::{Connection, lane::CallError};
-use crate::{
-    consensus::{
-        TypeConfig,
-        convert::{proto, read_append_result, read_probe_result, wire_append},
-    },
-    peer::transport::PeerConnector,
+use crate::consensus::{
+    TypeConfig,
+    convert::{proto, read_append_result, read_probe_result, wire_append},
 };
 
 /// The maximum time without a response while an append waits for one. It limits the delay of a
@@ -43,8 +40,8 @@ struct AppendCounter {
 }
 
 /// The stream of responses.
-struct Answers<'s, C> {
-    connection: &'s Connection<C>,
+struct Answers<'s> {
+    connection: &'s Connection,
     stream: Streaming<proto::AppendResponse>,
     answered: u64,
     sent: watch::Receiver<u64>,
@@ -53,12 +50,11 @@ struct Answers<'s, C> {
 }
 
 /// Sends the appends of `input`, and returns their responses in order.
-pub(super) async fn stream<'s, C, S>(
-    connection: &'s Connection<C>,
+pub(super) async fn stream<'s, S>(
+    connection: &'s Connection,
     input: S,
 ) -> Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>
 where
-    C: PeerConnector,
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     // Wait for the first append before making the call. After a failure, openraft pauses only when
@@ -118,7 +114,7 @@ where
     })
 }
 
-impl<C: PeerConnector> Answers<'_, C> {
+impl Answers<'_> {
     /// Returns whether the stream has ended after one append. Only then may an answer name a later
     /// entry than its append: openraft would take it for the answer to all appends up to that entry,
     /// and so date its contact with the follower too late.

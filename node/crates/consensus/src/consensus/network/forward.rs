@@ -9,20 +9,16 @@ use futures_util::future::join_all;
 use tonic::Code;
 
 use super::lane::{CallError, Lanes, Purpose};
-use crate::{
-    consensus::{
-        AgreeRequest, AgreeResponse, GossipAnswer, GossipCall, MembersCheck, ProbeReply,
-        ReadIndexError, StandInAnswer, StandInQuestion, VoterAnswer,
-        control::ControlError,
-        convert::{
-            ForwardResponse,
-            proto::{CheckVoterRequest, Empty, SubjectMessage, peer_client::PeerClient},
-            read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
-            read_voter_answer, wire_gossip, wire_probe, wire_proposals, wire_question,
-            wire_successor,
-        },
+use crate::consensus::{
+    AgreeRequest, AgreeResponse, GossipAnswer, GossipCall, MembersCheck, ProbeReply,
+    ReadIndexError, StandInAnswer, StandInQuestion, VoterAnswer,
+    control::ControlError,
+    convert::{
+        ForwardResponse,
+        proto::{CheckVoterRequest, Empty, SubjectMessage, peer_client::PeerClient},
+        read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
+        read_voter_answer, wire_gossip, wire_probe, wire_proposals, wire_question, wire_successor,
     },
-    peer::transport::PeerConnector,
 };
 
 /// The interval at which closed connections are opened again.
@@ -34,9 +30,9 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(6);
 const SEARCHED_WITHIN: Duration = Duration::from_secs(40);
 
 /// Sends requests to the leader on another node.
-#[derive(Debug)]
-pub struct Forwarder<C> {
-    lanes: Arc<Lanes<C>>,
+#[derive(Clone, Debug)]
+pub struct Forwarder {
+    lanes: Arc<Lanes>,
 }
 
 /// Reasons why the result of forwarded proposals is unknown.
@@ -52,14 +48,8 @@ pub enum ForwardError {
     Refused { node: NodeId, reason: String },
 }
 
-impl<C> Clone for Forwarder<C> {
-    fn clone(&self) -> Self {
-        Self { lanes: Arc::clone(&self.lanes) }
-    }
-}
-
-impl<C: PeerConnector> Forwarder<C> {
-    pub(super) const fn new(lanes: Arc<Lanes<C>>) -> Self {
+impl Forwarder {
+    pub(super) const fn new(lanes: Arc<Lanes>) -> Self {
         Self { lanes }
     }
 

@@ -25,7 +25,7 @@ use crate::{
     peer::{
         DialError, Dialer, Silence, SilencedIo,
         limits::{CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES},
-        transport::PeerConnector,
+        transport::BoxedConnector,
     },
 };
 
@@ -55,17 +55,17 @@ pub(super) enum Purpose {
 
 /// All lanes of a node.
 #[derive(Debug)]
-pub(super) struct Lanes<C> {
-    dialer: Arc<Dialer<C>>,
-    lanes: Mutex<LaneMap<C>>,
+pub(super) struct Lanes {
+    dialer: Arc<Dialer<BoxedConnector>>,
+    lanes: Mutex<LaneMap>,
 }
 
-type LaneMap<C> = BTreeMap<(NodeId, Purpose), Arc<Lane<C>>>;
+type LaneMap = BTreeMap<(NodeId, Purpose), Arc<Lane>>;
 
 /// The connection to one node for one purpose.
 #[derive(Debug)]
-pub(super) struct Lane<C> {
-    dialer: Arc<Dialer<C>>,
+pub(super) struct Lane {
+    dialer: Arc<Dialer<BoxedConnector>>,
     node: NodeId,
     purpose: Purpose,
     open: Mutex<Option<OpenChannel>>,
@@ -124,13 +124,13 @@ impl From<Status> for CallError {
     }
 }
 
-impl<C: PeerConnector> Lanes<C> {
-    pub(super) fn new(dialer: Arc<Dialer<C>>) -> Self {
+impl Lanes {
+    pub(super) fn new(dialer: Arc<Dialer<BoxedConnector>>) -> Self {
         Self { dialer, lanes: Mutex::default() }
     }
 
     /// Returns the lane to a node for a purpose. All callers share it.
-    pub(super) fn lane(&self, node: NodeId, purpose: Purpose) -> Arc<Lane<C>> {
+    pub(super) fn lane(&self, node: NodeId, purpose: Purpose) -> Arc<Lane> {
         let mut lanes = lock(&self.lanes);
         let new = || {
             let dialer = Arc::clone(&self.dialer);
@@ -146,7 +146,7 @@ impl<C: PeerConnector> Lanes<C> {
     }
 }
 
-impl<C: PeerConnector> Lane<C> {
+impl Lane {
     /// Returns a client that uses the lane's connection.
     pub(super) fn client(&self) -> PeerClient<Channel> {
         let mut open = lock(&self.open);
@@ -206,8 +206,8 @@ impl<C: PeerConnector> Lane<C> {
     }
 }
 
-fn channel<C: PeerConnector>(
-    dialer: Arc<Dialer<C>>,
+fn channel(
+    dialer: Arc<Dialer<BoxedConnector>>,
     node: NodeId,
     purpose: Purpose,
     connected: Weak<()>,

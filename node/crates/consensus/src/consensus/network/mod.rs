@@ -35,7 +35,10 @@ use crate::{
             to_single_answer, wire_append, wire_ballot, wire_transfer,
         },
     },
-    peer::{Dialer, Observations, Silence, transport::PeerConnector},
+    peer::{
+        Dialer, Observations, Silence,
+        transport::{BoxedConnector, PeerConnector},
+    },
 };
 use lane::{CallError, Lane, Lanes, Purpose};
 
@@ -51,9 +54,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Connects to all other nodes.
 #[derive(Debug)]
-pub struct Network<C> {
+pub struct Network {
     own: NodeId,
-    lanes: Arc<Lanes<C>>,
+    lanes: Arc<Lanes>,
     observations: Arc<Observations>,
     followers: Arc<Followers>,
     silence: Silence,
@@ -61,21 +64,23 @@ pub struct Network<C> {
 
 /// Connects to one node for one purpose.
 #[derive(Debug)]
-pub struct Connection<C> {
+pub struct Connection {
     own: NodeId,
     node: NodeId,
     purpose: Purpose,
-    lane: Arc<Lane<C>>,
+    lane: Arc<Lane>,
     /// The lane for urgent messages.
-    urgent: Arc<Lane<C>>,
+    urgent: Arc<Lane>,
     observations: Arc<Observations>,
     followers: Arc<Followers>,
 }
 
-impl<C: PeerConnector> Network<C> {
+impl Network {
     /// Creates the network of the node `own`.
     #[must_use]
-    pub fn new(own: NodeId, dialer: Dialer<C>) -> Self {
+    pub fn new(own: NodeId, dialer: Dialer<impl PeerConnector>) -> Self {
+        let Dialer { connector, greeter, limits } = dialer;
+        let dialer = Dialer { connector: BoxedConnector::new(connector), greeter, limits };
         let observations = Arc::clone(&dialer.greeter.observations);
         let silence = dialer.greeter.silence.clone();
         let lanes = Arc::new(Lanes::new(Arc::new(dialer)));
@@ -94,7 +99,7 @@ impl<C: PeerConnector> Network<C> {
 
     /// Returns a forwarder of proposals to the leader over the same network.
     #[must_use]
-    pub fn forwarder(&self) -> Forwarder<C> {
+    pub fn forwarder(&self) -> Forwarder {
         Forwarder::new(Arc::clone(&self.lanes))
     }
 
@@ -104,7 +109,7 @@ impl<C: PeerConnector> Network<C> {
         Arc::clone(&self.observations)
     }
 
-    fn connection(&self, node: NodeId, purpose: Purpose) -> Connection<C> {
+    fn connection(&self, node: NodeId, purpose: Purpose) -> Connection {
         Connection {
             own: self.own,
             node,
@@ -125,23 +130,23 @@ fn heartbeat_limit(option: &RPCOption) -> Duration {
     option.hard_ttl().saturating_mul(15) / 16
 }
 
-impl<C: PeerConnector> RaftNetworkFactory<TypeConfig> for Network<C> {
-    type Network = Connection<C>;
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Connection;
 
-    async fn new_client(&mut self, target: RaftId, _: &RaftMember) -> Connection<C> {
+    async fn new_client(&mut self, target: RaftId, _: &RaftMember) -> Connection {
         self.connection(target.0, Purpose::Append)
     }
 
-    async fn new_heartbeat_client(&mut self, target: RaftId, _: &RaftMember) -> Connection<C> {
+    async fn new_heartbeat_client(&mut self, target: RaftId, _: &RaftMember) -> Connection {
         self.connection(target.0, Purpose::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: RaftId, _: &RaftMember) -> Connection<C> {
+    async fn new_snapshot_client(&mut self, target: RaftId, _: &RaftMember) -> Connection {
         self.connection(target.0, Purpose::Snapshot)
     }
 }
 
-impl<C> Connection<C> {
+impl Connection {
     /// Converts an error of a call to openraft's type.
     fn error<E>(&self, action: RPCTypes, error: &CallError) -> E
     where
@@ -206,7 +211,7 @@ impl<C> Connection<C> {
     }
 }
 
-impl<C: PeerConnector> RaftNetworkV2<TypeConfig> for Connection<C> {
+impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(

@@ -13,19 +13,16 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
 use super::{Connection, lane::CallError};
-use crate::{
-    consensus::{
-        SnapshotFile, TypeConfig,
-        convert::{
-            Offer, WireError,
-            proto::{
-                SnapshotChunk, SnapshotPiece, SnapshotProgress, snapshot_piece::Piece,
-                snapshot_progress::Progress,
-            },
-            read_vote, wire_offer,
+use crate::consensus::{
+    SnapshotFile, TypeConfig,
+    convert::{
+        Offer, WireError,
+        proto::{
+            SnapshotChunk, SnapshotPiece, SnapshotProgress, snapshot_piece::Piece,
+            snapshot_progress::Progress,
         },
+        read_vote, wire_offer,
     },
-    peer::transport::PeerConnector,
 };
 
 /// The size of a chunk, which takes less than a second on a link with one megabit per second.
@@ -35,8 +32,8 @@ const CHUNK_BYTES: u64 = 64 * 1024;
 const UNACKNOWLEDGED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Sends `snapshot`. `patience` is the maximum time between two acknowledgements of the receiver.
-pub(super) async fn send<C: PeerConnector>(
-    connection: &Connection<C>,
+pub(super) async fn send(
+    connection: &Connection,
     vote: VoteOf<TypeConfig>,
     snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
     patience: Duration,

@@ -37,7 +37,6 @@ use crate::{
         StandInAnswer, StandInQuestion, TypeConfig, control::ControlError, network::Followers,
     },
     peer::{
-        TlsConnector,
         limits::PeerLimits,
         testing::{TestNode, TestServer, World, node_id, until},
     },
@@ -57,7 +56,7 @@ pub(super) struct Member {
     pub(super) machine: Machine,
     pub(super) serving: TestServer,
     pub(super) older: watch::Receiver<Option<OutdatedProgram>>,
-    pub(super) forwarder: Forwarder<TlsConnector>,
+    pub(super) forwarder: Forwarder,
     /// The followers that lag, according to this node.
     pub(super) followers: Arc<Followers>,
     /// The number of free bytes on the node's disk.
