@@ -269,7 +269,7 @@ mod tests {
         let log = || tracing::info!("a line");
         let lines = testing::LogLines::default();
         let _listening = lines.listen();
-        std::thread::spawn(log).join().unwrap();
+        thread::spawn(log).join().unwrap();
         log();
         assert_eq!(lines.take(), ["a line"]);
     }

@@ -17,7 +17,8 @@ pub const RECOVER: [&str; 4] = ["recover", "--yes", "--output", "json"];
 
 /// A backup and its shares, which outlive the region.
 pub struct Saved {
-    arguments: Vec<String>,
+    /// The path of the backup, `--shares`, and the paths of the two shares.
+    pub arguments: Vec<String>,
     _place: tempfile::TempDir,
 }
 

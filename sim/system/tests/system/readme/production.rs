@@ -1,7 +1,7 @@
 //! The distribution's nginx and HAProxy in front of real nodes, with the configurations of
 //! `node/docs/production.md` and `first-production-region.md`. Also the whole of the second page.
 
-use std::{fs, net::SocketAddr, path::Path, process::Command};
+use std::{fs, net::SocketAddr, path::Path};
 
 use exequatur_dev::kit::{REGIONS, RegionFile};
 use exequatur_lab::harness::{

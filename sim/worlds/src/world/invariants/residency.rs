@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use exequatur_issuance::secrets::own_keys;
+use exequatur_lab::cluster::canary::Canary;
+
 use super::{
     super::{
         WorldState,
@@ -11,16 +14,6 @@ use super::{
     },
     Invariant,
 };
-use canary::Canary;
-use exequatur_issuance::secrets::own_keys;
-
-#[expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "it is a file of tests: what is wrong with it must be loud, and other tests use the rest"
-)]
-#[path = "../../../../lab/src/cluster/canary.rs"]
-mod canary;
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-D1",
