@@ -10,7 +10,7 @@
   <packaging>pom</packaging>
 
   <modules>
-    <module>../../node/sdk/java</module>
+    <module>../../../node/sdk/java</module>
     <module>java</module>
   </modules>
 

@@ -10,4 +10,4 @@ require (
 
 require golang.org/x/oauth2 v0.36.0 // indirect
 
-replace exequatur.example/sdk => ../../../node/sdk/go
+replace exequatur.example/sdk => ../../../../node/sdk/go
