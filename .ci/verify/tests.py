@@ -178,8 +178,11 @@ class Gate(unittest.TestCase):
         self.assertEqual({self.result(step)["result"] for step in steps}, {"fail"})
 
     def test_variables_that_change_what_runs_do_not_reach_a_step(self):
-        double = '[ -z "$ARGS$MAKEFLAGS$EXEQUATUR_PROGRAMS$RUSTFLAGS" ]'
-        self.make("verify/check", "ARGS=a", "EXEQUATUR_PROGRAMS=b", "RUSTFLAGS=c", double=double)
+        names = ["ARGS", "EXEQUATUR_PROGRAMS", "RUSTFLAGS", "CARGO_ALIAS_LINT", "CARGO_PROFILE_DEV_DEBUG_ASSERTIONS"]
+        names += ["CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", "PYTHONOPTIMIZE", "SHELLCHECK_OPTS", "GOFLAGS"]
+        variables = [f"{name}=given" for name in [*names, "CARGO_HOME"]]
+        calls = self.make("verify/check", *variables, double="env | grep =giv[e]n >>target/calls")
+        self.assertEqual(calls, ["check", "CARGO_HOME=given"])
 
     def test_an_outdated_advisory_database_is_never_a_pass(self):
         # The repository is its own database.
