@@ -35,6 +35,9 @@ def show_status(arguments, steps):
     if any(results.latest(step) != results.read(REPORTED, step) for step in steps):
         raise Refusal(f"{REPORTED} lacks new results: run `make report`, and commit what it writes")
     report.require_quoted(arguments.commit_steps, arguments.series_steps)
+    # A tag names HEAD, and all of the above has read the checkout.
+    if changes := results.git("status", "--porcelain", "--untracked-files=all").splitlines():
+        raise Refusal(f"a change of {changes[0][3:]} is not committed: commit or restore it")
 
 
 def write_report(arguments, steps):

@@ -67,6 +67,9 @@ def first_change(commit):
     def outside_blocks(text):
         return BLOCK.sub(r"<!-- report: \g<name> -->", text)
 
+    if hidden := re.search(r"^([Sa-z]) (.*)", git("ls-files", "-v"), re.MULTILINE):
+        flag = "skip-worktree" if hidden[1] == "S" else "assume-unchanged"
+        raise Refusal(f"Git overlooks the changes of a file: run `git update-index --no-{flag} {hidden[2]}`")
     sources = ["--", f":(exclude){REPORTED}/*.json"]
     fields = git("diff", "--raw", "--no-renames", "-z", commit, *sources).split("\0")
     for change, name in zip(fields[::2], fields[1::2]):

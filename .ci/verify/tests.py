@@ -105,6 +105,8 @@ class Gate(unittest.TestCase):
         page = self.page()
         self.assertIn(f"| `check` | pass | {repair[:8]} (1.2.1) |", page)
         self.assertIn(f"| `test-reproducible` | pass | {first[:8]} (1.2.0) |", page)
+        self.make("verify-status", fails_with="not committed")
+        self.commit()
         self.make("verify-status")
         self.write("Cargo.toml", 'workspace.package.version = "1.3.0"')
         self.make("verify-status", fails_with="it is of series 1.2, expected 1.3")
@@ -168,6 +170,20 @@ class Gate(unittest.TestCase):
     def test_a_changed_checkout_fails_its_step_and_starts_no_other(self):
         self.assertEqual(self.make("verify", double="touch new", fails_with="commit or restore it"), ["check"])
         self.assertEqual([self.result("check")[key] for key in ("result", "clean")], ["fail", False])
+
+    def test_a_change_that_git_was_told_to_overlook_is_refused(self):
+        for flag in ("assume-unchanged", "skip-worktree"):
+            self.git("update-index", f"--{flag}", ".deny.toml")
+            self.write(".deny.toml", "")
+            self.assertEqual(self.make("verify/check", fails_with=f"--no-{flag} .deny.toml"), [])
+            self.git("update-index", f"--no-{flag}", ".deny.toml")
+
+    def test_the_status_is_that_of_the_commit(self):
+        self.release()
+        self.write(".deny.toml", "")
+        self.commit()
+        self.git("restore", "--source=HEAD~", ".deny.toml")
+        self.make("verify-status", fails_with="not committed")
 
     def test_an_unknown_step_is_refused(self):
         self.assertEqual(self.make("verify/drills/none", fails_with="there is no step `drills/none`"), [])
