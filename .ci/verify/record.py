@@ -109,6 +109,7 @@ def record(step, command):
     if changed := results.first_change(commit):
         raise Refusal(f"a result belongs to a commit, but {changed} differs from HEAD: commit or restore it")
     earlier = results.latest(step)
+    is_repeated = "commit" in earlier and not results.difference(earlier["commit"])
     result = {
         "result": "interrupted",
         "reason": "it has not ended",
@@ -116,9 +117,11 @@ def record(step, command):
         "clean": True,
         "version": results.version(),
         "at": datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        # This result is later than the reported one, whatever the clock of that one's machine said.
+        "follows": results.read(results.REPORTED, step).get("at", ""),
         "machine": describe_machine(),
         # A pass after a failure on the same commit shows a fault that depends on timing or on the machine.
-        "failures": earlier.get("failures", []) if earlier.get("commit") == commit else [],
+        "failures": earlier.get("failures", []) if is_repeated else [],
         "figures": {},
     }
     # Written first, so that no kill or loss of power leaves an earlier pass in its place.

@@ -1,5 +1,6 @@
 """The result files, and whether a result counts for the checkout. Paths are relative to the top of the repository."""
 
+import functools
 import json
 import pathlib
 import re
@@ -57,7 +58,7 @@ def write(folder, step, result):
 def latest(step):
     """Returns the result of this machine, unless a later one was reported."""
     recorded, reported = read(RECORDED, step), read(REPORTED, step)
-    is_superseded = "at" in recorded and reported.get("at", "") > recorded["at"]
+    is_superseded = "at" in recorded and reported.get("at", "") > max(recorded["at"], recorded.get("follows", ""))
     return reported if recorded["result"] == "not run" or is_superseded else recorded
 
 
@@ -88,9 +89,16 @@ def objection(result, is_of_series):
     if is_of_series:
         found, expected = series_of(result["version"]), series_of(version())
         return None if found == expected else f"it is of series {found}, expected {expected}"
+    return difference(result["commit"])
+
+
+# Most results name the same commit.
+@functools.cache
+def difference(commit):
+    """Returns why the checkout does not count as a commit, or nothing."""
     try:
-        git("cat-file", "-e", result["commit"])
+        git("cat-file", "-e", commit)
     except Refusal:
         return "this clone lacks its commit"
-    changed = first_change(result["commit"])
+    changed = first_change(commit)
     return f"{changed} has changed since" if changed else None

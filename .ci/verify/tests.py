@@ -185,6 +185,19 @@ class Gate(unittest.TestCase):
         self.git("restore", "--source=HEAD~", ".deny.toml")
         self.make("verify-status", fails_with="not committed")
 
+    def test_a_pass_from_a_fast_clock_hides_no_later_failure(self):
+        self.make("verify/check")
+        results.write(self.top / results.REPORTED, "check", self.result("check") | {"at": "2999-01-01T00:00:00Z"})
+        self.make("verify/check", "AGAIN=yes", double="exit 3", fails_with="check: fail")
+        self.assertIn("| `check` | **fail** |", self.page())
+
+    def test_a_commit_of_the_report_keeps_the_failed_attempts(self):
+        self.make("verify/check", double="exit 3", fails_with="check: fail")
+        self.make("report")
+        self.commit()
+        self.make("verify/check")
+        self.assertEqual(self.result("check")["failures"], ["exit code 3"])
+
     def test_an_unknown_step_is_refused(self):
         self.assertEqual(self.make("verify/drills/none", fails_with="there is no step `drills/none`"), [])
 
