@@ -18,7 +18,7 @@ SERIES_STEPS = $(filter-out $(COMMIT_TRIALS),$(TRIAL_STEPS)) sim-mutants $(DRILL
 
 VERIFY = python3 .ci/verify --commit-steps '$(COMMIT_STEPS)' --series-steps '$(SERIES_STEPS)'
 # The commands below say `make`: with $(MAKE), `make --dry-run` would run them.
-RECORD = @exec $(VERIFY) record $(if $(AGAIN),--again) $(@:verify/%=%)
+RECORD = @exec $(VERIFY) record $(if $(filter-out no,$(AGAIN)),--again) $(@:verify/%=%)
 # A folder that is empty when the step's command starts.
 WORK = target/$@
 

@@ -198,6 +198,10 @@ class Gate(unittest.TestCase):
         self.make("verify/check")
         self.assertEqual(self.result("check")["failures"], ["exit code 3"])
 
+    def test_again_no_repeats_nothing(self):
+        self.make("verify/check")
+        self.assertEqual(self.make("verify/check", "AGAIN=no"), [])
+
     def test_an_unknown_step_is_refused(self):
         self.assertEqual(self.make("verify/drills/none", fails_with="there is no step `drills/none`"), [])
 
