@@ -19,6 +19,8 @@ def run_step(arguments, steps):
         result = record(step, arguments.command)
     reason = f": {result['reason']}" if result.get("reason") else ""
     print(f"{step}: {result['result']} on {result['commit'][:8]}{reason}")
+    if result["result"] == "not checked":
+        print(f"{step}: to check them, set ADVISORY_DB to a current clone of RustSec's database")
     return 1 if result["result"] == "fail" else 0
 
 
@@ -28,7 +30,7 @@ def show_status(arguments, steps):
         result = results.latest(step)
         objection = results.objection(result, step in arguments.series_steps)
         missing += bool(objection)
-        word = "outdated" if objection and result["result"] == "pass" else result["result"]
+        word = "outdated" if objection and result["result"] in ("pass", "not checked") else result["result"]
         print(f"{word:12} {step:32} {result.get('commit', ''):8.8} {objection or result.get('reason') or ''}".rstrip())
     if missing:
         raise Refusal(f"a release lacks {missing} of {len(steps)} results: run `make verify` and `make verify-series`")
@@ -86,7 +88,7 @@ def main():
             signal.signal(number, interrupt)
     try:
         return arguments.action(arguments, arguments.commit_steps + arguments.series_steps)
-    except Refusal as refusal:
+    except (Refusal, OSError) as refusal:
         return f"verify: {refusal}"
     except KeyboardInterrupt:
         return "verify: interrupted; the same command continues with this step"

@@ -68,6 +68,8 @@ def read(step, command, work):
     """Returns the figures in a step's folder, and what is wrong with them or nothing."""
     try:
         match step.split("/"):
+            case ["advisories"] if not lines(work / "stdout"):
+                return {}, "its output names no database"
             case ["advisories"]:
                 return last_object(work), None
             case ["test" | "test-long" | "test-interop"]:

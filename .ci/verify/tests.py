@@ -202,6 +202,18 @@ class Gate(unittest.TestCase):
         self.make("verify/check")
         self.assertEqual(self.make("verify/check", "AGAIN=no"), [])
 
+    def test_a_folder_that_cannot_be_written_is_named(self):
+        self.write("target/verify", "")
+        self.make("verify/check", fails_with="verify: [Errno 17] File exists: 'target/verify'")
+
+    def test_a_missing_advisory_database_gets_advice(self):
+        self.steps = ["COMMIT_STEPS=advisories", "SERIES_STEPS=", "ADVISORY_DB=none"]
+        output = self.start("verify").communicate()[0]
+        self.assertIn("set ADVISORY_DB", output)
+        self.assertNotIn("IndexError", output)
+        self.write("new", "")
+        self.make("verify-status", fails_with="outdated     advisories")
+
     def test_an_unknown_step_is_refused(self):
         self.assertEqual(self.make("verify/drills/none", fails_with="there is no step `drills/none`"), [])
 
