@@ -162,6 +162,10 @@ find_missing() {
         shellcheck) need_program shellcheck shellcheck ;;
         java)
             if [[ ! $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] || ((BASH_REMATCH[1] < JAVA_MIN)); then
+                if [[ $(dpkg-query -Wf "\${db:Status-Status}" default-jdk-headless 2>/dev/null) == installed ]]; then
+                    say "default-jdk-headless is installed, but javac is not $JAVA_MIN or later: put a newer JDK first on PATH"
+                    exit 1
+                fi
                 note_missing "javac $JAVA_MIN or later" default-jdk-headless
             fi
             need_program mvn maven
@@ -172,7 +176,13 @@ find_missing() {
                 need_program unzip unzip
             fi
             ;;
-        rust-linters | nextest | deny | fuzz | mutants | python | schemathesis | vault | minio | envoy | javascript) ;;
+        rust-linters | nextest | deny | fuzz | mutants)
+            if ! command -v cargo >/dev/null; then
+                say "cargo is not on PATH: install Rust (https://rustup.rs), or add its folder to this user's PATH"
+                exit 1
+            fi
+            ;;
+        python | schemathesis | vault | minio | envoy | javascript) ;;
         *)
             say "unknown: $1"
             exit 2
@@ -216,7 +226,7 @@ conda_create() {
 # comes from conda-forge in seconds, if that has a version. Otherwise it is built from source, which takes minutes.
 install_cargo_subcommand() {
     local name=$1 version=$2 conda_version=${3:-}
-    command -v "$name" >/dev/null && return
+    PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin command -v "$name" >/dev/null && return
     local directory
     directory=$(mktemp -d)
     if [[ -n $conda_version ]] && command -v micromamba >/dev/null &&
@@ -325,7 +335,7 @@ install_javascript() {
     for directory in "${JAVASCRIPT_DIRS[@]}"; do
         if ! cmp -s "$directory/package-lock.json" "$directory/node_modules/.lock"; then
             say "JavaScript packages in $directory/node_modules"
-            npm ci --prefix "$directory" --ignore-scripts --silent >/dev/null
+            npm ci --prefix "$directory" --ignore-scripts --loglevel=error >/dev/null
             cp "$directory/package-lock.json" "$directory/node_modules/.lock"
         fi
         npm run build --if-present --prefix "$directory" --silent
