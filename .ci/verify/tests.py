@@ -6,9 +6,13 @@ import pathlib
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 import unittest
+
+# An isolated interpreter does not search the folder of its script.
+sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
 import outputs
 import record
