@@ -487,6 +487,8 @@ impl Stage<'_> {
             self.begins(format!("the node of {} is replaced", self.name(node)));
             let from = self.now();
             self.lab.stop(node).await?;
+            // A node may end before any request has met its closed port.
+            eventually(async || self.is_gone(node, from).ok).await;
             self.observed.controls.push(self.is_gone(node, from));
             self.lab.node_mut(node).program.clone_from(&newest);
             self.lab.start(node)?;
