@@ -54,7 +54,7 @@ pub(super) struct RegionFile {
     pub(super) admin: Key<AdminTable>,
     /// Maps the SAN URI of an operator's certificate to a role, or to several. Operators that are not
     /// listed are refused. Only an `admin` may change this table, a rollback keeps it, and no later
-    /// revision may lack it. `operator` is the earlier name of `admin`.
+    /// revision may lack it.
     #[schemars(transform = Scope::Operational)]
     pub(super) roles: Key<Map<Granted>>,
     /// The proxy for everything that the node and its commands fetch over https. Without this table,
