@@ -71,8 +71,7 @@ interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx
 	.venv/bin/python sim/interop $(ARGS)
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
-	.ci/install.sh long-packages nextest
-	cargo nextest run --workspace --run-ignored all --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'binary(system) and test(/^cluster::/) and not test(interop::)')
+	.ci/test.sh --long --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'binary(system) and test(/^cluster::/) and not test(interop::)')
 
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh
