@@ -103,6 +103,7 @@ need_test_packages() {
     need_program curl curl
     need_program jq jq
     need_program pgrep procps
+    need_program ip iproute2
     need_program pgbouncer pgbouncer
     need_program promtool prometheus
 }
@@ -121,7 +122,6 @@ find_missing() {
             need_program tpm2-abrmd tpm2-abrmd
             need_program dbus-daemon dbus-daemon
             need_file '/usr/lib/*/libtss2-tcti-tabrmd.so.0' libtss2-tcti-tabrmd0
-            need_program ip iproute2
             need_program tc iproute2
             need_program nft nftables
             need_program chromium chromium
