@@ -27,7 +27,7 @@ pub(super) struct ClusterTable {
     /// Directory of the Raft log, the snapshots and the node's key, created by `exequatur init`. Do
     /// not include it in backups: a node with an older directory is refused. The default is in the
     /// directory of an SQLite database, or else of the region file. For a region file in /etc/exequatur
-    /// and PostgreSQL it is in /var/lib/exequatur, unless the node already has files next to the region file.
+    /// and PostgreSQL it is in /var/lib/exequatur.
     #[schemars(extend("default" = "cluster"), transform = Mark::BesideDatabase)]
     pub(super) directory: Key<String>,
     /// File that shows whether the directory was wiped or restored. It must be outside that
