@@ -57,7 +57,7 @@ pub enum NewRegionFault {
     OtherRegion { invited: String, here: String },
     #[error(
         "this region has run in another federation, whose revocations it would lose: use new keys, a \
-         new database and a new `cluster.directory`"
+         new database, a new `cluster.directory` and a new `cluster.anchor`"
     )]
     HasRun,
     #[error("the region file does not fit the federation: {0}")]

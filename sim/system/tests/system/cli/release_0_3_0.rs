@@ -11,8 +11,13 @@ use std::{
 
 use exequatur_keystore::{Secret32, Secrets};
 use exequatur_lab::harness::{
-    cli::region::Region, postgres::database, process::run_to_end, programs, region::REGION,
-    repository::root, site,
+    cli::region::{Region, answers},
+    postgres::database,
+    process::run_to_end,
+    programs,
+    region::REGION,
+    repository::root,
+    site,
 };
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
@@ -95,6 +100,43 @@ fn its_directory_is_refused_and_untouched() {
     unpack("region.tar.gz", &[], &region);
     for arguments in COMMANDS.into_iter().chain([COPY_STORE, "keys doctor"]) {
         assert_refused(&region, arguments, "the directory `", "");
+    }
+}
+
+/// Changes only what the refusal names, so the new region shows that the advice is complete.
+#[test]
+fn the_advice_of_a_refusal_gives_a_new_region_beside_it() {
+    for members in [&[][..], &["region.toml", "region.db"]] {
+        let region = Region::new();
+        unpack("region.tar.gz", members, &region);
+        let advice = region.run(&["init"]).failed(1).to_owned();
+        assert!(advice.contains(REFUSAL), "{advice}");
+
+        unpack("region.tar.gz", &[], &region);
+        let mut file = fs::read_to_string(region.path("region.toml")).unwrap() + "\n[cluster]\n";
+        for (named, old, new) in [
+            ("database", "sqlite:region.db", "sqlite:new.db"),
+            ("key store", "keys.sealed", "new.sealed"),
+            ("`cluster.directory`", "[cluster]", "[cluster]\ndirectory = 'new'"),
+            ("`cluster.anchor`", "[cluster]", "[cluster]\nanchor = 'new.anchor'"),
+        ] {
+            if advice.contains(named) {
+                file = file.replace(old, new);
+            }
+        }
+        region.file("region.toml", &file);
+        let [state] =
+            region.paths([if advice.contains("--state") { "new.state" } else { "state" }]);
+        let before = files(&region.path(""));
+
+        region.run(&["init", "--state", &state]).done();
+        let mut node = region.start_with(&["--state", &state]);
+        answers(&mut node);
+        assert!(node.terminate().success());
+        let after = files(&region.path(""));
+        for (path, content) in &before {
+            assert!(after.get(path) == Some(content), "{} has changed", path.display());
+        }
     }
 }
 
