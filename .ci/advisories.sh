@@ -8,6 +8,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly UPSTREAM=https://github.com/RustSec/advisory-db
 readonly SOURCE=${ADVISORY_DB:-$UPSTREAM} DAYS_MAX=30 NOT_CHECKED=3
+# A new commit can have old files, such as an imported archive. From September 2020 to August 2026, the dates of two
+# advisories were at most 21 days apart.
+readonly ADVISORY_DAYS_MAX=60
 # cargo-deny derives this name from the database's URL.
 readonly FOLDER=advisory-db-3157b0e258782691
 
@@ -18,12 +21,13 @@ trap 'rm -rf -- "$work"' EXIT
 database=$work/$FOLDER
 
 if ! GIT_TERMINAL_PROMPT=0 git clone --quiet --no-local --depth 1 -- "$SOURCE" "$database" ||
-    [[ ! -d $database/crates ]]; then
+    ! newest=$(grep -rhoP '^date = "\K[0-9-]{10}' "$database/crates" | sort | tail -n 1); then
     say "not checked: found no advisory database at $SOURCE. Set ADVISORY_DB to a clone of $UPSTREAM"
     exit "$NOT_CHECKED"
 fi
 read -r commit date seconds < <(git -C "$database" log -1 --format='%H %cs %ct')
 days=$((($(date +%s) - seconds) / 86400))
+advisory_days=$((($(date +%s) - $(date --utc --date "$newest" +%s)) / 86400))
 
 .ci/install.sh deny || exit 1
 sed "/^\[advisories\]$/a db-path = \"$work\"" .deny.toml >"$work/deny.toml"
@@ -38,9 +42,9 @@ fi
 status=0
 cargo deny --locked --offline "${check[@]}" advisories || status=1
 
-if ((days < 0 || days > DAYS_MAX)); then
-    say "not checked: the database is of $date, $days days old; expected 0 to $DAYS_MAX days. Update the clone, and" \
-        "check this machine's clock"
+if ((days < 0 || days > DAYS_MAX || advisory_days > ADVISORY_DAYS_MAX)); then
+    say "not checked: the database's last commit is $days days old, and its newest advisory $advisory_days;" \
+        "expected 0 to $DAYS_MAX days, and at most $ADVISORY_DAYS_MAX. Update the clone, and check this machine's clock"
     # What an old database finds is still a failure.
     ((status != 0)) || status=$NOT_CHECKED
 fi

@@ -24,7 +24,7 @@ FOREIGN = re.compile(
     "MAKEFLAGS|MFLAGS|MAKEOVERRIDES|MAKELEVEL|GNUMAKEFLAGS|ARGS|BASE|NAME|WORLD|SEEDS|DURATION|JOURNAL|HSMS|AGAIN"
     "|(EXEQUATUR|NEXTEST|PROPTEST)_.*|FAILPOINTS"
     "|(CARGO_.*_)?RUST(DOC)?FLAGS|CARGO_(TARGET_(DIR|.*_RUNNER)|BUILD_TARGET(_DIR)?|(ALIAS|PROFILE)_.*)"
-    "|MAKEFILES|CLIPPY_CONF_DIR|SHELLCHECK_OPTS|PYTHONOPTIMIZE|GOFLAGS"
+    "|MAKEFILES|CLIPPY_CONF_DIR|SHELLCHECK_OPTS|PYTHONOPTIMIZE|GOFLAGS|RUSTFMT|RUSTC_WORKSPACE_WRAPPER|MAVEN_ARGS"
 )
 # Only a step that hangs takes this long.
 STEP_SECONDS_MAX = 3 * 3600
@@ -136,6 +136,8 @@ def record(step, command):
     result["figures"], fault = outputs.read(step, command, work)
     if changed := results.first_change(commit):
         result |= {"result": "fail", "reason": f"{changed} changed while it ran", "clean": False}
+    elif step == "advisories" and code == NOT_CHECKED and result["failures"]:
+        result |= {"result": "fail", "reason": "an earlier run has failed, and only a current database can clear that"}
     elif step == "advisories" and code == NOT_CHECKED:
         result |= {"result": "not checked", "reason": "the advisory database is missing or outdated"}
     elif code or fault:

@@ -56,8 +56,10 @@ def write(folder, step, result):
 
 
 def latest(step):
-    """Returns the result of this machine, unless a later one was reported."""
+    """Returns the result of this machine, unless it is of another series or a later one was reported."""
     recorded, reported = read(RECORDED, step), read(REPORTED, step)
+    if "version" in recorded and series_of(recorded["version"]) != series_of(version()):
+        return reported
     is_superseded = "at" in recorded and reported.get("at", "") > max(recorded["at"], recorded.get("follows", ""))
     return reported if recorded["result"] == "not run" or is_superseded else recorded
 
@@ -97,8 +99,9 @@ def objection(result, is_of_series):
 def difference(commit):
     """Returns why the checkout does not count as a commit, or nothing."""
     try:
-        git("cat-file", "-e", commit)
+        # After a squash or a rebase, the commit exists here, but not in the clone that builds the release.
+        git("merge-base", "--is-ancestor", commit, "HEAD")
     except Refusal:
-        return "this clone lacks its commit"
+        return "the history of HEAD lacks its commit"
     changed = first_change(commit)
     return f"{changed} has changed since" if changed else None

@@ -115,6 +115,21 @@ class Gate(unittest.TestCase):
         self.write("Cargo.toml", 'workspace.package.version = "1.3.0"')
         self.make("verify-status", fails_with="it is of series 1.2, expected 1.3")
 
+    def test_a_result_of_another_series_hides_none_of_this_one(self):
+        self.release()
+        self.write("Cargo.toml", 'workspace.package.version = "1.3.0"')
+        self.commit()
+        self.make("verify", "verify-series")
+        self.git("reset", "--hard", "HEAD~")
+        self.make("verify-status")
+
+    def test_a_result_needs_its_commit_in_the_history(self):
+        self.commit()
+        self.release()
+        self.git("reset", "--soft", "HEAD~2")
+        self.commit()
+        self.make("verify-status", fails_with="lacks its commit")
+
     def test_a_release_may_add_only_the_report(self):
         self.release()
         page = self.page()
@@ -229,22 +244,36 @@ class Gate(unittest.TestCase):
     def test_variables_that_change_what_runs_do_not_reach_a_step(self):
         names = ["ARGS", "EXEQUATUR_PROGRAMS", "RUSTFLAGS", "CARGO_ALIAS_LINT", "CARGO_PROFILE_DEV_DEBUG_ASSERTIONS"]
         names += ["CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", "PYTHONOPTIMIZE", "SHELLCHECK_OPTS", "GOFLAGS"]
+        names += ["RUSTFMT", "RUSTC_WORKSPACE_WRAPPER", "MAVEN_ARGS"]
         variables = [f"{name}=given" for name in [*names, "CARGO_HOME"]]
         calls = self.make("verify/check", *variables, double="env | grep =giv[e]n >>target/calls")
         self.assertEqual(calls, ["check", "CARGO_HOME=given"])
 
-    def test_an_outdated_advisory_database_is_never_a_pass(self):
-        # The repository is its own database.
-        self.write("crates/a", "")
+    def become_advisory_database(self, commit_days, advisory_days=1):
+        """Makes the repository its own database, whose last commit and only advisory have these ages."""
+        now = int(time.time())
+        date = time.strftime("%F", time.gmtime(now - advisory_days * report.DAY_SECONDS))
+        self.write("crates/a/advisory.md", f'date = "{date}"\n')
+        self.commit(GIT_COMMITTER_DATE=f"{now - commit_days * report.DAY_SECONDS} +0000")
         self.steps = ["COMMIT_STEPS=advisories", "SERIES_STEPS=", f"ADVISORY_DB={self.top}"]
-        for days, expected in [(1, "pass"), (-9, "not checked"), (31, "not checked")]:
-            self.commit(GIT_COMMITTER_DATE=f"{int(time.time()) - days * report.DAY_SECONDS} +0000")
+
+    def test_an_outdated_advisory_database_is_never_a_pass(self):
+        outdated = [(ages, "not checked") for ages in [(-9, 1), (1, 62), (31, 1)]]
+        for ages, expected in [((1, 40), "pass"), *outdated]:
+            self.become_advisory_database(*ages)
             self.make("verify", "DAYS_MAX=700")
-            self.assertEqual(self.result("advisories")["result"], expected)
+            self.assertEqual(self.result("advisories")["result"], expected, ages)
         self.assertIn("| `advisories` | **not checked** |", self.page())
         self.make("advisories", fails_with="not checked")
         self.make("advisories", "ADVISORY_DB=none", fails_with="not checked")
         self.make("verify", double='[ "$3" != --offline ]', fails_with="advisories: fail")
+
+    def test_only_a_check_clears_an_advisory_that_was_found(self):
+        self.become_advisory_database(1)
+        self.make("verify", double='[ "$3" != --offline ]', fails_with="advisories: fail")
+        self.make("verify", "ADVISORY_DB=none", fails_with="advisories: fail")
+        self.make("verify")
+        self.assertEqual(self.result("advisories")["result"], "pass")
 
 
 class Outputs(unittest.TestCase):
