@@ -26,8 +26,8 @@ test: ## the tests of a change; installs what is missing and starts a PostgreSQL
 test-long: ## the slow tests of real processes: ARGS=cluster runs those with that word (needs root)
 	.ci/test.sh --long $(ARGS)
 
-check: ## the read-only gate: format, lints, tidy, documentation, dependencies, scripts
-	.ci/install.sh rust-linters shellcheck nextest deny interpreters go
+check: ## the gate that changes no source: format, lints, tidy, documentation, dependencies, scripts; installs missing linters
+	.ci/install.sh rust-linters shellcheck nextest deny interpreters java go
 	.ci/version.py
 	cargo fmt --all --check
 	cargo fmt --check --manifest-path sim/fuzz/Cargo.toml
