@@ -12,8 +12,12 @@ use sqlx::{Connection as _, PgConnection};
 
 use super::{new_database, suite::fixture::Fixture};
 
+// These views show the whole server, which other tests use at the same time.
 const WAITING: &str = "SELECT pid::text FROM pg_stat_activity WHERE datname = current_database() \
      AND state = 'idle' AND query LIKE 'SELECT pg_try_advisory_lock(%'";
+const TAKE: &str = "SELECT pg_advisory_lock(classid::bigint::int, objid::int) FROM pg_locks \
+     WHERE locktype = 'advisory' AND granted \
+     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
 const QUEUED: &str = "SELECT pid::text FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
      AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
 const CUT: &str = "SELECT pg_terminate_backend(pid)::text FROM pg_locks \
@@ -85,15 +89,11 @@ async fn node_reacquires_a_free_lock_after_reconnecting() {
 
         let Location::Postgres { url, .. } = &fixture.location else { panic!("not PostgreSQL") };
         let mut rival = PgConnection::connect(url).await.unwrap();
-        let taking = sqlx::query(
-            "SELECT pg_advisory_lock(classid::bigint::int, objid::int) FROM pg_locks \
-             WHERE locktype = 'advisory' LIMIT 1",
-        );
         let cutting = async {
             wait_for_row(fixture, QUEUED).await;
             fixture.texts(CUT).await;
         };
-        let (taken, ()) = tokio::join!(taking.execute(&mut rival), cutting);
+        let (taken, ()) = tokio::join!(sqlx::query(TAKE).execute(&mut rival), cutting);
         taken.unwrap();
         let ended = learned(&mut advisory_lock, &store).await.unwrap_err();
         assert!(matches!(ended, AdvisoryLockError::Taken { .. }), "{ended:?}");
