@@ -36,6 +36,12 @@ when_unlocked() {
     cat "$errors" >&2
 }
 
+# Succeeds if a package with a service was removed but not purged. The links that enabled its service are then still there.
+is_removed_server() {
+    [[ $(dpkg-query --show --showformat "\${db:Status-Status}" "$1" 2>/dev/null) == config-files &&
+        $(dpkg-query --control-show "$1" postrm 2>/dev/null) =~ deb-systemd-helper|update-rc\.d ]]
+}
+
 if [[ $here == *:* || ! -x $here/tools/invoke-rc.d ]]; then
     say "dpkg could not run $here/tools: use a checkout with symbolic links, and without a colon in its path"
     exit 1
@@ -45,6 +51,19 @@ install=(apt-get -qq install --yes --no-install-recommends --no-upgrade --no-rem
 
 when_unlocked apt-get -qq update
 when_unlocked "${install[@]}" --download-only
+
+plan=$("${install[@]}" --simulate)
+removed=()
+while read -r action package _; do
+    if [[ $action == Inst ]] && is_removed_server "$package"; then removed+=("$package"); fi
+done <<<"$plan"
+# A purge is no advice, because it can delete a server's data.
+if ((${#removed[@]} > 0)); then
+    say "nothing was installed: these packages were removed but not purged, and would get their services back: ${removed[*]}"
+    say "run \`apt-get install ${removed[*]}\` as root, stop and disable the services that you do not want, and try again"
+    exit 1
+fi
+
 # Half-installed packages would enable their services when somebody runs `dpkg --configure -a`. In a session of its own,
 # apt gets no signal from the terminal.
 say "the packages are downloaded. After an interruption, apt finishes in the background"
