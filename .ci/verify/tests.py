@@ -36,7 +36,8 @@ class Gate(unittest.TestCase):
     def setUp(self):
         self.top = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.steps = ["COMMIT_STEPS=check test-release", "SERIES_STEPS=test-reproducible"]
-        shutil.copytree(TOP / ".ci", self.top / ".ci")
+        # Other tests write bytecode there at the same time.
+        shutil.copytree(TOP / ".ci", self.top / ".ci", ignore=shutil.ignore_patterns("__pycache__"))
         for name in ("Makefile", ".gitignore", ".deny.toml"):
             shutil.copy(TOP / name, self.top)
         for name in ("bin/make", "bin/cargo"):
