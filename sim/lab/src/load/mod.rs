@@ -370,7 +370,15 @@ mod tests {
 
     #[tokio::test]
     async fn answers_are_counted_with_their_latencies() {
-        let measured = against(200, "a token", async |load| run(&load).await).await.unwrap();
+        // A pause of the machine can take a whole window, so the window grows until it has answers.
+        let growing = async |mut load: Load| loop {
+            let measured = run(&load).await.unwrap();
+            if measured.per_second > 0 || load.window > Duration::from_secs(30) {
+                break measured;
+            }
+            load.window *= 4;
+        };
+        let measured = against(200, "a token", growing).await;
         assert!(measured.per_second > 0);
         assert!(measured.latencies.total() > 0);
     }
