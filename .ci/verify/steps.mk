@@ -10,9 +10,10 @@ DRILL_STEPS = $(addprefix drills/,$(call variants,Name,sim/drills/src/name.rs))
 TRIAL_STEPS = $(addprefix interop/,$(sort $(basename $(notdir $(wildcard sim/interop/*/*.py)))))
 BENCH_STEPS = $(addprefix bench/,exchange traces keycloak verifiers audit store apply keys federation federation-wan)
 
-# What each release's commit needs. The steps that find most faults for their time come first.
+# What each release's commit needs. The steps that find most faults for their time come first. The first world also
+# builds the libraries of the profile `sim`, for which the 90 minutes of `test-long` have no room.
 COMMIT_TRIALS = $(addprefix interop/,keycloak gateway_recipes nginx haproxy envoy tinyproxy)
-COMMIT_STEPS = advisories check test test-long $(WORLD_STEPS) test-interop $(COMMIT_TRIALS) test-release
+COMMIT_STEPS = advisories check test $(WORLD_STEPS) test-long test-interop $(COMMIT_TRIALS) test-release
 # What runs once in a series.
 SERIES_STEPS = $(filter-out $(COMMIT_TRIALS),$(TRIAL_STEPS)) sim-mutants $(DRILL_STEPS) $(BENCH_STEPS) test-reproducible
 
