@@ -216,9 +216,10 @@ fn restoring_a_backup_loses_only_uncached_records() {
 
     let first = only(&region, "log_continued");
     assert!(first["cause"] == "unknown" && first["lost_records"].as_u64() >= Some(1), "{first}");
+    // The record is saved before its cut-off applies, which also ends a token from between the two.
+    region.wait_until_ended(&forgotten);
     region.assert_issues(0);
     assert!(!region.has_record(&forgotten) && region.has_record(&kept));
-    region.wait_until_ended(&forgotten);
     region.verify(0, &region.first_log(0), 4);
     region.world.lab.finish();
 }
@@ -351,9 +352,10 @@ fn new_origin_also_ends_the_halt_of_an_absent_machine() {
     region.assert_halted(0);
     assert!(region.events("records_lost").is_empty());
     region.world.lab.sites[1].exequatur(&["audit", "new-origin"]).done();
+    only(&region, "records_lost");
+    // The other machine may issue before the cut-off reaches it, which then ends that token too.
+    region.wait_until_ended(&lost);
     region.assert_issues(0);
     region.assert_issues(1);
-    only(&region, "records_lost");
-    region.wait_until_ended(&lost);
     region.world.lab.finish();
 }
