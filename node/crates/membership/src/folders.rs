@@ -7,7 +7,9 @@ use std::path::{Component, Path, PathBuf};
 
 use exequatur_core::database_url::DatabaseUrl;
 use exequatur_platform::installation::is_configuration;
-use exequatur_policy::config::{ConfigPart, FolderSettings, NamedFile, StoreEngine};
+use exequatur_policy::config::{
+    ArchiveTarget, ConfigPart, FolderSettings, NamedFile, StoreEngine, StreamTarget,
+};
 
 use crate::{LoadedConfig, resolve};
 
@@ -33,7 +35,7 @@ pub struct Folders {
 pub struct SharedFolder {
     /// The last part of the folder's key.
     pub key: &'static str,
-    /// The folder, or a link in it.
+    /// The folder, or an entry of it that the revision names.
     entrance: PathBuf,
     found: PathBuf,
 }
@@ -86,7 +88,8 @@ impl LoadedConfig {
     /// Checks that no folder contains a secret, a setting or data of the node itself.
     ///
     /// A symbolic link in a folder may lead anywhere else: only the machine's operator can make one, and
-    /// Kubernetes mounts every secret as one.
+    /// Kubernetes mounts every secret as one. The check follows the names that the revision uses, as the node
+    /// will. It lists no folder, because a node can open the files of a folder that it may not list.
     ///
     /// # Errors
     /// Returns the first folder that does.
@@ -99,11 +102,13 @@ impl LoadedConfig {
         own.retain(|file| Some(file) != label);
         own.extend([self.directory.clone(), self.state.clone(), self.node_directory()]);
         let node_directory = real_path(&self.node_directory());
-        for (key, folder) in [("secrets", secrets), ("streams", streams), ("archives", archives)] {
-            // A folder that cannot be listed has no links that could be judged here.
-            let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-            let links = entries.map(|entry| entry.path()).filter(|path| path.is_symlink());
-            for entrance in std::iter::once(folder.clone()).chain(links) {
+        for (key, folder, names) in [
+            ("secrets", secrets, self.secret_names()),
+            ("streams", streams, self.stream_names()),
+            ("archives", archives, self.archive_names()),
+        ] {
+            let entries = names.into_iter().map(|name| folder.join(name));
+            for entrance in std::iter::once(folder.clone()).chain(entries) {
                 let real = real_path(&entrance);
                 // If a machine setting names a link in the folder, a revision can name that link too.
                 let is_inside = |path: &&PathBuf| {
@@ -121,6 +126,29 @@ impl LoadedConfig {
             }
         }
         Ok(())
+    }
+
+    fn secret_names(&self) -> Vec<&String> {
+        let files = self.compiled.files.iter();
+        files.filter(|file| file.is_in_folder()).map(|file| &file.path).collect()
+    }
+
+    fn stream_names(&self) -> Vec<&String> {
+        let streams = self.compiled.settings.audit.streams.iter();
+        let names = streams.filter_map(|stream| match &stream.to {
+            StreamTarget::File(name) => Some(name),
+            StreamTarget::StandardOutput => None,
+        });
+        names.collect()
+    }
+
+    fn archive_names(&self) -> Vec<&String> {
+        let archives = self.compiled.settings.audit.archives.iter();
+        let names = archives.filter_map(|archive| match &archive.to {
+            ArchiveTarget::Folder(name) => Some(name),
+            ArchiveTarget::Bucket(_) => None,
+        });
+        names.collect()
     }
 }
 

@@ -1,7 +1,10 @@
 //! Files and servers that another party names: what a plan opens, what an export writes, and the
 //! records of files that no revision has.
 
-use std::{fs, os::unix::fs::symlink};
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::{PermissionsExt as _, symlink},
+};
 
 use exequatur_lab::harness::cli::{
     Answer,
@@ -205,33 +208,37 @@ fn no_folder_may_contain_a_file_of_the_machine() {
     symlink(".", region.path("link")).unwrap();
     fs::create_dir(region.path("linked")).unwrap();
     symlink("../keys.sealed", region.path("linked/keys")).unwrap();
+    // A node can follow a link in a folder that it may not list.
+    fs::set_permissions(region.path("linked"), Permissions::from_mode(0o300)).unwrap();
     fs::create_dir(region.path("private")).unwrap();
     symlink("../passphrase", region.path("private/passphrase")).unwrap();
     let first = fs::read_to_string(region.path("region.toml")).unwrap();
     let first = first.replace("\"passphrase\"", "\"private/passphrase\"");
-    for folder in [
+    for tables in [
         "secrets = '.'",
         "secrets = 'link'",
         "secrets = 'private'",
-        "secrets = 'linked'",
-        "streams = 'linked'",
+        "secrets = 'linked'\n[proxy]\nurl = 'http://127.0.0.1:1'\ncredentials_file = 'keys'",
+        "streams = 'linked'\n[[audit.stream]]\nname = 'a'\nto = 'file:keys'",
+        "archives = 'linked'\n[[audit.archive]]\nname = 'a'\nto = 'file:keys'\njurisdiction = 'EU'",
         "streams = 'cluster'",
         "streams = 'cluster/below'",
         "streams = 'secrets'",
         "archives = '/'",
     ] {
-        region.file("region.toml", &format!("{first}\n[folders]\n{folder}\n"));
+        region.file("region.toml", &format!("{first}\n[folders]\n{tables}\n"));
         for command in [&["config", "check"][..], &["run"]] {
             let answer = region.run(command);
             let said = format!("{}{}", answer.out, answer.err);
             assert!(
                 answer.code != Some(0) && said.contains("a revision could use"),
-                "{folder}: {said}"
+                "{tables}: {said}"
             );
         }
     }
     region.file("region.toml", &format!("{first}\n[folders]\nsecrets = 'other'\n"));
     region.run(&["config", "check"]).done();
+    fs::set_permissions(region.path("linked"), Permissions::from_mode(0o700)).unwrap();
 }
 
 #[test]
