@@ -42,7 +42,7 @@ use crate::{
     provider_id,
     request::ExchangeRequest,
     revocation::is_other_region,
-    sealing,
+    sealing::{Trailers, trailers_for_call},
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
     verified::{PresentedToken, unreadable},
@@ -386,6 +386,17 @@ impl Parent<'_> {
         scope::narrow(context.scope, known, carried)
     }
 
+    /// Returns the trailers of a token that is issued for this one.
+    fn trailers(
+        &self,
+        context: &IssueContext<'_>,
+        target: TokenTarget<'_>,
+    ) -> Result<Trailers, Refusal> {
+        let Self { token, trailer, subject, .. } = *self;
+        let identity = subject.party.identity(subject.session.as_deref());
+        trailers_for_call(context, token, trailer, identity, &subject.acting, target)
+    }
+
     fn origin(&self, rule: Option<&TransferRule>) -> Origin {
         Origin::Call(Box::new(CallOrigin {
             parent: self.token.token_id().to_owned(),
@@ -409,7 +420,7 @@ fn for_service(
     resource: &Resource,
     parent: &Parent<'_>,
 ) -> Result<Authorization, Refusal> {
-    let Parent { token, trailer, subject, .. } = *parent;
+    let Parent { token, subject, .. } = *parent;
     let data_scope = asked.data_scope();
     let freshness = context.check_freshness(&resource.freshness, data_scope)?;
     resource.permit_bearer(context.proved.is_some())?;
@@ -419,14 +430,7 @@ fn for_service(
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let actors = subject.actors.then(&context.client.client().id);
     let identity = subject.party.identity(subject.session.as_deref());
-    let trailers = sealing::trailers_for_call(
-        context,
-        token,
-        trailer,
-        identity,
-        &subject.acting,
-        asked.target,
-    )?;
+    let trailers = parent.trailers(context, asked.target)?;
     let scope = parent.scope(context, asked, &resource.scopes)?;
     subject.reach.check_service(resource)?;
     let provider_subject = match identity.filter(|identity| !identity.is_service) {
@@ -469,7 +473,7 @@ fn for_region(
     crossing: Crossing<'_>,
     parent: &Parent<'_>,
 ) -> Result<Authorization, Refusal> {
-    let Parent { token, trailer, subject, .. } = *parent;
+    let Parent { token, subject, .. } = *parent;
     let rule = crossing.rule;
     revocation_check::check_border(context, &crossing)?;
     // A person crosses one border at most, so that the rules of the home region name every region
@@ -488,17 +492,9 @@ fn for_region(
     // whichever way the request has taken.
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::for_destination(&sector, context.pairwise);
-    let identity = subject.party.identity(subject.session.as_deref());
     // The presented token becomes an ancestor, so its revocation also ends the tokens that the
     // other region issues.
-    let trailers = sealing::trailers_for_call(
-        context,
-        token,
-        trailer,
-        identity,
-        &subject.acting,
-        asked.target,
-    )?;
+    let trailers = parent.trailers(context, asked.target)?;
     let ends = token.expires();
     let may_act = subject.may_act.as_ref();
     let content = TokenContent {
