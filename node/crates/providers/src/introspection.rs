@@ -125,7 +125,8 @@ impl Introspector {
         fetch: Arc<dyn DocumentFetcher>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, IntrospectorError> {
-        let (client_id, post) = (settings.client_id.clone(), settings.post);
+        let client_id = settings.client_id.clone();
+        let post = settings.post;
         let credentials =
             RenewedFile::open(secret_file, move |file| read_credentials(file, &client_id, post))?;
         Ok(Self {

@@ -263,7 +263,8 @@ mod tests {
         let error = refused(500, "KMSInternalException", "");
         assert!(error.is_transient() && error.to_string().contains("KMSInternalException"));
         assert!(refused(400, "ThrottlingException", "").is_throttled());
-        let (server, reason) = ("STS".to_owned(), "status 400".to_owned());
+        let server = "STS".to_owned();
+        let reason = "status 400".to_owned();
         let of_sts = KmsError::from(exequatur_aws::CredentialsError::Throttled { server, reason });
         assert!(of_sts.is_throttled() && of_sts.is_transient());
         assert!(!refused(400, "LimitExceededException", "").is_transient());

@@ -198,7 +198,8 @@ impl<'f> Call<'f> {
     /// altered token, so the forger does not learn of the alert.
     pub(super) async fn record_forgery(&self, client: &AuthenticatedClient<'_>) {
         let Some(forgery) = self.forgery.get() else { return };
-        let (client, endpoint) = (&client.client().id, self.endpoint.name());
+        let client = &client.client().id;
+        let endpoint = self.endpoint.name();
         let event = self.facade.report_forgery(forgery, Some(client), endpoint);
         let record = AuditRecord::new(self.now, Some(self.request_id.clone()), event);
         // A forger can repeat the token at will, and must not cause a disk write each time.

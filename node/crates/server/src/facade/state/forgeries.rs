@@ -77,7 +77,8 @@ impl Facade {
             let view = self.shared.revocations.ledger().load();
             return view.ledger.verifying_key(region, kid, self.shared.clock.now()).is_some();
         }
-        let (keys, kid) = (self.issuer.keys(), base64url(kid.bytes()));
+        let keys = self.issuer.keys();
+        let kid = base64url(kid.bytes());
         keys.verifying_token(&kid)
             .or_else(|| keys.verifying(KeyPurpose::BorderGrant, &kid))
             .is_some()
