@@ -1,14 +1,14 @@
 //! A simulated machine, as a node sees it. Everything above it is product code.
 
 use std::{
-    io,
+    fs, io,
     net::SocketAddr,
     path::Path,
     sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
-use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener};
+use exequatur_admin_api::{AdminEndpoint, AdminListenError, AdminListener, SocketError};
 use exequatur_consensus::{
     consensus::DiskExecutor,
     peer::{CredentialFiles, Directory},
@@ -202,9 +202,15 @@ impl Machine for SimulatedHost {
 
     async fn listen_for_operators(
         &self,
-        _: AdminEndpoint,
+        endpoint: AdminEndpoint,
         metrics: &Arc<Metrics>,
     ) -> Result<AdminListener, AdminListenError> {
+        // A real socket creates the state directory. Without that, a node keeps no copy of its revision.
+        if let AdminEndpoint::Unix(path) = endpoint
+            && let Some(Err(source)) = path.parent().map(fs::create_dir_all)
+        {
+            return Err(SocketError::Make { path, source }.into());
+        }
         let (listener, connector) = AdminListener::in_memory(metrics);
         *lock(&self.region.admin) = Some(connector);
         Ok(listener)
