@@ -1,7 +1,16 @@
 //! Runs a world again, and shows the events around a violation in a table with a column for each
 //! region.
 
-use std::{fmt::Write as _, fs, path::PathBuf};
+use std::{
+    fmt::{self, Write as _},
+    fs::{self, File},
+    path::PathBuf,
+    sync::Mutex,
+};
+
+use tracing_subscriber::{
+    filter::Targets, fmt::format::Writer, layer::SubscriberExt as _, util::SubscriberInitExt as _,
+};
 
 use super::{Changes, Pace};
 use crate::world::{self, SITES};
@@ -34,6 +43,12 @@ pub(crate) struct Replay {
     /// Also write all events, unshortened, to this text file.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
+    /// Also write the logs of all nodes to this file, with simulated times.
+    #[arg(long, value_name = "FILE")]
+    log: Option<PathBuf>,
+    /// Levels of those logs, as in `info,openraft=debug`.
+    #[arg(long, value_name = "LEVELS", default_value = "info", requires = "log")]
+    log_levels: Targets,
 }
 
 /// A line of a trace.
@@ -48,6 +63,10 @@ struct Event<'a> {
 impl Replay {
     /// Runs the world in this process and prints its events.
     pub(crate) fn run(&self) -> Result<(), String> {
+        if let Some(path) = &self.log {
+            let file = File::create(path).map_err(|e| format!("`{}`: {e}", path.display()))?;
+            write_logs(file, self.log_levels.clone());
+        }
         let outcome = world::run(&self.changes.plan(self.seed, &self.pace));
         let outcome = outcome.map_err(|error| format!("seed {}: {error}", self.seed))?;
         let events: Vec<Event<'_>> = outcome.trace.lines().filter_map(read).collect();
@@ -66,6 +85,14 @@ impl Replay {
         }
         Ok(())
     }
+}
+
+/// Writes the logs of this process to a file. Each line names its machine, because turmoil runs each in a span.
+fn write_logs(file: File, levels: Targets) {
+    let time: fn(&mut Writer<'_>) -> fmt::Result =
+        |out| write!(out, "{:9.4}", world::elapsed().as_secs_f64());
+    let lines = tracing_subscriber::fmt::layer().with_timer(time).with_writer(Mutex::new(file));
+    tracing_subscriber::registry().with(levels).with(lines).init();
 }
 
 fn read(line: &str) -> Option<Event<'_>> {

@@ -89,6 +89,7 @@ pub(crate) use self::{
     kind::Kind,
     scale::{Load, ScaleReport, measure},
     sites::SITES,
+    time::elapsed,
     trace::Violation,
 };
 
@@ -278,7 +279,7 @@ impl WorldState {
 
     /// Returns whether a region may have issued tokens that had expired already.
     fn may_issue_expired(&self, region: usize) -> bool {
-        let machines = faults::behind_together(&lock(&self.faults), time::elapsed());
+        let machines = faults::behind_together(&lock(&self.faults), elapsed());
         machines.iter().any(|machine| self.homes.get(*machine) == Some(&region))
     }
 
@@ -313,8 +314,8 @@ impl WorldState {
     fn ended(&self, region: usize) {
         let mut running = self.running();
         running.nodes.remove(&region);
-        running.ended.push((region, time::elapsed()));
-        self.failovers.note_end(region, time::elapsed());
+        running.ended.push((region, elapsed()));
+        self.failovers.note_end(region, elapsed());
     }
 }
 
