@@ -94,7 +94,7 @@ where
 }
 
 /// Encodes the appends. The stream ends before an append that cannot be encoded. That append is
-/// never acknowledged, which openraft detects.
+/// never acknowledged, which openraft detects. It also ends after an append that [is stuck](is_stuck).
 fn outbound<S>(
     input: S,
     sent: AppendCounter,
@@ -102,7 +102,8 @@ fn outbound<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    stream::unfold((input, sent), |(mut input, sent)| async {
+    stream::unfold(Some((input, sent)), |state| async {
+        let (mut input, sent) = state?;
         let request = input.next().await?;
         let message = wire_append(&request)
             .inspect_err(|error| tracing::error!(%error, "an entry has no record"))
@@ -110,8 +111,18 @@ where
         let committed = request.leader_commit.map_or(0, |id| id.index.saturating_add(1));
         sent.committed.fetch_max(committed, Ordering::Relaxed);
         sent.appends.send_modify(|appends| *appends += 1);
-        Some((message, (input, sent)))
+        Some((message, (!is_stuck(&request)).then_some((input, sent))))
     })
+}
+
+/// Returns whether an append has no entries, although the leader has committed later ones.
+///
+/// After a failed call, openraft 0.10.0-alpha.37 can begin its previous stream again, at an entry that the
+/// leader has purged since. It then sends such appends without end, and looks for its next task only when
+/// the stream has ended. The follower would hear its leader, and never get another entry.
+fn is_stuck(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let committed = request.leader_commit.map(|id| id.index);
+    request.entries.is_empty() && request.prev_log_id.map(|id| id.index) < committed
 }
 
 impl Answers<'_> {
@@ -153,6 +164,34 @@ impl Answers<'_> {
                     return Some(Err(CallError::TimedOut(STALLED)));
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_ledger::LogId;
+    use openraft::Vote;
+
+    use super::*;
+    use crate::{
+        consensus::{RaftId, convert::to_log_id},
+        peer::testing::node_id,
+    };
+
+    #[tokio::test]
+    async fn a_stream_that_has_no_entries_for_a_lagging_follower_ends() {
+        let id = |index| to_log_id(&LogId { term: 2, leader: node_id(1), index });
+        let without_entries = |previous| AppendEntriesRequest::<TypeConfig> {
+            vote: Vote::new_committed(2, RaftId(node_id(1))),
+            prev_log_id: Some(id(previous)),
+            entries: Vec::new(),
+            leader_commit: Some(id(467)),
+        };
+        for (previous, expected) in [(136, 1), (467, 3)] {
+            let input = stream::iter([previous; 3].map(without_entries));
+            let counter = AppendCounter { appends: watch::channel(0).0, committed: Arc::default() };
+            assert_eq!(outbound(input, counter).count().await, expected, "after entry {previous}");
         }
     }
 }
