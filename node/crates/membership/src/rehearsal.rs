@@ -16,16 +16,16 @@ use exequatur_platform::{
     local_file::{LocalFile, WriteMode},
     private_file::PrivateFileError,
 };
-use exequatur_policy::config::{KeyProvider, NodeSettings, StoreEngine};
+use exequatur_policy::{
+    config::{KeyProvider, NodeSettings, StoreEngine},
+    revision::Fingerprint,
+};
 
 use crate::LoadedConfig;
 
-/// The mark. Only its existence counts.
+/// The mark. It has a digest of the copy's `store.url`.
 pub(crate) const REHEARSAL_FILE: LocalFile =
     LocalFile { name: "rehearsal", length: 0..=1_024, write_mode: WriteMode::IfChanged };
-
-const TEXT: &str =
-    "This directory belongs to a copy that `exequatur recover --rehearse` has made.\n";
 
 /// The reason why the copy of a rehearsal cannot be used, or cannot be ruled out.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,12 @@ pub enum RehearsalError {
         .0.join("; ")
     )]
     NotIsolated(Vec<&'static str>),
-    #[error("cannot find out whether `{}` exists", path.display())]
+    #[error(
+        "`store.url` does not name the database with which the copy of this rehearsal was made, and may \
+         name that of the real region: undo that change, or delete the copy and make a new one"
+    )]
+    OtherDatabase,
+    #[error("cannot read `{}`, which would mark the copy of a rehearsal", path.display())]
     Unread { path: PathBuf, source: io::Error },
 }
 
@@ -45,19 +50,35 @@ pub enum RehearsalError {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn mark_rehearsal(directory: &Path) -> Result<(), PrivateFileError> {
-    REHEARSAL_FILE.write(directory, TEXT.as_bytes())
+pub fn mark_rehearsal(directory: &Path, settings: &NodeSettings) -> Result<(), PrivateFileError> {
+    REHEARSAL_FILE.write(directory, mark(settings).as_bytes())
+}
+
+/// Returns the content of the mark. The real region's database may be on this machine too, and a copy has the
+/// secrets to write there. So it is bound to the one database that `recover` has examined.
+fn mark(settings: &NodeSettings) -> String {
+    let (StoreEngine::Postgres(place) | StoreEngine::Sqlite(place)) = &settings.store.engine;
+    format!(
+        "This directory belongs to a copy that `exequatur recover --rehearse` has made.\ndatabase {}\n",
+        Fingerprint::new(place.as_bytes())
+    )
 }
 
 /// Returns whether this machine has the copy of a rehearsal. This blocks.
 ///
 /// # Errors
-/// It has one, and its settings fail [`check_isolation`]. Or a directory cannot be read.
+/// It has one, and its settings fail [`check_isolation`] or name another database. Or a directory cannot be
+/// read.
 pub fn check_rehearsal(configured: &LoadedConfig) -> Result<bool, RehearsalError> {
+    let settings = &configured.compiled.settings;
     for directory in [configured.state.clone(), configured.node_directory()] {
         let path = REHEARSAL_FILE.path(&directory);
-        match fs::symlink_metadata(&path) {
-            Ok(_) => return check_isolation(&configured.compiled.settings).map(|()| true),
+        match fs::read(&path) {
+            Ok(found) => {
+                check_isolation(settings)?;
+                let is_same = found == mark(settings).as_bytes();
+                return is_same.then_some(true).ok_or(RehearsalError::OtherDatabase);
+            }
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             Err(source) => return Err(RehearsalError::Unread { path, source }),

@@ -46,6 +46,23 @@ fn a_rehearsal_refuses_other_machines_and_the_files_of_a_real_region() {
     let saved = Saved::new(&initialised(&shared));
     let arguments = [&["--rehearse"][..], &saved.arguments()].concat();
     assert_changes_nothing(&Region::with(&shared), &arguments, 3, "a database with tables");
+    let arguments = [&["--database-restored"][..], &arguments].concat();
+    assert_changes_nothing(&Region::with(&shared), &arguments, 3, "is that of the backup");
+}
+
+#[test]
+fn a_copy_opens_no_other_database_of_its_machine() {
+    let real = used(REGION);
+    let copy = Region::new();
+    recovered(&Saved::new(&real).run(&copy, &REHEARSE));
+    let before = fs::read(real.path("region.db")).unwrap();
+    let url = format!("sqlite:{}", real.path("region.db").display());
+    copy.file("region.toml", &REGION.replace("sqlite:region.db", &url));
+    for command in [&["run"][..], &["init"], &["keys", "rotate", "trailer"]] {
+        let answer = copy.run(command);
+        assert!(answer.failed(1).contains("with which the copy"), "{command:?}: {}", answer.err);
+    }
+    assert!(fs::read(real.path("region.db")).unwrap() == before);
 }
 
 mod long {

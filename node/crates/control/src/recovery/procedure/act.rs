@@ -138,7 +138,7 @@ async fn restore(
     if request.is_rehearsal {
         // The mark precedes all else, so that no interruption leaves a copy without one.
         make_state_directory(&configured.state)?;
-        mark_rehearsal(&configured.state)?;
+        mark_rehearsal(&configured.state, &configured.compiled.settings)?;
     }
     let journal = write_journal(machine, request, findings, plan, operator)?;
     failpoint!("recover-decided");
@@ -162,7 +162,7 @@ async fn restore(
     }
     let node = Box::pin(guard.initialise_node(configured, machine, keys.as_ref())).await?;
     if request.is_rehearsal {
-        mark_rehearsal(&configured.node_directory())?;
+        mark_rehearsal(&configured.node_directory(), &configured.compiled.settings)?;
     }
     failpoint!("recover-node-made");
 

@@ -22,7 +22,11 @@ use exequatur_membership::{
     Joining, LoadedConfig, MemberMachine, Startability, check_rehearsal, examine_node, location,
     log_binding, with_own_identity,
 };
-use exequatur_policy::federation::FederationDocument;
+use exequatur_policy::{
+    config::{ConfigValues, StoreEngine},
+    federation::FederationDocument,
+    revision::MachineSettings,
+};
 use exequatur_store::{OpenError, RegionNodes};
 
 use self::database::Stored;
@@ -128,6 +132,17 @@ pub async fn gather(
     facts.lacks_addresses =
         facts.federation.is_some() && reports.is_empty() && foreign_nodes.is_empty();
     Ok(survey.found)
+}
+
+impl RecoveryRequest<'_> {
+    /// Returns whether the files name the same database server and database as the backup's region file.
+    fn has_url_of_backup(&self) -> bool {
+        let Some(saved) = self.backup.and_then(Backup::revision_content) else { return false };
+        let [theirs, ours] = [saved, &self.files.content]
+            .map(|content| MachineSettings::new(&ConfigValues::from_file(&content.region)));
+        matches!(self.files.compiled.settings.store.engine, StoreEngine::Postgres(_))
+            && ours.differences(&theirs).iter().all(|key| key != "store.url")
+    }
 }
 
 impl<'a> Survey<'a> {
@@ -241,6 +256,7 @@ impl<'a> Survey<'a> {
                 is_asked: request.is_rehearsal,
                 has_copy,
                 is_machine_used: ours.is_some() || SavedRevision::path(&files.state).exists(),
+                has_url_of_region: request.has_url_of_backup(),
             },
             earlier_cutoff: stored.earlier_cutoff(machine.seams().clock.now()),
             unfinished: journal.as_ref().map(|journal| journal.recovery.clone()),
