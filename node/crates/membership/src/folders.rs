@@ -3,7 +3,10 @@
 //! A revision can use every file in them. So they are safe only while they contain nothing of the machine
 //! itself, which their defaults ensure, and [`LoadedConfig::check_folders_apart`] checks.
 
-use std::path::{Component, Path, PathBuf};
+use std::{
+    fs,
+    path::{Component, Path, PathBuf},
+};
 
 use exequatur_core::database_url::DatabaseUrl;
 use exequatur_platform::installation::is_configuration;
@@ -102,6 +105,7 @@ impl LoadedConfig {
         own.retain(|file| Some(file) != label);
         own.extend([self.directory.clone(), self.state.clone(), self.node_directory()]);
         let node_directory = real_path(&self.node_directory());
+        let state = real_path(&self.state);
         for (key, folder, names) in [
             ("secrets", secrets, self.secret_names()),
             ("streams", streams, self.stream_names()),
@@ -109,7 +113,10 @@ impl LoadedConfig {
         ] {
             let entries = names.into_iter().map(|name| folder.join(name));
             for entrance in std::iter::once(folder.clone()).chain(entries) {
-                let real = real_path(&entrance);
+                // A link that leads nowhere yet has a target too: a stream would create it.
+                let target = fs::read_link(&entrance).ok().zip(entrance.parent());
+                let real =
+                    real_path(&target.map_or_else(|| entrance.clone(), |(to, from)| from.join(to)));
                 // If a machine setting names a link in the folder, a revision can name that link too.
                 let is_inside = |path: &&PathBuf| {
                     let parent = path.parent().filter(|_| path.is_symlink());
@@ -118,8 +125,12 @@ impl LoadedConfig {
                 };
                 let mut protected = own.iter().chain((key != "secrets").then_some(secrets));
                 let found = protected.find(is_inside).map(|path| real_path(path));
+                // The state directory may be that of the region file, and so contain the folders.
+                let leads_to_state =
+                    real.starts_with(&state) && !real_path(folder).starts_with(&state);
                 let found = found
-                    .or_else(|| real.starts_with(&node_directory).then(|| node_directory.clone()));
+                    .or_else(|| real.starts_with(&node_directory).then(|| node_directory.clone()))
+                    .or_else(|| leads_to_state.then(|| state.clone()));
                 if let Some(found) = found {
                     return Err(SharedFolder { key, entrance, found });
                 }

@@ -208,6 +208,8 @@ fn no_folder_may_contain_a_file_of_the_machine() {
     symlink(".", region.path("link")).unwrap();
     fs::create_dir(region.path("linked")).unwrap();
     symlink("../keys.sealed", region.path("linked/keys")).unwrap();
+    symlink("../cluster/new", region.path("linked/new")).unwrap();
+    symlink("../state/revision.json", region.path("linked/state")).unwrap();
     // A node can follow a link in a folder that it may not list.
     fs::set_permissions(region.path("linked"), Permissions::from_mode(0o300)).unwrap();
     fs::create_dir(region.path("private")).unwrap();
@@ -220,6 +222,8 @@ fn no_folder_may_contain_a_file_of_the_machine() {
         "secrets = 'private'",
         "secrets = 'linked'\n[proxy]\nurl = 'http://127.0.0.1:1'\ncredentials_file = 'keys'",
         "streams = 'linked'\n[[audit.stream]]\nname = 'a'\nto = 'file:keys'",
+        "streams = 'linked'\n[[audit.stream]]\nname = 'a'\nto = 'file:new'",
+        "streams = 'linked'\n[[audit.stream]]\nname = 'a'\nto = 'file:state'",
         "archives = 'linked'\n[[audit.archive]]\nname = 'a'\nto = 'file:keys'\njurisdiction = 'EU'",
         "streams = 'cluster'",
         "streams = 'cluster/below'",
