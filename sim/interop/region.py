@@ -118,6 +118,8 @@ class Region:
     def start(self, directory=None, **environment):
         """Starts the node, or starts it again, and applies its files. `directory` has others than the region's own."""
         self.stop()
+        # With the keys of its last run, the node would hide whether it can fetch them now.
+        ((directory or self.directory) / "cluster/key-sets").unlink(missing_ok=True)
         self.process = spawn(directory or self.directory, *self.command("run"), **environment)
         wait_for("the region", is_ready, self.process)
         run(*self.command("apply", "--yes", "--restore-credentials", "--allow-irreversible"), cwd=directory or self.directory)

@@ -67,6 +67,8 @@ class Kubernetes(Component):
     def try_anonymous_fetch(self):
         """Keys fetched without a token."""
         self.start_region('ca_file = "cluster.pem"')
+        # The first start has still fetched the keys by the revision before.
+        self.region.start()
         self.region.require_no_keys("403", "bearer_token_file")
         return "refused by the API server: `status` fails and names `bearer_token_file`"
 
