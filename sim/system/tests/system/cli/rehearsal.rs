@@ -4,7 +4,7 @@ use std::{fs, io::ErrorKind, net::TcpListener, process::Command};
 
 use exequatur_lab::harness::{
     cli::{
-        recovery::{RECOVER, Saved, assert_changes_nothing, initialised, recovered, used},
+        recovery::{RECOVER, Saved, assert_changes_nothing, recovered, used},
         region::{Region, SECOND_CLIENT, answers},
         running::{OLD, Running, with_provider},
     },
@@ -43,7 +43,7 @@ fn a_rehearsal_refuses_other_machines_and_the_files_of_a_real_region() {
 
     // The region's own database may be on the same machine.
     let shared = REGION.replace("sqlite:region.db", &database("rehearsed"));
-    let saved = Saved::new(&initialised(&shared));
+    let saved = Saved::new(&used(&shared));
     let arguments = [&["--rehearse"][..], &saved.arguments()].concat();
     assert_changes_nothing(&Region::with(&shared), &arguments, 3, "a database with tables");
     let arguments = [&["--database-restored"][..], &arguments].concat();
