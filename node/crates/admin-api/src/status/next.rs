@@ -125,7 +125,7 @@ impl Advisor<'_> {
         if home.is_silent_by_drill() && ends_drill_by_itself(home) {
             return Some(wait(format!("when the drill of {name} has ended")));
         }
-        self.older_copy(home).or_else(|| self.return_of_stand_in(home)).or_else(|| {
+        self.older_copy(home).or_else(|| self.return_for_evacuation(home)).or_else(|| {
             home.silent_seconds?;
             let note = if self.can_be_evacuated(home) {
                 let place = self.hint_of_place();
@@ -137,21 +137,32 @@ impl Advisor<'_> {
         })
     }
 
-    /// Returns the step if a stand-in of a lost region is out of service itself. It can take over
-    /// only after its return.
-    fn return_of_stand_in(&self, home: &RegionOverview) -> Option<NextStep> {
+    /// Returns the step if the evacuation of a lost region needs a region that is out of service itself: a
+    /// stand-in, or the second region that must confirm the loss.
+    fn return_for_evacuation(&self, home: &RegionOverview) -> Option<NextStep> {
         let stand_ins = home.stand_ins.iter().filter_map(|other| self.overview.region(other));
+        let witnesses = self.others(home).filter(|_| self.lacks_second_region(home));
         stand_ins
-            .filter(|stand_in| self.deciding_region(stand_in).is_some())
-            .find_map(|stand_in| self.for_return(stand_in))
+            .chain(witnesses)
+            .filter(|needed| self.deciding_region(needed).is_some())
+            .find_map(|needed| self.for_return(needed))
     }
 
-    /// Returns whether `region evacuate` accepts a region: another one is in service, and so is the
-    /// stand-in that the command chooses.
+    /// Returns whether too few regions can confirm an evacuation to the stand-in that the command chooses.
+    fn lacks_second_region(&self, home: &RegionOverview) -> bool {
+        self.overview.preferred_stand_in(&home.region).is_some_and(|stand_in| {
+            let faults = self.overview.stand_in_faults(stand_in.as_str(), &home.region);
+            faults.contains(&StandInFault::NoSecondRegion)
+        })
+    }
+
+    /// Returns whether `region evacuate` accepts a region: another one is in service, so is the
+    /// stand-in that the command chooses, and a second region can confirm the loss.
     fn can_be_evacuated(&self, home: &RegionOverview) -> bool {
         let stand_in = self.overview.preferred_stand_in(&home.region);
         self.others(home).any(|other| other.serves)
             && stand_in.is_none_or(|stand_in| self.overview.is_in_service(stand_in.as_str()))
+            && !self.lacks_second_region(home)
     }
 
     /// Returns the words after a command about another region, which a region out of service refuses.

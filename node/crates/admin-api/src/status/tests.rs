@@ -145,6 +145,12 @@ impl Scene {
         self.stand_in_has(&[StandInFault::OutOfService]);
     }
 
+    fn lose_without_witness(&mut self) {
+        self.lose(LossCause::Silent);
+        self.region("ap").serves = false;
+        self.stand_in_has(&[StandInFault::NoSecondRegion]);
+    }
+
     fn copy(&mut self, state: CopyState) {
         let copy = CopyOverview {
             revision: 4,
@@ -296,6 +302,23 @@ const CASES: &[Case] = &[
         },
         steps: &[(
             "ap-1",
+            "status  (after you have started the nodes of eu, or, if they are lost, run there: \
+             exequatur recover)",
+        )],
+    },
+    Case {
+        name: "a region is silent, and the one that must confirm that could return",
+        change: Scene::lose_without_witness,
+        steps: &[("us-1", "region return ap")],
+    },
+    Case {
+        name: "a region is silent, and the one that must confirm that cannot return",
+        change: |scene| {
+            scene.lose_without_witness();
+            scene.fail("ap-1", "audit_log", "");
+        },
+        steps: &[(
+            "us-1",
             "status  (after you have started the nodes of eu, or, if they are lost, run there: \
              exequatur recover)",
         )],
