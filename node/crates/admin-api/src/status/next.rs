@@ -141,9 +141,9 @@ impl Advisor<'_> {
     /// stand-in, or the second region that must confirm the loss.
     fn return_for_evacuation(&self, home: &RegionOverview) -> Option<NextStep> {
         let stand_ins = home.stand_ins.iter().filter_map(|other| self.overview.region(other));
-        let witnesses = self.others(home).filter(|_| self.lacks_second_region(home));
+        let second_regions = self.others(home).filter(|_| self.lacks_second_region(home));
         stand_ins
-            .chain(witnesses)
+            .chain(second_regions)
             .filter(|needed| self.deciding_region(needed).is_some())
             .find_map(|needed| self.for_return(needed))
     }

@@ -145,7 +145,8 @@ impl Scene {
         self.stand_in_has(&[StandInFault::OutOfService]);
     }
 
-    fn lose_without_witness(&mut self) {
+    /// Lets `eu` be silent while only its stand-in could confirm that.
+    fn lose_without_second_region(&mut self) {
         self.lose(LossCause::Silent);
         self.region("ap").serves = false;
         self.stand_in_has(&[StandInFault::NoSecondRegion]);
@@ -308,13 +309,13 @@ const CASES: &[Case] = &[
     },
     Case {
         name: "a region is silent, and the one that must confirm that could return",
-        change: Scene::lose_without_witness,
+        change: Scene::lose_without_second_region,
         steps: &[("us-1", "region return ap")],
     },
     Case {
         name: "a region is silent, and the one that must confirm that cannot return",
         change: |scene| {
-            scene.lose_without_witness();
+            scene.lose_without_second_region();
             scene.fail("ap-1", "audit_log", "");
         },
         steps: &[(
