@@ -83,7 +83,7 @@ pub struct RehearsalFacts {
     /// True if the key store has an identity key, or the state directory a revision.
     pub is_machine_used: bool,
     /// True if `store.url` names a server, and is that of the backup's region file.
-    pub has_url_of_region: bool,
+    pub has_url_of_backup: bool,
 }
 
 /// The erasures of the region's own users that were found.

@@ -226,7 +226,7 @@ pub fn decide(facts: &RegionFacts) -> Result<RecoveryPlan, PlanRefusal> {
 
 /// Refuses to make a real region the copy of a rehearsal, or such a copy a real region.
 fn check_rehearsal(facts: &RegionFacts) -> Result<(), PlanRefusal> {
-    let RehearsalFacts { is_asked, has_copy, is_machine_used, has_url_of_region } = facts.rehearsal;
+    let RehearsalFacts { is_asked, has_copy, is_machine_used, has_url_of_backup } = facts.rehearsal;
     if is_asked == has_copy {
         return Ok(());
     }
@@ -235,7 +235,7 @@ fn check_rehearsal(facts: &RegionFacts) -> Result<(), PlanRefusal> {
     }
     let found = if is_machine_used || facts.node != NodeFact::Missing {
         "this one has keys, a revision or a node"
-    } else if facts.has_database && has_url_of_region {
+    } else if facts.has_database && has_url_of_backup {
         // A restored dump cannot be told from its original, so the operator's word is not enough.
         "`store.url` names a database with tables, and is that of the backup"
     } else if facts.has_database && facts.database_claim != DatabaseClaim::Restored {

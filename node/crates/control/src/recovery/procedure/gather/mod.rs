@@ -256,7 +256,7 @@ impl<'a> Survey<'a> {
                 is_asked: request.is_rehearsal,
                 has_copy,
                 is_machine_used: ours.is_some() || SavedRevision::path(&files.state).exists(),
-                has_url_of_region: request.has_url_of_backup(),
+                has_url_of_backup: request.has_url_of_backup(),
             },
             earlier_cutoff: stored.earlier_cutoff(machine.seams().clock.now()),
             unfinished: journal.as_ref().map(|journal| journal.recovery.clone()),
