@@ -1,5 +1,4 @@
-//! Some actions share their name with their opposite, and OCSF tells them apart by the words of their
-//! targets. This test fails if a request changes those words.
+//! Properties of the admin API that concern several routes.
 
 use exequatur_admin_api::RecordedRequest;
 use exequatur_audit::{AuditRecord, Event, ExportedEvent, PublicRecord};
@@ -34,6 +33,8 @@ fn example<R: RecordedRequest>() -> Value {
     meaning::<R>(R::EXAMPLE)
 }
 
+/// Some actions share their name with their opposite, and OCSF tells them apart by the words of their
+/// targets. This test fails if a request changes those words.
 #[test]
 fn opposite_requests_have_different_ocsf_activities() {
     assert_eq!(example::<AddHold>(), json!(["Create", "legal hold", "case-4711"]));
@@ -54,4 +55,20 @@ fn opposite_requests_have_different_ocsf_activities() {
     let back = r#"{"region": "ap-south", "state": "active"}"#;
     assert_eq!(example::<SetRegionState>(), json!(["Deactivate", "region", "ap-south"]));
     assert_eq!(meaning::<SetRegionState>(back), json!(["Activate", "region", "ap-south"]));
+}
+
+/// Everyone who can open a pull request may be a viewer, and a small region file can cost a lot of memory. So
+/// a further body for that role needs a reason why the node's work on it is bounded.
+#[test]
+fn the_only_body_that_a_viewer_may_send_is_that_of_a_drills_plan() {
+    let document = super::openapi();
+    let mut routes = Vec::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for operation in methods.as_object().unwrap().values() {
+            if operation["x-role"] == "viewer" && operation.get("requestBody").is_some() {
+                routes.push(path.as_str());
+            }
+        }
+    }
+    assert_eq!(routes, ["/v1/drills/plan"]);
 }
