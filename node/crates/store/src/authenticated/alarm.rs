@@ -26,7 +26,7 @@ struct Findings {
     lacks_head: bool,
     /// True while the node does not know yet whether its database was restored.
     is_starting: bool,
-    /// True if a note was older or missing during that time.
+    /// True if a note was older, missing or forked during that time.
     had_older_note: bool,
 }
 
@@ -45,7 +45,7 @@ impl Alarm {
         }
     }
 
-    /// Reports a note that is missing, or authentic and older than the one that the node knows.
+    /// Reports a note that is missing, or authentic and neither the one that the node knows nor a later one.
     pub(super) fn raise_for_older_note(&self) {
         let mut findings = lock(&self.findings);
         if findings.is_starting {

@@ -102,6 +102,14 @@ impl NoteFiles {
             keep_in(file, note).await;
         }
     }
+
+    /// Does the same for another note with the revision that the file has.
+    pub(super) async fn replace(&self, note: &NoteRow) {
+        if let Some(file) = self.copies.iter().find(|file| file.name == note.name) {
+            file.next.fetch_min(note.revision, Ordering::AcqRel);
+            keep_in(file, note).await;
+        }
+    }
 }
 
 async fn keep_in(file: &Arc<NoteFile>, note: &NoteRow) {

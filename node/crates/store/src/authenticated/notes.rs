@@ -31,15 +31,17 @@ struct Reading {
     known: BTreeMap<Vec<u8>, NoteRow>,
     timelines: Timelines,
     rows: Vec<NoteRow>,
+    /// True in the last read of a start that has found a restored database.
+    is_restored: bool,
 }
 
 /// What the row of a note is, compared with what the node knows.
 enum Finding {
     /// The row is authentic and not older, or rightly missing.
     Current(NoteRow),
-    /// The row is another authentic note of the same revision. Each node keeps its own until the
+    /// The row is this other authentic note of the same revision. A running node keeps its own until the
     /// next revision, because two nodes would replace each other's notes endlessly.
-    Forked,
+    Forked(NoteRow),
     /// The row is forged, older or missing, and this note belongs in its place.
     Wrong(NoteRow),
     /// The row is a later revision that has lost a part of the known one. This note has both.
@@ -59,7 +61,7 @@ fn has_copy(name: &[u8]) -> bool {
 }
 
 impl AuthenticatedStore {
-    /// Postpones the alarm for older and missing notes until [`Self::end_start`]. A restored database
+    /// Postpones the alarm for older, missing and forked notes until [`Self::end_start`]. A restored database
     /// has such notes, and only the audit log shows whether it was restored.
     pub fn begin_start(&self) {
         self.alarm.begin_start();
@@ -68,7 +70,11 @@ impl AuthenticatedStore {
     /// Repairs the notes, and raises the postponed alarm unless `is_restored`. That must be true only
     /// if the audit log reports its own loss, or if this node has never used the database.
     pub async fn end_start(&self, is_restored: bool) {
-        if let Err(error) = self.notes(NoteQuery::All).await {
+        let read = async {
+            let reading = self.read_rows(&NoteQuery::All).await?;
+            self.reconcile(&NoteQuery::All, Reading { is_restored, ..reading }).await
+        };
+        if let Err(error) = read.await {
             // The node starts without its notes, and the parts that need them report it.
             tracing::debug!(%error, "cannot read the notes of the database");
         }
@@ -82,7 +88,7 @@ impl AuthenticatedStore {
             (Some(read), None) => Finding::Current(read),
             (Some(read), Some(known)) => match read.revision.cmp(&known.revision) {
                 Ordering::Less => Finding::Wrong(known.clone()),
-                Ordering::Equal if read != *known => Finding::Forked,
+                Ordering::Equal if read != *known => Finding::Forked(read),
                 Ordering::Equal => Finding::Current(read),
                 Ordering::Greater => HoldsNote::restore_lost(known, &read)
                     .map_or(Finding::Current(read), Finding::Incomplete),
@@ -128,7 +134,7 @@ impl AuthenticatedStore {
         let known = self.known_notes(which);
         let timelines = *lock(&self.timelines);
         let rows = self.database.notes(which.clone()).await?;
-        Ok(Reading { known, timelines, rows })
+        Ok(Reading { known, timelines, rows, is_restored: false })
     }
 
     /// Updates the copies, repairs the rows, and returns the notes in force.
@@ -137,7 +143,7 @@ impl AuthenticatedStore {
         which: &NoteQuery,
         reading: Reading,
     ) -> Result<Vec<NoteRow>, StoreError> {
-        let Reading { known, timelines, rows } = reading;
+        let Reading { known, timelines, rows, is_restored } = reading;
         let mut names: Vec<&[u8]> =
             required_kinds().map(NoteKind::name).filter(|name| which.covers(name)).collect();
         names.extend(known.keys().map(Vec::as_slice));
@@ -151,8 +157,13 @@ impl AuthenticatedStore {
             match self.examine(name, row, known.get(name)) {
                 Finding::Current(note) if !has_copy(name) => without_copy.push(note),
                 Finding::Current(note) => self.remember(note).await,
-                Finding::Forked if tolerates_older => {}
-                Finding::Forked => self.alarm.raise(NOTES),
+                Finding::Forked(_) if tolerates_older => {}
+                // The agreements change with each statement of another region, so an ordinary recovery can
+                // fork them. A fork of another note has lost an operator's order, and must be reported.
+                Finding::Forked(note) if is_restored && name == NoteKind::Agreements.name() => {
+                    self.adopt(note).await;
+                }
+                Finding::Forked(_) => self.alarm.raise_for_older_note(),
                 Finding::Wrong(note) => {
                     if row.is_some_and(|row| self.macs.0.open_note(row).is_none()) {
                         self.alarm.raise(NOTES);
@@ -207,6 +218,17 @@ impl AuthenticatedStore {
             }
         }
         Ok(())
+    }
+
+    /// Replaces the node's copy of the agreements by the other note of that revision, which a restored database has.
+    ///
+    /// A machine with an older copy has started first, and counted up to this revision. The row wins, as it
+    /// would after one more change: it may have what an operator was promised since. It cannot be saved as
+    /// the next revision instead, because the value of a note can be bound to its revision.
+    async fn adopt(&self, note: NoteRow) {
+        tracing::warn!("the restored database has other agreements than this machine");
+        lock(&self.known).insert(note.name.clone(), note.clone());
+        self.files.replace(&note).await;
     }
 
     async fn remember(&self, note: NoteRow) {
@@ -277,7 +299,7 @@ mod tests {
     struct Node {
         store: AuthenticatedStore,
         health: Health,
-        _directory: TempDir,
+        directory: TempDir,
     }
 
     fn holds(revision: u64) -> NoteRow {
@@ -299,7 +321,7 @@ mod tests {
             assert_eq!(store.replace_note(holds(3), 0).await, Ok(true));
             // SQLite has no timeline, so it differs from this one.
             lock(&store.timelines).of_notes = Some(1);
-            let node = Self { store, health, _directory: directory };
+            let node = Self { store, health, directory };
             node.replace_row(3, 1).await;
             node
         }
@@ -311,6 +333,10 @@ mod tests {
 
         async fn has_alarm_after_read(&self) -> bool {
             assert_eq!(self.store.notes(NoteQuery::Small).await, Ok(vec![holds(3)]));
+            self.has_alarm()
+        }
+
+        fn has_alarm(&self) -> bool {
             self.health.readiness().conditions.remove(0).reason.is_some()
         }
     }
@@ -334,5 +360,32 @@ mod tests {
         node.replace_row(1, 2).await;
         node.store.reconcile(&NoteQuery::Small, reading).await.unwrap();
         assert!(!node.has_alarm_after_read().await);
+    }
+
+    #[tokio::test]
+    async fn a_start_ends_a_fork_only_of_the_agreements_in_a_restored_database() {
+        for (kind, is_restored, is_adopted) in [
+            (NoteKind::Agreements, true, true),
+            (NoteKind::Agreements, false, false),
+            (NoteKind::RevokedKeys, true, false),
+        ] {
+            let node = Node::after_failover().await;
+            assert!(!node.has_alarm_after_read().await);
+            let own = NoteRow { name: kind.name().into(), revision: 4, value: b"own".into() };
+            assert_eq!(node.store.replace_note(own.clone(), 0).await, Ok(true));
+            let theirs = NoteRow { value: b"theirs".into(), ..own.clone() };
+            let row = node.store.macs.0.seal_note(theirs.clone());
+            assert_eq!(node.store.database.replace_note(row, 4).await, Ok(true));
+
+            let read = || node.store.notes(NoteQuery::Named(own.name.clone()));
+            node.store.begin_start();
+            assert_eq!(read().await, Ok(vec![own.clone()]));
+            node.store.end_start(is_restored).await;
+            let expected = if is_adopted { theirs } else { own.clone() };
+            assert_eq!(read().await, Ok(vec![expected.clone()]));
+            assert_eq!(node.has_alarm(), !is_adopted);
+            let files = NoteFiles::open(node.directory.path(), &(Arc::new(BlockingPool) as _));
+            assert_eq!(files.unwrap().copy_of(kind), Some(&expected));
+        }
     }
 }
