@@ -12,7 +12,7 @@ include .ci/verify/steps.mk
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
 
-demo: ## three regions on loopback: what each sees of a user, a revocation, a failover
+demo: ## three regions on loopback: what each sees of a user, a revocation, a failover within the EU
 	cargo build --profile demo -p exequatur -p exequatur-dev
 	target/demo/exequatur-dev demo $(ARGS)
 
@@ -114,10 +114,11 @@ sim-mutants: ## injects known defects into nodes, and checks that a world detect
 
 drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
 	.ci/install.sh drills
-	$(if $(filter failover,$(NAME)),.ci/install.sh interpreters python javascript)
+	$(if $(filter failover region-loss,$(NAME)),.ci/install.sh interpreters python javascript)
+	$(if $(filter failover stand-in,$(NAME)),.ci/install.sh proxies)
 	$(if $(filter database-failover,$(NAME)),.ci/install.sh postgresql)
 	$(if $(filter region-loss evacuated-apply routine region-recovery services,$(NAME)),.ci/install.sh postgresql proxies)
-	$(if $(filter services,$(NAME)),.ci/examples.sh)
+	$(if $(filter region-loss services,$(NAME)),.ci/examples.sh)
 	.ci/build-sim.sh exequatur exequatur-drills
 	target/sim/exequatur-drills $(or $(NAME),leader-loss) $(ARGS)
 

@@ -14,6 +14,7 @@ mkdir -p "$OUT"
 for name in go-introspection go-library; do
     GOTOOLCHAIN=local GOWORK=off target/go/bin/go build -C "$EXAMPLES/$name" -buildvcs=false -o "$OUT/$name" .
 done
+GOTOOLCHAIN=local GOWORK=off target/go/bin/go build -C "$EXAMPLES/go-offline" -buildvcs=false -o "$OUT/go-oidc" ./go-oidc
 
 # Maven takes the library from its sources only if the versions match, and otherwise from ~/.m2.
 version=$(sed -n 's|^  <version>\(.*\)</version>$|\1|p' node/sdk/java/pom.xml)
@@ -25,6 +26,6 @@ fi
 rm -rf "$EXAMPLES"/spring-*/target
 MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" \
     mvn --batch-mode --quiet --file "$EXAMPLES/pom.xml" -Dmaven.test.skip=true package
-for name in spring-introspection spring-library; do
+for name in spring-introspection spring-library spring-offline; do
     cp "$EXAMPLES/$name/target/$name.jar" "$OUT/"
 done

@@ -105,7 +105,13 @@ class Quoter:
 
     def speed(self):
         wide = "bench/federation-wan"
-        outages = self.figure("drills/region-loss", "recovery_s")
+        criteria = self.figure("drills/region-loss", "criteria") or []
+        outages = {each["name"]: each["value"] for each in criteria if each["tested"]}
+
+        def longest(*names):
+            is_measured = all(outages.get(name) is not None for name in names)
+            return f"{max(outages[name] for name in names):.1f} s" if is_measured else NOT_MEASURED
+
         rows = [
             [
                 "exchanges a second, each recorded durably",
@@ -125,10 +131,11 @@ class Quoter:
             ],
             ["revocations resume after the loss of the leader", self.quantity(wide, "failover_s", "s"), "the same"],
             [
-                "an API answers again after the loss of its region, with no command",
-                f"{min(outages):.1f} to {max(outages):.1f} s" if outages else NOT_MEASURED,
-                'the same, with `failover = { after = "15s" }`',
+                "services with Spring Security or go-oidc work again after the loss of their region, with no command",
+                longest("spring_s", "go_oidc_s"),
+                'the same, with HAProxy and `failover = { after = "15s" }`; the longest of all runs',
             ],
+            ["with PyJWT or jose, which pause between fetches of keys", longest("pyjwt_s", "jose_s"), "the same"],
         ]
         return self.quote(["", "measured:", "setup"], rows)
 

@@ -43,11 +43,13 @@ verify/test-interop:
 verify/interop/%:
 	$(RECORD) make interop ARGS=$*
 
-# The tests of worlds use the first seeds. The kinds with the most ways to differ get more worlds. `losses` needs a
-# multiple of 7, because the seed selects one of seven losses.
+# The tests of worlds use the first seeds. The kinds with the most ways to differ get more worlds. `losses` and
+# `one-address` need a multiple of 7, because the seed selects one of seven events.
 verify/worlds/%: override LAST_SEED = 1008
 verify/worlds/faults verify/worlds/operators: override LAST_SEED = 1060
 verify/worlds/losses: override LAST_SEED = 1056
+verify/worlds/one-address: override LAST_SEED = 1028
+verify/worlds/key-after-window: override LAST_SEED = 1004
 verify/worlds/%:
 	$(RECORD) make sim-campaign WORLD=$* SEEDS=1001..$(LAST_SEED) DURATION=60 JOURNAL=$(WORK)/worlds.jsonl ARGS='--output json'
 

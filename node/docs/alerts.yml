@@ -80,6 +80,33 @@ groups:
       # The drills of other regions, with the label that the metrics of failovers give to a region.
       - record: exequatur:drill:of_home
         expr: label_replace(exequatur:drill:in_time{other_region!=""}, "home", "$1", "other_region", "(.+)")
+      # The same, and also as a region's own nodes report them. That needs the label `region` of each target.
+      - record: exequatur:drill:of_region
+        expr: >-
+          exequatur:drill:of_home
+          or label_replace(exequatur:drill:in_time{other_region=""}, "home", "$1", "region", "(.+)")
+      # A stand-in should serve and could, and no node has seen a request arrive there.
+      - record: exequatur:stand_in:without_requests
+        expr: >-
+          max by (namespace, home, stand_in) (exequatur_stand_in_gets_requests) == 0
+          and on (namespace, home, stand_in) exequatur_region_out_of_service
+          and on (namespace, home, stand_in) exequatur_stand_in_ready == 1
+      # The windows of failovers. A stand-in's own report does not count, because it could hide its lie with it.
+      - record: exequatur:failover:window_open
+        expr: >-
+          group by (namespace, home, stand_in) (exequatur_failover_window_open
+            unless on (instance, stand_in)
+            label_replace(group by (instance, region) (exequatur_failover_window_open), "stand_in", "$1", "region", "(.*)"))
+      # HAProxy's own count of the requests to a stand-in has changed, and no node reports a window. Nodes that
+      # cannot be reached report none, so they hide nothing. The offset gives the nodes two minutes to report, and
+      # the last earlier value bridges a time in which the balancer could not be reached either.
+      - record: exequatur:balancer:switch_without_window
+        expr: >-
+          group by (namespace, home, stand_in) (label_replace(label_replace(
+            (haproxy_backend_http_requests_total{job="exequatur-balancer", proxy=~"stand_in_.+"} offset 2m > 0)
+            != last_over_time(haproxy_backend_http_requests_total{job="exequatur-balancer", proxy=~"stand_in_.+"}[1d] offset 5m),
+            "home", "$1", "region", "(.+)"), "stand_in", "$1", "proxy", "stand_in_(.+)"))
+          unless max_over_time(exequatur:failover:window_open[5m])
       # The nodes have moved a lost region's users to its stand-in, so the repair of that region can wait
       # for the morning. This needs the label `region` of each target: see monitoring.md. A region in a
       # drill is about to serve again, so its faults cannot wait.
@@ -103,16 +130,51 @@ groups:
             exequatur region evacuate {{ $labels.home }}
           runbook: operations.md#when-a-region-is-lost
 
-      - alert: ExequaturEvacuatedAutomatically
+      # Only a silent drill causes an automatic evacuation.
+      - alert: ExequaturRegionOutOfService
         expr: >-
-          max by (namespace, home, stand_in) (exequatur_region_out_of_service{automatic="true"})
-          unless on (namespace, home) exequatur:drill:of_home{drill="silent_region_loss"}
+          max by (namespace, home, stand_in, automatic) (exequatur_region_out_of_service)
+          unless on (namespace, home) exequatur:drill:of_region{drill="silent_region_loss"}
+          unless (max by (namespace, home, stand_in, automatic) (exequatur_region_out_of_service{automatic="false"})
+            and on (namespace, home) exequatur:drill:of_region{drill="region_loss"})
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.home }} was lost, and is evacuated to {{ $labels.stand_in }}"
+          summary: "{{ $labels.home }} is out of service, and its stand-in is {{ or $labels.stand_in \"none\" }}"
           description: "Repair it, and run in another region: exequatur region return {{ $labels.home }}"
-          runbook: operations.md#a-region-was-evacuated-automatically
+          runbook: operations.md#a-region-is-out-of-service
+
+      # A balancer that runs checks its stand-ins at all times. Without one, no client gets an answer.
+      - alert: ExequaturStandInNotReached
+        expr: >-
+          exequatur:stand_in:without_requests
+          and on (namespace, home, stand_in) max by (namespace, home, stand_in) (exequatur_stand_in_gets_checks) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.stand_in }} stands in for {{ $labels.home }}, but gets neither requests nor checks of a balancer"
+          runbook: operations.md#a-stand-in-gets-no-requests
+
+      # The balancer may not forward, or the region may have no clients at this hour.
+      - alert: ExequaturStandInNotReached
+        expr: >-
+          exequatur:stand_in:without_requests
+          and on (namespace, home, stand_in) exequatur_stand_in_gets_checks == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.stand_in }} stands in for {{ $labels.home }}, but gets no requests"
+          runbook: operations.md#a-stand-in-gets-no-requests
+
+      # The switch may have lasted for a second, and its effect on services stays. So the alert stays for an hour.
+      - alert: ExequaturSwitchWithoutEvacuation
+        expr: max_over_time(exequatur:balancer:switch_without_window[1h])
+        labels: { severity: critical }
+        annotations:
+          summary: "the balancer of {{ $labels.home }} has sent requests to {{ $labels.stand_in }}, and no evacuation is known"
+          description: >-
+            Services may have taken keys from that stand-in. Run in {{ $labels.home }}: exequatur keys advice
+          runbook: operations.md#a-balancer-has-switched-without-an-evacuation
 
       # A node that is cut off finds every stand-in unready, so the best report counts.
       - alert: ExequaturStandInFails

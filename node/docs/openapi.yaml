@@ -11,12 +11,16 @@ info:
     with an `Error`. A form has at most 64 KiB and 64 parameters. Except at `/verify`, unknown parameters are ignored,
     and an empty one counts as omitted (RFC 6749 section 3.2).
 
+    A stand-in answers 503 below its address unless it serves the home region, except for logouts and security events.
+    While it serves, it answers 410 for status lists, and 503 for the metadata, `/revocations`, `/jwks/home` and
+    `/jwks/border-grants`.
+
     OpenAPI has no security scheme for credentials in a form. They are in the schema `ClientCredentials`, and replace
     the schemes of an operation.
 servers:
   - &issuer
     url: "{issuer}"
-    description: The region's issuer, or its issuer as a stand-in for another region
+    description: The region's issuer, or its address as a stand-in for another region (`ISSUER/for/HOME`)
     variables: {issuer: {default: "https://eu.id.example"}}
 security: []
 
@@ -184,6 +188,7 @@ paths:
         "400": {$ref: "#/components/responses/Refused"}
         "401": {$ref: "#/components/responses/Challenge"}
         "408": {$ref: "#/components/responses/Refused"}
+        "410": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/Refused"}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
@@ -217,6 +222,7 @@ paths:
         "304": {description: The client has it (RFC 9110 section 13.1.2), headers: *publication}
         "400": {$ref: "#/components/responses/PathNotUtf8"}
         "404": {$ref: "#/components/responses/Refused"}
+        "410": {$ref: "#/components/responses/Refused"}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
         "501": {$ref: "#/components/responses/Refused"}
@@ -363,6 +369,7 @@ paths:
     get:
       operationId: getKeys
       summary: Get the keys of access tokens, signed introspection responses and identity assertions
+      description: During a failover and for 3 minutes after it, the set also has the stand-in's failover keys.
       responses: &keys
         "200":
           description: The JWK set (RFC 7517 section 5). On the public listener, any origin may read it.
@@ -371,6 +378,12 @@ paths:
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/Retry"}
+  /jwks/home:
+    servers: [*issuer, *operations]
+    get:
+      operationId: getHomeKeys
+      summary: Get the keys of `/jwks` without those of a stand-in
+      responses: *keys
   /jwks/status-lists:
     servers: [*issuer, *operations]
     get:
@@ -406,18 +419,10 @@ paths:
   /in-service:
     get:
       operationId: checkService
-      summary: Ask whether this issuer serves its users now
+      summary: Ask whether this node serves the issuer's users now
+      description: The health check by which a balancer chooses between a region and its stand-in.
       responses:
         "204": {description: It serves them}
-        "415": {$ref: "#/components/responses/Refused"}
-        "421": {$ref: "#/components/responses/Refused"}
-        "503": {$ref: "#/components/responses/Retry"}
-  /in-service/redirect:
-    get:
-      operationId: checkServiceWithRedirect
-      summary: Ask the same from nginx, which acts on no status below 300
-      responses:
-        "303": {description: It serves them, headers: {Location: {$ref: "#/components/headers/Required"}}}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/Retry"}
@@ -655,15 +660,16 @@ components:
       type: object
       required: [issuer, authorization_endpoint, token_endpoint, introspection_endpoint, challenge_endpoint, jwks_uri,
         status_list_aggregation_endpoint, revocation_feed_endpoint, grant_types_supported, response_types_supported,
-        token_endpoint_auth_methods_supported, federation_issuers, status_list_jwks_uri, border_grant_jwks_uri]
+        token_endpoint_auth_methods_supported, federation_issuers, home_jwks_uri, status_list_jwks_uri,
+        border_grant_jwks_uri]
       additionalProperties: false
       properties:
         issuer: {$ref: "#/components/schemas/Url"}
         jwks_uri: {$ref: "#/components/schemas/Url"}
+        home_jwks_uri: {$ref: "#/components/schemas/Url"}
         status_list_jwks_uri: {$ref: "#/components/schemas/Url"}
         border_grant_jwks_uri: {$ref: "#/components/schemas/Url"}
         federation_issuers: {$ref: "#/components/schemas/Strings"}
-        stand_in_issuers: {$ref: "#/components/schemas/Strings"}
         mtls_endpoint_aliases: {type: object, additionalProperties: {$ref: "#/components/schemas/Url"}}
         tls_client_certificate_bound_access_tokens: {const: true}
         access_token_signing: {const: delegated}

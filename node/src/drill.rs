@@ -35,7 +35,9 @@ evacuation   The node answers `POST /token` with 503 `region_out_of_service`. In
              revocation continue. Start the drill on each node of the region.
 region-loss  The region leaves service, and its stand-in serves its users. Start the drill on one
              node of the region. With --silent, all its machines fall silent instead, and the
-             other regions must notice that and evacuate it, as after a real loss.
+             other regions must notice that and evacuate it, as after a real loss. It passes only
+             with --probe: your service must accept a token of the stand-in's failover key, which
+             came through the region's balancer.
 
 `leader-loss` needs a majority without the leader. The others need a leader, another region in
 service and fresh revocation data, and `region-loss` a stand-in that is ready and a quorum without
@@ -52,7 +54,7 @@ Examples:
   exequatur drill start region-loss --for 5m --dry-run
   exequatur drill start region-loss --for 5m --probe https://orders.example/ \\
     --client probe --secret-file probe.secret --out report
-  exequatur drill start region-loss --for 5m --silent
+  exequatur drill start region-loss --for 5m --silent --dry-run
   exequatur drill stop
   exequatur drill report")]
 pub(super) enum Drill {
@@ -239,6 +241,17 @@ impl Start {
         }))
     }
 
+    /// Says in advance that the loss of a region cannot pass without a probe.
+    fn write_proof(&self, out: &mut dyn Write, plan: &DrillPlan) -> io::Result<()> {
+        if plan.stand_in.is_none() || self.probe.is_given() {
+            return Ok(());
+        }
+        writeln!(
+            out,
+            "not proved the balancer and your services: the drill passes only with --probe"
+        )
+    }
+
     fn show_plan(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let plan = self.plan()?;
         let kind = plan.drill;
@@ -246,7 +259,7 @@ impl Start {
         let configured = node.configuration_in_force()?.configured;
         if let Some(stand_in) = &plan.stand_in {
             check_stand_in(&configured.compiled, stand_in)?;
-            self.probe.prepare(node, &configured, stand_in)?;
+            self.probe.prepare(node, &configured)?;
         }
         let policy = configured.compiled.policy;
         let status = node.send(&GetStatus::default())?;
@@ -274,6 +287,7 @@ impl Start {
             writeln!(out, "affects    {}", planned.clients.join(", "))?;
             write_lost(out, &planned.does_not_survive)?;
             write_records(out, &plan)?;
+            self.write_proof(out, &plan)?;
             match &planned.obstacle {
                 None => writeln!(out, "may begin  yes"),
                 Some(obstacle) => writeln!(out, "may begin  no: {obstacle}"),
@@ -297,12 +311,15 @@ impl Start {
         {
             let configured = node.configuration_in_force()?.configured;
             check_stand_in(&configured.compiled, stand_in)?;
-            probe = self.probe.prepare(node, &configured, stand_in)?;
+            probe = self.probe.prepare(node, &configured)?;
             // This belongs before the drill, and programs get it from --dry-run.
             if is_text {
                 let lost = lost(&configured.compiled.policy);
-                output
-                    .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
+                output.text(|out| {
+                    write_lost(out, &lost)?;
+                    write_records(out, &plan)?;
+                    self.write_proof(out, &plan)
+                })?;
             }
         }
         // This is asked before the drill begins, because a silent region does not answer.

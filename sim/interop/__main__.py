@@ -24,7 +24,6 @@ HERE = pathlib.Path(__file__).resolve().parent
 LAYERS = TOP / "target/interop"
 # Only the sandbox has this directory.
 DIRECTORY = pathlib.Path("/run/interop")
-SECONDS_MAX = 1800
 
 
 def load(kind, name):
@@ -65,12 +64,12 @@ def inside(mode, kind, name, program):
 
 def sandboxed(mode, kind, name, program):
     """Runs `inside` in the sandbox, and returns the rows."""
-    title = load(kind, name).title
+    title, seconds_max = load(kind, name).title, load(kind, name).seconds_max
     command = [TOP / ".ci/sandbox.sh", mode, LAYERS / name, sys.executable, HERE, "--inside", mode, kind, name]
     try:
-        done = subprocess.run([*command, "--program", program], stdout=subprocess.PIPE, text=True, timeout=SECONDS_MAX)
+        done = subprocess.run([*command, "--program", program], stdout=subprocess.PIPE, text=True, timeout=seconds_max)
     except subprocess.TimeoutExpired:
-        return [(title, "", mode, f"fails: not done after {SECONDS_MAX} s")]
+        return [(title, "", mode, f"fails: not done after {seconds_max} s")]
     rows = [tuple(json.loads(line)) for line in done.stdout.splitlines()]
     return rows if done.returncode == 0 else [*rows, (title, "", mode, f"fails: exit code {done.returncode}")]
 

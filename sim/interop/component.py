@@ -40,6 +40,8 @@ class Component:
     npm = ()
     # Packages of conda-forge with their versions: `vault==2.0.1`. Their programs are in `CONDA`.
     conda = ()
+    # The time after which its installation or its trials are ended.
+    seconds_max = 1800
 
     def __init__(self, directory, program):
         self.directory, self.program = directory, program

@@ -10,6 +10,7 @@ KINDS = {
     "clients": "Clients",
     "services": "Services and gateways",
     "revocations": "After a key is revoked",
+    "failovers": "Verifiers in a failover",
     "stores": "Stores for archives",
     "hsms": "HSMs",
     "aws": "AWS KMS and credentials",

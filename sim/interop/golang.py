@@ -4,7 +4,6 @@ import os
 import re
 
 from component import EXAMPLES, TOP, Component
-from federation import STAND_IN_ISSUER
 from process import answers, require, run, wait_for
 from proofs import Proofs
 from region import ISSUER, RESOURCE, SECRET, SECRET_HASH
@@ -114,21 +113,25 @@ class OfflineService(GoService):
         require("no access token" in challenge, "the library passes another `typ`, and the example refuses it")
 
     def try_stand_in(self):
-        """Tokens of a stand-in, with its issuer."""
-        at_home = self.serve(self.example, "-issuer", ISSUER)
+        """A start while a stand-in serves, and the tokens of both regions."""
+        of_home = self.token()
         with self.outage():
-            service = self.serve(self.example, "-issuer", STAND_IN_ISSUER)
+            service = self.serve(self.example, "-issuer", ISSUER)
             self.require_checks(service)
-            token = self.token()
-            require(not at_home.accepts(token), "a service with the home region's issuer refuses the token")
-        require(not service.accepts(self.token()), "a service with the stand-in's issuer refuses the home region's")
-        require(service.accepts(token), "the stand-in's token is accepted after the return")
-        return "works, also after the home region's return"
+            require(service.accepts(of_home), "a token from before the loss is accepted")
+        require(service.accepts(self.token()), "a token from after the return is accepted")
 
     def try_start(self):
-        """A start while the home region is lost."""
-        with self.outage():
+        """A start while no region serves."""
+        token = self.token()
+        with self.unserved():
             service = self.launch(self.example, "-issuer", ISSUER)
-            wait_for("the end of the program", lambda: service.process.poll() is not None)
-        require("cannot " in service.process.log.read_text(), "the program says what it cannot fetch")
-        return "does not start"
+            wait_for("the start or the end", lambda: service.process.poll() is not None or answers(service.url))
+            if service.process.poll() is not None:
+                require("cannot " in service.process.log.read_text(), "the program says what it cannot fetch")
+                return "does not start"
+            # With keyfunc, this uses up the one fetch in five minutes that an unknown key may cause.
+            require(not service.get(token).ok, "the service has no keys")
+        if service.accepts(self.token()):
+            return "starts without keys, and accepts tokens once a region serves"
+        return "starts without keys, and still refuses tokens just after the return"

@@ -11,10 +11,10 @@ import threading
 import requests
 
 from component import EXAMPLES, TOP
-from federation import PROXY_PACKAGES, STAND_IN_HOST, Federated
+from federation import STAND_IN_HOST, Federated
 from jvm import maven, prepare_java
 from process import answers, require, run, wait_for
-from region import CLIENT, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
+from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
 
 LIBRARY = TOP / "node/sdk/java"
 # All components share this, so that Maven builds each program once.
@@ -127,9 +127,8 @@ def origin(token):
 
 
 class JavaExamples(Federated):
-    """Programs that are built again at a start if they have changed, and the failover proxy."""
+    """Programs that are built again at a start if they have changed."""
 
-    debian = PROXY_PACKAGES
     # The names of the examples.
     examples = ()
     # The artifact whose version is shown, as the first example pins it.
@@ -156,7 +155,6 @@ class JavaExamples(Federated):
         build(self.examples, "--offline")
         self.jvm = prepare_java(self.directory)
         self.start_regions(TABLES + self.tables(), TABLES_ABROAD)
-        self.federation.start_proxy()
 
     def open_border(self):
         """Lets `SHOP` take the home region's users to `CATALOGUE`."""
@@ -183,13 +181,6 @@ class JavaExamples(Federated):
             process.kill()
             process.wait()
 
-    @contextlib.contextmanager
-    def outage(self):
-        """Also waits for the stand-in's first token, because a program may ask for one only once."""
-        with super().outage():
-            self.token()
-            yield
-
     def global_token(self, scope="orders:read", **claims):
         return self.federation.provider.mint(**{"scope": scope, "azp": SHOP} | claims)
 
@@ -198,14 +189,14 @@ class JavaExamples(Federated):
         scope = "catalogue:read"
         form = {"subject_token": self.global_token(scope), "subject_token_type": TOKEN_TYPE + "access_token"}
         form |= {"grant_type": TOKEN_EXCHANGE, "audience": ABROAD, "scope": scope}
-        return requests.post(f"{self.issuer}/token", form, auth=(SHOP, SECRET), timeout=30)
+        return requests.post(f"{ISSUER}/token", form, auth=(SHOP, SECRET), timeout=30)
 
     def token(self, resource=RESOURCE, scope="orders:read", client=SHOP):
         return super().token(resource=resource, scope=scope, client=client, azp=client)
 
     def revoke(self, token, client=SHOP):
-        answer = requests.post(f"{self.issuer}/revoke", {"token": token}, auth=(client, SECRET), timeout=30)
-        require(answer.ok, f"{self.issuer} revokes the token", answer.text)
+        answer = requests.post(f"{ISSUER}/revoke", {"token": token}, auth=(client, SECRET), timeout=30)
+        require(answer.ok, "the region revokes the token", answer.text)
 
 
 class Recorder(http.server.ThreadingHTTPServer):

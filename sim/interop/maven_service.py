@@ -29,7 +29,7 @@ def replaced(text, old, new):
 class MavenService(FederatedService):
     """A program that is built once, when it is installed."""
 
-    debian = ["default-jdk-headless", "maven"]
+    debian = ["default-jdk-headless", "maven", *FederatedService.debian]
     # The folder of the example, and the goals that build it.
     example, goals = "", ["package"]
     # Further tables of the region's file. They can name `key.jwks`, whose private key is in `key.pem`.

@@ -10,11 +10,11 @@ from joserfc import jwt
 from joserfc.jwk import ECKey
 
 from process import require
-from region import CLIENT, RESOURCE, SECRET, TOKEN_EXCHANGE, TOKEN_TYPE
+from region import CLIENT, ISSUER, RESOURCE, SECRET, TOKEN_EXCHANGE, TOKEN_TYPE
 
 
 class Proofs:
-    """A client's key, for a component with a `federation` and the `issuer` that serves."""
+    """A client's key, for a component with a `federation`."""
 
     key = ECKey.generate_key("P-256")
 
@@ -28,7 +28,7 @@ class Proofs:
         token = self.federation.provider.mint(azp=client)
         subject = {"subject_token": token, "subject_token_type": TOKEN_TYPE + "access_token"}
         form = subject | {"grant_type": TOKEN_EXCHANGE, "resource": resource, "scope": "orders:read"}
-        url, nonce = f"{self.issuer}/token", {}
+        url, nonce = f"{ISSUER}/token", {}
         for _ in range(2):
             headers = {"DPoP": self.proof("POST", url, **nonce)}
             answer = requests.post(url, data=form, auth=(client, SECRET), headers=headers, timeout=30)

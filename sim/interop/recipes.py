@@ -19,7 +19,6 @@ QUERY = "resource=orders&scope=orders:read"
 # The differences between the recipes and the sandbox.
 OWN = {
     "Basic CREDENTIALS": f"Basic {CREDENTIALS}",
-    "eu-central": "eu",
     # No authority can certify this name.
     SERVICE_HOST: f"http://{SERVICE_HOST}",
 }
@@ -54,13 +53,10 @@ class Recipe:
         return re.search(r"\d+\.\d+\.\d+", run(self.command[0], self.version_option))[0]
 
     @contextlib.contextmanager
-    def running(self, directory, follows, swaps=False):
-        """Runs the proxy at port 80. If it `follows`, the files in `stand-in` replace those of the same names. If it
-        `swaps`, it accepts global tokens too.
-        """
+    def running(self, directory, swaps=False):
+        """Runs the proxy at port 80. If it `swaps`, it accepts global tokens too."""
         self.target.mkdir(parents=True, exist_ok=True)
-        replacing = (self.folder / "stand-in").iterdir() if follows else []
-        for file in filter(pathlib.Path.is_file, [*self.folder.iterdir(), *replacing]):
+        for file in self.folder.iterdir():
             text = file.read_text().replace(QUERY, f"{QUERY}&swap=true" if swaps else QUERY)
             for shown, real in OWN.items():
                 text = text.replace(shown, real)

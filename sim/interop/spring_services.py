@@ -2,11 +2,9 @@
 
 import contextlib
 import subprocess
-import time
 
 import requests
 
-from federation import PROXY, STAND_IN_ISSUER
 from java_examples import BILLING, SERVICE, JavaExamples
 from process import Failed, require, wait_for
 from region import CLIENT, ISSUER, RESOURCE, SECRET, SECRET_HASH, decoded
@@ -94,7 +92,7 @@ class SpringServices(JavaExamples):
         return 'refuses the default `typ`; with `typ = "JWT"`, **accepts the tokens of other services**'
 
     def try_offline(self):
-        """[Offline](java.md#offline) with exported settings, after a start during an outage."""
+        """[Offline](java.md#offline) with exported settings, after a start while a stand-in serves."""
         command = self.region.command("config", "export", "spring", RESOURCE)
         done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True)
         require(done.returncode == 1 and 'typ = "JWT"' in done.stderr, "the export names the `typ`", done.stderr)
@@ -102,29 +100,16 @@ class SpringServices(JavaExamples):
         with contextlib.ExitStack() as stack:
             with self.outage():
                 stack.enter_context(self.service("offline"))
-                of_stand_in = self.plain_token()
+                self.require_checks(self.plain_token, self.plain_token(OTHER_PLAIN))
             self.require_checks(self.plain_token, self.plain_token(OTHER_PLAIN))
-            expect(401, of_stand_in, "a token of the stand-in")
             token = self.plain_token()
             self.revoke(token, PLAIN_CLIENT)
             expect(200, token, "a revoked token")
-        return 'works with `typ = "JWT"`; accepts revoked tokens, and refuses those of a stand-in'
-
-    def try_offline_stand_in(self):
-        """The same settings with the issuer of a stand-in."""
-        self.export(PLAIN, "offline")
-        addresses = [f"{JWT}.issuer-uri={STAND_IN_ISSUER}", f"{JWT}.jwk-set-uri={STAND_IN_ISSUER}/jwks"]
-        with self.service("offline", *addresses):
-            with self.outage():
-                self.require_checks(self.plain_token, self.plain_token(OTHER_PLAIN))
-                token = self.plain_token()
-            expect(200, token, "the stand-in's token after the return")
-        return "works, **also after the home region's return**"
+        return 'works with `typ = "JWT"`; accepts revoked tokens'
 
     def try_introspection(self):
-        """[By introspection](java.md#by-introspection) through the failover proxy: audience and revocation, at home and
-        at a stand-in."""
-        self.export(RESOURCE, "introspection", "--proxy", PROXY)
+        """[By introspection](java.md#by-introspection): audience and revocation, at home and at a stand-in."""
+        self.export(RESOURCE, "introspection")
 
         def require_level():
             self.require_default_checks()
@@ -137,35 +122,28 @@ class SpringServices(JavaExamples):
         with self.service("introspection"):
             require_level()
             of_home = self.token()
-            self.federation.home.process.kill()
+            self.federation.kill_home()
             expect(503, of_home, "a token while no region serves")
             with self.outage():
                 require_level()
+                expect(200, of_home, "a token from before the loss")
                 of_stand_in = self.token()
             self.require_default_checks()
-            expect(401, of_stand_in, "the stand-in's token after the return")
+            expect(200, of_stand_in, "the stand-in's token after the return")
 
     def try_library(self):
-        """The same with [the starter](java.md#with-the-library) and no proxy, after a start during the outage."""
+        """The same with [the starter](java.md#with-the-library), after a start while a stand-in serves."""
         self.export(RESOURCE, "library")
-
-        def require_level():
+        with contextlib.ExitStack() as stack:
+            of_home = self.token()
+            with self.outage():
+                stack.enter_context(self.service("library"))
+                self.require_default_checks()
+                # Only 401 makes a client get a new token.
+                expect(401, of_home, "a token whose status list the service cannot get")
             self.require_default_checks()
             token = self.token()
             wait_for("the acceptance of a new token", lambda: status(token) == 200, pause=0.5)
             self.revoke(token)
             wait_for("the refusal of a revoked token", lambda: status(token) == 401, pause=0.5)
             expect(200, self.token(), "another token")
-
-        with contextlib.ExitStack() as stack:
-            with self.outage():
-                stack.enter_context(self.service("library"))
-                require_level()
-                of_stand_in = self.token()
-            require_level()
-        # A service that has seen the outage accepts its tokens for five more minutes. This one has not.
-        with self.service("library"):
-            wait_until_accepted(self.token)
-            wait_for("a decision about the stand-in's token", lambda: status(of_stand_in) != 503, pause=0.5)
-            expect(401, of_stand_in, "the stand-in's token while the home region serves")
-            require(time.time() < decoded(of_stand_in)[1]["exp"], "that token has not merely expired")

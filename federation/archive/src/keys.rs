@@ -1,6 +1,9 @@
 //! The public keys that an auditor trusts, and what they say about a checkpoint.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{VerifierKey, default_quorum};
@@ -20,6 +23,24 @@ pub struct KeyList {
     /// The keys that verify nothing, even if an earlier list has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<KeyRow>,
+    /// The times in which stand-ins could sign under the regions' issuers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failover_windows: Vec<WindowRow>,
+}
+
+/// A time in which a stand-in could sign tokens under a region's issuer. Only the stand-in's logs have
+/// those tokens.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WindowRow {
+    /// The name of the region.
+    pub region: String,
+    /// The first second.
+    pub since: UnixTime,
+    /// The name of the stand-in.
+    pub stand_in: String,
+    /// The last second, or `None` if no end was known when the keys were printed.
+    #[serde(default)]
+    pub until: Option<UnixTime>,
 }
 
 /// A key of a region.
@@ -85,6 +106,31 @@ impl KeyList {
             Some(KeyRow { key: VerifierKey::parse(&row.key)?.to_ecdsa()?, ..row.clone() })
         };
         self.keys.iter().filter_map(recode).collect()
+    }
+}
+
+impl WindowRow {
+    /// Returns the windows of several lists in order, each once and with its latest known end. With a
+    /// period, returns only those that overlap it.
+    #[must_use]
+    pub fn from_lists(lists: &[KeyList], period: Option<&Range<UnixTime>>) -> Vec<Self> {
+        let mut ends = BTreeMap::new();
+        for row in lists.iter().flat_map(|list| &list.failover_windows) {
+            let end = ends.entry((&row.region, row.since, &row.stand_in)).or_insert(row.until);
+            *end = row.until.max(*end);
+        }
+        let rows = ends.into_iter().map(|((region, since, stand_in), until)| Self {
+            region: region.clone(),
+            since,
+            stand_in: stand_in.clone(),
+            until,
+        });
+        rows.filter(|row| {
+            period.is_none_or(|period| {
+                row.since < period.end && row.until.is_none_or(|until| period.start <= until)
+            })
+        })
+        .collect()
     }
 }
 

@@ -17,7 +17,7 @@ mod verify;
 pub use carried_keys::{CarriedKeys, KEYS, day_of_keys};
 pub use content::{CONTENT, ContentChange};
 pub use expiry::{BEGUN, EDGES, Edge, head_of};
-pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError};
+pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError, WindowRow};
 pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, PROBE, README, Tile};
 pub use period::{
     ClaimedPeriod, Completeness, Obstacle, PERIOD, PeriodCheck, PeriodFileError, PeriodVerdict,

@@ -346,7 +346,7 @@ fn one_of_two_witnesses_is_enough_unless_the_auditor_demands_more() {
 fn former_witnesses_are_not_needed_and_count_only_for_a_chosen_quorum() {
     let (former_witnesses, keys): (Vec<_>, Vec<_>) =
         rows().into_iter().partition(|row| matches!(row.region.as_str(), "ap" | "sa"));
-    let lists = [KeyList { keys, former_witnesses, revoked: Vec::new() }];
+    let lists = [KeyList { keys, former_witnesses, ..KeyList::default() }];
     assert_eq!(count_cosigners(&lists, &["us"], None), Ok(1));
     assert!(count_cosigners(&lists, &["ap", "sa"], None).unwrap_err().contains("0 of the 1"));
     assert_eq!(count_cosigners(&lists, &["ap", "sa"], Some(2)), Ok(2));

@@ -144,8 +144,8 @@ catalogue! {
         "The target gets the provider's ids as `sub`, and this user's id could be taken for another party's.",
         "An id must not begin with `client:` or `client-sha256:`, or contain a control character. Give the user another id at the provider, or move the service to pseudonyms with `provider_subject_until`.";
     SUBJECT_TOKEN_ELSEWHERE = "subject_token_elsewhere", 400 InvalidRequest,
-        "The subject token was issued by another region, or by a region that stands in for another.",
-        "Exchange the token at the region that `iss` of the token names. For a service of this region, get a border grant there.";
+        "The subject token was issued by another region, or by the other side of a failover.",
+        "If `iss` of the token is this issuer, answer your caller with 401 `invalid_token`: it gets a new token. Otherwise exchange the token at the region that `iss` names. For a service of this region, get a border grant there.";
     SUBJECT_TOKEN_NOT_KEPT = "subject_token_not_kept", 400 InvalidRequest,
         "This region stores nothing about the subject token, so it cannot be exchanged.",
         "Get a new token. The region stores what an exchange needs only for tokens that it issued after their service got `calls`.";
@@ -347,6 +347,9 @@ catalogue! {
     REVOCATION_REFUSED = "revocation_refused", 503 TemporarilyUnavailable,
         "The federation refuses revocations of this region. This one is in force in this region only.",
         "An operator must find the cause: the log has the reason, and `exequatur status` shows the region's state.";
+    REVOCATION_ELSEWHERE = "revocation_elsewhere", 503 TemporarilyUnavailable,
+        "Nothing was revoked: only the other side of a failover can end this token.",
+        "Repeat the request later. A token of the home region can be revoked once that region is back, and a token of a stand-in expires within 120 s. An operator can end the session or the subject at once with `exequatur revoke`.";
     LOGIN_REVOKED = "login_revoked", 400 InsufficientUserAuthentication,
         "The login session behind this token has been revoked.",
         "The person must log in again (`max_age` 0).";
@@ -406,13 +409,16 @@ catalogue! {
         "Repeat the request after `Retry-After`. A region publishes a key before it signs with it. `/readyz` names the health check that fails.";
     REGION_OUT_OF_SERVICE = "region_out_of_service", 503 TemporarilyUnavailable,
         "The federation has taken this region out of service.",
-        "Ask a region that serves. Operators bring this one back with `exequatur region return`.";
+        "Repeat the request after `Retry-After`, at the region's issuer: its balancer sends it to the stand-in, if one serves. Operators bring the region back with `exequatur region return`.";
     STAND_IN_NOT_ASKED = "stand_in_not_asked", 503 TemporarilyUnavailable,
         "This region does not stand in for the client's home region at present. That does not mean that the home region answers.",
-        "Send the request to the home region. If that is lost, a stand-in serves only after the federation has evacuated it: see `exequatur status` and `exequatur region evacuate`.";
+        "Send the request to the issuer of the home region. If that is lost, a stand-in serves only after the federation has evacuated it: see `exequatur status` and `exequatur region evacuate`.";
     STAND_IN_OUTDATED = "stand_in_outdated", 503 TemporarilyUnavailable,
         "This region's copy of the home region's configuration is out of date.",
         "The home region sends the next copy by itself, as soon as one of its nodes reaches this region. If it is lost, an operator here can run `exequatur region evacuate REGION --older-copy`.";
+    HOME_REGION_NEEDED = "home_region_needed", 503 TemporarilyUnavailable,
+        "A stand-in serves this issuer at present, and only the home region can answer this request.",
+        "Repeat the request when the home region is back. Keep a refresh token, which is valid again then, and exchange a global token meanwhile. Ask for introspection responses as JSON, because a stand-in signs none.";
     CLOCK_APART = "clock_apart", 503 TemporarilyUnavailable,
         "The clock of this node disagrees with the region's database or with the times that regions have reported, so the node issues nothing and cannot tell what has expired.",
         "Ask another node of the region. The operator sets the clock, and issuing resumes by itself.";
@@ -434,6 +440,9 @@ catalogue! {
     STATUS_LIST_UNKNOWN = "status_list_unknown", 404 InvalidRequest,
         "This region publishes no status list with this id.",
         "Take the address from the `status` claim of a valid token. A list is removed when its last token has expired. Other nodes may know a new list some seconds later.";
+    STATUS_LIST_GONE = "status_list_gone", 410 InvalidRequest,
+        "A stand-in serves this issuer at present, and it publishes no status lists.",
+        "When your copy of the list is too old, answer its tokens with 401 `invalid_token`. The client then gets a token of the stand-in, which needs no list. The lists return with the home region.";
     STATUS_LIST_HISTORY = "status_list_history", 501 InvalidRequest,
         "The region does not keep past versions of status lists.",
         "Omit `time` to get the current list.";

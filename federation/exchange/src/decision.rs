@@ -17,6 +17,7 @@ use crate::{
     authorization::Authorization,
     checks::{TokenTarget, actor, requester, revocation_check},
     context::IssueContext,
+    failover,
     grants::{
         RegionalSubject, border_grant, border_redemption, call, client_credentials,
         identity_assertion, refresh_token,
@@ -116,6 +117,7 @@ pub fn decide(
             identity_assertion::redeem(context, resource, assertion, keys.as_ref())
         }
         (RequestedGrant::Redemption(resource), GrantInput::Grant { assertion, ledger, .. }) => {
+            failover::check_at_home(context.policy, "a border grant")?;
             revocation_check::check(context, [])?;
             let grant = border_redemption::accept(context, assertion, ledger)?;
             border_redemption::redeem(context, resource, &grant)

@@ -9,20 +9,15 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::{
-    CLOCK_SECONDS_APART_MAX, KeyPurpose, KeyThumbprint, Ledger, revocation::RevocableToken,
-};
+use exequatur_ledger::{KeyPurpose, KeyThumbprint, Ledger, revocation::RevocableToken};
 use exequatur_policy::{region_policy::RegionPolicy, trust::issued_at};
 use exequatur_verify::jose::UnverifiedJws;
 
 use crate::{
     forgery::{Forgery, ForgeryFault, thumbprint},
     seal::SealKeys,
-    token::RegionalToken,
+    token::{CLOCKS_APART_MAX, RegionalToken},
 };
-
-/// The maximum difference between the clocks of two regions. The leader's clock is between them.
-const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;
 
 /// Maximum time that the clock of a region that issues a border grant may be ahead.
 pub(crate) const CLOCK_SLACK: Ttl = Ttl::from_seconds(30);
@@ -100,6 +95,12 @@ impl ForeignToken {
         // The key is looked up under the region that `iss` names, so no region can sign for
         // another.
         if ledger.key(source, kid).is_none() {
+            // A stand-in has no border with this region, so it seals nothing for it.
+            if ledger.failover_keys_of(source).any(|key| key.kid == kid) {
+                return Err(invalid(
+                    "a stand-in has signed the token: only its issuer can check it",
+                ));
+            }
             let may_be_new = may_have_new_key(jws, policy, now);
             let unknown = invalid("`kid` is not a key of the issuing region");
             return Err(if may_be_new { ForeignTokenError::KeyUnknown } else { unknown });
@@ -131,7 +132,7 @@ impl ForeignToken {
     /// Returns the proof that the token is forged, after it was [opened](Self::open).
     #[must_use]
     pub fn forgery(&self) -> Option<Forgery> {
-        Forgery::find(&self.token, self.source)
+        Forgery::find(&self.token)
     }
 
     /// Examines a border grant that was refused. The decision ends at the first fault, which a forger
@@ -178,7 +179,7 @@ impl ForeignToken {
 /// Returns whether the key of a token may be newer than this node's view of the ledger, which is at
 /// most `max_staleness` old. A key is in the ledger before it signs. An older token with an unknown
 /// key is invalid: the ledger has deleted its key, or never had it.
-fn may_have_new_key(jws: &UnverifiedJws, policy: &RegionPolicy, now: UnixTime) -> bool {
+pub(crate) fn may_have_new_key(jws: &UnverifiedJws, policy: &RegionPolicy, now: UnixTime) -> bool {
     let age_max = CLOCKS_APART_MAX.saturating_add(policy.freshness.max_staleness.seconds().into());
     let issued = issued_at(jws.payload());
     issued.is_some_and(|at| at.seconds().abs_diff(now.seconds()) <= age_max)

@@ -32,10 +32,11 @@ pub enum ForgeryFault {
 }
 
 impl Forgery {
-    /// Examines a token whose signature was verified with a key of `region`, and which was opened.
+    /// Examines a token whose signature was verified, and which was opened.
     #[must_use]
-    pub fn find(token: &RegionalToken, region: RegionNumber) -> Option<Self> {
+    pub fn find(token: &RegionalToken) -> Option<Self> {
         let error = token.sealed().err().filter(|error| error.proves_forgery())?;
+        let region = token.signer()?;
         Some(Self { region, kid: thumbprint(token.key()?)?, fault: ForgeryFault::Seal(error) })
     }
 

@@ -6,12 +6,10 @@ mod identity;
 mod question;
 
 use exequatur_core::{
-    issuer::stand_in_issuer,
     oauth::ErrorCode,
     refusal::{self, Hint, Refusal, RefusalId},
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::freshness::{self, DataScope, ViewFacts};
 use exequatur_policy::region_policy::{RegionPolicy, Resource};
 use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 
@@ -220,7 +218,7 @@ fn check_binding(
     }
 }
 
-/// Returns whether a text claims to be a token of a region of this federation, or of a stand-in. A
+/// Returns whether a text claims to be a token of a region of this federation. A
 /// gateway exchanges only other tokens. Nothing is verified.
 #[must_use]
 pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
@@ -228,42 +226,7 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
         return true;
     }
     let Ok(jws) = UnverifiedJws::parse(text) else { return false };
-    let mut known = policy.region_issuers.values().chain([&policy.issuer]);
-    let homes = || policy.region_issuers.keys();
-    let is_of = |known: &String, issuer: &str| {
-        known == issuer
-            || issuer.starts_with(known)
-                && homes().any(|home| stand_in_issuer(known, home) == issuer)
-    };
-    jws.issuer().is_some_and(|issuer| known.any(|known| is_of(known, issuer)))
-}
-
-/// Returns whether a text that is no token of this region may be one of its stand-ins. Nothing is
-/// verified.
-#[must_use]
-pub fn may_be_of_stand_in(policy: &RegionPolicy, text: &str, read: Option<&UnverifiedJws>) -> bool {
-    let claimed = read.and_then(UnverifiedJws::issuer);
-    let is_opaque = OpaqueToken::is_well_formed(OpaqueUse::Access, text);
-    policy.stand_in_issuers.iter().any(|issuer| is_opaque || claimed == Some(issuer.as_str()))
-}
-
-/// Checks that an issuer may report an unknown token as invalid. A region and its stand-in each
-/// know only their own tokens, so one that may not be the serving one leaves the decision to the
-/// other. `out_of_service` is the refusal that a token request would get.
-///
-/// # Errors
-/// Returns a refusal with status 503, after which a gateway can ask the other issuer.
-pub fn check_unknown_token(
-    policy: &RegionPolicy,
-    out_of_service: Option<RefusalId>,
-    view: &ViewFacts,
-) -> Result<(), RefusalId> {
-    if policy.stand_in_issuers.is_empty() && policy.home_elsewhere().is_none() {
-        return Ok(());
-    }
-    // A region that is cut off does not learn that it was evacuated.
-    let is_stale = freshness::judge(&policy.freshness, DataScope::Border, view).is_stale();
-    out_of_service.or(is_stale.then_some(refusal::VIEW_STALE)).map_or(Ok(()), Err)
+    jws.issuer().is_some_and(|issuer| policy.region_issuers.values().any(|known| known == issuer))
 }
 
 /// Returns the time until which a gateway may use an issued token for further requests with the

@@ -29,7 +29,7 @@ pub fn pseudonym(pairwise: &PairwiseKey, host: &RegionId, user: &Subject<'_>) ->
 
 /// Returns the guest that a token is for, or `None` if this region is the subject's home.
 pub(crate) fn guest(context: &IssueContext<'_>, origin: &Origin) -> Option<Guest> {
-    let IssueContext { policy, pairwise, sealing, .. } = *context;
+    let IssueContext { policy, pairwise, .. } = *context;
     let visitor = |home: &RegionId, subject: &str| Guest {
         home: home.clone(),
         subject: subject.to_owned(),
@@ -41,10 +41,8 @@ pub(crate) fn guest(context: &IssueContext<'_>, origin: &Origin) -> Option<Guest
         let tenant = upstream.tenant.as_deref();
         Some(pseudonym(pairwise, host, &Subject { issuer, tenant, value: party.value() }))
     };
-    let stand_in = policy.home_elsewhere().and_then(|home| {
-        let mut regions = policy.region_numbers.iter();
-        Some((home.clone(), regions.find(|(_, number)| **number == sealing.keys.region)?.0))
-    });
+    let stand_in =
+        policy.serving_stand_in.as_ref().map(|host| (policy.region.clone(), &host.region));
     match (origin, stand_in) {
         (Origin::Own, _) | (Origin::Exchange(_), None) => None,
         (Origin::Grant(grant), _) => Some(visitor(&grant.region, &grant.subject)),

@@ -45,6 +45,8 @@ const OTHER_AUDIENCE: &str = "`aud` is not a `[[resource]]` whose tokens the cli
 /// The cause for another region's token whose resource is in no approved border.
 const NOT_APPROVED: &str =
     "this region has not approved to introspect that region's tokens for `aud`";
+/// The cause for a stand-in's token from the future.
+const POSTDATED: &str = "`iat` of a stand-in's token is in the future";
 /// The cause for a token that a revocation covers.
 const REVOKED: &str = "the token is revoked, or its login, its client or a token before it";
 /// The cause for a token whose revocations cannot be checked.
@@ -70,7 +72,7 @@ impl Introspection {
     /// inactive at any time.
     #[must_use]
     pub fn depends_on_clock(&self) -> bool {
-        self.cause.is_none_or(|cause| [EXPIRED, KEY_ENDED].contains(&cause))
+        self.cause.is_none_or(|cause| [EXPIRED, KEY_ENDED, POSTDATED].contains(&cause))
     }
 
     /// Returns the members of the response.
@@ -148,7 +150,7 @@ impl std::fmt::Debug for Introspection {
 }
 
 /// Decides on the response to `caller` about a token. `token` is `None` if the text is not a token
-/// with a valid signature of this region.
+/// with a valid signature of this region, or of the other side of a failover.
 #[must_use]
 pub fn introspect(
     policy: &RegionPolicy,
@@ -171,6 +173,13 @@ pub fn introspect(
     }
     if let Some(cause) = inactive_cause(token, &token.revocable(), revocations, now) {
         return Introspection::inactive(cause);
+    }
+    // Only a lookup by `jti` could complete it, with which one side could read what the other has
+    // stored for any token.
+    if token.signer() != Some(policy.serving_region()) && token.stored_id().is_some() {
+        return Introspection::inactive(
+            "only the other side of a failover has the claims of this wrapped token",
+        );
     }
     let mut members = token.payload().clone();
     members.retain(|name, _| is_answered(name));
@@ -251,7 +260,7 @@ pub fn introspect_unknown(
     } else if jws.kid().is_some_and(is_key) {
         "the signature does not verify, or the token has expired and its stored claims are deleted"
     } else {
-        "`kid` is not a valid key of this region for access tokens: it may be revoked or retired"
+        "`kid` is not a valid key of this region for access tokens: it may be revoked or retired, or a failover key outside of its window"
     })
 }
 
@@ -269,6 +278,8 @@ fn inactive_cause(
     } else if revocations.is_revoked(revocable, now) {
         // This comes before the expiry, because a node with a wrong clock can still say it.
         Some(REVOKED)
+    } else if token.is_postdated(now) {
+        Some(POSTDATED)
     } else {
         (token.accepted_until() <= now).then_some(EXPIRED)
     }
@@ -307,9 +318,9 @@ pub fn judge_view(
     };
     let resource = policy.resources.get(token.audience());
     let bounds = resource.map_or(&policy.freshness, |resource| &resource.freshness);
-    // Another region can revoke users who crossed a border.
-    let crossed = token.sealed().is_ok_and(|trailer| trailer.rule.is_some());
-    let data_scope = if crossed { DataScope::Border } else { DataScope::Resident };
+    // Another region can revoke users who crossed a border, and a stand-in its own tokens.
+    let is_shared = token.is_of_guest() || token.is_of_stand_in();
+    let data_scope = if is_shared { DataScope::Border } else { DataScope::Resident };
     freshness::judge(bounds, data_scope, view)
 }
 

@@ -9,7 +9,7 @@
 //! | `issue`, `conditions`, `sealing` | the steps that build a token |
 //! | [`account`] | whether the user of a stored login has left |
 //! | [`authorization`], [`stored_login`], [`stored_subject`] | the results of a grant |
-//! | [`checks`] | the checks that grants share |
+//! | [`checks`], [`failover`] | the checks that grants share |
 //! | [`context`], [`request`] | the input of a grant |
 //! | [`authenticate`], [`verified`], [`foreign`], [`forgery`], [`revocation`] | clients, presented tokens, and what is revoked |
 //! | [`token`], [`seal`], [`binding`], [`single_use`] | the parts of a token |
@@ -28,6 +28,7 @@ pub mod comparison;
 mod conditions;
 pub mod context;
 pub mod decision;
+pub mod failover;
 pub mod foreign;
 pub mod forgery;
 pub mod gateway;

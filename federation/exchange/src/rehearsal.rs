@@ -182,7 +182,8 @@ pub fn rehearse(
 fn placeholder_keys(policy: &RegionPolicy) -> SealKeys {
     let key = || Versions::only(ReaderKey::new(&[0; 32]));
     SealKeys {
-        region: policy.region_number,
+        region: policy.serving_region(),
+        home: policy.region_number,
         digest: Versions::only(DigestKey::new(&[0; 32])),
         own: key(),
         to: policy.region_numbers.values().map(|region| (*region, key())).collect(),

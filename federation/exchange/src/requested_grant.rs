@@ -19,6 +19,7 @@ use exequatur_policy::{
 use crate::{
     authenticate::AuthenticatedClient,
     checks::{Crossing, TokenTarget, scope, target},
+    failover,
     grants::{RegionalSubject, RequestedCall, call},
     request::ExchangeRequest,
     stored_login::StoredLogin,
@@ -89,6 +90,21 @@ impl RequestedGrant<'_> {
         )
     }
 
+    /// Returns the service that the requested token is for; `None` for a target beyond the border.
+    #[must_use]
+    pub const fn resource(&self) -> Option<&Resource> {
+        match self {
+            Self::Exchange(RequestedExchange { target, .. })
+            | Self::Call(RequestedCall { target, .. }) => match target {
+                TokenTarget::Resource(resource) => Some(*resource),
+                TokenTarget::Beyond(_) => None,
+            },
+            Self::Redemption(resource) | Self::Own(resource) | Self::Refresh(resource) => {
+                Some(*resource)
+            }
+        }
+    }
+
     /// Returns the purpose of the key that signs the requested token.
     #[must_use]
     pub fn key_purpose(&self) -> KeyPurpose {
@@ -128,6 +144,7 @@ pub fn precheck<'policy>(
     request: &ExchangeRequest,
     subject: Option<&RegionalSubject>,
 ) -> Result<RequestedGrant<'policy>, Refusal> {
+    failover::check_request(policy, request)?;
     if request.grant_type == GRANT_REFRESH_TOKEN {
         return refresh(policy, client, request);
     }

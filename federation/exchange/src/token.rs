@@ -11,7 +11,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::{revocation::RevocableToken, trailer::Trailer};
+use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, revocation::RevocableToken, trailer::Trailer};
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
     residency::TransferPurpose, trust::issued_at,
@@ -39,9 +39,17 @@ const STORED_CLAIM: &str = "exq_stored";
 /// The subject's home region, if a stand-in issued the token.
 pub(crate) const HOME_CLAIM: &str = "exq_home";
 
-/// The longest lifetime of a stand-in's token. A service that verifies offline never learns that the
-/// home region has returned, so only `exp` ends such a token there.
-pub(crate) const STAND_IN_TTL_MAX: Ttl = Ttl::from_seconds(300);
+/// The status reference in a stand-in's token. It is not `status`, because libraries would ask the
+/// issuer for a list that does not exist.
+pub(crate) const PRIVATE_STATUS_CLAIM: &str = "exq_status";
+
+/// The longest lifetime of a stand-in's token. It is in no status list, so only `exp` ends it at a
+/// service that verifies offline.
+pub const STAND_IN_TTL_MAX: Ttl = Ttl::from_seconds(120);
+
+/// The maximum difference between the clocks of two regions, in seconds. The leader's clock is
+/// between them.
+pub(crate) const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;
 
 /// The number of calls between services that have led to the token for a border grant.
 pub(crate) const CALLS_CLAIM: &str = "exq_calls";
@@ -134,7 +142,7 @@ pub struct UnsignedToken {
     pub typ: &'static str,
     /// The form in which the client receives the token.
     pub form: TokenForm,
-    /// The issuing region's issuer.
+    /// The issuer of the region whose service the token is for, also if a stand-in issues it.
     pub issuer: String,
     /// The subject's home region, if the issuing region is its stand-in (`exq_home`).
     pub home: Option<RegionId>,
@@ -237,6 +245,8 @@ pub struct RegionalToken {
     token_id: String,
     expires: UnixTime,
     status: StatusReference,
+    /// The region that has signed or stored the token; `None` until the token is opened.
+    signer: Option<RegionNumber>,
     sealed: Result<Trailer, UnsealError>,
 }
 
@@ -282,8 +292,7 @@ impl RegionalToken {
     /// Reads a JWS whose signature was verified, or is verified before the result is returned.
     pub(crate) fn read(jws: &UnverifiedJws, typs: &[&str], issuer: &str) -> Option<Self> {
         // `typ` keeps the other JWTs of a region from counting as this kind (RFC 8725
-        // section 3.11). `iss` separates a region's own tokens from those that it signs as a
-        // stand-in.
+        // section 3.11). `iss` separates the tokens of the regions that one node serves.
         if !typs.contains(&jws.typ()?) || jws.issuer() != Some(issuer) {
             return None;
         }
@@ -303,6 +312,10 @@ impl RegionalToken {
     ) -> Option<Self> {
         let text = |name: &str| payload.get(name)?.as_str().map(str::to_owned);
         let time = |name: &str| payload.get(name)?.as_u64().map(UnixTime::from_seconds);
+        let status = match payload.get("status") {
+            Some(claim) => StatusReference::from_claim(claim, issuer),
+            None => StatusReference::from_private_claim(payload.get(PRIVATE_STATUS_CLAIM)?),
+        };
         Some(Self {
             key: key.map(str::to_owned),
             client_id: text("client_id")?,
@@ -310,8 +323,9 @@ impl RegionalToken {
             token_id: text("jti")?,
             // The revocation of a border grant must outlast the tokens that were issued for it.
             expires: time("exp")?.max(time("exq_until").unwrap_or_default()),
-            status: StatusReference::from_claim(payload.get("status")?, issuer)?,
+            status: status?,
             payload,
+            signer: None,
             sealed: Err(UnsealError::Untried),
         })
     }
@@ -341,17 +355,64 @@ impl RegionalToken {
         self
     }
 
-    /// Opens the block that is sealed for this region. [`Self::sealed`] returns the result.
+    /// Opens the first block of a token that this region has signed or stored. [`Self::sealed`]
+    /// returns the result.
     #[must_use]
-    pub fn open(mut self, keys: &SealKeys) -> Self {
-        self.sealed = keys.open(None, &self.payload);
+    pub fn open(self, keys: &SealKeys) -> Self {
+        self.open_signed_by(keys.region, keys)
+    }
+
+    /// Opens the first block of a token of either side of a failover. `signer` is the region that
+    /// owns the key, by the ledger. Both sides write the same `iss`, and can write any claim and any
+    /// trailer, so only the key says whose status reference and whose cut-off apply.
+    #[must_use]
+    pub fn open_signed_by(mut self, signer: RegionNumber, keys: &SealKeys) -> Self {
+        self.signer = Some(signer);
+        self.sealed = keys.open(None, &self.payload).and_then(|trailer| {
+            let is_sound = if signer == keys.home {
+                self.has_marks_of_stand_in() == [false; 3]
+            } else {
+                // A stand-in serves no guests, and derives tokens only from its own.
+                self.has_marks_of_stand_in() == [true; 3]
+                    && trailer.rule.is_none()
+                    && [trailer.home, trailer.client.region] == [Some(keys.home); 2]
+                    && trailer.ancestors.items().iter().all(|ancestor| ancestor.region == signer)
+            };
+            if is_sound { Ok(trailer) } else { Err(UnsealError::OtherSigner) }
+        });
         self
+    }
+
+    /// Returns each of the ways in which the claims of a stand-in differ from those of its home region.
+    fn has_marks_of_stand_in(&self) -> [bool; 3] {
+        let has = |name| self.payload.contains_key(name);
+        [has(HOME_CLAIM), has(PRIVATE_STATUS_CLAIM), !has("status")]
     }
 
     /// Opens the block that is sealed for this region in a token of region `source`.
     pub(crate) fn open_from(mut self, source: RegionNumber, keys: &SealKeys) -> Self {
+        self.signer = Some(source);
         self.sealed = keys.open(Some(source), &self.payload);
         self
+    }
+
+    /// Returns the region that has issued the token, or `None` if the token was not opened.
+    #[must_use]
+    pub const fn signer(&self) -> Option<RegionNumber> {
+        self.signer
+    }
+
+    /// Returns whether the token says that a stand-in has issued it. If its [trailer](Self::sealed)
+    /// has opened, that agrees with the owner of the key.
+    #[must_use]
+    pub fn is_of_stand_in(&self) -> bool {
+        self.payload.contains_key(HOME_CLAIM)
+    }
+
+    /// Returns whether the subject has come over a border.
+    #[must_use]
+    pub fn is_of_guest(&self) -> bool {
+        self.sealed.as_ref().is_ok_and(|trailer| trailer.rule.is_some())
     }
 
     /// Returns the client that the token names.
@@ -390,10 +451,17 @@ impl RegionalToken {
     /// [`Self::expires`] if a stand-in has issued a longer token than it may. A revocation must
     /// still last until the expiry, because other verifiers know only `exp`.
     pub(crate) fn accepted_until(&self) -> UnixTime {
-        if !self.payload.contains_key(HOME_CLAIM) {
+        if !self.is_of_stand_in() {
             return self.expires;
         }
         self.expires.min(issued_at(&self.payload).unwrap_or_default().plus(STAND_IN_TTL_MAX))
+    }
+
+    /// Returns whether a stand-in has dated the token later than its clock can be. The limit on the
+    /// lifetime counts from `iat`, so a later one would prolong it.
+    pub(crate) fn is_postdated(&self, now: UnixTime) -> bool {
+        let is_ahead = |issued: UnixTime| issued.since(now) > CLOCKS_APART_MAX;
+        self.is_of_stand_in() && issued_at(&self.payload).is_some_and(is_ahead)
     }
 
     /// Returns the token's status list index.
@@ -417,10 +485,11 @@ impl RegionalToken {
     /// Returns the attributes that a revocation can match.
     #[must_use]
     pub fn revocable(&self) -> RevocableToken<'_> {
-        match &self.sealed {
+        let token = match &self.sealed {
             Ok(trailer) => RevocableToken::from_trailer(self.status, trailer),
             Err(_) => RevocableToken::from_status(self.status),
-        }
+        };
+        RevocableToken { issuer: self.signer, ..token }
     }
 
     /// Returns the payload, for the resource that the token names.

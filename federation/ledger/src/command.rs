@@ -14,7 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Erasure, ErasureProgress, IdentityKey, KeyPurpose, KeyThumbprint, Kind, LedgerKey, Signature,
+    Erasure, ErasureProgress, IdentityKey, KeyAlgorithm, KeyPurpose, KeyThumbprint, Kind,
+    LedgerKey, Signature,
 };
 use crate::membership::{ClusterId, NodeId, NodeTicket};
 
@@ -167,6 +168,24 @@ replicable! {
     pub struct PublishKey {
         /// The purpose of the key.
         pub purpose: KeyPurpose,
+        /// The algorithm of its signatures.
+        pub algorithm: KeyAlgorithm,
+        /// The key.
+        pub key: LedgerKey,
+        /// The SHA-256 of the key's RFC 7638 thumbprint input.
+        pub kid: KeyThumbprint,
+    }
+}
+
+replicable! {
+    /// Enters a key with which the proposing region signs access tokens under another region's
+    /// issuer, in its present or next duty as that region's stand-in.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct EnterFailoverKey {
+        /// The other region.
+        pub home: RegionNumber,
+        /// The algorithm of the key's signatures.
+        pub algorithm: KeyAlgorithm,
         /// The key.
         pub key: LedgerKey,
         /// The SHA-256 of the key's RFC 7638 thumbprint input.
@@ -209,7 +228,7 @@ replicable! {
 }
 
 replicable! {
-    /// Revokes a key. Its signatures are no longer valid.
+    /// Revokes a key, which may be a failover key. Its signatures are no longer valid.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     pub struct RevokeKey {
         /// The region that owns the key.
@@ -538,6 +557,8 @@ replicable! {
         Erase(Erasure),
         /// Says how far the proposing region has carried out the erasures.
         ConfirmErasures(ErasureProgress),
+        /// See [`EnterFailoverKey`].
+        EnterFailoverKey(EnterFailoverKey),
     }
 }
 
@@ -576,6 +597,7 @@ impl Command {
             Self::AnnounceDrill(_) => Kind::AnnounceDrill,
             Self::Erase(_) => Kind::Erase,
             Self::ConfirmErasures(_) => Kind::ConfirmErasures,
+            Self::EnterFailoverKey(_) => Kind::EnterFailoverKey,
         }
     }
 

@@ -49,8 +49,7 @@ impl Ledger {
     /// Returns the region that must serve the users of `home` now.
     #[must_use]
     pub fn serving_stand_in(&self, home: RegionNumber) -> Option<RegionNumber> {
-        let named = self.region(home).filter(|row| !row.serves())?.stand_in?;
-        self.stand_ins(home).find(|accepted| *accepted == named)
+        self.state.serving_stand_in(home)
     }
 
     /// Returns whether operators may have ended the stand-in of `home` because they distrust its last

@@ -39,6 +39,8 @@ pub enum Kind {
     RetireKey = 19,
     /// A proposal of [`super::RevokeKey`].
     RevokeKey = 20,
+    /// A proposal of [`super::EnterFailoverKey`].
+    EnterFailoverKey = 21,
     /// A proposal of [`super::AnchorCheckpoint`].
     AnchorCheckpoint = 32,
     /// A proposal of [`super::Cosign`].
@@ -151,7 +153,7 @@ pub struct Envelope<'a> {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::Genesis,
         Self::Revoke,
         Self::Tick,
@@ -160,6 +162,7 @@ impl Kind {
         Self::ActivateKey,
         Self::RetireKey,
         Self::RevokeKey,
+        Self::EnterFailoverKey,
         Self::AnchorCheckpoint,
         Self::Cosign,
         Self::AnnounceConfig,

@@ -93,6 +93,28 @@ impl Ledger {
             }
             Some(KeyState::Active) => {}
         }
+        self.check_policy(policy)
+    }
+
+    /// Checks whether a node of a region may sign with a failover key, as [`Self::check_issuance`]
+    /// does for the region's own keys. The key's [window](crate::FailoverKey::signs) is not checked.
+    ///
+    /// # Errors
+    /// Returns the first reason that prevents this.
+    pub fn check_stand_in_issuance(
+        &self,
+        region: RegionNumber,
+        policy: &Digest,
+        clock: Result<(), IssuanceBlock>,
+    ) -> Result<(), IssuanceBlock> {
+        if self.region(region).is_some_and(|row| !row.serves()) {
+            return Err(IssuanceBlock::OutOfService);
+        }
+        clock?;
+        self.check_policy(policy)
+    }
+
+    fn check_policy(&self, policy: &Digest) -> Result<(), IssuanceBlock> {
         let in_force = self.policy();
         if in_force.digest == *policy {
             Ok(())

@@ -29,6 +29,45 @@ replicable! {
 }
 
 replicable! {
+    /// The algorithm of a key's signatures. The type of an RSA key does not determine it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum KeyAlgorithm {
+        /// See [`Algorithm::Es256`].
+        Es256,
+        /// See [`Algorithm::EdDsa`].
+        EdDsa,
+        /// See [`Algorithm::Ps256`].
+        Ps256,
+        /// See [`Algorithm::Rs256`].
+        Rs256,
+    }
+}
+
+impl KeyAlgorithm {
+    /// Converts the algorithm to the form of tokens and JWK sets.
+    #[must_use]
+    pub const fn to_jose(self) -> Algorithm {
+        match self {
+            Self::Es256 => Algorithm::Es256,
+            Self::EdDsa => Algorithm::EdDsa,
+            Self::Ps256 => Algorithm::Ps256,
+            Self::Rs256 => Algorithm::Rs256,
+        }
+    }
+}
+
+impl From<Algorithm> for KeyAlgorithm {
+    fn from(algorithm: Algorithm) -> Self {
+        match algorithm {
+            Algorithm::Es256 => Self::Es256,
+            Algorithm::EdDsa => Self::EdDsa,
+            Algorithm::Ps256 => Self::Ps256,
+            Algorithm::Rs256 => Self::Rs256,
+        }
+    }
+}
+
+replicable! {
     /// A public key that verifies proposals, tickets and handshakes. It identifies a region or a
     /// node.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -135,7 +174,8 @@ impl KeyPurpose {
         }
     }
 
-    /// Returns whether the JWK set at `jwks_uri` has the keys of this purpose.
+    /// Returns whether the JWK set at `jwks_uri` has the keys of this purpose. Standards send the
+    /// verifiers of signed introspection responses there too (RFC 9701).
     #[must_use]
     pub const fn is_at_jwks_uri(self) -> bool {
         match self {

@@ -7,7 +7,7 @@
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::JWK_SET_KEYS_MAX;
 
-use crate::{KeyPurpose, Ledger, rules::keys_max};
+use crate::{KeyPurpose, Ledger, rotation::DELEGATED_ROTATED_MAX, rules::keys_max};
 
 /// One in this number of rows is reserved. These are 64 rows, enough to replace the keys of all eight
 /// purposes and the three spares five times.
@@ -73,14 +73,26 @@ impl Ledger {
         KeyRoom { rows: counted.count(), limit: keys_max(self.level()) }
     }
 
-    /// Returns the time of the last revocation in a region's JWK set at `jwks_uri`, if there is room for
-    /// the rotation that makes services drop the key.
+    /// Returns the last time at which a key was taken from a region's JWK set at `jwks_uri`, by a
+    /// revocation or the end of a failover window, if there is room for the rotation of `purpose` that
+    /// makes services drop the key.
     ///
     /// A token with any unknown `kid` has the same effect. So that rotation takes neither the reserve
     /// of rows nor the second half of the JWK set. A revoked key itself is always replaced.
     #[must_use]
-    pub fn revocation_to_follow(&self, region: RegionNumber) -> Option<UnixTime> {
-        let revoked_at = self.key_revoked_at(region)?;
+    pub fn revocation_to_follow(
+        &self,
+        region: RegionNumber,
+        purpose: KeyPurpose,
+    ) -> Option<UnixTime> {
+        // Delegated keys have few rows, which daily drills must not take from restarts. They are
+        // replaced within hours in any case.
+        let has_rows = purpose != KeyPurpose::AccessTokenDelegated || {
+            let rows = self.keys().filter(|(of, _, row)| *of == region && row.purpose == purpose);
+            rows.count() + self.state.nodes(region).count() <= DELEGATED_ROTATED_MAX as usize
+        };
+        let closed_at = self.window_closed_at(region).filter(|_| has_rows);
+        let revoked_at = self.key_revoked_at(region).max(closed_at)?;
         let verifying = self.verifying_keys(region, self.time());
         let published = verifying.filter(|(_, row)| row.purpose.is_at_jwks_uri());
         let has_room = published.count() < FOLLOWED_MAX && self.key_room(region).allows_rotation();

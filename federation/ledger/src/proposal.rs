@@ -208,6 +208,7 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
         Command::AnnounceDrill(c) => write(out, c),
         Command::Erase(c) => write(out, c),
         Command::ConfirmErasures(c) => write(out, c),
+        Command::EnterFailoverKey(c) => write(out, c),
     }
 }
 
@@ -240,6 +241,7 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         Kind::AnnounceDrill => as_command(bytes, Command::AnnounceDrill),
         Kind::Erase => as_command(bytes, Command::Erase),
         Kind::ConfirmErasures => as_command(bytes, Command::ConfirmErasures),
+        Kind::EnterFailoverKey => as_command(bytes, Command::EnterFailoverKey),
         Kind::LogEntry
         | Kind::Vote
         | Kind::LogState

@@ -91,6 +91,7 @@ impl Ledger {
         self.check_notice(survivor, &pinned, notice)?;
         let mut state = self.state.clone();
         rules::begin_next_epoch(&mut state, begins, lost);
+        rules::synchronise_windows(&mut state, &self.state.regions, genesis.header.proposed_at);
         Arc::make_mut(&mut state.epochs).insert(begins.epoch, *notice);
         // The new digest covers the previous epoch.
         let digest = FixedBytes(sha256(&[*pinned.bytes(), *self.digest().bytes()].concat()));

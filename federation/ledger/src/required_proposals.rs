@@ -16,12 +16,12 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_verify::jose::{PublicKey, from_base64url};
+use exequatur_verify::jose::{Algorithm, PublicKey, from_base64url};
 
 use super::{
     AcknowledgeKey, ActivateKey, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope,
-    KeyPurpose, KeyThumbprint, Ledger, LedgerKey, LogName, PolicyVersion, PublishKey, RetireKey,
-    TreeHead,
+    KeyAlgorithm, KeyPurpose, KeyThumbprint, Ledger, LedgerKey, LogName, PolicyVersion, PublishKey,
+    RetireKey, TreeHead,
     rules::may_sign,
     state::{KeyRow, KeyState, LogRow, MemberRow, RegionRow},
 };
@@ -61,6 +61,8 @@ pub struct HeadToCosign {
 pub struct OwnKey {
     /// The purpose of the key.
     pub purpose: KeyPurpose,
+    /// The algorithm of its signatures.
+    pub algorithm: KeyAlgorithm,
     /// The key.
     pub key: LedgerKey,
     /// The key's thumbprint.
@@ -89,9 +91,14 @@ pub struct OwnState<'a> {
 impl OwnKey {
     /// Describes a key of the key store. Returns `None` if the ledger cannot contain such a key.
     #[must_use]
-    pub fn new(purpose: KeyPurpose, key: &PublicKey) -> Option<Self> {
+    pub fn new(purpose: KeyPurpose, algorithm: Algorithm, key: &PublicKey) -> Option<Self> {
         let kid = from_base64url(key.thumbprint().as_str())?.try_into().ok()?;
-        Some(Self { purpose, key: LedgerKey::from_public(key)?, kid: FixedBytes(kid) })
+        Some(Self {
+            purpose,
+            algorithm: algorithm.into(),
+            key: LedgerKey::from_public(key)?,
+            kid: FixedBytes(kid),
+        })
     }
 }
 
@@ -107,8 +114,13 @@ impl Ledger {
         let unpublished = own.keys.iter().enumerate();
         let unpublished = unpublished.filter(|(position, _)| self.is_unpublished(own, *position));
         let unpublished = unpublished.map(|(_, key)| key);
-        let publish = unpublished.map(|OwnKey { purpose, key, kid }| {
-            Command::PublishKey(PublishKey { purpose: *purpose, key: key.clone(), kid: *kid })
+        let publish = unpublished.map(|OwnKey { purpose, algorithm, key, kid }| {
+            Command::PublishKey(PublishKey {
+                purpose: *purpose,
+                algorithm: *algorithm,
+                key: key.clone(),
+                kid: *kid,
+            })
         });
         let published =
             || self.state.keys.iter().filter(|(_, row)| row.state == KeyState::Published);

@@ -6,7 +6,8 @@
 //! the next spare too. So a rotation leaves no moment in which a revocation finds only a young key.
 //!
 //! Some services, such as Kubernetes and Vault, fetch the JWK set only for a token of a key that they
-//! do not know. So a revocation starts a rotation, which ends when a later key signs access tokens.
+//! do not know. So a revocation starts a rotation, which ends when a later key signs access tokens. The
+//! end of a failover window counts as a revocation.
 //!
 //! These rules decide what a node proposes. The ledger's own rules do not contain them, so nodes of
 //! different releases may disagree about them.
@@ -59,7 +60,7 @@ pub const ROTATIONS_PER_OVERLAP_MAX: u32 = 7;
 const DELEGATED_KEPT: Ttl = Ttl::from_seconds(26 * 3_600);
 /// The number of rows for delegated keys that rotation may take. The others are for restarts, each
 /// of which creates a key.
-const DELEGATED_ROTATED_MAX: u32 = 26;
+pub(crate) const DELEGATED_ROTATED_MAX: u32 = 26;
 
 const _: () = {
     assert!(DELEGATED_LIFETIME.seconds() + PURGE_MARGIN.seconds() < DELEGATED_KEPT.seconds());

@@ -90,6 +90,7 @@ enum Number {
     Failovers = 13,
     ErasureSummary = 14,
     Erasures = 15,
+    FailoverKeys = 16,
 }
 
 /// The first frame of a snapshot.
@@ -127,6 +128,7 @@ pub(super) fn seal<E>(
     put(table(Number::Pending, &state.pending))?;
     put(table(Number::Epochs, &state.epochs))?;
     put(table(Number::Failovers, &state.failovers))?;
+    put(table(Number::FailoverKeys, &state.failover_keys))?;
     put(table(Number::ErasureSummary, &state.erasures.head))?;
     for page in state.erasures.pages() {
         put(table(Number::Erasures, page))?;
@@ -163,6 +165,7 @@ pub(super) fn open<E: From<SnapshotError>>(
         pending: frames.table(Number::Pending)?,
         epochs: frames.table(Number::Epochs)?,
         failovers: frames.table(Number::Failovers)?,
+        failover_keys: frames.table(Number::FailoverKeys)?,
         erasures: frames.erasures()?,
         revocations: frames.owners()?,
     };

@@ -17,6 +17,7 @@ mod ledger {
     mod epochs;
     mod erasures;
     mod failover;
+    mod failover_keys;
     mod finality;
     mod genesis;
     mod golden;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_core::{
-    issuer::{publisher, stand_in_issuer},
+    issuer::stand_in_address,
     refusal::{self, RefusalId},
     region::{Jurisdiction, RegionId, RegionNumber},
     time::Ttl,
@@ -44,12 +44,15 @@ pub struct RegionPolicy {
     pub jurisdiction: Jurisdiction,
     /// The regions that may serve the region's users while it is out of service, once they approve it.
     pub stand_ins: BTreeSet<RegionId>,
-    /// The issuer URLs that the region's clients use while it is out of service.
-    pub stand_in_issuers: Vec<String>,
+    /// The addresses to which the region's balancer sends requests while the region is out of
+    /// service, by stand-in.
+    pub stand_in_addresses: BTreeMap<RegionId, String>,
+    /// The stand-in that applies this policy as a copy, or `None` in the region itself.
+    pub serving_stand_in: Option<ServingStandIn>,
     /// The time after which other regions evacuate the region by themselves when it is lost, or `None`
     /// if only operators do. In the copy that a stand-in serves, it is the time that it has approved.
     pub failover_after: Option<Ttl>,
-    /// The exact `iss` of every token issued here.
+    /// The exact `iss` of every token for the region's services, also of those from a stand-in.
     pub issuer: String,
     /// The base URL of the endpoints for clients with certificates (RFC 8705 section 5), or `None`
     /// if no listener requests certificates.
@@ -96,6 +99,17 @@ pub struct RegionPolicy {
     pub values: Arc<ConfigValues>,
     /// What the node's settings and the copies of other regions' files permit, for comparisons.
     pub node_permits: Arc<BTreeSet<Permit>>,
+}
+
+/// A region that applies the policy of another one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServingStandIn {
+    /// Its name.
+    pub region: RegionId,
+    /// Its number in the ledger.
+    pub number: RegionNumber,
+    /// The URL below which it answers for the other region.
+    pub address: String,
 }
 
 /// The maximum number of other regions that may introspect a token. Each of them makes the token
@@ -176,13 +190,6 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Returns the algorithm of the tokens if it is an RSA one, given the region's default. Such
-    /// services may support no other.
-    pub(crate) fn rsa_algorithm(&self, default: Algorithm) -> Option<Algorithm> {
-        let algorithm = self.algorithm.unwrap_or(default);
-        [Algorithm::Ps256, Algorithm::Rs256].contains(&algorithm).then_some(algorithm)
-    }
-
     /// Checks whether a token for this resource may be issued, depending on whether it is bound to
     /// a key.
     ///
@@ -198,15 +205,20 @@ impl Resource {
 
 impl RegionPolicy {
     /// Returns this policy as `other` applies it while this region is out of service: with the same
-    /// users, clients, services and rules, but under an issuer of the other region. There are no
+    /// issuer, users, clients, services and rules, but at an address of the other region. There are no
     /// transfers or imports, other regions cannot introspect the tokens, a stale view is not
     /// accepted, and clients get no refresh tokens.
     #[must_use]
     pub fn served_by(mut self, other: &Self) -> Self {
-        self.issuer = stand_in_issuer(&other.issuer, &self.region);
+        self.serving_stand_in = Some(ServingStandIn {
+            region: other.region.clone(),
+            number: other.region_number,
+            address: stand_in_address(&other.issuer, &self.region),
+        });
+        // A balancer cannot pass on a TLS handshake, so these clients connect to the stand-in itself.
         let base = other.certificate_base.as_ref();
-        self.certificate_base = base.map(|base| stand_in_issuer(base, &self.region));
-        self.stand_in_issuers.clear();
+        self.certificate_base = base.map(|base| stand_in_address(base, &self.region));
+        self.stand_in_addresses.clear();
         // Borders are approved between the home region and a third one, and not with the stand-in.
         self.imports.clear();
         self.transfers.clear();
@@ -223,17 +235,23 @@ impl RegionPolicy {
         self
     }
 
-    /// Returns the issuer whose status lists cover the tokens: a stand-in has no lists of its own.
+    /// Returns the URL below which the endpoints of this policy answer: the issuer, or the address
+    /// of the stand-in that applies it.
     #[must_use]
-    pub fn publisher(&self) -> &str {
-        publisher(&self.issuer, self.home_elsewhere())
+    pub fn address(&self) -> &str {
+        self.serving_stand_in.as_ref().map_or(&self.issuer, |stand_in| &stand_in.address)
+    }
+
+    /// Returns the region that applies this policy: its owner, or a stand-in.
+    #[must_use]
+    pub fn serving_region(&self) -> RegionNumber {
+        self.serving_stand_in.as_ref().map_or(self.region_number, |stand_in| stand_in.number)
     }
 
     /// Returns the region that owns this policy, if another region applies it.
     #[must_use]
     pub fn home_elsewhere(&self) -> Option<&RegionId> {
-        let own = self.region_issuers.get(&self.region);
-        (own != Some(&self.issuer)).then_some(&self.region)
+        self.serving_stand_in.as_ref().map(|_| &self.region)
     }
 
     /// Returns the resource for a value of `audience` or `resource`.

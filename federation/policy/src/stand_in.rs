@@ -33,6 +33,8 @@ pub enum StandInFault {
     OutdatedCopy,
     /// The stand-in issues no tokens.
     CannotIssue,
+    /// The stand-in lacks the failover key for one of the home region's algorithms.
+    NoFailoverKey,
     /// The stand-in can use none of the home region's providers, so no user would get a token.
     NoProvider,
     /// Some users or clients would get no token, for example because one provider's keys are missing.
@@ -57,6 +59,7 @@ impl StandInFault {
             Self::NoCopy => "no_copy",
             Self::OutdatedCopy => "outdated_copy",
             Self::CannotIssue => "cannot_issue",
+            Self::NoFailoverKey => "no_failover_key",
             Self::NoProvider => "no_provider",
             Self::SomeClientsFail => "some_clients_fail",
             Self::VotersDown => "voters_down",
@@ -84,6 +87,7 @@ impl StandInFault {
                 format!("the copy that {stand_in} has of the rules of {home} is out of date")
             }
             Self::CannotIssue => format!("{stand_in} issues no tokens"),
+            Self::NoFailoverKey => format!("{stand_in} has no failover key for {home}"),
             Self::NoProvider => format!("{stand_in} can use no provider of {home}"),
             Self::SomeClientsFail => format!("some clients would get no token in {stand_in}"),
             Self::VotersDown => format!("too few voters outside {home} run"),
@@ -107,6 +111,10 @@ impl StandInFault {
             Self::OutdatedCopy => format!(
                 "the next copy needs a node of {home} that reaches {stand_in}, and the approval of any \
                  new terms"
+            ),
+            Self::NoFailoverKey => format!(
+                "it makes one by itself, which needs its key store and the ledger's quorum. If this lasts, \
+                 see `exequatur status` in {stand_in}"
             ),
             Self::CannotIssue | Self::NoProvider | Self::SomeClientsFail | Self::Unknown => {
                 format!("`exequatur status` in {stand_in} names the cause")
@@ -344,6 +352,11 @@ mod tests {
             "one of its machines in rotation has an old copy",
             |facts| facts.machines.push(machine(true, &[OutdatedCopy])),
             &[OutdatedCopy],
+        ),
+        (
+            "one of its machines in rotation lacks the failover key",
+            |facts| facts.machines.push(machine(true, &[NoFailoverKey])),
+            &[NoFailoverKey],
         ),
         (
             "only the stand-in does not reach the third region",

@@ -60,7 +60,7 @@ pub struct StandInTerms {
     pub hosts: BTreeSet<String>,
     /// The classes of the claims in tokens.
     pub classes: BTreeSet<String>,
-    /// The RSA algorithms of tokens.
+    /// The algorithms of tokens: the default of the home region, and those that its resources name.
     pub algorithms: BTreeSet<String>,
     /// The resources whose tokens have the provider's ids of users.
     pub provider_ids: BTreeSet<String>,

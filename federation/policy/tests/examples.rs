@@ -44,6 +44,7 @@ fn rendered(findings: &[Diagnostic]) -> String {
 fn every_example_compiles_without_a_warning() {
     let examples = [
         ("eu-central.toml", include_str!("../../../region-configs/eu-central.toml"), 3),
+        ("eu-west.toml", include_str!("../../../region-configs/eu-west.toml"), 0),
         ("us-east.toml", include_str!("../../../region-configs/us-east.toml"), 3),
         ("ap-southeast.toml", include_str!("../../../region-configs/ap-southeast.toml"), 1),
     ];
@@ -52,11 +53,21 @@ fn every_example_compiles_without_a_warning() {
         assert_eq!(compiled.warnings, [], "{}", rendered(&compiled.warnings));
         assert_eq!(format!("{}.toml", compiled.policy.region), name);
         assert_eq!(compiled.policy.clients.len(), clients, "{name}");
-        assert_eq!(compiled.policy.region_issuers.len(), 3);
+        assert_eq!(compiled.policy.region_issuers.len(), 4);
         assert_eq!(compiled.federation.name, "example");
         let peers = name != "ap-southeast.toml";
         assert_eq!(compiled.settings.listen.peer.is_some(), peers, "{name}");
     }
+}
+
+#[test]
+fn example_fails_over_within_its_jurisdiction() {
+    let home = include_str!("../../../region-configs/eu-central.toml");
+    let home = compiled("eu-central.toml", home).unwrap();
+    let stand_in = include_str!("../../../region-configs/eu-west.toml");
+    let stand_in = compiled("eu-west.toml", stand_in).unwrap();
+    assert!(home.policy.stand_in_addresses.keys().eq([&stand_in.policy.region]));
+    assert_eq!(home.description.profile.jurisdiction, stand_in.description.profile.jurisdiction);
 }
 
 #[test]

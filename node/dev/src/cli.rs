@@ -5,7 +5,7 @@ use std::{io::Write, process::ExitCode};
 use clap::{Parser, Subcommand};
 use exequatur_cli::{CliError, Format, Output};
 
-use crate::{demo, provider, test_issuer, token};
+use crate::{balancer, demo, provider, service, test_issuer, token};
 
 /// Runs regions on loopback, to try Exequatur and to test other software with it.
 #[derive(Debug, Parser)]
@@ -27,10 +27,14 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Run a region's balancer on loopback, which switches to its stand-in in a failover.
+    Balancer(balancer::Arguments),
     /// Start an identity provider and three regions on loopback, and show an exchange.
     Demo(demo::Arguments),
     /// Run a global identity provider on loopback that gives a token to every caller.
     Provider(provider::Arguments),
+    /// Run a service on loopback that verifies tokens with only an issuer and its keys.
+    Service(service::Arguments),
     /// Run a region on loopback that issues the same tokens in every test.
     TestIssuer(test_issuer::Arguments),
     /// Read and verify tokens.
@@ -51,8 +55,10 @@ impl Cli {
         let mut output = Output::new(self.output, out);
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         match &self.command {
+            Command::Balancer(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::Demo(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::Provider(arguments) => runtime.block_on(arguments.run(&mut output)),
+            Command::Service(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::TestIssuer(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::Token(command) => command.run(&mut output),
         }

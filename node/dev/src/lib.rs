@@ -3,11 +3,13 @@
 //!
 //! The program `exequatur` does not link this crate, so a node contains no mock issuer.
 
+mod balancer;
 mod cli;
 mod demo;
 mod directory;
 pub mod kit;
 mod provider;
+mod service;
 mod signals;
 mod test_issuer;
 mod token;

@@ -37,7 +37,7 @@ impl Arguments {
     }
 }
 
-fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
+pub(crate) fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     let address = text
         .parse()
         .ok()

@@ -13,7 +13,7 @@ use exequatur_core::{
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::trust::check_times;
-use exequatur_verify::jose::{UnverifiedJws, VerifiableAlgorithm};
+use exequatur_verify::jose::{JwkSet, UnverifiedJws, VerifiableAlgorithm};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -70,37 +70,41 @@ impl Token {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
             Self::Inspect(Inspect { token }) => show(&read_token(token)?, false, output),
-            Self::Verify(verify) => {
-                let token = read_token(&verify.token)?;
-                verify.check(&token)?;
+            Self::Verify(Verify { token, jwks, issuer, audience }) => {
+                let token = read_token(token)?;
+                let keys = read_jwks(jwks)?;
+                check(&token, &keys, issuer, audience).map_err(|why| {
+                    CliError::new(Exit::Refused, format_args!("not valid: {why}"))
+                })?;
                 show(&token, true, output)
             }
         }
     }
 }
 
-impl Verify {
-    fn check(&self, token: &UnverifiedJws) -> Result<(), CliError> {
-        let refused = |why: &str| CliError::new(Exit::Refused, format_args!("not valid: {why}"));
-        let keys = read_jwks(&self.jwks)?;
-        if token.typ().is_none_or(|typ| !TYPS_ACCESS_TOKEN.contains(&typ)) {
-            return Err(refused(
-                "`typ` is neither `at+jwt` nor `JWT`, so this is not a region's access token",
-            ));
-        }
-        keys.verify(token, &VerifiableAlgorithm::ALL).map_err(|e| refused(&e.to_string()))?;
-        let claim = |name| token.payload().get(name).and_then(Value::as_str);
-        if claim("iss") != Some(&self.issuer) {
-            return Err(refused("`iss` is not the expected issuer"));
-        }
-        if claim("aud") != Some(&self.audience) {
-            return Err(refused("`aud` is not the expected audience"));
-        }
-        let now = SystemClock::start().now();
-        check_times(token.payload(), now, SLACK, LIFETIME_MAX)
-            .map(|_: UnixTime| ())
-            .map_err(|fault| refused(&fault.to_string()))
+/// Verifies a region's access token with its keys alone. The error says why the token is not valid.
+pub(crate) fn check(
+    token: &UnverifiedJws,
+    keys: &JwkSet,
+    issuer: &str,
+    audience: &str,
+) -> Result<(), String> {
+    if token.typ().is_none_or(|typ| !TYPS_ACCESS_TOKEN.contains(&typ)) {
+        let why = "`typ` is neither `at+jwt` nor `JWT`, so this is not a region's access token";
+        return Err(why.to_owned());
     }
+    keys.verify(token, &VerifiableAlgorithm::ALL).map_err(|error| error.to_string())?;
+    let claim = |name| token.payload().get(name).and_then(Value::as_str);
+    if claim("iss") != Some(issuer) {
+        return Err("`iss` is not the expected issuer".to_owned());
+    }
+    if claim("aud") != Some(audience) {
+        return Err("`aud` is not the expected audience".to_owned());
+    }
+    let now = SystemClock::start().now();
+    check_times(token.payload(), now, SLACK, LIFETIME_MAX)
+        .map(|_: UnixTime| ())
+        .map_err(|fault| fault.to_string())
 }
 
 fn show(token: &UnverifiedJws, verified: bool, output: &mut Output<'_>) -> Result<(), CliError> {

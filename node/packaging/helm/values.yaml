@@ -72,6 +72,22 @@ service:
   labels: {}
   annotations: {}
 
+# HAProxy in front of the nodes. A region needs it to fail over to a stand-in.
+balancer:
+  # The output of `exequatur config export haproxy`, which turns it on. Use `--set-file balancer.config=haproxy.cfg`.
+  config: ""
+  # Public files that it names in /etc/haproxy, by file name: `--set-file 'balancer.files.ca\.pem=ca.pem'`.
+  files: {}
+  image: "" # required: HAProxy 2.6 or later, with its tag
+  replicas: 2
+  # The Service NAME-balancer, on port 443. Route the issuer's host to it.
+  service:
+    type: ClusterIP
+    annotations: {}
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { cpu: 500m, memory: 256Mi }
+
 # Opens port 8444 (`listen.admin`) for operators with a certificate.
 admin:
   enabled: false

@@ -13,6 +13,7 @@
     <module>../java</module>
     <module>spring-introspection</module>
     <module>spring-library</module>
+    <module>spring-offline</module>
   </modules>
 
   <build>

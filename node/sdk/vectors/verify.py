@@ -11,14 +11,13 @@ A case is a list of steps in the order in which they happen, at `at` (by default
   With `list_keys`, that set is fetched with it from `status_list_jwks_uri`, and only its keys verify lists. If either
   set has no usable key, the library keeps both previous ones. Without `list_keys`, both addresses have the first set.
 - `list`: this status list is fetched. If it is not acceptable, the library keeps the previous one.
-- `event`: the feed of the first issuer sends this.
-- `in_service`: the issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
+- `gone`: the status list at this address is requested, and the answer has the status 410.
+- `event`: the feed sends this.
 - `request`: a request arrives that needs `scopes`. With `claims`, another library has verified the token already.
-  With `began`, it has arrived at that time, and is decided again.
 
 `expect` has the answer: `valid`, `revoked`, `unknown` with `since`, or the reason of a refusal. `due` lists the
-documents that should be fetched: the address of a status list or of `/in-service`, or the issuer whose keys are meant.
-A refused request waits only for the first one. After `stand_in_serves`, it waits for none.
+documents that should be fetched: the address of a status list, or the issuer for its keys. A refused request waits for
+its document, and is then decided again.
 `proofs_kept` in `config` is the number of used proofs that the library remembers.
 """
 
@@ -36,12 +35,10 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 NOW = 1_782_000_000
 EU = "https://eu.id.example"
 US = "https://us.id.example"
-STAND_IN = f"{US}/for/eu-central"
 ORDERS = "https://api.eu.example/orders"
 PATH = "/orders/7"
 LIST_SIZE = 1 << 20
 LIST = "/statuslists/00000000000000ab"
-IN_SERVICE = f"{EU}/in-service"
 ALGORITHMS = "ES256 ES384 ES512 EdDSA PS256 PS384 PS512 RS256 RS384 RS512"
 HEADER_LENGTH_MAX = 2048
 # A member of a header that is written as `null`.
@@ -138,6 +135,7 @@ def with_header_of(length, make):
 
 
 REGION, LISTS, STRANGER, CLIENT = (Key("ES256", seed) for seed in range(4))
+FAILOVER = Key("ES256", 4)
 EDWARDS, PSS, PKCS1 = Key("EdDSA", 7), Key("PS256"), Key("RS256")
 CERTIFICATE = b"a certificate in DER"
 
@@ -174,10 +172,10 @@ def packed(marked=(), bits=1, size=LIST_SIZE):
     return base64url(zlib.compress(array, 9))
 
 
-def status_list(marked=((9, 1),), key=LISTS, typ="statuslist+jwt", bits=1, lst=None, path=LIST, issuer=EU, **changes):
+def status_list(marked=((9, 1),), key=LISTS, typ="statuslist+jwt", bits=1, lst=None, **changes):
     made = {
-        "iss": issuer,
-        "sub": issuer + path,
+        "iss": EU,
+        "sub": EU + LIST,
         "iat": NOW - 5,
         "exp": NOW + 295,
         "ttl": 60,
@@ -185,7 +183,7 @@ def status_list(marked=((9, 1),), key=LISTS, typ="statuslist+jwt", bits=1, lst=N
         "status_list": {"bits": bits, "lst": lst or packed(marked, bits)},
     } | changes
     made = {name: value for name, value in made.items() if value is not None}
-    return {"uri": issuer + path, "text": sign(key, {"typ": typ}, made)}
+    return {"uri": EU + LIST, "text": sign(key, {"typ": typ}, made)}
 
 
 def proof(text, key=CLIENT, header=None, algorithm=None, payload=None, **changes):
@@ -204,6 +202,7 @@ def proof(text, key=CLIENT, header=None, algorithm=None, payload=None, **changes
 REGION_KEYS = [key.published() for key in (REGION, LISTS, EDWARDS, PSS)]
 KEYS = {
     "region": REGION_KEYS,
+    "with a failover key": [*REGION_KEYS, FAILOVER.published()],
     "with RS256": [REGION.published(), LISTS.published(), PKCS1.published()],
     "without the first key": REGION_KEYS[1:],
     "with an unreadable key": [
@@ -220,13 +219,13 @@ KEYS = {
     "of lists": [LISTS.published()],
     "of lists, with an unreadable key": [{"kid": []}, 7, LISTS.published()],
     "of lists, after a rotation": [STRANGER.published()],
+    "of lists, with another key under the same id": [STRANGER.published() | {"kid": LISTS.kid}],
     "of lists, under the id of a token key": [LISTS.published() | {"kid": REGION.kid}],
 }
 
 STATUS_LISTS = {
     "list": status_list(),
     "all valid": status_list(marked=()),
-    "of the stand-in": status_list(issuer=US),
     "two bits": status_list(marked=((7, 2), (8, 1)), bits=2),
     "eight bits": status_list(marked=((7, 255),), bits=8, lst=packed(((7, 255),), 8, 64)),
     "three bits": status_list(bits=3, lst=packed()),
@@ -236,7 +235,6 @@ STATUS_LISTS = {
     "as_of of long ago": status_list(as_of=NOW - 1000),
     "ttl of ten minutes": status_list(ttl=600, exp=NOW + 3000),
     "an hour later": status_list(iat=NOW + 3600, exp=NOW + 3900, as_of=NOW + 3599),
-    "of the stand-in, for longer": status_list(issuer=US, ttl=600, exp=NOW + 3000),
     "for two days": status_list(ttl=172_800, exp=NOW + 864_000),
     "renewed often, for two days": status_list(exp=NOW + 172_800),
     "without as_of, and with another mark": status_list(marked=((8, 1),), as_of=None),
@@ -259,7 +257,6 @@ forged["text"] = forged["text"][: forged["text"].rindex(".")] + "." + base64url(
 
 CASES = []
 KNOWN = ({"keys": "region"}, {"list": "list"})
-OF_STAND_IN = ({"keys": "region", "issuer": STAND_IN}, {"list": "of the stand-in, for longer", "issuer": STAND_IN})
 ACCESS = {"subject": "Zx3nq0", "client": "orders-app", "scopes": ["orders:read", "orders:write"], "roles": ["editor"]}
 # The answers that are not a 401 with `invalid_token`.
 STATUSES = {"valid": 200, "scope": 403, "unknown": 503, "unavailable": 503}
@@ -312,6 +309,7 @@ EXPIRED = invalid("the token has expired")
 EARLY = invalid("the token is not valid yet: compare the clocks")
 BINDING = "the token's `cnf` does not fit the request"
 REVOKED = invalid("the token is revoked")
+STALE = "the token's status can no longer be checked: get a new token"
 SCOPE = 'Bearer error="insufficient_scope", error_description="the token lacks a scope", scope="{}"'
 
 
@@ -407,16 +405,7 @@ def standard_claims():
     case("an issuer whose clock is faster", ask("not_yet_valid", token(iat=NOW + 61), said=EARLY))
     case("a token for later", ask("not_yet_valid", token(nbf=NOW + 61), said=EARLY))
     case("no subject", ask("malformed", token(sub=None), said=MALFORMED))
-    known = {"keys": "region", "issuer": STAND_IN}, {"list": "of the stand-in", "issuer": STAND_IN}
-    known += ({"in_service": False},)
-    served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
-    ours = {"stand_ins": [STAND_IN]}
-    case("a stand-in", ask("valid", token(**served), home="eu-central"), known=known, **ours)
-    case("a stand-in that is not configured", ask("issuer", token(**served), said=ISSUER))
-    other = served | {"exq_home": "ap-south"}
-    case("a stand-in, for another region", ask("issuer", token(**other), said=ISSUER), known=known, **ours)
-    missing = served | {"exq_home": None}
-    case("a stand-in that names no region", ask("issuer", token(**missing), said=ISSUER), known=known, **ours)
+    case("the address of a stand-in as the issuer", ask("issuer", token(iss=f"{US}/for/eu-central"), said=ISSUER))
 
 
 def scopes():
@@ -598,7 +587,9 @@ def used_proofs():
 def statuses():
     case("a revoked token", ask("revoked", token(status=status(9)), said=REVOKED))
     case("a neighbour of a revoked token", ask("valid", token(status=status(8))))
-    case("no status", ask("malformed", token(status=None), said=MALFORMED))
+    for text in "null", "{}", "7", '""', "[]", "false", '{"status_list":null}', '{"other":{"idx":7}}':
+        made = sign(REGION, {"typ": "at+jwt"}, compact(claims(status="STATUS")).replace('"STATUS"', text))
+        case(f"the status `{text}`", ask("malformed", made, said=MALFORMED))
     for name, uri in {
         "a list at another host": f"{US}{LIST}",
         "a list at a host that begins like the issuer": f"{EU}.evil.example{LIST}",
@@ -769,136 +760,100 @@ def restarts():
         )
 
 
-def stand_ins():
-    serves = invalid("the token is from a stand-in, but the home region serves")
-
-    def served(answer, at, iat=None, **more):
-        made = token(iss=STAND_IN, exq_home="eu-central", status=status(7, US + LIST), iat=iat or at, exp=NOW + 3000)
-        return ask(answer, made, at=at, said=serves, **more, **({"home": "eu-central"} if answer == "valid" else {}))
-
-    def home(is_in_service, at):
-        return {"in_service": is_in_service, "at": at}
-
-    def standing(name, *steps, **config):
-        case(name, *steps, known=OF_STAND_IN, stand_ins=[STAND_IN], **config)
-
-    asks = {"due": IN_SERVICE}
-    standing("the home region is asked before a stand-in is believed", served("unavailable", NOW, **asks))
-    standing("also if the service accepts what is unknown", served("unavailable", NOW, **asks), accept_unknown=True)
-    for name, iat in {"new": NOW, "dated back": NOW - 3000, "dated ahead": NOW + 60}.items():
-        refused = served("home_serves", NOW, iat)
-        standing(f"a stand-in's token while the home region serves: {name}", home(True, NOW), refused)
-    standing(
-        "a drill begins",
-        home(True, NOW),
-        served("home_serves", NOW + 1),
-        served("unavailable", NOW + 2, **asks),
-        home(False, NOW + 2),
-        served("valid", NOW + 2),
-        served("valid", NOW + 3, iat=NOW + 60),
-        served("valid", NOW + 7, **asks),
-        served("unavailable", NOW + 8, **asks),
-    )
-    standing(
-        "the home region returns",
-        home(False, NOW),
-        home(True, NOW + 6),
-        served("home_serves", NOW + 6),
-        served("valid", NOW + 6, iat=NOW + 5),
-        {"keys": "region", "issuer": STAND_IN, "at": NOW + 299},
-        home(True, NOW + 299),
-        served("valid", NOW + 299, iat=NOW),
-        served("home_serves", NOW + 300, iat=NOW),
-    )
-    standing(
-        "the keys of a stand-in have their own age",
-        {"keys": "region", "at": NOW + 300},
-        home(False, NOW + 300),
-        served("unavailable", NOW + 300, due=STAND_IN),
-    )
-    standing(
-        "a stand-in needs no document of the home region",
-        {"keys": "region", "issuer": STAND_IN, "at": NOW + 500},
-        home(False, NOW + 500),
-        served("valid", NOW + 500),
-    )
-
-
 def event(name, at=NOW, **data):
     return {"event": name, "data": data, "at": at}
 
 
-def lost_regions():
+def unlisted(iat=NOW, **changes):
+    """The changes that give a token the claims of a stand-in's. It lives longer, as a dishonest stand-in's could."""
+    private = {"exq_home": "eu-central", "exq_status": status(9)}
+    return {"status": None, "iat": iat, "exp": NOW + 3000} | private | changes
+
+
+def tokens_without_status():
+    keys = {"keys": "with a failover key"}
+    text, stale = token(FAILOVER, **unlisted()), invalid(STALE)
+
+    def served(name, *steps, **config):
+        case(f"no status: {name}", *steps, known=(keys,), **config)
+
+    def refused(made=text, **more):
+        return ask("stale", made, said=stale, **more)
+
+    served("no list is needed", ask("valid", text))
+    served("`exq_status` is ignored", {"list": "list"}, event("revoked", list=EU + LIST, index=9), ask("valid", text))
+    served("it is checked at its `iat`", ask("valid", text, at=NOW + 150, due=EU), refused(at=NOW + 151))
+    served("less staleness is allowed", ask("valid", text, at=NOW + 20), refused(at=NOW + 21), max_staleness=20)
+    served("more staleness is allowed", ask("valid", text, at=NOW + 200, due=EU), max_staleness=200)
+    served("the `ttl` of a list does not count", {"list": "ttl of ten minutes"}, refused(at=NOW + 151))
+    served("the feed does not prolong it", event("as_of", at=NOW + 151, as_of=NOW + 151), refused(at=NOW + 151))
+    served("`nbf` does not prolong it", refused(token(FAILOVER, **unlisted(NOW - 151, nbf=NOW))))
+    served("its end comes first", ask("expired", token(FAILOVER, **unlisted(NOW - 151, exp=NOW)), said=EXPIRED))
+    served("no `iat`", ask("malformed", token(FAILOVER, **unlisted(None)), said=MALFORMED))
+    served("an `iat` with a fraction", ask("valid", token(FAILOVER, **unlisted(NOW - 0.5))))
+    ahead = token(FAILOVER, **unlisted(NOW + 60))
+    served("a clock that is a minute fast", ask("valid", ahead), refused(ahead, at=NOW + 211))
+    served("a clock that is faster", ask("not_yet_valid", token(FAILOVER, **unlisted(NOW + 61)), said=EARLY))
+    bound = token(FAILOVER, **unlisted(NOW - 151, cnf={"jkt": CLIENT.kid}))
+    served("a bound token", ask("stale", bound, "DPoP", proof=proof(bound), said=invalid(STALE, "DPoP")))
+    served(
+        "the service accepts what is unknown",
+        ask("valid", text),
+        ask("valid", text, at=NOW + 151, since=NOW, due=EU),
+        accept_unknown=True,
+    )
+    late = token(FAILOVER, **unlisted(NOW + 299))
+    served(
+        "the failover key ends five minutes after its last fetch",
+        ask("valid", late, at=NOW + 299, due=EU),
+        ask("unavailable", late, at=NOW + 300, due=EU),
+        {"keys": "region", "at": NOW + 300},
+        ask("key_unknown", late, at=NOW + 300, due=EU, said=KEY_UNKNOWN),
+    )
+    case("a failover key is learned", ask("key_unknown", text, due=EU, said=KEY_UNKNOWN), keys, ask("valid", text))
+
+
+def lists_that_are_gone():
     """Tokens of the home region that would get 503. Clients replace a token only after 401."""
-    description = "the home region is out of service: get a token from its stand-in"
-    second = "https://ap.id.example/for/eu-central"
-    asks = [IN_SERVICE, f"{STAND_IN}/in-service"]
-    long = token(exp=NOW + 3000)
-    late = NOW + 145
+    long, late, due = token(exp=NOW + 3000), NOW + 145, {"due": EU + LIST}
+    keys = {"keys": "region"}
 
-    def answers(home, stand_in, at=NOW):
-        return {"in_service": home, "at": at}, {"in_service": stand_in, "issuer": STAND_IN, "at": at}
+    def gone(at=NOW, uri=EU + LIST):
+        return {"gone": uri, "at": at}
 
-    def referred(text=long, **more):
-        return ask("stand_in_serves", text, said=invalid(description, more.get("scheme", "Bearer")), **more)
+    def stale(at=None):
+        return ask("stale", long, at=at, said=invalid(STALE), **due)
 
-    def unavailable(*due, at=None):
-        return ask("unavailable", long, at=at, due=list(due))
+    def away(at=None):
+        return ask("unavailable", long, at=at, **due)
 
-    def lost(name, *steps, known=(), stand_ins=(STAND_IN,), **config):
-        case(f"a lost region: {name}", *steps, known=known, stand_ins=list(stand_ins), **config)
+    def lost(name, *steps, known=(keys,), **config):
+        case(f"410: {name}", *steps, known=known, **config)
 
-    serves, serves_late = answers(False, True), answers(False, True, late)
-    lost("both sides are asked beside the keys", unavailable(EU, *asks))
-    lost("nobody is asked without stand-ins", {"in_service": False}, unavailable(EU), stand_ins=())
-    lost("after a restart", *serves, referred(due=EU), referred(scheme="DPoP", due=EU))
-    lost("without a list", *serves, referred(due=EU + LIST), known=({"keys": "region"},))
-    lost("with keys that are too old", *answers(False, True, NOW + 300), referred(at=NOW + 300, due=EU), known=KNOWN)
-    stale = ask("unknown", long, at=late, since=NOW - 6, due=[EU + LIST, *asks])
-    lost("revocations are unknown", stale, *serves_late, referred(at=late, due=EU + LIST), known=KNOWN)
-    cut_off = {"keys": "region"}, {"list": "as_of of long ago"}
-    stale = ask("unknown", long, since=NOW - 1000, due=asks)
-    lost("no list is due", stale, *serves, referred(), known=cut_off)
-    accepted = ask("valid", long, since=NOW - 1000)
-    lost("what is unknown stays accepted", *serves, accepted, known=cut_off, accept_unknown=True)
-    waits = ask("unknown", long, at=late, since=NOW - 6, due=EU + LIST)
-    lost("what is unknown is accepted after an attempt", *serves_late, waits, known=KNOWN, accept_unknown=True)
-    lost("what is unavailable is never accepted", *serves, referred(due=EU), accept_unknown=True)
-    revoked = ask("revoked", token(status=status(9)), said=invalid("the token is revoked"))
-    lost("other answers stay", *serves, ask("valid", long), revoked, known=KNOWN)
-    lost("the stand-in does not serve", *answers(False, False), unavailable(EU))
-    lost("the stand-in has not answered", serves[0], unavailable(EU, asks[1]))
-    returned = {"in_service": True}, unavailable(EU)
-    lost("the stand-in's word is not enough", serves[1], unavailable(EU, asks[0]), *returned)
-    lost("no stand-in is asked while it serves", *returned)
-    lost("it returns within a second", *serves, *returned)
+    lost("a list that was never fetched", away(), gone(), stale())
+    lost("a list that has expired", {"list": "expires"}, gone(NOW + 30), stale(NOW + 30))
+    unknown = ask("unknown", long, at=late, since=NOW - 6, **due)
+    lost("a list that is too old", unknown, gone(late), stale(late), known=KNOWN)
+    lost("a list without `as_of`", {"list": "without as_of"}, gone(), stale())
+    revoked = ask("revoked", token(status=status(9)), at=late, said=REVOKED)
+    lost("a revoked token stays revoked", gone(late), revoked, known=KNOWN)
     lost(
-        "answers are used for two seconds, and then awaited before the keys",
-        *serves,
-        referred(at=NOW + 1, due=EU),
-        unavailable(*asks, EU, at=NOW + 2),
-        {"in_service": False, "at": NOW + 2},
-        unavailable(asks[1], EU, at=NOW + 2),
+        "a list that is recent enough is used, and requested every five seconds",
+        gone(NOW + 60),
+        ask("valid", long, at=NOW + 64),
+        ask("valid", long, at=NOW + 65, **due),
+        known=KNOWN,
     )
-    lost("the clock is set back", *serves, unavailable(*asks, EU, at=NOW - 2))
-    lost(
-        "answers do not age while a request waits",
-        *serves,
-        referred(at=NOW + 3, due=EU) | {"began": NOW + 1},
-        unavailable(*asks, EU, at=NOW + 3) | {"began": NOW + 2},
-    )
-    lost(
-        "the second stand-in serves",
-        unavailable(EU, *asks, f"{second}/in-service"),
-        serves[0],
-        {"in_service": True, "issuer": second},
-        referred(due=EU),
-        stand_ins=(STAND_IN, second),
-    )
-    theirs = token(iss=STAND_IN, exq_home="eu-central", status=status(7, US + LIST))
-    lost("a stand-in's token keeps its 503", *serves, ask("unavailable", theirs, due=STAND_IN))
-    inquiry = {"claims": claims(), "expect": {"answer": "stand_in_serves", "due": [EU]}}
-    lost("the status of claims", *serves, inquiry)
+    lost("the answer counts for five seconds", gone(), stale(NOW + 4), away(NOW + 5))
+    lost("the clock is set back", gone(NOW + 1), away())
+    lost("another list", gone(uri=f"{EU}/statuslists/00000000000000ac"), away())
+    lost("the region returns", gone(), stale(), {"list": "list"}, ask("valid", long))
+    lost("it returns cut off", gone(), {"list": "as_of of long ago"}, ask("unknown", long, since=NOW - 1000))
+    lost("a list that is not acceptable is no return", gone(), {"list": "forged"}, stale())
+    lost("keys that are too old", gone(NOW + 300), ask("unavailable", long, at=NOW + 300, due=EU))
+    accepted = ask("valid", long, at=late, since=NOW - 6, due=EU)
+    lost("what is unknown stays accepted", unknown, gone(late), accepted, known=KNOWN, accept_unknown=True)
+    lost("a token without a list is never accepted", gone(), stale(), accept_unknown=True)
 
 
 def feed():
@@ -954,19 +909,21 @@ def other_libraries():
     case("the status of claims, later", state("unknown", at=NOW + 145, since=NOW - 6, due=[EU + LIST, EU]))
     late = state("unavailable", at=NOW + 300, due=EU)
     case("the status of claims, with keys that are too old", {"list": "ttl of ten minutes"}, late)
-    served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
-    case(
-        "the status of claims of a stand-in",
-        {"in_service": True},
-        state("home_serves", changes=served),
-        {"in_service": False, "at": NOW + 1},
-        state("valid", at=NOW + 1, changes=served),
-        known=OF_STAND_IN,
-        stand_ins=[STAND_IN],
-    )
     case("the status of claims, without a list", state("unavailable", due=EU + LIST), known=({"keys": "region"},))
     case("the status of claims of another issuer", state("issuer", changes={"iss": US}))
-    case("claims without a status", state("malformed", changes={"status": None}))
+    gone = {"gone": EU + LIST, "at": NOW + 145}
+    case("the status of claims, after 410", gone, state("stale", at=NOW + 145, due=EU + LIST))
+    case("claims with a malformed status", state("malformed", changes={"status": {}}))
+    case(
+        "claims without a status",
+        state("valid", changes=unlisted(NOW - 150)),
+        state("stale", changes=unlisted(NOW - 151)),
+        state("valid", changes=unlisted(NOW + 60)),
+        state("not_yet_valid", changes=unlisted(NOW + 61)),
+        state("malformed", changes=unlisted(None)),
+    )
+    old = state("unknown", since=NOW - 151, changes=unlisted(NOW - 151))
+    case("claims without a status, if the service accepts what is unknown", old, accept_unknown=True)
 
 
 def key_sets():
@@ -991,7 +948,15 @@ def key_sets():
     separated("a list key is replaced", rotated, listed, away, {"list": "of an unknown key"}, valid)
     same_id = separate | {"list_keys": "of lists, under the id of a token key"}
     forged = ask("signature", token(LISTS, header={"kid": REGION.kid}), said=SIGNATURE)
-    separated("both have a key with one id", listed, valid, same_id, {"list": "of a token key"}, valid, revoked, forged)
+    separated("both have a key with one id", same_id, {"list": "of a token key"}, away, forged)
+    # A dishonest stand-in can answer with a key for lists and a list of its own, which would hide later revocations.
+    theirs = rotated, {"list": "of an unknown key"}, valid
+    separated("a list ends with its key", *theirs, separate, away, listed, revoked)
+    undated = {"list": "without as_of"}, ask("unknown", text)
+    separated("an earlier list ends with its key too", *theirs, separate, *undated)
+    other_key = separate | {"list_keys": "of lists, with another key under the same id"}
+    separated("a list ends if its key's id names another key", listed, valid, other_key, away)
+    separated("a list outlasts a renewal of the keys", listed, separate, valid)
     no_list_keys = {"keys": "without the first key", "list_keys": "none"}
     separated("an empty set for lists replaces neither", no_list_keys, listed, valid, unknown(LISTS))
     separated("an empty set for tokens replaces neither", rotated | {"keys": "none"}, listed, valid)
@@ -1009,19 +974,6 @@ def key_sets():
     both = {"keys": "region", "list_keys": "of lists"}
     case("the first set still has the list keys", {"list": "of a token key"}, away, listed, valid, known=(both,))
     case("a region separates its sets", ask("valid", token(LISTS)), separate, unknown(LISTS), valid)
-    served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
-    theirs = {"list": "of the stand-in", "issuer": STAND_IN}
-    separated(
-        "a stand-in has its own",
-        {"in_service": False},
-        rotated | {"issuer": STAND_IN},
-        theirs,
-        ask("unavailable", token(**served), due=US + LIST),
-        separate | {"issuer": STAND_IN},
-        theirs,
-        ask("valid", token(**served), home="eu-central"),
-        stand_ins=[STAND_IN],
-    )
 
 
 def main(path):
@@ -1036,8 +988,8 @@ def main(path):
         ages,
         key_ages,
         restarts,
-        stand_ins,
-        lost_regions,
+        tokens_without_status,
+        lists_that_are_gone,
         feed,
         other_libraries,
         key_sets,

@@ -27,9 +27,8 @@ pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<
         ];
         lines += &extend(&mut document, "import", ("from", home.as_str()), &lists);
     }
-    if let Some(stand_in) = &terms.stand_in {
-        let lists = [("algorithms", stand_in.algorithms.iter().collect())];
-        lines += &extend(&mut document, "stand_in", ("region", home.as_str()), &lists);
+    if terms.stand_in.is_some() {
+        lines += &extend(&mut document, "stand_in", ("region", home.as_str()), &[]);
     }
     let grant = "jwt-bearer".to_owned();
     for client in transfers().flat_map(|transfer| transfer.clients.values()) {
@@ -124,15 +123,12 @@ mod tests {
         {
             let Edit { text, lines, .. } =
                 edit(&format!("{before}{client}"), &home, &terms).unwrap().unwrap();
-            for part in [
-                "# kept",
-                "[\"token-exchange\", \"jwt-bearer\"]",
-                "\"support\"]",
-                "[\"read\"]",
-                "[\"RS256\"]",
-            ] {
+            for part in
+                ["# kept", "[\"token-exchange\", \"jwt-bearer\"]", "\"support\"]", "[\"read\"]"]
+            {
                 assert!(text.contains(part), "{part} is missing in\n{text}");
             }
+            assert!(!text.contains("RS256"), "a failover key needs no setting: {text}");
             assert_eq!(text.contains("audit"), before.contains("audit"));
             assert!(
                 !text.contains("unknown") && lines.contains("[[stand_in]]\nregion = \"eu\"\n"),

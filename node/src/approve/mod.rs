@@ -46,7 +46,8 @@ A border or a stand-in is open once both regions have approved it. A new region,
 region's users, issuer or jurisdiction, needs every region, in service or not. The region whose file changes
 approves with `exequatur apply`, and the others with this command. It shows the terms and asks.
 This region also approves how long another one keeps records of its users, and which archives and
-streams get them.
+streams get them. The sender of a border approves each stand-in of the receiver, because its
+tokens reach that one in a failover.
 
 For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the revision in force, and to
 the region file if that equals the revision. Keys and the stand-in's copy then arrive by themselves.
@@ -283,7 +284,7 @@ impl Deciding<'_> {
             without_renewal: self.without_renewal,
         }))?;
         let has_keys = proposal.incoming.is_some() || proposal.outgoing.is_some();
-        let has_terms = has_keys || proposal.keeping.is_some();
+        let has_terms = has_keys || proposal.keeping.is_some() || !proposal.stand_ins.is_empty();
         let open = self.wait_for_delivery(has_terms, removes.then_some(proposal.id))?;
         let shown = json!({ "region": region, "approved": approves, "words": proposal.words, "lines": lines, "open": open });
         output.result(&shown, |out| match open.as_slice() {
@@ -313,6 +314,9 @@ impl Deciding<'_> {
                 Ok(())
             }
         })?;
+        if approves && is_text {
+            output.text(|out| write_balancer_step(region, proposal, out))?;
+        }
         let absent: Vec<String> = open.iter().flat_map(OpenAgreement::describe_absent).collect();
         if approves && !has_terms && !absent.is_empty() {
             return Err(CliError::pending(format_args!(
@@ -434,6 +438,26 @@ fn parse_id(text: &str) -> Result<Fingerprint, CliError> {
         );
         CliError::new(Exit::Refused, text)
     })
+}
+
+/// Writes what remains to be done for a stand-in that a proposal with `other` has, in either direction.
+fn write_balancer_step(
+    other: &RegionId,
+    proposal: &Proposal,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    for (terms, home) in [(&proposal.outgoing, "this region"), (&proposal.incoming, other.as_str())]
+    {
+        if terms.as_ref().is_some_and(|terms| terms.stand_in.is_some()) {
+            writeln!(
+                out,
+                "next: a new stand-in gets no requests until the balancer of {home} has it. Once \
+                 `exequatur status` lists the stand-in, run `exequatur config export haproxy` in {home}, and \
+                 install the file"
+            )?;
+        }
+    }
+    Ok(())
 }
 
 fn write_proposal(proposal: &Proposal, out: &mut dyn Write) -> io::Result<()> {

@@ -1,7 +1,8 @@
 //! `exequatur audit export keys`: prints the public keys that verify checkpoints and cosignatures.
 
 use clap::Args;
-use exequatur_archive::{KeyList, KeyRow};
+use exequatur_archive::{KeyList, KeyRow, WindowRow};
+use exequatur_platform::clock::rfc3339;
 use serde::Serialize;
 
 use super::trusted;
@@ -17,7 +18,8 @@ checkpoints you verify. While the node of this machine is stopped, the command r
 By default, a verifier demands the cosignatures of half of the other witnesses, rounded up.
 Revoked keys and those of former witnesses are listed apart. The JSON form also has the present
 size of each log in this node's ledger. A log with a P-256 key has it a second time, in the form that
-other programs read (`ecdsa_keys`).
+other programs read (`ecdsa_keys`). The list also names each time in which a stand-in could sign
+under another region's issuer.
 
 Example:
   exequatur audit export keys --output json")]
@@ -79,6 +81,13 @@ impl VerifierKeys {
                         log.as_ref().map_or("witness".to_owned(), |log| format!("log {log}"));
                     writeln!(out, "{region:width$}  {signs:20}  {key}")?;
                 }
+            }
+            if !listed.failover_windows.is_empty() {
+                writeln!(out, "\nTimes in which a stand-in could sign under a region's issuer:")?;
+            }
+            for WindowRow { region, since, stand_in, until } in &listed.failover_windows {
+                let until = until.map_or_else(|| "no known end".to_owned(), rfc3339);
+                writeln!(out, "{region:width$}  {} to {until}  {stand_in}", rfc3339(*since))?;
             }
             Ok(())
         })

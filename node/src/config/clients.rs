@@ -293,7 +293,7 @@ impl RotateSecret {
             None => "has not been used since the client has two".to_owned(),
         };
         let mut text = format!("the old secret {}; the new one {}", describe(old), describe(new));
-        if !configured.compiled.policy.stand_in_issuers.is_empty() {
+        if !configured.compiled.policy.stand_in_addresses.is_empty() {
             text.push_str(". Uses at a stand-in are not known here");
         }
         if let Some(machine) =

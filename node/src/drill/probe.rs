@@ -2,6 +2,9 @@
 //!
 //! The command makes the calls, and not the node, so that a drill gives no operator a token without
 //! the client's credentials. The node counts each result.
+//!
+//! The command knows only the region's own address. A token of the failover key can reach it in no other
+//! way than through the balancer, and its secret goes abroad only if the balancer sends it there.
 
 use std::{
     path::PathBuf,
@@ -11,7 +14,6 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Args;
 use exequatur_core::{
-    issuer::stand_in_issuer,
     oauth::{GRANT_CLIENT_CREDENTIALS, GRANT_TOKEN_EXCHANGE, TokenType},
     region::RegionId,
     remote_text::sanitise,
@@ -24,7 +26,7 @@ use exequatur_server::{
     admin::drills::{ProbeReceipt, ReportProbeCall},
     revision::egress,
 };
-use exequatur_verify::jose::parse_object;
+use exequatur_verify::jose::{UnverifiedJws, parse_object};
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::time::sleep;
@@ -43,14 +45,14 @@ const UNREPORTED_MAX: u32 = 10;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Probe")]
 pub(super) struct ProbeArguments {
-    /// Address of your service behind its gateway. During `region-loss`, the command sends it a GET
-    /// request every second, with a new token. Only a status 2xx is a success.
+    /// Address of your service. During `region-loss`, the command sends it a GET request every second,
+    /// with a new token from the region's issuer. Only a status 2xx is a success.
     #[arg(long, value_name = "URL", value_parser = RemoteUrl::configured, requires_all = ["client", "secret_file"])]
     probe: Option<RemoteUrl>,
     /// The client that gets the tokens.
     #[arg(long, value_name = "ID", requires = "probe")]
     client: Option<String>,
-    /// File with the client's secret. The stand-in gets it too.
+    /// File with the client's secret. While the stand-in serves, the balancer sends the secret there.
     #[arg(long, value_name = "FILE", requires = "probe")]
     secret_file: Option<PathBuf>,
     /// File with the global token of a test user, which is read for each call and exchanged. By default
@@ -63,7 +65,7 @@ pub(super) struct ProbeArguments {
     /// Scopes to request, separated by spaces.
     #[arg(long, value_name = "SCOPES", requires = "probe")]
     scope: Option<String>,
-    /// PEM file of further certificate authorities, for the service and both regions.
+    /// PEM file of further certificate authorities, for the service and the region's balancer.
     #[arg(long, value_name = "FILE", requires = "probe")]
     probe_ca_file: Option<PathBuf>,
     /// Folder into which the command writes the report after the drill, as `drill report --out` does.
@@ -77,16 +79,15 @@ pub(super) struct Probe<'a> {
     url: &'a RemoteUrl,
     client: &'a str,
     credentials: HeaderValue,
-    home: Issuer,
-    stand_in: Issuer,
+    region: RegionId,
+    token_endpoint: RemoteUrl,
     fetcher: HttpFetcher,
 }
 
-/// A region with its endpoints for the drill's users.
-struct Issuer {
-    region: RegionId,
-    token: RemoteUrl,
-    in_service: RemoteUrl,
+/// An access token of the client.
+struct AccessToken {
+    authorization: HeaderValue,
+    kid: String,
 }
 
 /// The numbers of the command's calls, and the drill's verdict.
@@ -119,19 +120,12 @@ impl ProbeArguments {
         &self,
         node: &Connection,
         configured: &LoadedConfig,
-        stand_in: &RegionId,
     ) -> Result<Option<Probe<'_>>, CliError> {
         let (Some(url), Some(client), Some(file)) = (&self.probe, &self.client, &self.secret_file)
         else {
             return Ok(None);
         };
         let policy = &configured.compiled.policy;
-        let other = policy.region_issuers.get(stand_in).ok_or_else(|| {
-            CliError::new(
-                Exit::Local,
-                format_args!("--stand-in: the federation has no region `{stand_in}`"),
-            )
-        })?;
         // RFC 6749 section 2.3.1 requires form encoding of the id and the secret before they are
         // joined.
         let encode =
@@ -147,8 +141,8 @@ impl ProbeArguments {
             client,
             credentials: authorization("Basic", &STANDARD.encode(pair))
                 .map_err(|error| CliError::new(Exit::Local, error))?,
-            home: Issuer::new(&policy.region, &policy.issuer)?,
-            stand_in: Issuer::new(stand_in, &stand_in_issuer(other, &policy.region))?,
+            region: policy.region.clone(),
+            token_endpoint: RemoteUrl::configured(&format!("{}/token", policy.issuer))?,
             fetcher: fetcher(&Egress { ca_file: ca_file.as_deref(), proxy, ..egress })?,
         };
         runtime()?.block_on(probe.check()).map_err(|fault| {
@@ -161,16 +155,9 @@ impl ProbeArguments {
     }
 }
 
-impl Issuer {
-    fn new(region: &RegionId, issuer: &str) -> Result<Self, CliError> {
-        let at = |path: &str| RemoteUrl::configured(&format!("{issuer}{path}"));
-        Ok(Self { region: region.clone(), token: at("/token")?, in_service: at("/in-service")? })
-    }
-}
-
 impl Probe<'_> {
-    /// Checks that the service needs a token, that it accepts the client's, and that this machine
-    /// reaches the stand-in. Otherwise the calls would prove nothing.
+    /// Checks that the service needs a token, and that it accepts the client's. Otherwise the calls would
+    /// prove nothing.
     async fn check(&self) -> Result<(), String> {
         let status = self.get(self.url, None).await?;
         if ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) {
@@ -180,8 +167,11 @@ impl Probe<'_> {
                 self.url.without_query()
             ));
         }
-        self.get(&self.stand_in.in_service, None).await?;
-        self.call(&self.home).await
+        let call = self.call().await;
+        match call.fault {
+            Some(_) => Err(self.describe(&call, Some(self.region.as_str()))),
+            None => Ok(()),
+        }
     }
 
     async fn get(&self, url: &RemoteUrl, token: Option<HeaderValue>) -> Result<StatusCode, String> {
@@ -189,18 +179,37 @@ impl Probe<'_> {
         status.map_err(|error| format!("`{}`: {error}", url.authority()))
     }
 
-    /// Gets a token from an issuer, and calls the service with it.
-    async fn call(&self, issuer: &Issuer) -> Result<(), String> {
-        let region = &issuer.region;
-        let token =
-            self.token(issuer).await.map_err(|fault| format!("no token from {region}: {fault}"))?;
-        match self.get(self.url, Some(token)).await? {
-            status if status.is_success() => Ok(()),
-            status => Err(format!("the service answered {status} to a token of {region}")),
+    /// Gets a token at the region's address, and calls the service with it.
+    async fn call(&self) -> ProbeCall {
+        let (kid, fault) = match self.token().await {
+            Err(fault) => (None, Some(format!("no token from {}: {fault}", self.region))),
+            Ok(AccessToken { authorization, kid }) => {
+                let fault = match self.get(self.url, Some(authorization)).await {
+                    Ok(status) if status.is_success() => None,
+                    Ok(status) => Some(format!("the service answered {status}")),
+                    Err(fault) => Some(fault),
+                };
+                (Some(kid), fault)
+            }
+        };
+        ProbeCall { url: self.url.without_query(), client: self.client.to_owned(), kid, fault }
+    }
+
+    /// Returns the result of a call in words. `key_owner` is the region whose key its token names.
+    fn describe(&self, call: &ProbeCall, key_owner: Option<&str>) -> String {
+        let token = match key_owner {
+            Some(region) if region == self.region.as_str() => format!("a token of {region}"),
+            Some(region) => format!("a token of the failover key of {}", sanitise(region)),
+            None => "a token of a key that the ledger does not have".to_owned(),
+        };
+        match (&call.fault, &call.kid) {
+            (None, _) => format!("the service accepts {token}"),
+            (Some(fault), Some(_)) => format!("with {token}, {fault}"),
+            (Some(fault), None) => fault.clone(),
         }
     }
 
-    async fn token(&self, issuer: &Issuer) -> Result<HeaderValue, String> {
+    async fn token(&self) -> Result<AccessToken, String> {
         let ProbeArguments { subject_token, resource, scope, .. } = self.arguments;
         let mut form = form_urlencoded::Serializer::new(String::new());
         match subject_token {
@@ -217,28 +226,16 @@ impl Probe<'_> {
         form.extend_pairs(options.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
         let authorization = Some(self.credentials.clone());
         let body = form.finish().into();
-        let sent =
-            self.fetcher.post(&issuer.token, PostForm { authorization, body, is_question: true });
+        let sent = self
+            .fetcher
+            .post(&self.token_endpoint, PostForm { authorization, body, is_question: true });
         let (status, body) = sent.await.map_err(|error| error.to_string())?;
         let members = parse_object(&body).unwrap_or_default();
         let text = |name| members.get(name).and_then(|value| value.as_str());
         match (text("access_token"), text("error_id")) {
-            (Some(token), _) if status == StatusCode::OK => self::authorization("Bearer", token),
+            (Some(token), _) if status == StatusCode::OK => AccessToken::read(token),
             (_, Some(id)) => Err(format!("see `exequatur help {}`", sanitise(id))),
             (_, None) => Err(format!("status {status}")),
-        }
-    }
-
-    /// Makes one call. The stand-in gets the credentials only while it serves.
-    async fn call_serving(&self) -> ProbeCall {
-        let is_by_stand_in =
-            self.get(&self.stand_in.in_service, None).await == Ok(StatusCode::NO_CONTENT);
-        let fault = self.call(if is_by_stand_in { &self.stand_in } else { &self.home }).await.err();
-        ProbeCall {
-            url: self.url.without_query(),
-            client: self.client.to_owned(),
-            is_by_stand_in,
-            fault,
         }
     }
 
@@ -252,17 +249,21 @@ impl Probe<'_> {
         let began = Instant::now();
         let runtime = runtime()?;
         let mut counts = CallCounts::default();
-        let mut last = None;
+        let mut last = String::new();
         let mut unreported = 0;
         loop {
             let started = Instant::now();
-            let call = runtime.block_on(self.call_serving());
+            let call = runtime.block_on(self.call());
+            let mut line = None;
             match node.send(&ReportProbeCall(call.clone())) {
-                Ok(ProbeReceipt { is_counted: false, verdict }) => {
+                Ok(ProbeReceipt { is_counted: false, verdict, .. }) => {
                     counts.verdict = verdict;
                     break;
                 }
-                Ok(_) => unreported = 0,
+                Ok(ProbeReceipt { key_owner, .. }) => {
+                    unreported = 0;
+                    line = Some(self.describe(&call, key_owner.as_deref()));
+                }
                 // The node may be unreachable for a moment, which must not end the probe.
                 Err(_) if unreported < UNREPORTED_MAX => unreported += 1,
                 Err(error) => {
@@ -274,15 +275,12 @@ impl Probe<'_> {
             }
             counts.calls += 1;
             counts.failed += u64::from(call.fault.is_some());
-            if output.format() == Format::Text && last.as_ref() != Some(&call) {
-                let region =
-                    if call.is_by_stand_in { &self.stand_in.region } else { &self.home.region };
-                let served = || format!("the service accepts a token of {region}");
+            if let Some(line) = line.filter(|line| output.format() == Format::Text && *line != last)
+            {
                 let at = began.elapsed().as_secs();
-                let text = call.fault.clone().unwrap_or_else(served);
-                output.text(|out| writeln!(out, "{at:>5} s  {text}").and_then(|()| out.flush()))?;
+                output.text(|out| writeln!(out, "{at:>5} s  {line}").and_then(|()| out.flush()))?;
+                last = line;
             }
-            last = Some(call);
             runtime.block_on(async { sleep(CALL_EVERY.saturating_sub(started.elapsed())).await });
         }
         self.conclude(&counts, node, output)
@@ -328,6 +326,17 @@ impl Probe<'_> {
             None => "the node has no verdict of the drill: see `exequatur drill report`".to_owned(),
         };
         Err(CliError::new(Exit::Degraded, text))
+    }
+}
+
+impl AccessToken {
+    fn read(token: &str) -> Result<Self, String> {
+        let jws = UnverifiedJws::parse(token).ok();
+        let kid = jws.as_ref().and_then(UnverifiedJws::kid).ok_or(
+            "the answer has no signed JWT, whose key would show who has issued it: name a --resource \
+             whose tokens are neither opaque nor encrypted",
+        )?;
+        Ok(Self { authorization: authorization("Bearer", token)?, kid: kid.to_owned() })
     }
 }
 

@@ -43,6 +43,9 @@ To revoke a key of another region, two regions other than that one must run this
 --region. The first one exits with code 4. The other region then creates a new key, and issues no
 tokens until then: `/readyz` shows this.
 
+A failover key belongs to the stand-in, which creates another one within seconds. The region that the
+key signs for may revoke it without a second region: name the stand-in in --region.
+
 Other regions may have issued tokens for border grants that the key signed. These tokens stay
 valid. To end them, use `exequatur revoke transfer`.
 

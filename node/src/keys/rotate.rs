@@ -37,12 +37,12 @@ Nodes also replace keys by themselves, when they have signed for `keys.access_to
 If a key may have been stolen, use `exequatur keys revoke` instead. The key `identity` is in the
 federation document, and only a new invite replaces it.
 
-The secret `trailer` encrypts what the region writes into its tokens for itself, and `digest` makes
-the digests of users and sessions. Nodes read secrets when they start, use the newest version, and
+The secret `trailer` encrypts what the region stores, and `digest` makes the digests of users and
+sessions and seals them into tokens. Nodes read secrets when they start, use the newest version, and
 still read the others. Restart the nodes one by one. Until a node has the new version, it answers
-503 `seal_key_missing` for tokens of nodes that have it. After `digest`, restart all nodes at once:
-a node without it cannot revoke the others' tokens by user or session. The region's stand-ins
-then get it by themselves.
+503 for tokens that need it. After `digest`, restart all nodes at once: a node without it can
+neither check the others' tokens nor revoke them by user or session. The region's stand-ins then get
+it by themselves.
 
 Examples:
   exequatur keys rotate access_token

@@ -21,8 +21,9 @@ use crate::{
 #[command(after_help = "\
 An evacuated region issues no tokens (503 `region_out_of_service`), receives no border grants, and
 has no vote on changes to other regions. Its tokens stay valid until they expire: `exequatur revoke
-region` ends them. Its stand-in serves its users, and may revoke in its name. If the region has no
-stand-in, the command asks first, but only on a terminal and without --no-stand-in.
+region` ends them. Its stand-in answers the requests that the region's balancer sends there, and may
+revoke in its name. The command does not check the balancer. If the region has no stand-in, the
+command asks first, but only on a terminal and without --no-stand-in.
 
 In the region itself one command is enough, also while its database is down. Elsewhere a second
 region must agree. With a stand-in it agrees by itself, once it has found the region silent, or
@@ -34,7 +35,7 @@ A stand-in does not serve a copy that lacks a later withdrawal, such as that of 
 region was lost before it could send the next copy, run this command with --older-copy in the
 stand-in. `exequatur status` there shows the age of the copy.
 
-Exit codes: 0 the region is evacuated, and its stand-in serves if it has one, 1 error here, 2 the
+Exit codes: 0 the region is evacuated, and its stand-in answers if it has one, 1 error here, 2 the
 node cannot be reached, 3 refused by the rules, 4 no second region has agreed, the stand-in does not
 serve, or the region stood in for another one, whose users get no tokens now.
 
@@ -152,6 +153,15 @@ impl Evacuate {
             }
             Some(copy) => format!("{text}\nwarning: it serves {copy}"),
             None => text,
+        };
+        // The balancer switches a moment later, and a region without clients sends no request at all.
+        let text = if stand_in.is_some() && unserved.is_none() {
+            format!(
+                "{text}\nnot checked: whether the balancer of {home} sends it requests. `exequatur status` \
+                 shows whether they arrive"
+            )
+        } else {
+            text
         };
         outcome::done(output, "evacuate", None, Receipt { reply: Done {}, repeated }, &text)?;
         let unserved = unserved

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
-    agreement::{Keeping, OnwardTransfer, Recipient},
+    agreement::{Keeping, OnwardTransfer, Recipient, Terms},
     config::{ArchiveContent, CompiledConfig},
     region_policy::{Resource, TokenForm},
 };
@@ -47,6 +47,8 @@ struct Borders<'a> {
     /// The version of the federation document that names the stand-ins. Without one, they are unknown.
     federation_version: Option<u64>,
     stand_ins: Vec<StandInEntry<'a>>,
+    /// The stand-ins of the regions to which this one sends users or tokens.
+    stand_ins_of_receivers: Vec<StandInEntry<'a>>,
     /// The regions that get logout tokens, which identify users.
     logouts_to: BTreeSet<&'a str>,
     security_events_to: BTreeSet<&'a str>,
@@ -68,7 +70,7 @@ struct ArchiveEntry<'a> {
     legal_basis: Option<&'static str>,
 }
 
-/// A region that may serve the users of another one. One of both is the region of the register.
+/// A region that may serve the users of another one.
 #[derive(Serialize)]
 struct StandInEntry<'a> {
     home: &'a str,
@@ -211,6 +213,7 @@ impl<'a> Borders<'a> {
                     legal_basis,
                 }
             });
+        let receivers = Terms::receivers(policy);
         Self {
             archives: archives.collect(),
             streams: Keeping::from_config(compiled).streams,
@@ -221,7 +224,12 @@ impl<'a> Borders<'a> {
             provider_ids: policy.resources.values().filter_map(ProviderIdEntry::new).collect(),
             revision: rules.revision,
             federation_version: rules.has_document.then_some(compiled.federation.version),
-            stand_ins: stand_ins(compiled),
+            stand_ins: stand_ins(compiled, |home, stand_in| {
+                [home, stand_in].contains(&&policy.region)
+            }),
+            stand_ins_of_receivers: stand_ins(compiled, |home, stand_in| {
+                receivers.contains(home) && *stand_in != policy.region
+            }),
             logouts_to: logouts.map(RegionId::as_str).collect(),
             security_events_to: events.map(RegionId::as_str).collect(),
             introspected_in: readers.map(RegionId::as_str).collect(),
@@ -260,6 +268,15 @@ impl<'a> Borders<'a> {
             "- Regions that may introspect tokens, without claims of users: {}",
             names(&self.introspected_in)
         )?;
+        for StandInEntry { home, stand_in, stand_in_jurisdiction, .. } in
+            &self.stand_ins_of_receivers
+        {
+            writeln!(
+                out,
+                "- In a failover of {home}, the tokens for that region reach {stand_in} \
+                 ({stand_in_jurisdiction}), which refuses them"
+            )?;
+        }
         for Recipient { name, jurisdiction, .. } in &self.streams {
             writeln!(out, "- The stream `{name}` in {jurisdiction} gets audit events")?;
         }
@@ -363,19 +380,17 @@ impl<'a> Borders<'a> {
 }
 
 /// Returns the stand-ins of the region, and the regions that it is a stand-in of.
-fn stand_ins(compiled: &CompiledConfig) -> Vec<StandInEntry<'_>> {
+fn stand_ins(
+    compiled: &CompiledConfig,
+    is_listed: impl Fn(&RegionId, &RegionId) -> bool,
+) -> Vec<StandInEntry<'_>> {
     let CompiledConfig { policy, federation, settings, .. } = compiled;
     let jurisdiction = |region| {
         policy.region_jurisdictions.get(region).map_or("", |jurisdiction| jurisdiction.as_str())
     };
     let mut entries = Vec::new();
     for (home, region) in &federation.regions {
-        for stand_in in region
-            .roles
-            .stand_ins
-            .iter()
-            .filter(|stand_in| [home, stand_in].contains(&&policy.region))
-        {
+        for stand_in in region.roles.stand_ins.iter().filter(|stand_in| is_listed(home, stand_in)) {
             entries.push(StandInEntry {
                 home: home.as_str(),
                 home_jurisdiction: jurisdiction(home),

@@ -9,7 +9,7 @@ use exequatur_admin_api::{
     model::Overview,
     status::{
         Degradation, Outlook,
-        text::{format_seconds, printable, quorum, role, warnings},
+        text::{describe_balancer, format_seconds, printable, quorum, role, warnings},
     },
 };
 use exequatur_consensus::consensus::control::{
@@ -128,6 +128,9 @@ pub(super) fn write_verdict(
     writeln!(out, "{}", quorum(status, names))?;
     for (home, outlook) in Outlook::of_all(overview) {
         writeln!(out, "{}", outlook.describe(home, overview))?;
+    }
+    for line in describe_balancer(&status.region, overview, now) {
+        writeln!(out, "{line}")?;
     }
     for degradation in degraded {
         writeln!(out, "degraded: {}", degradation.as_str())?;

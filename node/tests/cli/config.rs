@@ -190,8 +190,9 @@ fn missing_file_error_names_the_remedy() {
 #[test]
 fn the_examples_pass_and_their_borders_are_counted() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../region-configs");
-    let borders = ["3 clients, 1 transfer", "3 clients, 1 import", "client"];
-    for (name, end) in ["eu-central", "us-east", "ap-southeast"].into_iter().zip(borders) {
+    let borders = ["3 clients, 1 transfer", "0 clients", "3 clients, 1 import", "client"];
+    for (name, end) in ["eu-central", "eu-west", "us-east", "ap-southeast"].into_iter().zip(borders)
+    {
         let file = examples.join(format!("{name}.toml"));
         let answer = exequatur(["config", "check", "--config", file.to_str().unwrap()]);
         assert_eq!(answer.code, Some(0), "{}{}", answer.out, answer.err);

@@ -1,5 +1,6 @@
 //! A real federation of three regions on SQLite, as the demo's tour runs it: a user crosses a border, a
-//! stand-in takes over from a lost region, and a revocation holds there. The lost region then returns.
+//! stand-in takes over at the address of a lost region, and a revocation holds there. The lost region then
+//! returns.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -27,8 +28,20 @@ fn the_tour_has_70_lines_at_most_and_its_next_step_works() {
     let text = story.join("\n");
     let next = lines.next().unwrap_or_else(|| panic!("{story:#?}"));
     assert!(story.len() + 2 <= 70, "{text}");
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("It got 0 requests of clients before the loss"), "{text}");
     let mut rest = text.as_str();
-    let parts = ["see of one user", "refuses the", "no command", ", as at home", "login_revoked"];
+    let parts = [
+        "see of one user",
+        "refuses the",
+        "eu-west (EU) stands in",
+        "no command",
+        "/eu-central, as at home",
+        ", as at home",
+        "only the issuer and its /jwks",
+        "is still active",
+        "login_revoked",
+    ];
     for part in parts.into_iter().chain(["http://"]) {
         rest = rest.split_once(part).unwrap_or_else(|| panic!("no `{part}` in\n{text}")).1;
     }

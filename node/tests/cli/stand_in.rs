@@ -19,7 +19,8 @@ fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
             .done()
     };
     let warning = "warning: `orders-gateway` sends its secret to a stand-in";
-    assert!(said("stand_ins.us-east = 'US'").contains(warning));
+    let warned = said("stand_ins.us-east = 'US'");
+    assert!(warned.contains(warning) && warned.contains("only once here"), "{warned}");
     assert!(!said("").contains(warning));
     assert!(said("stand_ins.us-east = 'EU'").contains("has the jurisdiction US, not EU"));
 }

@@ -7,8 +7,19 @@ http:
     orders:
       entryPoints: [web]
       rule: PathPrefix(`/`)
-      middlewares: [protected]                    # before any that changes the path
+      middlewares: [protected]                    # add your own to `orders-allowed`
+    # Traefik takes every 2xx for a permission, also that of a maintenance page at the region's address. These two
+    # routers get a request after the middlewares of the first, and look whether the answer has named the user.
+    orders-allowed:
+      parentRefs: [orders]
+      rule: HeaderRegexp(`Exequatur-Subject`, `.`)
+      priority: 2
       service: orders
+    orders-undecided:
+      parentRefs: [orders]
+      rule: PathPrefix(`/`)
+      priority: 1
+      service: none
 
   middlewares:
     # Never use `credentials` without `region`: the service would get the secret.
@@ -29,6 +40,8 @@ http:
         maxResponseBodySize: 65536
 
   services:
+    none:
+      loadBalancer: { servers: [] }               # answers 503
     orders:
       loadBalancer:
         servers:

@@ -1,7 +1,7 @@
 //! Applications with the client libraries for Python and TypeScript. They run in the network of the
-//! region that has a stand-in, ask for tokens continuously, and find the stand-in by themselves.
+//! region that has a stand-in, and ask for tokens continuously at that region's address.
 
-use std::{path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
 use exequatur_dev::kit::Process;
 use exequatur_lab::{
@@ -25,20 +25,15 @@ const HOME: usize = STAND_IN.0;
 pub(super) struct Libraries {
     python: Process,
     typescript: Process,
+    /// The lines that an application prints for a token of each side.
     home: String,
     stand_in: String,
 }
 
 impl Libraries {
-    /// Starts the applications, and waits until their own region serves them.
-    pub(super) async fn start(lab: &DrillLab) -> Result<Self, LabError> {
+    /// Starts the applications, and waits until their own region serves them through its balancer.
+    pub(super) async fn start(lab: &DrillLab, balancer: SocketAddr) -> Result<Self, LabError> {
         let home = lab.name(HOME);
-        let other = lab.name(STAND_IN.1);
-        let here = lab.public(HOME);
-        let there =
-            lab.network()?.lead_across(STAND_IN, &here.namespace, lab.public(STAND_IN.1))?;
-        let nodes = [(home, here.address), (other, there)];
-        let nodes = nodes.map(|(name, at)| (format!("{name}.id.example"), format!("http://{at}")));
         let federation = lab.node(HOME).run(&["config", "export"])?;
         let federation: Value = serde_json::from_str(&federation)?;
         let plan = json!({
@@ -47,7 +42,7 @@ impl Libraries {
             "secret": lab.parties.client.secret(),
             "services": {},
             "resources": [RESOURCE],
-            "nodes": nodes.into_iter().collect::<Value>(),
+            "nodes": { (lab.host(HOME)): format!("http://{balancer}") },
             "repeat": true,
         });
         write_plan(lab, plan)?;
@@ -65,7 +60,7 @@ impl Libraries {
             python: start("python", &python, &["-I", "node/sdk/python/tests/client/visit.py"])?,
             typescript: start("typescript", Path::new("node"), &["--import", crypto, script])?,
             home: format!("https://{home}.id.example"),
-            stand_in: format!("https://{other}.id.example/for/{home}"),
+            stand_in: "stand-in".to_owned(),
         };
         if started.are_at_home().await {
             return Ok(started);

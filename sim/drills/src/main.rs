@@ -7,6 +7,7 @@
 )]
 
 mod api;
+mod balancer;
 mod clock;
 mod consensus;
 mod database;
@@ -106,8 +107,8 @@ struct DrillOptions {
     /// Seed for the packet loss between regions, and for the times of the faults in `region-loss`.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Number of runs of `region-loss` for each of its two faults. A run takes about a minute.
-    #[arg(long, value_name = "N", default_value_t = 10,
+    /// Number of runs of `region-loss` for each of its two faults. A run takes about two minutes.
+    #[arg(long, value_name = "N", default_value_t = 5,
           value_parser = clap::value_parser!(u16).range(1..=100))]
     runs: u16,
     /// Run only this variant of `region-recovery`, instead of both.
@@ -270,12 +271,16 @@ impl Plan<'_> {
             formed = self.form() => formed?,
         };
         let regions = (0..lab.len()).map(|region| lab.label(region)).collect();
+        let moves_users = matches!(self.name, Name::StandIn | Name::Failover);
+        let running = moves_users.then(|| balancer::start(&lab)).transpose()?;
+        let balancer = running.as_ref().map(|(_, place)| place.clone());
         let began = Instant::now();
-        let clients = Clients::new(&lab, began);
+        let clients = Clients::new(&lab, balancer.as_ref(), began);
         let observed = DrillObservations::default();
         let mut stage = Stage {
             lab: &mut lab,
             servers: servers.map(|servers| Arc::new(Mutex::new(servers))),
+            balancer,
             clients: clients.clone(),
             began,
             pace: self.how.pace(),

@@ -9,7 +9,7 @@ pub(crate) enum Name {
     /// The leader's machine loses power, several times.
     LeaderLoss,
     /// A region of three machines loses all of them, or its database, several times. No operator
-    /// acts, and an API must answer again.
+    /// acts, and services and clients with other people's libraries must work again.
     RegionLoss,
     /// An evacuated region gets 20 applies while its stand-in serves an API.
     EvacuatedApply,
@@ -128,8 +128,9 @@ impl Name {
                 "Another region becomes leader within the failover bound, and no acknowledged revocation is lost."
             }
             Self::RegionLoss => {
-                "After the loss of a region's machines or of its database, an API answers again within 25 s, \
-                 without a command."
+                "After the loss of a region's machines or of its database, services with stock libraries accept new \
+                 tokens within 25 s, or 55 s if they pause between fetches, without a command. No valid token is \
+                 called inactive, no request fails at the return, and none reaches a stand-in that does not serve."
             }
             Self::EvacuatedApply => {
                 "No call of an API fails while the evacuated region's rules change, and its stand-in follows each \
@@ -144,9 +145,9 @@ impl Name {
                  keep their `sub`, nothing that was withdrawn returns, and old audit bundles verify."
             }
             Self::Services => {
-                "Spring and Go services follow a lost region to its stand-in and back, by introspection and with the \
-                 libraries. Apart from the switches no valid request fails, a revoked user stays out, and the \
-                 stand-in's tokens are refused before the loss."
+                "Spring and Go services go on while a stand-in serves their region, by introspection and with the \
+                 libraries. Apart from the switches no valid request fails, a revoked user stays out, and no \
+                 failover key is published before the loss."
             }
             Self::QuorumLoss => {
                 "Without a majority no revocation is acknowledged. After `recover`, with all others declared \

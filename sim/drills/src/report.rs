@@ -36,9 +36,14 @@ const LIMITS_OF_REGION: &str = "The three nodes of one region, PostgreSQL and it
 /// The limits of a drill that watches an API.
 const LIMITS_OF_API: &str = "Three regions, PostgreSQL, HAProxy, nginx and the users run on one machine, with emulated \
                              delay and loss between the regions. The users, nginx and HAProxy are in the home region, \
-                             and survive its faults. A lost machine or database refuses connections: it is never \
+                             and survive its faults. Users know only HAProxy, and repeat no request. A lost machine or database refuses connections: it is never \
                              silent. Keys are in software. A new user and a returning one each call the API twice a \
                              second. Their calls are listed as introspections, under the region that issued the token.";
+
+/// What `region-loss` adds to them.
+const LIMITS_OF_LOSS: &str = " The five other services and their clients run there too. Each client calls each of its \
+                              services once a second, which is the resolution of their times. These calls are in the \
+                              timeline and the criteria, and not in the tables. The folder `evidence` has the logs.";
 
 /// The limits of `region-recovery`.
 const LIMITS_OF_RECOVERY: &str = "Three regions, PostgreSQL, HAProxy, nginx and the users run on one machine, with \
@@ -52,7 +57,7 @@ const LIMITS_OF_RECOVERY: &str = "Three regions, PostgreSQL, HAProxy, nginx and 
                                   introspections, under the region that issued the token.";
 
 /// The limits of `services`.
-const LIMITS_OF_SERVICES: &str = "Three regions, PostgreSQL, HAProxy, the failover proxy, four services and their users \
+const LIMITS_OF_SERVICES: &str = "Three regions, PostgreSQL, HAProxy, four services and their users \
                                   run on one machine, with emulated delay and loss between the regions. All but the \
                                   home region's nodes survive its loss. A lost machine refuses connections: it is \
                                   never silent. Keys are in software. Status lists have a `ttl` of 10 s, and only \
@@ -202,9 +207,11 @@ pub(super) fn report(
         until: rounded(event.until.as_secs_f64()),
         what: event.what.clone(),
     };
+    let is_loss = name == Name::RegionLoss;
     let is_recovery = name == Name::RegionRecovery;
     let is_services = name == Name::Services;
     let limits = match name.regions() {
+        _ if is_loss => &[LIMITS_OF_API, LIMITS_OF_LOSS].concat(),
         _ if is_recovery => LIMITS_OF_RECOVERY,
         _ if is_services => LIMITS_OF_SERVICES,
         _ if is_api => LIMITS_OF_API,
@@ -213,7 +220,7 @@ pub(super) fn report(
     };
     let mut criteria = observed.criteria;
     let mut not_tested = Vec::new();
-    if is_api && !is_recovery && !is_services {
+    if is_api && !is_loss && !is_recovery && !is_services {
         not_tested.push(NO_REVOCATIONS.to_owned());
     }
     if observed.has_no_time_limits {

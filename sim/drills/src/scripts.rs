@@ -36,7 +36,7 @@ const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 const ALONE_MIN: Duration = Duration::from_secs(20);
 /// Time until the other regions confirm the loss of a region, with a margin for the last message.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(25);
-/// Maximum time from the operator's command until the stand-in serves clients that ask it.
+/// Maximum time from the operator's command until the stand-in serves at the region's address.
 const MOVED_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum time until all regions know a new key of the global provider.
 const NEW_KEY_WITHIN: Duration = Duration::from_secs(60);
@@ -161,8 +161,7 @@ impl Stage<'_> {
     /// Returns whether a region gives this value of `active` for each token within the time limit.
     async fn answers_for_all(&self, region: usize, tokens: &[String], active: bool) -> bool {
         for token in tokens {
-            let agrees =
-                async || self.clients.is_active(region, false, token).await == Some(active);
+            let agrees = async || self.clients.is_active(region, token).await == Some(active);
             if !eventually(agrees).await {
                 return false;
             }
@@ -294,7 +293,7 @@ impl Stage<'_> {
     }
 
     async fn is_out_of_service(&self, region: usize) -> bool {
-        self.clients.is_unavailable(region, false, "region_out_of_service").await
+        self.clients.is_unavailable(region, "region_out_of_service").await
     }
 
     /// Waits until a region's `/readyz` and the status of another region show its evacuation. The node
@@ -313,8 +312,7 @@ impl Stage<'_> {
 
     /// Waits until a region's stand-in refuses that region's users, because it is not asked to serve them.
     async fn is_stand_in_idle(&self, region: usize) -> bool {
-        eventually(async || self.clients.is_unavailable(region, true, "stand_in_not_asked").await)
-            .await
+        eventually(async || self.clients.is_stand_in_idle(region).await).await
     }
 
     /// Requires that `exequatur status` reports the stand-in as ready.
@@ -343,7 +341,6 @@ impl Stage<'_> {
         self.lab.kill(region);
         let is_gone = self.lab.public(region).connect().await.is_err();
         let from = self.now();
-        self.clients.move_to_stand_in(region, true);
         let taken_over = self.until_acknowledged(region).await;
         let meanwhile = self.clients.sub_of_returning_user(region).await;
         let served_from = self.now();
@@ -355,8 +352,7 @@ impl Stage<'_> {
         let alone = run(self.lab, region, &active);
         run(self.lab, 0, &active)?;
         let returned = self.now();
-        self.clients.move_to_stand_in(region, false);
-        self.until_acknowledged(region).await;
+        self.until_back(region).await;
         let back = self.now() - returned;
         self.ends();
         let own = |o: &Operation| o.region == region;
@@ -385,18 +381,18 @@ impl Stage<'_> {
         let in_its_stead = self.name(other);
         self.check_stand_in()?;
         let was_idle = self.is_stand_in_idle(region).await;
-        let libraries = Libraries::start(self.lab).await?;
+        let balancer = self.balancer.as_ref().ok_or("the region has no balancer")?;
+        let libraries = Libraries::start(self.lab, balancer.address).await?;
         self.begins(format!("{name} loses its power"));
         let lost = self.now();
         self.lab.kill(region);
         sleep(self.pace.loss(25, 60).max(CONFIRMED_AFTER)).await;
-        let is_gone = self.is_gone(region, lost);
+        let is_gone = self.lab.public(region).connect().await.is_err();
         self.ends();
         self.begins(format!("{in_its_stead} stands in for {name}"));
         Libraries::log_in_again(self.lab)?;
         let commanded = Instant::now();
         let said = self.run(other, &["region", "evacuate", name])?;
-        self.clients.move_to_stand_in(region, true);
         let moved = async {
             self.until_acknowledged(region).await;
             commanded.elapsed()
@@ -411,8 +407,7 @@ impl Stage<'_> {
         let returns = self.now();
         // Any other region can end the evacuation, not only the stand-in.
         self.run(0, &["region", "return", name])?;
-        self.clients.move_to_stand_in(region, false);
-        self.until_acknowledged(region).await;
+        self.until_back(region).await;
         let back = self.now() - returns;
         self.ends();
         let follow = python.and(typescript).is_some() && libraries.are_at_home().await;
@@ -430,7 +425,7 @@ impl Stage<'_> {
             Criterion::at_least("served_elsewhere", elsewhere, SERVED_MIN),
             Criterion::at_most("served_again_s", back, CATCHES_UP),
         ]);
-        self.observed.controls.push(is_gone);
+        self.observed.controls.push(Control::new("the stopped node does not respond", is_gone));
         let is_named = said.contains(&format!("{in_its_stead} stands in for it"));
         self.require("command_names_the_stand_in", is_named);
         let is_idle_again = self.is_stand_in_idle(region).await;

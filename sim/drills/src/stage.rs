@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_drill::{Class, Control, Criterion};
-use exequatur_lab::{LabError, federation::DrillLab};
+use exequatur_lab::{LabError, federation::DrillLab, network::Place};
 use tokio::{
     task::block_in_place,
     time::{Instant, sleep},
@@ -56,6 +56,8 @@ pub(super) struct Stage<'a> {
     pub(super) lab: &'a mut DrillLab,
     /// The servers of the database, if the nodes are machines of one region.
     pub(super) servers: Option<Arc<Mutex<Servers>>>,
+    /// The address of the region that has a stand-in, if the drill needs its balancer.
+    pub(super) balancer: Option<Place>,
     pub(super) clients: Clients,
     pub(super) began: Instant,
     pub(super) pace: Pace,
@@ -110,6 +112,13 @@ impl Stage<'_> {
         started.elapsed()
     }
 
+    /// Does the same once the region itself serves at its address again. Its stand-in goes on for a while.
+    pub(super) async fn until_back(&self, region: usize) {
+        let is_back = eventually(async || self.clients.is_served_at_home(region).await).await;
+        self.given_up.set(self.given_up.get() + u64::from(!is_back));
+        self.until_acknowledged(region).await;
+    }
+
     /// Repeats introspection in a region until it answers or the time limit is reached.
     pub(super) async fn until_judged(&self, region: usize) {
         let is_served =
@@ -134,7 +143,7 @@ impl Stage<'_> {
     pub(super) async fn first_answer(&self, region: usize, token: &str) -> Option<bool> {
         let mut is_active = None;
         eventually(async || {
-            is_active = self.clients.is_active(region, false, token).await;
+            is_active = self.clients.is_active(region, token).await;
             is_active.is_some()
         })
         .await;

@@ -78,8 +78,6 @@ pub(super) struct Operation {
 #[derive(Clone, Debug)]
 pub(super) struct AcknowledgedRevocation {
     home: usize,
-    /// `true` if the region's stand-in had issued the token.
-    away: bool,
     pub(super) token: String,
     /// The time of the acknowledgement.
     at: Duration,
@@ -116,8 +114,6 @@ struct Parts {
     gone: Mutex<BTreeSet<usize>>,
     /// True once the clients send no more requests of their own.
     is_load_over: AtomicBool,
-    /// The region whose clients use its stand-in.
-    moved: Mutex<Option<usize>>,
     /// Live tokens, by region.
     tokens: Mutex<BTreeMap<usize, Vec<String>>>,
     /// The tasks that introspect revoked tokens in other regions.
@@ -125,10 +121,14 @@ struct Parts {
 }
 
 impl Clients {
-    pub(super) fn new(lab: &DrillLab, began: Instant) -> Self {
+    /// `balancer` is the address of the region that has a stand-in, if that is not its node's.
+    pub(super) fn new(lab: &DrillLab, balancer: Option<&Place>, began: Instant) -> Self {
         let regions = 0..lab.len();
+        let place = |region| {
+            balancer.filter(|_| region == STAND_IN.0).cloned().unwrap_or_else(|| lab.public(region))
+        };
         Self(Arc::new(Parts {
-            places: regions.clone().map(|region| lab.public(region)).collect(),
+            places: regions.clone().map(place).collect(),
             hosts: regions.map(|region| lab.host(region).to_owned()).collect(),
             client: lab.parties.client.clone(),
             provider: Arc::clone(&lab.parties.provider),
@@ -136,7 +136,6 @@ impl Clients {
             seen: Mutex::default(),
             gone: Mutex::default(),
             is_load_over: AtomicBool::new(false),
-            moved: Mutex::default(),
             tokens: Mutex::default(),
             watching: Mutex::default(),
         }))
@@ -156,19 +155,9 @@ impl Clients {
         self.0.is_load_over.store(true, Ordering::Relaxed);
     }
 
-    /// Sends a region's clients to its stand-in, or back. They discard their tokens.
-    pub(super) fn move_to_stand_in(&self, region: usize, away: bool) {
-        *lock(&self.0.moved) = away.then_some(region);
-        self.tokens().remove(&region);
-    }
-
-    fn is_away(&self, region: usize) -> bool {
-        *lock(&self.0.moved) == Some(region)
-    }
-
-    /// Returns the `Host` header for a region, or for its stand-in if its clients are `away`.
-    fn host(&self, region: usize, away: bool) -> Option<&str> {
-        self.0.hosts.get(if away { STAND_IN.1 } else { region }).map(String::as_str)
+    /// Returns the `Host` header for a region.
+    fn host(&self, region: usize) -> Option<&str> {
+        self.0.hosts.get(region).map(String::as_str)
     }
 
     /// Returns the name of a region.
@@ -181,31 +170,19 @@ impl Clients {
         self.0.client.exchange(&Target { host, issuer: "", resource: RESOURCE }, subject)
     }
 
-    /// Sends a request to a region, or to its stand-in if its clients are `away`.
-    async fn send(
-        &self,
-        region: usize,
-        away: bool,
-        request: Vec<u8>,
-    ) -> Result<Vec<u8>, LoadError> {
-        let (place, request) = if away {
-            (STAND_IN.1, in_place_of(self.name(region).unwrap_or_default(), &request))
-        } else {
-            (region, request)
-        };
-        let place = self.0.places.get(place).ok_or(io::Error::from(ErrorKind::NotFound))?;
+    /// Sends a request to a region's address.
+    async fn send(&self, region: usize, request: Vec<u8>) -> Result<Vec<u8>, LoadError> {
+        let place = self.0.places.get(region).ok_or(io::Error::from(ErrorKind::NotFound))?;
         load::ask(place, &request).await
     }
 
-    /// Returns the `sub` that a region, or its stand-in while clients use it, issues for a
-    /// particular user.
+    /// Returns the `sub` that a particular user gets at a region's address.
     pub(super) async fn sub_of_returning_user(&self, region: usize) -> Option<String> {
         let parts = &self.0;
-        let away = self.is_away(region);
         let home = self.name(region)?;
         let subject = parts.provider.mint_for(RETURNING_USER, home, parts.provider.now()).ok()?;
-        let request = self.exchange_request(self.host(region, away)?, &subject);
-        let answer = self.send(region, away, request).await.ok()?;
+        let request = self.exchange_request(self.host(region)?, &subject);
+        let answer = self.send(region, request).await.ok()?;
         let answer: Value = serde_json::from_slice(&answer).ok()?;
         let token = UnverifiedJws::parse(answer.get("access_token")?.as_str()?).ok()?;
         Some(token.payload().get("sub")?.as_str()?.to_owned())
@@ -274,8 +251,7 @@ impl Clients {
     /// Sends one request, which was due at `due`. Returns whether it was served.
     pub(super) async fn once(&self, region: usize, class: Class, due: Instant) -> bool {
         let parts = &self.0;
-        let away = self.is_away(region);
-        let (Some(home), Some(host)) = (self.name(region), self.host(region, away)) else {
+        let (Some(home), Some(host)) = (self.name(region), self.host(region)) else {
             return false;
         };
         let token = self.tokens().get_mut(&region).and_then(|tokens| {
@@ -298,7 +274,7 @@ impl Clients {
             (Class::Introspect, Some(token)) => parts.client.introspect(host, token),
             (Class::Revoke, Some(token)) => parts.client.revoke(host, token),
         };
-        let answer = self.send(region, away, request).await;
+        let answer = self.send(region, request).await;
         let outcome = match &answer {
             Ok(_) => Outcome::Served,
             Err(LoadError::Status { .. }) => Outcome::Refused,
@@ -312,9 +288,8 @@ impl Clients {
         self.seen().operations.push(Operation { region, class, due, took, outcome });
         let Ok(body) = answer else { return false };
         match (class, token) {
-            // Discard the token if the clients have moved in the meantime.
-            (Class::Issue, _) if away == self.is_away(region) => self.keep(region, &body),
-            (Class::Revoke, Some(token)) => self.revoked(region, away, &token),
+            (Class::Issue, _) => self.keep(region, &body),
+            (Class::Revoke, Some(token)) => self.revoked(region, &token),
             _ => {}
         }
         true
@@ -335,15 +310,10 @@ impl Clients {
 
     /// Records an acknowledged revocation, and introspects the token in other regions until they
     /// refuse it.
-    fn revoked(&self, home: usize, away: bool, token: &str) {
+    fn revoked(&self, home: usize, token: &str) {
         let answered = Instant::now();
         let at = answered - self.0.began;
-        self.seen().revoked.push(AcknowledgedRevocation {
-            home,
-            away,
-            token: token.to_owned(),
-            at,
-        });
+        self.seen().revoked.push(AcknowledgedRevocation { home, token: token.to_owned(), at });
         if !self.is_read_everywhere(home) {
             return;
         }
@@ -359,7 +329,7 @@ impl Clients {
     async fn watch(&self, region: usize, token: &str, answered: Instant) {
         while !self.is_gone(region) {
             let asked = Instant::now();
-            match self.is_active(region, false, token).await {
+            match self.is_active(region, token).await {
                 Some(false) => {
                     self.seen().visible.push(answered.elapsed());
                     return;
@@ -381,66 +351,80 @@ impl Clients {
     /// Returns whether a region refuses a user of another home region.
     pub(super) async fn refuses_foreign_user(&self, region: usize, home: &str) -> bool {
         let parts = &self.0;
-        let Some(host) = self.host(region, false) else { return false };
+        let Some(host) = self.host(region) else { return false };
         let Ok(subject) = parts.provider.mint(home) else { return false };
         let request = self.exchange_request(host, &subject);
-        let answer = self.send(region, false, request).await;
+        let answer = self.send(region, request).await;
         matches!(answer, Err(LoadError::Status { status: 400, body }) if body.contains("home_region_elsewhere"))
     }
 
-    /// Asks a region, or its stand-in if `away` is set, for a token of a new user.
-    async fn exchange(&self, region: usize, away: bool) -> Result<Vec<u8>, LabError> {
+    /// Returns a request to `host` for a token of a new user of a region.
+    fn new_user_request(&self, region: usize, host: usize) -> Result<Vec<u8>, LabError> {
         let home = self.name(region).ok_or("there is no such region")?;
-        let host = self.host(region, away).ok_or("there is no such region")?;
-        let subject = self.0.provider.mint(home)?;
-        Ok(self.send(region, away, self.exchange_request(host, &subject)).await?)
+        let host = self.host(host).ok_or("there is no such region")?;
+        Ok(self.exchange_request(host, &self.0.provider.mint(home)?))
+    }
+
+    /// Asks a region for a token of a new user.
+    async fn exchange(&self, region: usize) -> Result<Vec<u8>, LabError> {
+        Ok(self.send(region, self.new_user_request(region, region)?).await?)
     }
 
     /// Returns a new token of a region. The clients do not get it, so they never revoke it.
     pub(super) async fn new_token(&self, region: usize) -> Result<String, LabError> {
-        let answer: Value = serde_json::from_slice(&self.exchange(region, false).await?)?;
+        let answer: Value = serde_json::from_slice(&self.exchange(region).await?)?;
         let token = answer.get("access_token").and_then(Value::as_str);
         Ok(token.ok_or("the answer has no `access_token`")?.to_owned())
     }
 
-    /// Returns whether a region, or its stand-in if `away` is set, answers a request for a token with
-    /// 503 and this error id.
-    pub(super) async fn is_unavailable(&self, region: usize, away: bool, error_id: &str) -> bool {
-        self.exchange(region, away).await.is_err_and(|error| {
-            matches!(
-                error.downcast_ref::<LoadError>(),
-                Some(LoadError::Status { status: 503, body }) if body.contains(error_id)
-            )
-        })
+    /// Returns whether a region itself, and not its stand-in, issues the tokens at its address.
+    pub(super) async fn is_served_at_home(&self, region: usize) -> bool {
+        let token = self.new_token(region).await.ok();
+        let jws = token.and_then(|token| UnverifiedJws::parse(&token).ok());
+        jws.is_some_and(|jws| !jws.payload().contains_key("exq_home"))
+    }
+
+    /// Returns whether a region answers a request for a token with 503 and this error id.
+    pub(super) async fn is_unavailable(&self, region: usize, error_id: &str) -> bool {
+        let Ok(request) = self.new_user_request(region, region) else { return false };
+        is_unavailable(&self.send(region, request).await, error_id)
+    }
+
+    /// Returns whether the stand-in refuses a region's user who asks it past the balancer, because it is
+    /// not asked to serve.
+    pub(super) async fn is_stand_in_idle(&self, region: usize) -> bool {
+        let Ok(request) = self.new_user_request(region, STAND_IN.1) else { return false };
+        let request = in_place_of(self.name(region).unwrap_or_default(), &request);
+        is_unavailable(&self.send(STAND_IN.1, request).await, "stand_in_not_asked")
     }
 
     /// Asks a region once to revoke a token of [`Self::new_token`].
     pub(super) async fn revoke(&self, region: usize, token: &str) -> Result<(), LoadError> {
-        let host = self.host(region, false).ok_or(io::Error::from(ErrorKind::NotFound))?;
-        self.send(region, false, self.0.client.revoke(host, token)).await?;
-        self.revoked(region, false, token);
+        let host = self.host(region).ok_or(io::Error::from(ErrorKind::NotFound))?;
+        self.send(region, self.0.client.revoke(host, token)).await?;
+        self.revoked(region, token);
         Ok(())
     }
 
     /// Returns a public document of a region.
     pub(super) async fn document(&self, region: usize, path: &str) -> Result<String, LabError> {
-        let host = self.host(region, false).ok_or("there is no such region")?;
-        Ok(String::from_utf8(self.send(region, false, load::request::get(host, path)).await?)?)
+        let host = self.host(region).ok_or("there is no such region")?;
+        Ok(String::from_utf8(self.send(region, load::request::get(host, path)).await?)?)
     }
 
     /// Waits until every region refuses a token of the first region.
     pub(super) async fn until_refused(&self, token: &str) {
         for region in 0..self.0.places.len() {
-            while self.is_active(region, false, token).await != Some(false) {
+            while self.is_active(region, token).await != Some(false) {
                 tokio::time::sleep(ASK_EVERY).await;
             }
         }
     }
 
     /// Returns whether a region reports a token as active, or `None` without an answer.
-    pub(super) async fn is_active(&self, region: usize, away: bool, token: &str) -> Option<bool> {
-        let request = self.0.client.introspect(self.host(region, away)?, token);
-        let answer = self.send(region, away, request).await.ok()?;
+    pub(super) async fn is_active(&self, region: usize, token: &str) -> Option<bool> {
+        let request = self.0.client.introspect(self.host(region)?, token);
+        let answer = self.send(region, request).await.ok()?;
         let answer: Value = serde_json::from_slice(&answer).ok()?;
         answer.get("active")?.as_bool()
     }
@@ -450,14 +434,14 @@ impl Clients {
     pub(super) async fn lost(&self) -> Vec<Duration> {
         let revoked = self.seen().revoked.clone();
         let mut lost = Vec::new();
-        for AcknowledgedRevocation { home, away, token, at } in revoked {
+        for AcknowledgedRevocation { home, token, at } in revoked {
             let all =
                 if self.is_read_everywhere(home) { 0..self.0.places.len() } else { home..home + 1 };
             for region in all.filter(|region| !self.is_gone(*region)) {
                 // Retry if a region gives no answer, because the revocation may not be lost.
                 let mut said = None;
                 for _ in 0..ASKED_MAX {
-                    said = self.is_active(region, away, &token).await;
+                    said = self.is_active(region, &token).await;
                     if said.is_some() {
                         break;
                     }
@@ -470,4 +454,8 @@ impl Clients {
         }
         lost
     }
+}
+
+fn is_unavailable(answer: &Result<Vec<u8>, LoadError>, error_id: &str) -> bool {
+    matches!(answer, Err(LoadError::Status { status: 503, body }) if body.contains(error_id))
 }

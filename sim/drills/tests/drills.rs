@@ -255,9 +255,25 @@ fn every_drill_has_a_test() {
 mod long {
     use super::*;
 
+    fn build_examples() {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/examples.sh");
+        assert!(Command::new(script).status().unwrap().success());
+    }
+
     #[test]
-    fn an_api_answers_again_without_a_command_after_either_loss_of_its_region() {
-        let hold = ["people_keep_their_names", "runs_without_failover", "operator_commands"];
+    fn stock_services_and_clients_work_without_a_command_after_either_loss_of_their_region() {
+        build_examples();
+        let hold = [
+            "runs_without_failover",
+            "operator_commands",
+            "valid_tokens_called_inactive",
+            "failed_requests_at_stand_in",
+            "failed_requests_at_return",
+            "sent_before_evacuation",
+            "sent_to_lying_stand_in",
+            "revoked_user_not_refused",
+            "people_keep_their_names",
+        ];
         let report = require_with_api(&["region-loss", "--runs", "1"], &hold);
         assert_eq!(report["recovery_s"].as_array().unwrap().len(), 2, "{report:#}");
     }
@@ -276,13 +292,12 @@ mod long {
     }
 
     #[test]
-    fn spring_and_go_services_follow_a_lost_region_and_keep_a_revoked_user_out() {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/examples.sh");
-        assert!(Command::new(script).status().unwrap().success());
-        let mut hold = Vec::new();
+    fn spring_and_go_services_outlast_a_lost_region_and_keep_a_revoked_user_out() {
+        build_examples();
+        let mut hold = vec!["failover_keys_before_loss".to_owned()];
         for service in ["spring_introspection", "spring_library", "go_introspection", "go_library"]
         {
-            let criteria = ["failed_requests", "revoked_user_served", "early_tokens_accepted"];
+            let criteria = ["failed_requests", "revoked_user_served"];
             hold.extend(criteria.map(|criterion| format!("{service}_{criterion}")));
         }
         let hold: Vec<_> = hold.iter().map(String::as_str).collect();

@@ -7,7 +7,7 @@ import re
 
 from joserfc.jwk import ECKey
 
-from federation import PROXY, STAND_IN_ISSUER
+from federation import is_of_stand_in
 from java_examples import ABROAD, BILLING, CATALOGUE, SERVICE, SHOP, JavaExamples, Recorder, origin
 from process import require, run
 from region import ISSUER, RESOURCE, SECRET, SECRET_HASH
@@ -100,16 +100,13 @@ class SpringClient(JavaExamples):
 
     def try_stand_in(self):
         """A start during an outage, and tokens of the stand-in."""
-        proxied = with_key("proxied", "signer", PROXY, audience=ISSUER)
-        direct = with_key("direct", "signer", STAND_IN_ISSUER, audience=STAND_IN_ISSUER)
         with self.outage():
-            endpoint = f"{SETTINGS}.provider.region.token-uri={PROXY}/token"
-            found = self.call(["orders", "billing", "proxied", "direct"], endpoint, *proxied, *direct)
-        self.require_token(found["orders"], STAND_IN_ISSUER)
-        self.require_token(found["billing"], STAND_IN_ISSUER, BILLING)
-        self.require_token(found["direct"], STAND_IN_ISSUER)
-        require("invalid_client" in found["proxied"], "an assertion for the home region is refused", found["proxied"])
-        return "works through the failover proxy with a secret; `private_key_jwt` needs the stand-in's issuer"
+            found = self.call(["orders", "billing", "signed"], *with_key("signed", "signer", ISSUER, audience=ISSUER))
+        self.require_token(found["orders"], ISSUER)
+        self.require_token(found["billing"], ISSUER, BILLING)
+        self.require_token(found["signed"], ISSUER)
+        require(all(map(is_of_stand_in, found.values())), "the stand-in has issued each token")
+        return "works with a secret and with `private_key_jwt`"
 
     def try_border(self):
         """[A border grant](java.md#across-a-border), fetched and redeemed."""

@@ -2,7 +2,7 @@
 
 import requests
 
-from federation import STAND_IN_ISSUER
+from federation import is_of_stand_in
 from java_examples import ABROAD, CATALOGUE, SERVICE, JavaExamples, Recorder, origin
 from process import require, run, wait_for
 from region import ISSUER, RESOURCE, SECRET, decoded
@@ -41,7 +41,7 @@ class SpringGateway(JavaExamples):
             return arrived
 
         arrived = wait_for("a forwarded request", attempt, pause=0.5)
-        expected = expected or (self.issuer, RESOURCE)
+        expected = expected or (ISSUER, RESOURCE)
         require(origin(arrived) == expected, f"the service gets a token of {expected}", origin(arrived))
         return arrived
 
@@ -57,14 +57,14 @@ class SpringGateway(JavaExamples):
         narrow = self.get(self.global_token("billing:read", sub=person))
         require(narrow == (403, None), "a login without the scope does not reach the service", narrow[0])
 
-        self.region.process.kill()
+        self.federation.kill_home()
         lost = self.get(self.global_token())
         require(lost == (503, None), "nothing reaches the service while no region serves", lost[0])
         with self.outage():
             self.get(login, "/orders/refused")
-            self.forwarded(login, expected=(STAND_IN_ISSUER, RESOURCE))
+            require(is_of_stand_in(self.forwarded(login)), "the service gets a token of the stand-in")
         self.get(login, "/orders/refused")
-        wait_for("the return", lambda: (token := self.get(self.global_token())[1]) and origin(token)[0] == ISSUER)
+        require(not is_of_stand_in(self.forwarded(self.global_token())), "the home region issues the tokens again")
 
     def try_relay(self):
         """`TokenRelay` with a registration of the token exchange grant, and no further bean."""
@@ -76,14 +76,14 @@ class SpringGateway(JavaExamples):
 
     def try_recipe(self):
         """[The filter `ExchangeToken`](java.md#spring-cloud-gateway): two logins of a person, a service's 401,
-        an outage, and a stand-in through the failover proxy."""
+        an outage, and a stand-in."""
         with self.gateway("spring-gateway"):
             self.require_exchanges()
             foreign = self.get(self.global_token(region="us"))
             require(foreign == (401, None), "a person of another region does not reach the service", foreign[0])
 
     def try_library(self):
-        """The same with `TokenRelay` and [the starter](java.md#with-the-starter), without the proxy; and a border."""
+        """The same with `TokenRelay` and [the starter](java.md#with-the-starter), and a border."""
         self.open_border()
         self.write("federation.json", run(*self.region.command("config", "export"), cwd=self.directory, stderr=None))
         with self.gateway("spring-gateway-library"):

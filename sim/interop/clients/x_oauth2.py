@@ -3,9 +3,9 @@
 import os
 import subprocess
 
-from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER, Federated
+from federation import Federated
 from golang import GoPrograms
-from process import require, run, wait_for
+from process import require, run
 from region import CLIENT, ISSUER, RESOURCE, SECRET, job
 
 # 32 random bytes in base64url, as other generators than `config add-client` make them.
@@ -16,7 +16,6 @@ BOTH_SCOPES = "orders:read orders:write"
 class XOauth2(GoPrograms, Federated):
     title = "golang.org/x/oauth2"
     library = "golang.org/x/oauth2"
-    debian = PROXY_PACKAGES
     modules = ["go-oauth2", "go-client", "go-forward-auth"]
 
     def start(self):
@@ -25,7 +24,6 @@ class XOauth2(GoPrograms, Federated):
         said = run(self.program, "config", "hash-secret", "--from", self.write("job.secret", JOB_SECRET))
         digest = next(word for word in said.split() if word.startswith("sha256:"))
         self.start_regions(job(f'secret_sha256 = ["{digest}"]'))
-        self.federation.start_proxy()
         self.service = self.serve("go-forward-auth", "-client-id", CLIENT)
 
     def call(self, program, *flags, **environment):
@@ -34,16 +32,16 @@ class XOauth2(GoPrograms, Federated):
         done = subprocess.run(command, env=os.environ | environment, capture_output=True, text=True)
         return done.stdout + done.stderr
 
-    def as_job(self, *flags, issuer=ISSUER, secret=JOB_SECRET):
-        flags = ["-endpoint", f"{issuer}/token", "-client-id", "job", *flags]
+    def as_job(self, *flags, secret=JOB_SECRET):
+        flags = ["-endpoint", f"{ISSUER}/token", "-client-id", "job", *flags]
         return self.call("go-oauth2", *flags, EXEQUATUR_CLIENT_SECRET=secret)
 
     def as_person(self, program, *flags):
         person = self.federation.provider.mint(scope=BOTH_SCOPES)
         return self.call(program, "-client-id", CLIENT, *flags, EXEQUATUR_CLIENT_SECRET=SECRET, GLOBAL_TOKEN=person)
 
-    def exchange(self, *flags, issuer=ISSUER):
-        return self.as_person("go-oauth2", "-endpoint", f"{issuer}/token", *flags)
+    def exchange(self, *flags):
+        return self.as_person("go-oauth2", "-endpoint", f"{ISSUER}/token", *flags)
 
     def try_client_credentials(self):
         """[Client credentials](go.md#with-xoauth2) without `resource`, with a base64url secret that has `-` and `_`."""
@@ -63,28 +61,24 @@ class XOauth2(GoPrograms, Federated):
         return "works with `resource`, or with scopes that only one of them has"
 
     def try_refusals(self):
-        """A scope that the client lacks, and an evacuated region, without `AuthStyle`."""
+        """A scope that the client lacks, and a lost region, without `AuthStyle`."""
         expect(self.as_job("-scope", "orders:write"), "no token: 400 invalid_scope")
-        self.federation.evacuate()
-        try:
-            expect(self.as_job(), "no token: 503 temporarily_unavailable region_out_of_service")
-        finally:
-            self.federation.bring_back()
-        return "refused with the real causes: `invalid_scope`, and 503 `region_out_of_service`"
+        with self.unserved():
+            expect(self.as_job(), "no token: 503 temporarily_unavailable")
+        return "refused with the real causes: `invalid_scope`, and 503 `temporarily_unavailable`"
 
     def try_failover(self):
-        """Both grants at a stand-in's issuer, and through the failover proxy before, during and after an outage."""
+        """Both grants before, during and after an outage."""
 
-        def require_grants(issuer):
-            wait_for(f"a call with a token of {issuer}", lambda: '"subject"' in self.as_job(issuer=issuer), pause=0.5)
-            expect(self.exchange("-resource", RESOURCE, issuer=issuer), '"subject"')
-            expect(self.as_job("-scope", "orders:write", issuer=issuer), "no token: 400 invalid_scope")
+        def require_grants():
+            expect(self.as_job(), '"subject"')
+            expect(self.exchange("-resource", RESOURCE), '"subject"')
+            expect(self.as_job("-scope", "orders:write"), "no token: 400 invalid_scope")
 
-        require_grants(PROXY)
+        require_grants()
         with self.outage():
-            require_grants(PROXY)
-            require_grants(STAND_IN_ISSUER)
-        require_grants(PROXY)
+            require_grants()
+        require_grants()
 
     def try_token_source(self):
         """[Exequatur's `TokenSource`](go.md#with-the-librarys-client), at home and during an outage."""
@@ -95,9 +89,7 @@ class XOauth2(GoPrograms, Federated):
         flags = ["go-client", "-federation", file, "-region", "eu", "-resource", RESOURCE]
         expect(self.as_person(*flags), '"subject"')
         with self.outage():
-            wait_for("the switch", lambda: '"subject"' in self.as_person(*flags, "-secret-to-stand-ins"), pause=0.5)
-            require('"subject"' not in self.as_person(*flags), "a stand-in gets no secret by default")
-        return "works with `SecretToStandIns`"
+            expect(self.as_person(*flags), '"subject"')
 
 
 def expect(output, text):

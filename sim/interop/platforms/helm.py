@@ -42,6 +42,7 @@ global: { imagePullSecrets: [registry], key: "-----BEGIN PRIVATE KEY-----" }
 # The first id of a project of OpenShift.
 ASSIGNED_ID = 1_000_680_000
 FILES = "rules=rules.toml,database.ca=ca.pem,transit.ca=ca.pem"
+BALANCER_JOB = "exequatur-balancer"
 OPERATOR = "spiffe://example/operator/lead"
 # The ids of two users at the provider.
 USER, BLOCKED_USER = "user-who-stays", "user-who-is-blocked"
@@ -78,12 +79,13 @@ MISTAKES = {
     "admin.enabled=true": "`admin.clientCa` is missing",
     "admin.service.type=ClusterIP": "set `admin.enabled`",
     "tracing.endpoint=https://eu:secret@collector.example": "/tracing/endpoint",
+    "balancer.config=global": "export it with --",
     "fullnameOverride=Tokens": "must begin with a letter",
 }
 
 
 @contextlib.contextmanager
-def load(region):
+def load(region, clients=None):
     """Asks for tokens, on new connections and on a kept one, and repeats no request. Each must succeed."""
     done = threading.Event()
 
@@ -95,12 +97,12 @@ def load(region):
         return count
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        clients = [pool.submit(ask, client) for client in [requests, requests.Session()]]
+        running = [pool.submit(ask, client) for client in clients or [requests, requests.Session()]]
         try:
             yield
         finally:
             done.set()
-        counts = [client.result() for client in clients]
+        counts = [client.result() for client in running]
         print("tokens under load:", counts)
         require(all(counts), "each client gets tokens")
 
@@ -112,7 +114,7 @@ def claims():
 class Helm(Component):
     title = "Helm"
     conda = ["kubernetes-helm==4.2.0", *worker.PACKAGES, *vault_server.PACKAGES]
-    debian = [*worker.DEBIAN, "postgresql", "softhsm2", "busybox-static"]
+    debian = [*worker.DEBIAN, "postgresql", "softhsm2", "busybox-static", "haproxy"]
 
     def install(self):
         super().install()
@@ -163,7 +165,8 @@ class Helm(Component):
         require(sum("exequatur_condition_ready" in page.text for page in pages) == 3, "three pods have metrics")
         rules = [rule for group in get("prometheusrule/exequatur")["spec"]["groups"] for rule in group["rules"]]
         jobs = {job for rule in rules for job in re.findall(r'job="(.*?)"', rule["expr"])}
-        require(jobs == {targets["metadata"]["labels"][monitor["jobLabel"]]}, "the alerts name the job", jobs)
+        expected = {targets["metadata"]["labels"][monitor["jobLabel"]], BALANCER_JOB}
+        require(jobs == expected, "the alerts name the job, and that of the balancer", jobs)
 
     def try_watch(self):
         """Changed rules under load, with no restart and no failed request."""
@@ -186,6 +189,57 @@ class Helm(Component):
             self.region.edit("[limits]", "[limits]\nconnections = 2000")
             self.region.follow("Change and update")
         require(self.region.containers().isdisjoint(before), "each pod is replaced")
+
+    def build_haproxy(self, name):
+        """Builds an image that has only Debian's HAProxy and its libraries."""
+        root = self.directory / "haproxy"
+        for file in ["/usr/sbin/haproxy", *re.findall(r"(/\S+) \(0x", run("ldd", "/usr/sbin/haproxy"))]:
+            copy = root / file.removeprefix("/")
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(file, copy)
+        self.worker.build(name, "FROM scratch\nCOPY . /\nENV PATH=/usr/sbin\n", root)
+
+    def try_balancer(self):
+        """[The balancer](kubernetes.md#add-the-balancer) with the exported file, and its metrics. One of its pods is
+        replaced under load, with no failed request."""
+        region, heading = self.region, "Add the balancer"
+        values = block(heading, "yaml")
+        self.build_haproxy(re.search(r"image: (\S+)", values)[1])
+        # This cluster has no DNS server that knows its pods.
+        for pod in get("pods")["items"]:
+            name = f"{pod['metadata']['name']}.exequatur-nodes.{region.name}.svc.cluster.local"
+            self.worker.name(name, pod["status"]["podIP"])
+        region.follow(heading)
+        region.add_values(values + "monitoring: { serviceMonitor: true }\n")
+        region.follow(heading, 1)
+        self.worker.name(f"{region.name}.example", get("service/exequatur-balancer")["spec"]["clusterIP"])
+
+        monitor = get("servicemonitor/exequatur-balancer")["spec"]
+        (endpoint,) = monitor["endpoints"]
+        labels = {rule["targetLabel"]: rule["replacement"] for rule in endpoint["relabelings"]}
+        require(labels == {"job": BALANCER_JOB, "region": region.name}, "the metrics get the alerts' labels", labels)
+        selector = ",".join(map("=".join, monitor["selector"]["matchLabels"].items()))
+
+        def served():
+            (targets,) = get("endpointslices", "--selector", selector)["items"]
+            (port,) = [port["port"] for port in targets["ports"] if port["name"] == endpoint["port"]]
+            urls = [f"http://{pod['addresses'][0]}:{port}/metrics" for pod in targets["endpoints"]]
+            pages = "".join(requests.get(url, timeout=30).text for url in urls)
+            counts = re.findall(r'haproxy_backend_http_requests_total\{proxy="home"\} (\d+)', pages)
+            return len(counts) == 2 and all(map(int, counts))
+
+        wait_for("requests at both pods", lambda: region.token(requests) and served())
+        # A kept connection ends with its pod, so only new ones are used.
+        with load(region, [requests]):
+            run("kubectl", "delete", "pod", get("pods", "--selector", selector)["items"][0]["metadata"]["name"])
+            region.shell("kubectl rollout status deployment/exequatur-balancer")
+
+        # The later trials replace the nodes' pods, whose names would then be wrong.
+        file = region.directory / "values.yaml"
+        file.write_text(file.read_text().split(values)[0])
+        region.follow("Change and update")
+        region.shell(f"kubectl wait --for delete --timeout 2m pod --selector {selector}")
+        region.wait_for_pods()
 
     def try_empty_volume(self):
         """A pod's volume deleted under load, with no failed request."""

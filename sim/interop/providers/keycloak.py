@@ -478,11 +478,10 @@ class Keycloak(Component):
         self.eu.apply()
         self.us.run_when_able("approve", "eu", "--yes")
         wait_for("the stand-in", lambda: "is ready to stand in" in self.us.attempt("status").stdout, pause=1)
-        metadata = f"{self.eu.issuer}/.well-known/oauth-authorization-server"
-        issuers = wait_for("its issuer", lambda: requests.get(metadata, timeout=30).json().get("stand_in_issuers"))
         self.eu.process.kill()
         self.us.run_when_able("region", "evacuate", "eu")
-        shop = Shop(issuers[0], self.shop.secret)
+        # A secret is valid at any address, so this trial can leave out the balancer.
+        shop = Shop(f"{self.us.issuer}/for/eu", self.shop.secret)
         require("refresh_token" not in shop.exchange(self.log_in().token), "the stand-in keeps no login")
         for channel in [BACK_CHANNEL, EVENTS]:
             self.require_column(shop, channel, "exequatur-us")

@@ -16,7 +16,6 @@ import threading
 import requests
 
 from component import CONDA
-from federation import STAND_IN_ADDRESS, STAND_IN_HOST, STAND_IN_ISSUER
 from network import HOST
 from process import answers, require, wait_for
 from proofs import Proofs
@@ -41,9 +40,9 @@ OF_QUESTION = [
 UPGRADING = ["caddy", "haproxy", "traefik"]
 # What a server appends to the key of a WebSocket (RFC 6455, section 1.3).
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
-# The statuses that gateways.md promises while no region serves, where that is not only 503.
-UNDECIDED = {"caddy": [502, 503, 504], "traefik": [502, 503, 504]}
-# The addresses of a reverse proxy before the region, and of a stand-in that only records.
+# The statuses that gateways.md promises if a question gets no answer, where that is not only 503.
+UNDECIDED = {"caddy": [502, 503, 504], "traefik": [500, 503]}
+# The addresses of a reverse proxy before the region, and of a server in its place that only records.
 FRONT, RECORDER = "127.0.0.3", "127.0.0.4"
 
 # Reverse proxies as an ingress would have them. `trust` is the setting that keeps a gateway's `X-Forwarded-…` headers.
@@ -147,10 +146,10 @@ def decided(send):
     return wait_for("a decision", lambda: [answer] if (answer := send()).status_code < 500 else [], seconds_max=30)[0]
 
 
-def questions_at_stand_in():
-    lines = requests.get(f"http://{STAND_IN_ADDRESS}:9090/metrics", timeout=30).text.splitlines()
-    counters = [line for line in lines if line.startswith("exequatur_requests_total") and 'endpoint="verify"' in line]
-    return sum(float(line.split()[-1]) for line in counters)
+def requests_to_stand_in():
+    lines = requests.get("http://127.0.0.1:8405/metrics", timeout=30).text.splitlines()
+    (line,) = [line for line in lines if line.startswith('haproxy_backend_http_requests_total{proxy="stand_in_us"}')]
+    return int(line.split()[-1])
 
 
 class GatewayRecipes(Proofs, FederatedService):
@@ -183,8 +182,8 @@ class GatewayRecipes(Proofs, FederatedService):
         resolver.write_text("nameserver 127.0.0.53\n")
 
     @contextlib.contextmanager
-    def gateway(self, proxy, follows, swaps=False):
-        with proxy.running(self.directory / proxy.folder.name, follows, swaps) as process:
+    def gateway(self, proxy, swaps=False):
+        with proxy.running(self.directory / proxy.folder.name, swaps) as process:
             # Traefik listens before it has read its routers.
             wait_for(proxy.title, lambda: ask(None).status_code != 404, process, pause=0.02)
             yield
@@ -249,12 +248,6 @@ class GatewayRecipes(Proofs, FederatedService):
         require("WWW-Authenticate" in answer.headers, f"{what} gets a challenge")
         require(len(self.service.requests) == served, f"{what} does not reach the service")
 
-    def refuses(self, token):
-        """Tells whether a request gets 401 with a challenge, and does not reach the service."""
-        served, answer = len(self.service.requests), ask(token)
-        is_refusal = answer.status_code == 401 and "WWW-Authenticate" in answer.headers
-        return is_refusal and len(self.service.requests) == served
-
     def require_decisions(self):
         token, other_scope = self.token(), self.token(scope="orders:write")
         foreign = self.token(resource=OTHER_RESOURCE)
@@ -286,13 +279,12 @@ class GatewayRecipes(Proofs, FederatedService):
         self.require_refused("a bound token without a proof", 401, lambda: ask(token))
 
     def try_requests(self, proxy):
-        """[Both sets of files](gateways.md): valid, refused and revoked tokens, DPoP, and forged headers. The service
+        """[The files](gateways.md): valid, refused and revoked tokens, DPoP, and forged headers. The service
         never gets the gateway's secret."""
-        for follows in (False, True):
-            with self.gateway(proxy, follows):
-                self.require_decisions()
-                self.require_revocation()
-                self.require_proofs()
+        with self.gateway(proxy):
+            self.require_decisions()
+            self.require_revocation()
+            self.require_proofs()
 
     def require_swap(self, proxy):
         """Requires that the service gets the regional token for a global one, whatever `Connection` names."""
@@ -333,25 +325,23 @@ class GatewayRecipes(Proofs, FederatedService):
         """The service and the region get [their headers](gateways.md#headers-that-a-client-sends), also if the client
         names them in `Connection`: with a global token, DPoP and a WebSocket. Other `Exequatur…` headers are removed.
         """
-        is_passed = False
-        for follows in (False, True):
-            with self.gateway(proxy, follows, swaps=True):
-                token = self.token()
-                self.require_served(token, functools.partial(ask, token, Connection=", ".join(IDENTITY)))
-                self.require_swap(proxy)
-                self.require_whole_question(proxy)
-                if proxy.folder.name in UPGRADING:
-                    self.require_websockets()
-                self.require_served(token, functools.partial(ask, token, **{"Exequatur-Other": "other"}))
-                is_passed |= "Exequatur-Other" in self.service.requests[-1].headers
+        with self.gateway(proxy, swaps=True):
+            token = self.token()
+            self.require_served(token, functools.partial(ask, token, Connection=", ".join(IDENTITY)))
+            self.require_swap(proxy)
+            self.require_whole_question(proxy)
+            if proxy.folder.name in UPGRADING:
+                self.require_websockets()
+            self.require_served(token, functools.partial(ask, token, **{"Exequatur-Other": "other"}))
+            is_passed = "Exequatur-Other" in self.service.requests[-1].headers
         require(not is_passed or proxy.folder.name == "nginx", "the service does not get `Exequatur-Other`")
         limits = [] if proxy.folder.name in UPGRADING else ["the files pass no WebSocket on"]
         limits += ["`Exequatur-Other` reaches the service"] if is_passed else []
         return "; ".join(["works", *limits])
 
     def require_undecided_while_frozen(self, proxy, token):
-        """Stops the nodes, which then accept connections and answer nothing. It stops both, because a gateway may
-        still ask the region, whose 503 would hide what the gateway answers by itself.
+        """Stops the nodes, which then accept connections and answer nothing. It stops both, because the balancer
+        would soon turn to the other one, whose 503 would hide what the gateway answers by itself.
         """
         nodes = [self.federation.stand_in_process, self.region.process]
         for node in nodes:
@@ -373,7 +363,7 @@ class GatewayRecipes(Proofs, FederatedService):
         token, ended = self.token(), threading.Event()
         region = Recorder((RECORDER, 443), lambda: ended.wait() and 503, self.directory)
         try:
-            with self.resolving(HOST, RECORDER), proxy.running(self.directory / proxy.folder.name, follows=True):
+            with self.resolving(HOST, RECORDER), proxy.running(self.directory / proxy.folder.name):
                 # Traefik listens before it has read its routers.
                 status = wait_for(proxy.title, lambda: (found := ask(token).status_code) != 404 and found)
         finally:
@@ -390,69 +380,58 @@ class GatewayRecipes(Proofs, FederatedService):
             with self.resolving(HOST, FRONT):
                 with self.front(name, trusts=False):
                     wait_for(f"the region behind {name}", lambda: answers(f"{ISSUER}/in-service") == 204)
-                    with self.gateway(proxy, follows=False):
+                    with self.gateway(proxy):
                         self.require_decisions()
                         self.require_revocation()
                         needs_trust.append(self.proving(self.bound_token())().status_code != 200)
                 with self.front(name, trusts=True):
                     wait_for(f"the region behind {name}", lambda: answers(f"{ISSUER}/in-service") == 204)
-                    for follows in (False, True):
-                        with self.gateway(proxy, follows):
-                            self.require_proofs()
+                    with self.gateway(proxy):
+                        self.require_proofs()
         require(len(set(needs_trust)) == 1, "both proxies treat proofs alike", needs_trust)
         return "works; DPoP only if that proxy trusts the gateway" if needs_trust[0] else None
 
-    def try_stand_in(self, proxy):
-        """[A stand-in is followed](gateways.md#follow-a-region-to-its-stand-in) through a loss and an evacuation, and
-        back. It gets no question before it serves."""
-        with self.gateway(proxy, follows=True):
-            before, questions = self.token(), questions_at_stand_in()
+    def try_failover(self, proxy):
+        """[A failover](gateways.md#in-a-failover) and the return, with the tokens of both sides. The stand-in gets no
+        question before it serves."""
+        with self.gateway(proxy):
+            before, sent = self.token(), requests_to_stand_in()
             self.require_served(before)
             self.federation.kill_home()
             undecided = [ask(token).status_code for token in (before, None)]
-            early = questions_at_stand_in() - questions
+            early = requests_to_stand_in() - sent
             with self.outage():
-                require(set(undecided) <= {502, 503}, "no request is decided before the evacuation", undecided)
+                require(undecided == [503, 503], "no request is decided before the evacuation", undecided)
                 require(early == 0, "the stand-in gets no question before it serves", early)
                 self.require_decisions()
                 self.require_proofs()
-                self.require_refused("a token of the lost region", 401, lambda: ask(before))
-                require(questions_at_stand_in() > questions, "the stand-in counts its questions")
+                self.require_served(before)
+                require(requests_to_stand_in() > sent, "the balancer counts its requests to the stand-in")
                 during = self.token()
             self.require_served(self.token())
-            # Each thread of HAProxy asks the stand-in until its own next check, and that accepts its own tokens.
-            wait_for("the refusal of the stand-in's token after the return", lambda: self.refuses(during), seconds_max=30)
+            self.require_served(during)
 
             # In a drill, the region runs and refuses.
             self.federation.evacuate()
             try:
-                abroad = self.federation.token(STAND_IN_ISSUER)
+                abroad = self.token()
                 self.require_served(abroad)
                 self.require_undecided_while_frozen(proxy, abroad)
             finally:
                 self.federation.bring_back()
             self.require_served(self.token())
         self.require_undecided_without_answer(proxy)
-        return None if undecided[0] == 503 else f"works, with {undecided[0]} while no region serves"
 
-    def try_start(self, proxy):
-        """A start while the first health check of the stand-in has no answer. The stand-in gets no secret."""
-        token, ended = self.token(), threading.Event()
-
-        def status():
-            if len(stand_in.requests) == 1:
-                ended.wait()
-            return 503
-
-        stand_in = Recorder((RECORDER, 443), status, self.federation.abroad)
+    def try_impostor(self, proxy):
+        """A server at the region's address that answers 200 to everything. No request passes."""
+        served = len(self.service.requests)
+        impostor = Recorder((RECORDER, 443), lambda: 200, self.directory)
         try:
-            with self.resolving(STAND_IN_HOST, RECORDER), self.gateway(proxy, follows=True):
-                self.require_served(token)
+            with self.resolving(HOST, RECORDER), self.gateway(proxy):
+                status = ask(None).status_code
         finally:
-            ended.set()
-            stand_in.shutdown()
-            stand_in.server_close()
-        for request in stand_in.requests:
-            require(request.path.startswith("/for/eu/in-service"), "the stand-in gets no question", request.path)
-            headers = str(request.headers)
-            require(CREDENTIALS not in headers and token not in headers, "the stand-in gets no secret")
+            impostor.shutdown()
+            impostor.server_close()
+        require(status == 503 and len(self.service.requests) == served, "a request gets 503, and does not pass", status)
+        # Envoy asks over HTTP/2, which this server does not speak.
+        require(impostor.requests or proxy.folder.name == "envoy", "the gateway has asked that server")

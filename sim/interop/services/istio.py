@@ -8,10 +8,10 @@ import yaml
 
 import cluster
 from component import PACKAGES, TOP
-from federation import PROXY_PACKAGES
+from federation import BALANCER_PACKAGES
 from golang import go
 from istio_translation import Proxy
-from mesh import INNER_HOSTS, RECIPES, Gateway, Mesh, basic, documents
+from mesh import RECIPES, Gateway, Mesh, basic, documents
 from process import Failed, answers, require, run, spawn, wait_for
 
 FOLDER = RECIPES / "istio"
@@ -27,10 +27,11 @@ KINDS = {
 MESH_CONFIG = "istio.mesh.v1alpha1.MeshConfig"
 # The names in the policies of `sidecar-secret`, as they are written there.
 NAMES = '[orders.example, "orders.example:443", "orders.shop.svc.cluster.local:8080"]'
-# The balancer routes by host, and its other server permits everything. It logs each request with a gateway's secret.
+# A proxy in front of the balancer. It routes by host, and its other server permits everything.
+# It logs each request with a gateway's secret.
 # With a path in `proxy_pass`, nginx decodes the request's path and resolves `..` in it.
-BALANCER_PORT = 8444
-BALANCER = f"""daemon off;
+ROUTER_PORT = 8444
+ROUTER = f"""daemon off;
 pid nginx.pid;
 error_log nginx-error.log;
 events {{}}
@@ -40,11 +41,11 @@ http {{
     ssl_certificate ../tls.pem;
     ssl_certificate_key ../tls.key;
     server {{
-        listen 127.0.0.1:{BALANCER_PORT} ssl default_server;
+        listen 127.0.0.1:{ROUTER_PORT} ssl default_server;
         return 200 other;
     }}
     server {{
-        listen 127.0.0.1:{BALANCER_PORT} ssl;
+        listen 127.0.0.1:{ROUTER_PORT} ssl;
         server_name eu.id.example orders.example orders.shop.svc.cluster.local;
         location / {{
             proxy_pass https://127.0.0.1:443/;
@@ -67,7 +68,7 @@ def manifests():
 
 class Istio(Mesh):
     title = "Istio's recipes, in Envoy"
-    debian = PROXY_PACKAGES
+    debian = [*BALANCER_PACKAGES, "nginx"]
     conda = cluster.PACKAGES
 
     def install(self):
@@ -90,8 +91,7 @@ class Istio(Mesh):
         super().start()
         parts = {folder.name: read(folder.name, "region.toml") for folder in sorted(FOLDER.glob("*/"))}
         self.start_region(list(parts.values()))
-        self.federation.start_proxy()
-        self.start_balancer()
+        self.start_router()
 
         secrets = {"ingress-exequatur": self.client_secret(parts.pop("ingress")), "shop-tls": self.edge}
         proxy = self.proxy("ingress", "istio-ingress", {"istio": "ingress"}, secrets, "connection.yaml", "routes.yaml")
@@ -101,20 +101,19 @@ class Istio(Mesh):
             self.start_sidecar(recipe, recipe, {"orders-exequatur": self.client_secret(parts.pop(recipe))})
         require(list(parts) == ["sidecar-secret"], "each recipe is run", list(parts))
         self.direct = self.start_sidecar("sidecar-secret", "sidecar-secret")
-        self.following = self.start_sidecar("failover", "sidecar-secret", connection="connection-failover.yaml")
-        # This mesh passes paths on as they are, so that the balancer gets each `..`.
-        changes = {"targetPort: 443": f"targetPort: {BALANCER_PORT}"}
+        # This mesh passes paths on as they are, so that the router gets each `..`.
+        changes = {"targetPort: 443": f"targetPort: {ROUTER_PORT}"}
         changes["meshConfig:"] = "meshConfig:\n  pathNormalization: { normalization: NONE }"
-        self.balanced = self.start_sidecar("balanced", "sidecar-secret", changes=changes)
+        self.routed = self.start_sidecar("routed", "sidecar-secret", changes=changes)
 
-    def start_balancer(self):
-        file = self.write("balancer/nginx.conf", BALANCER)
+    def start_router(self):
+        file = self.write("router/nginx.conf", ROUTER)
         process = spawn(file.parent, "nginx", "-p", file.parent, "-c", file)
-        url = f"https://eu.id.example:{BALANCER_PORT}"
-        wait_for("the balancer", lambda: answers(f"{url}/jwks") == 200, process)
-        require("keys" in requests.get(f"{url}/a%2F..%2Fjwks", timeout=30).json(), "the balancer normalises paths")
+        url = f"https://eu.id.example:{ROUTER_PORT}"
+        wait_for("the router", lambda: answers(f"{url}/jwks") == 200, process)
+        require("keys" in requests.get(f"{url}/a%2F..%2Fjwks", timeout=30).json(), "the router normalises paths")
         other = requests.get(f"{url}/jwks", headers={"Host": "other.example"}, timeout=30)
-        require((other.status_code, other.text) == (200, "other"), "the balancer routes by host")
+        require((other.status_code, other.text) == (200, "other"), "the router chooses a server by host")
 
     def proxy(self, recipe, namespace, labels, secrets, *files, changes=()):
         """Returns the proxy of a recipe. `changes` has texts in its files, each with what the reader writes instead."""
@@ -127,40 +126,29 @@ class Istio(Mesh):
         pod = yaml.safe_load(read(recipe, "pod.yaml")) if (FOLDER / recipe / "pod.yaml").exists() else None
         return Proxy(values["meshConfig"], resources, namespace, labels, secrets, pod)
 
-    def start_sidecar(self, name, recipe, secrets=(), connection="connection.yaml", changes=()):
-        proxy = self.proxy(recipe, "shop", {"app": "orders"}, secrets, connection, changes=changes)
+    def start_sidecar(self, name, recipe, secrets=(), changes=()):
+        proxy = self.proxy(recipe, "shop", {"app": "orders"}, secrets, "connection.yaml", changes=changes)
         sidecar = Gateway(name, {"orders": ("orders.example", "")}, is_tls=False)
         self.start_envoy(sidecar, proxy.sidecar(sidecar.port, "orders.shop.svc.cluster.local"))
         return sidecar
 
-    def try_balancer(self):
+    def try_router(self):
         """The trials above also through nginx, which routes by host and normalises paths. It gets no foreign `Host`, and
         the caller's path only in the query.
         """
         names = yaml.safe_load(NAMES)
         policies = read("sidecar-secret", "policy.yaml")
         require(all(f" {field}: {NAMES}\n" in policies for field in ["hosts", "notHosts"]), "both lists are equal")
-        for gateway in [self.direct, self.following, self.balanced]:
+        for gateway in [self.direct, self.routed]:
             self.require_only_hosts(gateway, names)
         # nginx has one worker, so the log has all earlier questions once it has this one.
-        self.expect(200, "a valid token", self.balanced, self.token(), "/../last")
+        self.expect(200, "a valid token", self.routed, self.token(), "/../last")
         asked = "orders.example /verify/resource=orders;scope=orders:read;swap=true ?/../last"
-        log = self.directory / "balancer/questions"
+        log = self.directory / "router/questions"
         wait_for(f"the line `{asked}`", lambda: asked in log.read_text())
         hosts = {line.split()[0].lower() for line in log.read_text().splitlines()}
-        require(hosts == set(names), "the balancer gets questions only for the service's names", hosts)
+        require(hosts == set(names), "the router gets questions only for the service's names", hosts)
         return "works if it [leads the service's names to the region](mesh.md#a-proxy-in-front-of-the-region)"
-
-    def try_any_host(self):
-        """With policies that admit every `Host`, the caller cannot choose a server within the failover proxy."""
-        changes = {NAMES: '["*"]'}
-        gateway = self.start_sidecar("any-host", "sidecar-secret", connection="connection-failover.yaml", changes=changes)
-        self.gateways.remove(gateway)
-        self.expect(200, "a valid token at any host", gateway, self.token(), host="other.example")
-        unfit = self.unfit_tokens()
-        for name in INNER_HOSTS:
-            for suffix in ["/7", "/../../home"]:
-                self.require_kept_out(gateway, unfit, suffix, host=name)
 
     def try_faults(self):
         """Wrong credentials, an unknown certificate, and a host that is not listed: 503, 500 and 403, and nothing passes."""
@@ -178,8 +166,8 @@ class Istio(Mesh):
         require(json.loads(refusal.body)["error_id"] == "gateway_host_unknown", "the refusal names its cause", refusal.body)
 
     def try_outage(self):
-        """A lost region: 503 and nothing passes; through the failover proxy, the stand-in's tokens pass."""
-        self.require_outage(following=[self.following])
+        """A lost region: with a certificate, 503 and nothing passes; with a secret, the stand-in decides."""
+        self.require_outage(following=[self.direct, self.routed])
 
     def try_types(self):
         """The [files](mesh.md#istio) have only fields of `istio.io/api`, and Kubernetes accepts them by Istio's CRDs."""

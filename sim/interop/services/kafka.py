@@ -8,14 +8,12 @@ import time
 
 import network
 from component import EXAMPLES, PACKAGES
-from federation import STAND_IN_ISSUER
 from maven_service import COPY_DEPENDENCIES, MavenService, maven, replaced
 from process import require, run, spawn, tail, wait_for
 from region import ISSUER, RESOURCE, SECRET, SECRET_HASH, decoded, job
 
 HOST = "kafka.eu.example"
-# The ports of the listeners with the home region's issuer and with the stand-in's.
-HOME, STAND_IN = 9092, 9093
+PORT = 9092
 ALLOWED = "-Dorg.apache.kafka.sasl.oauthbearer.allowed"
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 # The exported file has the broker fetch keys every 240 s.
@@ -37,8 +35,8 @@ node.id=1
 controller.quorum.voters=1@localhost:9095
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=INNER
-listeners=CLIENT://{HOST}:{HOME},ABROAD://{HOST}:{STAND_IN},INNER://localhost:9094,CONTROLLER://localhost:9095
-listener.security.protocol.map=CLIENT:SASL_SSL,ABROAD:SASL_SSL,INNER:PLAINTEXT,CONTROLLER:PLAINTEXT
+listeners=CLIENT://{HOST}:{PORT},INNER://localhost:9094,CONTROLLER://localhost:9095
+listener.security.protocol.map=CLIENT:SASL_SSL,INNER:PLAINTEXT,CONTROLLER:PLAINTEXT
 ssl.keystore.type=PEM
 ssl.keystore.location=keystore.pem
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
@@ -47,13 +45,13 @@ log.dirs=data
 """
 
 
-def session_ms(token, port=HOME):
+def session_ms(token):
     """Logs in as a client would (RFC 7628), and returns how long the session may last, or `None` after a refusal.
 
     Kafka's own client sends only tokens that it has fetched or checked, and needs a JVM for each.
     """
     context = ssl.create_default_context()
-    with context.wrap_socket(socket.create_connection((HOST, port), timeout=60), server_hostname=HOST) as connection:
+    with context.wrap_socket(socket.create_connection((HOST, PORT), timeout=60), server_hostname=HOST) as connection:
         stream = connection.makefile("rb")
 
         def ask(key, body):
@@ -73,8 +71,8 @@ def session_ms(token, port=HOME):
     return None if challenge else int.from_bytes(answer[-8:], signed=True)
 
 
-def accepts(token, port=HOME):
-    return session_ms(token, port) is not None
+def accepts(token):
+    return session_ms(token) is not None
 
 
 class Kafka(MavenService):
@@ -104,31 +102,38 @@ scopes    = ["orders:read"]
         super().start()
         with open("/etc/hosts", "a") as hosts:
             print("127.0.0.1", HOST, file=hosts)
-        abroad = replaced(self.export("kafka", "--listener", "ABROAD"), ISSUER, STAND_IN_ISSUER)
-        self.home = self.write("broker/server.properties", BROKER + self.export("kafka") + abroad).parent
+        self.home = self.write("broker/server.properties", BROKER + self.export("kafka")).parent
         network.certify(self.home, self.directory, [HOST])
         self.write("broker/keystore.pem", (self.home / "tls.key").read_text() + (self.home / "tls.pem").read_text())
-        urls = f"{ALLOWED}.urls={ISSUER}/jwks,{STAND_IN_ISSUER}/jwks"
+        urls = f"{ALLOWED}.urls={ISSUER}/jwks"
         self.kafka = [*self.java, urls, "-cp", PACKAGES / "broker/target/dependency/*"]
         options = ["--config", "server.properties", "--cluster-id", "q1Sh-9_ISia_zwGINzRvyQ"]
         run(*self.kafka, "kafka.tools.StorageTool", "format", *options, cwd=self.home)
-        self.broker = spawn(self.home, *self.kafka, "kafka.Kafka", "server.properties")
-        wait_for("the broker", lambda: "Kafka Server started" in self.broker.log.read_text(), self.broker, 300, 1)
+        self.start_broker()
         self.producer = self.export("kafka", "--client", "job")
 
-    def send(self, settings, issuer=ISSUER, port=HOME):
+    def start_broker(self):
+        self.broker = spawn(self.home, *self.kafka, "kafka.Kafka", "server.properties")
+        wait_for("the broker", lambda: "Kafka Server started" in self.broker.log.read_text(), self.broker, 300, 1)
+
+    def kill_broker(self):
+        self.broker.kill()
+        self.broker.wait()
+        self.broker.log.unlink()
+
+    def send(self, settings):
         """Runs the example, and returns what it prints."""
         target = PACKAGES / self.example / "target"
-        allowed = [f"{ALLOWED}.urls={issuer}/token", f"{ALLOWED}.files={self.key_file}"]
+        allowed = [f"{ALLOWED}.urls={ISSUER}/token", f"{ALLOWED}.files={self.key_file}"]
         program = ["-cp", f"{target}/classes:{target}/dependency/*", "example.Send"]
-        arguments = [self.write("producer.properties", settings), f"{HOST}:{port}", "orders", "an order"]
+        arguments = [self.write("producer.properties", settings), f"{HOST}:{PORT}", "orders", "an order"]
         command = ["env", f"EXEQUATUR_CLIENT_SECRET={SECRET}", *self.java, *allowed, *program, *arguments]
         output = subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
         print(*(line for line in output.splitlines() if not line.startswith("\t")), sep="\n")
         return output
 
-    def require_sent(self, settings, *where):
-        output = self.send(settings, *where)
+    def require_sent(self, settings):
+        output = self.send(settings)
         require("stored at offset" in output, "the broker stores the record", tail(output))
 
     def try_listener(self):
@@ -154,17 +159,20 @@ scopes    = ["orders:read"]
         return "works with `sasl.oauthbearer.assertion.claim.jti.include=true`; without it, the refusal names `jti`"
 
     def try_stand_in(self):
-        """Tokens of a stand-in."""
+        """Logins and a producer while a stand-in serves, and a broker's start at that time."""
         earlier = self.token()
         with self.outage():
             require(accepts(earlier), "the broker keeps the home region's keys")
-            token = self.token()
-            require(not accepts(token), "the exported listener refuses the stand-in's token")
-            self.require_offline(lambda token: accepts(token, STAND_IN))
-            self.require_sent(replaced(self.producer, ISSUER, STAND_IN_ISSUER), STAND_IN_ISSUER, STAND_IN)
-        require(accepts(token, STAND_IN), "the stand-in's token is accepted after the return")
-        require(not accepts(self.token(), STAND_IN), "a listener has one issuer")
-        return "refused; accepted by a listener with the stand-in's issuer, also after the home region's return"
+            # An unknown key makes the broker fetch the keys, but only after its answer.
+            is_first_refused = not accepts(self.token())
+            wait_for("the failover key", lambda: accepts(self.token()), pause=1)
+            self.require_offline(accepts)
+            self.require_sent(self.producer)
+            self.kill_broker()
+            self.start_broker()
+            require(accepts(self.token()), "a broker that has started meanwhile accepts the stand-in's token")
+        require(accepts(self.token()), "a token from after the return is accepted")
+        return "works; the first login with the failover key is refused" if is_first_refused else None
 
     def try_revoked_key(self):
         """A token of a revoked key, and no token of an unknown key."""
@@ -184,13 +192,11 @@ scopes    = ["orders:read"]
         return "refused at the next fetch, which the exported file sets to every four minutes"
 
     def try_start(self):
-        """A broker's start while the home region is lost."""
-        self.broker.kill()
-        self.broker.wait()
-        self.broker.log.unlink()
-        with self.outage():
+        """A broker's start while no region serves."""
+        self.kill_broker()
+        with self.unserved():
             broker = spawn(self.home, *self.kafka, "kafka.Kafka", "server.properties")
             wait_for("the end of the broker", lambda: broker.poll() is not None, seconds_max=300, pause=1)
         log = broker.log.read_text()
-        require("jose4j" in log and "Connection refused" in log, "the broker fails to fetch the keys", tail(log))
+        require("jose4j" in log and "503" in log, "the broker fails to fetch the keys", tail(log))
         return "does not start"

@@ -4,7 +4,7 @@ import os
 
 from java_examples import BILLING, JavaExamples, origin
 from process import require, run
-from region import CLIENT, RESOURCE, SECRET, decoded
+from region import CLIENT, ISSUER, RESOURCE, SECRET, decoded
 from service import forged
 
 
@@ -14,7 +14,7 @@ class Nimbus(JavaExamples):
     artifact = "oauth2-oidc-sdk"
 
     def require_region(self):
-        """Runs the program once, with the issuer of the region that serves."""
+        """Runs the program once."""
         valid, foreign, revoked = self.token(), self.token(BILLING, "billing:read"), self.token()
         self.revoke(revoked)
         accepted = f"accepted: {decoded(valid)[1]['sub']}"
@@ -31,10 +31,10 @@ class Nimbus(JavaExamples):
         ]
         with self.write("input", "".join(f"{command} {token}\n" for command, token, _ in steps)).open() as lines:
             environment = os.environ | {"EXEQUATUR_CLIENT_SECRET": SECRET}
-            output = run(*self.java("nimbus"), self.issuer, CLIENT, RESOURCE, stdin=lines, env=environment).splitlines()
+            output = run(*self.java("nimbus"), ISSUER, CLIENT, RESOURCE, stdin=lines, env=environment).splitlines()
         for (command, _, expected), found in zip(steps, output, strict=True):
             require(found.startswith(expected), f"`{command}` answers `{expected}`", found)
-        require(origin(output[0]) == (self.issuer, RESOURCE), "the token is for the resource", origin(output[0]))
+        require(origin(output[0]) == (ISSUER, RESOURCE), "the token is for the resource", origin(output[0]))
 
     def try_home(self):
         """[Metadata, an exchange, verification and introspection](java.md#nimbus-without-spring)."""
@@ -42,7 +42,6 @@ class Nimbus(JavaExamples):
         return "works with a verifier for the type `at+jwt`"
 
     def try_stand_in(self):
-        """The same with the issuer of a stand-in."""
+        """The same while a stand-in serves."""
         with self.outage():
             self.require_region()
-        return "works with `WellKnownPathComposeStrategy.INFIX`"

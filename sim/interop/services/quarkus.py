@@ -3,7 +3,6 @@
 import time
 
 from component import PACKAGES
-from federation import PROXY, PROXY_PACKAGES, STAND_IN_ISSUER
 from maven_service import MavenService, replaced
 from process import answers, require, spawn, wait_for
 from region import CLIENT, ISSUER, SECRET, decoded
@@ -33,13 +32,11 @@ class Example(Orders):
 
 class Quarkus(MavenService):
     title = "Quarkus"
-    debian = [*MavenService.debian, *PROXY_PACKAGES]
     example = "quarkus-service"
     tables = '[[client]]\nid = "orders"\nauth = { private_key_jwt = "key.jwks" }\ngrants = []'
 
     def start(self):
         super().start()
-        self.federation.start_proxy()
         self.settings = self.export("quarkus")
         self.offline = Example(self, self.settings)
 
@@ -62,31 +59,29 @@ class Quarkus(MavenService):
         return "works; a revoked token is accepted"
 
     def try_stand_in(self):
-        """Tokens of a stand-in, offline."""
-        with self.outage():
-            service = Example(self, replaced(self.settings, ISSUER, STAND_IN_ISSUER))
-            self.require_checks(service)
-            token = self.token()
-            require(not self.offline.accepts(token), "the exported file refuses the stand-in's token")
-        with service:
-            require(service.accepts(token), "the stand-in's token is accepted after the return")
-        return "refused; accepted with the stand-in's issuer in the file, also after the home region's return"
+        """Tokens of a stand-in, offline, also after a start while it serves."""
+        with self.outage(), Example(self, self.settings) as restarted:
+            # The exported file limits the pause between two fetches for an unknown key.
+            wait_for("the failover key", lambda: self.offline.accepts(self.token()), pause=1)
+            for service in (self.offline, restarted):
+                self.require_checks(service)
+        require(self.offline.accepts(self.token()), "a token from after the return is accepted")
 
     def try_start(self):
-        """A start while the home region is lost, offline."""
+        """A start while no region serves, offline."""
         token = self.token()
-        with self.outage():
+        with self.unserved():
             require(self.offline.accepts(token), "a service that has the keys accepts the home region's token")
             service = Example(self, self.settings)
             status = service.get(token).status_code
             require(status != 200, "a service without keys accepts no token")
         with service:
             wait_for("an accepted token after the return", lambda: service.get(self.token()).ok, pause=1)
-        return f"starts, and answers {status} until the region returns"
+        return f"starts, and answers {status} until a region serves"
 
     def try_introspection(self):
-        """Tokens introspected through the failover proxy, at home and at a stand-in, also after a new start."""
-        settings = self.export("quarkus", "--level", "introspection", "--proxy", PROXY)
+        """Tokens introspected, at home and at a stand-in, also after a new start."""
+        settings = self.export("quarkus", "--level", "introspection")
         with Example(self, settings) as service:
             self.require_checks(service)
             self.require_online(service.accepts)
@@ -97,7 +92,7 @@ class Quarkus(MavenService):
                 token = self.token()
                 require(service.accepts(token), "the stand-in's token is accepted")
             wait_for("the return", lambda: service.get(self.token()).ok, pause=0.5)
-            require(not service.accepts(token), "the stand-in's token is refused after the return")
+            require(service.accepts(token), "the stand-in's token is accepted after the return")
 
     def try_assertion(self):
         """Introspection with `private_key_jwt`."""

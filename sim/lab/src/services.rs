@@ -228,13 +228,7 @@ pub fn reader_table(home: &str) -> String {
     format!("\n[[import]]\nfrom   = \"{home}\"\nscopes = [\"{SCOPE}\"]\n")
 }
 
-/// Returns the table with which a region stands in for `home`. All regions have the same services.
+/// Returns the table with which a region stands in for `home`.
 pub fn stand_in_table(home: &str) -> String {
-    format!(
-        r#"
-[[stand_in]]
-region           = "{home}"
-shared_resources = ["{RESOURCE}", "{BILLING}"]
-"#
-    )
+    format!("\n[[stand_in]]\nregion = \"{home}\"\n")
 }

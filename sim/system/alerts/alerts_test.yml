@@ -47,6 +47,11 @@ tests:
       - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-central", stand_in="us-east"}', values: "0x30" }
       - { series: 'exequatur_stand_in_ready{instance="eu1", home="us-west", stand_in="us-east"}', values: "0x30" }
       - { series: 'exequatur_region_out_of_service{instance="eu1", home="us-west", stand_in="us-east", automatic="true"}', values: "1x30" }
+      - { series: 'exequatur_region_out_of_service{instance="eu1", home="eu-north", stand_in="eu-west", automatic="false"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_ready{instance="eu1", home="eu-north", stand_in="eu-west"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_gets_requests{instance="eu1", home="eu-north", stand_in="eu-west"}', values: "0x30" }
+      - { series: 'exequatur_stand_in_gets_checks{instance="eu1", home="eu-north", stand_in="eu-west"}', values: "0x30" }
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "0+1x30" }
       - { series: 'exequatur_stand_in_older_copy{instance="eu1", home="us-west", stand_in="us-east"}', values: "1x30" }
       - { series: 'exequatur_border_not_after_seconds{instance="eu1", rule="support", home="eu-central", to="us-east"}', values: "86400x30" }
     promql_expr_test:
@@ -55,7 +60,9 @@ tests:
         exp_samples:
           - { labels: '{alertname="ExequaturDrillOverdue"}', value: 1 }
           - { labels: '{alertname="ExequaturEvacuationNeeded"}', value: 1 }
-          - { labels: '{alertname="ExequaturEvacuatedAutomatically"}', value: 1 }
+          - { labels: '{alertname="ExequaturRegionOutOfService"}', value: 2 }
+          - { labels: '{alertname="ExequaturStandInNotReached"}', value: 1 }
+          - { labels: '{alertname="ExequaturSwitchWithoutEvacuation"}', value: 1 }
           - { labels: '{alertname="ExequaturStandInFails"}', value: 1 }
           - { labels: '{alertname="ExequaturStandInNotReady"}', value: 1 }
           - { labels: '{alertname="ExequaturStandInServesOlderCopy"}', value: 1 }

@@ -33,7 +33,7 @@ tests:
       - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="ExequaturEvacuatedAutomatically", severity="warning"}', value: 1 }
+          - { labels: '{alertname="ExequaturRegionOutOfService", severity="warning"}', value: 1 }
       - expr: group by (alertname) (ALERTS{alertstate="firing", severity="critical"})
         eval_time: 30m
         exp_samples:
@@ -90,3 +90,159 @@ tests:
         exp_samples:
           - { labels: '{rule="in-29-days"}', value: 1 }
           - { labels: '{rule="just-expired"}', value: 1 }
+
+  - name: an operator's evacuation is a ticket too, also while the stand-in serves
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_region_out_of_service{instance="us1", region="us-east", home="eu-central", stand_in="us-east", automatic="false"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_gets_requests{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_gets_checks{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturRegionOutOfService", severity="warning"}', value: 1 }
+    alert_rule_test:
+      - alertname: ExequaturRegionOutOfService
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { home: eu-central, stand_in: us-east, automatic: "false", severity: warning }
+            exp_annotations:
+              summary: eu-central is out of service, and its stand-in is us-east
+              description: "Repair it, and run in another region: exequatur region return eu-central"
+              runbook: operations.md#a-region-is-out-of-service
+
+  - name: a region's own report of its drill is enough
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_region_out_of_service{instance="eu1", region="eu-central", home="eu-central", stand_in="us-east", automatic="false"}', values: "1x30" }
+      - { series: 'exequatur_drill_seconds_left{instance="eu1", region="eu-central", drill="region_loss"}', values: "900-60x30" }
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: group by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ExequaturDrillOverdue"}', value: 1 }
+          - { labels: '{alertname="ExequaturRegionOutOfService"}', value: 1 }
+
+  - name: a stand-in without requests is a ticket, and pages when the checks end too
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_region_out_of_service{instance="us1", region="us-east", home="eu-central", stand_in="us-east", automatic="true"}', values: "1x40" }
+      - { series: 'exequatur_stand_in_ready{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x40" }
+      - { series: 'exequatur_stand_in_gets_requests{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x4 0x35" }
+      - { series: 'exequatur_stand_in_gets_checks{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x20 0x19" }
+      # This node does not reach the stand-in.
+      - { series: 'exequatur_stand_in_gets_requests{instance="ap1", region="ap-southeast", home="eu-central", stand_in="us-east"}', values: "0x40" }
+      - { series: 'exequatur_stand_in_gets_checks{instance="ap1", region="ap-southeast", home="eu-central", stand_in="us-east"}', values: "0x40" }
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="ExequaturRegionOutOfService", severity="warning"}', value: 1 }
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="ExequaturRegionOutOfService", severity="warning"}', value: 1 }
+          - { labels: '{alertname="ExequaturStandInNotReached", severity="warning"}', value: 1 }
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 24m
+        exp_samples:
+          - { labels: '{alertname="ExequaturRegionOutOfService", severity="warning"}', value: 1 }
+          - { labels: '{alertname="ExequaturStandInNotReached", severity="critical"}', value: 1 }
+
+  - name: a stand-in that waits needs no requests
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_stand_in_ready{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+      - { series: 'exequatur_stand_in_gets_requests{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "0x30" }
+      - { series: 'exequatur_stand_in_gets_checks{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "0x30" }
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+
+  - name: one request to a stand-in without an evacuation pages for an hour
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "0x10 1x80" }
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="home"}', values: "0+100x90" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 13m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="us-east"}', value: 1 }
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="us-east"}', value: 1 }
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 80m
+        exp_samples: []
+
+  - name: the switch is found although neither the nodes nor the balancer could be reached meanwhile
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "40x10 stale _x19 55x20" }
+      - { series: 'up{job="exequatur", instance="eu1", region="eu-central"}', values: "1x10 0x20 1x20" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="us-east"}', value: 1 }
+
+  - name: a stand-in cannot hide the switch with a window of its own
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "0x10 1+50x20" }
+      - { series: 'exequatur_failover_window_open{instance="us1", region="us-east", home="eu-central", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="us-east"}', value: 1 }
+
+  - name: the window of one stand-in excuses no other one
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_ap-southeast"}', values: "0x10 1+50x20" }
+      - { series: 'exequatur_failover_window_open{instance="eu1", region="eu-central", home="eu-central", stand_in="us-east"}', values: "1x30" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="ap-southeast"}', value: 1 }
+
+  - name: a failover, its return, a short drill and a restart of the balancer are no such switch
+    interval: 1m
+    input_series:
+      # The nodes report a minute later than the balancer. The return is in minute 20, and the drill in minute 41.
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "0x9 100+100x10 1100x19 1105x9 0x20" }
+      - { series: 'exequatur_failover_window_open{instance="ap1", region="ap-southeast", home="eu-central", stand_in="us-east"}', values: "_x11 1x12 stale _x17 1x1 stale" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 70m
+        exp_samples: []
+
+  - name: a switch soon after a failover is found
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_backend_http_requests_total{job="exequatur-balancer", instance="lb1", region="eu-central", proxy="stand_in_us-east"}', values: "0x4 100+100x5 600x9 601x20" }
+      - { series: 'exequatur_failover_window_open{instance="eu1", region="eu-central", home="eu-central", stand_in="us-east"}', values: "_x5 1x8 stale" }
+    promql_expr_test:
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+      - expr: group by (home, stand_in) (ALERTS{alertname="ExequaturSwitchWithoutEvacuation", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{home="eu-central", stand_in="us-east"}', value: 1 }

@@ -295,6 +295,89 @@ mod long {
         }
     }
 
+    /// Any seven consecutive seeds have every turn of a failover. The other events are drawn.
+    #[test]
+    fn failovers_behind_one_address_meet_the_premise_of_every_invariant() {
+        let mut missing = vec![
+            "drill",
+            "silent drill",
+            "stand-in changed",
+            "evacuated again",
+            "recover",
+            "region revoked by itself",
+            "region revoked by itself, with its stand-in",
+            "region revoked by others",
+            "region revoked by others, with its stand-in",
+            "I-F1: forwarded in a duty",
+            "I-F1: not served without a duty",
+            "I-F2: signs in its window",
+            "I-F2: another key signs for another home",
+            "I-F2: listed in its window",
+            "I-F2: not in home's other sets",
+            "I-F2: forgery accepted in its window",
+            "I-F2: forgery refused after its window",
+            "I-F2: gone after its window",
+            "I-F3: same key set",
+            "I-F3: a stand-in's token is accepted after a timer",
+            "I-F3: a stand-in's token is accepted for its unknown kid",
+            "I-F4: a stand-in's token is active at home",
+            "I-F4: home's token is active at a stand-in",
+            "I-F4: an earlier stand-in's token is active",
+            "I-F4: a stand-in's token is accepted by the library",
+            "I-F5: refused by its signer",
+            "I-F5: refused by the other side",
+            "I-F5: refused by the library",
+            "I-F7: home's token has ended at home",
+            "I-F7: home's token has ended at a stand-in",
+            "I-F7: a stand-in's token stays active",
+            "I-F7: a stand-in's token has ended",
+            "I-F7: serves with a restored key store",
+            "I-F8: repetition refused at home",
+            "I-F8: repetition refused by a stand-in",
+            "I-F8: refresh left to home",
+            "I-F8: login outlives a failover",
+            "I-F9: recorded at home",
+            "I-F9: recorded by a stand-in",
+            "I-F10: served in the overlap",
+            "I-F10: served at home",
+        ];
+        for seed in 1..=35 {
+            let summary = run("one-address", &seed.to_string(), 60);
+            missing.retain(|what| summary["operations"][what].is_null());
+            if missing.is_empty() {
+                return;
+            }
+        }
+        assert_eq!(missing, [""; 0], "these never occurred");
+    }
+
+    kinds! {
+        a_region_signs_with_a_later_key_after_each_window:
+            "key-after-window", "1", 10, "/operations/I-F6: a later key signs";
+    }
+
+    /// The second seed is the first with `--end-stand-in`.
+    #[test]
+    fn each_invariant_about_one_address_detects_its_mutant() {
+        for (mutant, invariant) in [
+            ("in-service-unasked", "I-F1"),
+            ("window-ignored", "I-F2"),
+            ("stand-in-omits-home-keys", "I-F3"),
+            ("other-side-refused", "I-F4"),
+            ("other-side-not-revoked", "I-F5"),
+            ("window-starts-no-rotation", "I-F6"),
+            ("stand-in-not-ended", "I-F7"),
+            ("stand-in-forgets-values", "I-F8"),
+            ("stand-in-not-recorded", "I-F9"),
+            ("return-without-overlap", "I-F10"),
+        ] {
+            let limits = ["--worlds", "3", "--seconds", "10", "--output", "json"];
+            let output = simulator(&[&["mutants", "--only", mutant][..], &limits].concat());
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(report["mutants"][0]["noticed"], invariant, "{report}");
+        }
+    }
+
     #[test]
     fn database_failover_loses_only_logged_records() {
         let summary = run("database-failovers", "1..20", 60);
@@ -309,7 +392,9 @@ mod long {
 
     #[test]
     fn each_seed_is_deterministic() {
-        for (kind, seeds) in [("faults", "1..5"), ("operators", "1..2"), ("losses", "5..6")] {
+        for (kind, seeds) in
+            [("faults", "1..5"), ("operators", "1..2"), ("losses", "5..6"), ("one-address", "3..3")]
+        {
             let output = simulator(&["meta", "--world", kind, "--seeds", seeds, "--seconds", "20"]);
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }

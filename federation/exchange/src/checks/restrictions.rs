@@ -137,12 +137,9 @@ fn concerns(policy: &RegionPolicy, detail: &Value, resource: &Resource) -> bool 
 }
 
 fn names_issuer(policy: &RegionPolicy, detail: &Value) -> bool {
-    let issuers = [Some(&policy.issuer), policy.region_issuers.get(&policy.region)];
     let mut locations =
         detail.get("locations").into_iter().flat_map(elements).filter_map(Value::as_str);
-    locations.any(|location| {
-        issuers.into_iter().flatten().any(|issuer| is_same_resource(location, issuer))
-    })
+    locations.any(|location| is_same_resource(location, &policy.issuer))
 }
 
 fn kind(detail: &Value) -> &str {

@@ -36,6 +36,7 @@ use crate::{
         target::{infer, is_external_issuer},
     },
     context::IssueContext,
+    failover,
     foreign::CLOCK_SLACK,
     grants::border_grant::{grant_content, outermost, permit, sector},
     party::{KnownParty, Pseudonyms},
@@ -51,13 +52,13 @@ use crate::{
 /// A subject token that a region of the federation should have issued.
 #[derive(Clone, Debug)]
 pub enum RegionalSubject {
-    /// An access token of this region; `None` if it is not genuine.
+    /// An access token with this region's issuer; `None` if it is not genuine.
     Own(Option<Arc<RegionalToken>>),
     /// An access token of this region, from a client that represents no service.
     NotReceived,
     /// A token of this region that is not an access token.
     OtherKind,
-    /// An access token of another region, or of a region that stands in for another.
+    /// An access token of another region.
     Elsewhere,
     /// A border grant of another region. It can only be redeemed.
     BorderGrant,
@@ -136,7 +137,7 @@ impl RegionalSubject {
             }
             Self::NotReceived => return Err(not_received()),
             Self::Elsewhere => {
-                let cause = RefusalCause::from("`iss` is another region, or a stand-in");
+                let cause = RefusalCause::from("`iss` is another region");
                 return Err(refusal::SUBJECT_TOKEN_ELSEWHERE.because(cause.at(["/iss"])));
             }
             Self::Unreadable(fault) => return Err(unreadable(*fault)),
@@ -178,6 +179,12 @@ pub(crate) fn precheck<'policy>(
     let caller = policy.resources.get(token.audience());
     let caller = caller.filter(|caller| caller.exchange_as.contains(&client.id));
     let caller = caller.ok_or_else(not_received)?;
+    failover::check_token(policy, token)?;
+    // Only the region that has issued a token has stored its subject.
+    if token.signer() != Some(policy.serving_region()) {
+        let text = "the other side of a failover has issued the token";
+        return Err(refusal::SUBJECT_TOKEN_ELSEWHERE.because(text));
+    }
     let call = find_call(policy, caller, request)?;
     let target = target(policy, client, call, request)?;
     let issued = match target {
@@ -185,9 +192,7 @@ pub(crate) fn precheck<'policy>(
         TokenTarget::Beyond(_) => TokenType::Jwt,
     };
     request.check_requested_type(issued.urn())?;
-    // Only a token that has crossed a border has a transfer rule in its trailer.
-    let is_visitor = token.sealed().is_ok_and(|trailer| trailer.rule.is_some());
-    Ok(RequestedCall { caller, call, target, is_visitor })
+    Ok(RequestedCall { caller, call, target, is_visitor: token.is_of_guest() })
 }
 
 fn not_received() -> Refusal {
@@ -254,6 +259,7 @@ fn target<'policy>(
             Ok(TokenTarget::Resource(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?))
         }
         Callee::Region(region) => {
+            failover::check_at_home(policy, "a call to another region")?;
             let purpose = requested_purpose(details)
                 .map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
             let issuer = policy.region_issuers.get(region).ok_or(refusal::TARGET_UNKNOWN)?;

@@ -60,6 +60,7 @@ fn decided(
     let asked = precheck(policy, &client, &request(), None)?;
     let seal = SealKeys {
         region: policy.region_number,
+        home: policy.region_number,
         digest: Versions::only(DigestKey::new(&[1; 32])),
         own: Versions::only(ReaderKey::new(&[2; 32])),
         to: BTreeMap::new(),

@@ -76,7 +76,7 @@ pub enum RevocationTarget<'a> {
     LoggedOutPerson(RevokedParty<'a>, UnixTime),
     /// A person or a service of a provider.
     Subject(RevokedParty<'a>),
-    /// A token of the region.
+    /// A token with the region's issuer, of either side of a failover.
     Token(&'a RegionalToken),
     /// A token or login of the region, as text. The region must find it before it can revoke it.
     TokenText(&'a str),
@@ -230,7 +230,9 @@ pub fn order(
     let tokens =
         |owner, target| target_revocations(owner, target, mode, TOKENS_CUTOFF_LIFETIME, now);
     Ok(match named {
-        RevocationTarget::Token(token) => vec![by_index(issuer, token.status(), token.expires())],
+        RevocationTarget::Token(token) => {
+            vec![by_index(token.signer().unwrap_or(issuer), token.status(), token.expires())]
+        }
         RevocationTarget::Login(login) => vec![by_index(issuer, login.status, login.expires)],
         RevocationTarget::List(list) => tokens(issuer, Target::List(list)),
         RevocationTarget::Client(id) => {
@@ -335,7 +337,11 @@ fn target_revocations(
 }
 
 /// Returns the revocation of one token or stored login.
-const fn by_index(issuer: RegionNumber, status: StatusReference, expires_at: UnixTime) -> Revoke {
+pub(super) const fn by_index(
+    issuer: RegionNumber,
+    status: StatusReference,
+    expires_at: UnixTime,
+) -> Revoke {
     let StatusReference { list, index } = status;
     cutoff(issuer, Target::Status(StatusTarget { list, index }), expires_at)
 }

@@ -4,9 +4,9 @@ use exequatur_core::{
     refusal::{self, RefusalId},
     time::UnixTime,
 };
-use exequatur_ledger::revocation::Revocation;
+use exequatur_ledger::Revoke;
 
-use super::NotRevocableError;
+use super::{NotRevocableError, order::by_index};
 use crate::{authenticate::AuthenticatedClient, seal::UnsealError, token::RegionalToken};
 
 /// The decision on a revocation request.
@@ -14,8 +14,8 @@ use crate::{authenticate::AuthenticatedClient, seal::UnsealError, token::Regiona
 pub enum RevokeDecision {
     /// Revoke this token.
     Revoke {
-        /// The index and the expiry time of the token.
-        revocation: Revocation,
+        /// The revocation of its index, in the lists of the region that has signed it.
+        revocation: Revoke,
         /// The `jti` of the token.
         token_id: String,
     },
@@ -38,7 +38,7 @@ pub fn bare_token(text: &str) -> &str {
     token.map_or(text, |(_, token)| token.trim_start_matches(is_foreign))
 }
 
-/// Decides on a revocation request. `token` is the token or border grant of this region. One that
+/// Decides on a revocation request. `token` is the token or border grant with this issuer. One that
 /// expired before `past` needs no revocation (see [`past`](super::past)).
 #[must_use]
 pub fn revoke(
@@ -53,19 +53,22 @@ pub fn revoke(
         Err(NotRevocableError::Elsewhere | NotRevocableError::NoStatus) => {
             return RevokeDecision::Refused(refusal::TOKEN_TYPE_NOT_REVOCABLE);
         }
+        Err(NotRevocableError::OtherSide) => {
+            return RevokeDecision::Refused(refusal::REVOCATION_ELSEWHERE);
+        }
         Err(NotRevocableError::Forged | NotRevocableError::Unconfirmed) => {
             return RevokeDecision::Refused(refusal::TOKEN_UNCONFIRMED);
         }
     };
     // Only the trailer proves the index and the expiry. A forger would name those of another token.
-    match token.sealed() {
-        Ok(_) => {}
+    let signer = match token.sealed().and_then(|_| token.signer().ok_or(UnsealError::Untried)) {
+        Ok(signer) => signer,
         Err(_) if token.expires() <= past => return RevokeDecision::Nothing,
         Err(UnsealError::KeyUnknown { .. }) => {
             return RevokeDecision::Refused(refusal::SEAL_KEY_MISSING);
         }
         Err(_) => return RevokeDecision::Refused(refusal::TOKEN_UNCONFIRMED),
-    }
+    };
     // A client may revoke only its own tokens (RFC 7009 section 2.1).
     if !token.is_issued_to(&caller.client().id) {
         return RevokeDecision::Refused(refusal::TOKEN_OF_ANOTHER_CLIENT);
@@ -74,7 +77,7 @@ pub fn revoke(
         return RevokeDecision::Nothing;
     }
     RevokeDecision::Revoke {
-        revocation: Revocation { status: token.status(), expires: token.expires() },
+        revocation: by_index(signer, token.status(), token.expires()),
         token_id: token.token_id().to_owned(),
     }
 }

@@ -1,10 +1,10 @@
 //! Texts that are no token that this region can revoke.
 
-use exequatur_core::{issuer::STAND_IN_PATH, oauth::TYP_ACCESS_TOKEN};
+use exequatur_core::oauth::TYP_ACCESS_TOKEN;
 use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_verify::jose::UnverifiedJws;
 
-use crate::token::OpaqueOrigin;
+use crate::token::{OpaqueOrigin, PRIVATE_STATUS_CLAIM};
 
 /// The reason why a text is not a token that this issuer can revoke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +22,11 @@ pub enum NotRevocableError {
          until it expires, and only that server can end what it issued for it"
     )]
     NoStatus,
+    #[error(
+        "only the other side of a failover can end this token: run the command in the region that has \
+         issued it, or revoke its session, its subject or its client"
+    )]
+    OtherSide,
     #[error(
         "the token may be one of this region, but neither its trailer nor the database confirms it: revoke its \
          subject or its client"
@@ -49,29 +54,22 @@ impl NotRevocableError {
             if policy.upstreams.contains_key(issuer) || is_other_region(policy, issuer) {
                 return Some(Self::Elsewhere);
             }
+            let has = |claim| jws.payload().contains_key(claim);
             let may_have_status =
-                jws.payload().contains_key("status") || jws.typ() == Some(TYP_ACCESS_TOKEN);
+                has("status") || has(PRIVATE_STATUS_CLAIM) || jws.typ() == Some(TYP_ACCESS_TOKEN);
             return (issuer == policy.issuer && !may_have_status).then_some(Self::NoStatus);
         }
-        let is_elsewhere = match OpaqueOrigin::read(text) {
-            Some(origin) => {
-                let is_known =
-                    |region| policy.region_numbers.values().any(|number| *number == region);
-                origin != own && is_known(origin.region) && is_known(origin.home)
-            }
+        let Some(origin) = OpaqueOrigin::read(text) else {
             // The opaque tokens of a provider have no known form.
-            None => policy.introspected_upstream().is_some(),
+            return policy.introspected_upstream().map(|_| Self::Elsewhere);
         };
-        is_elsewhere.then_some(Self::Elsewhere)
+        let is_known = |region| policy.region_numbers.values().any(|number| *number == region);
+        let reason = if origin.home == own.home { Self::OtherSide } else { Self::Elsewhere };
+        (origin != own && is_known(origin.region) && is_known(origin.home)).then_some(reason)
     }
 }
 
-/// Returns whether `issuer` is another region of the federation, or a region that stands in for
-/// another. Only these regions can revoke their tokens.
+/// Returns whether `issuer` is another region of the federation.
 pub(crate) fn is_other_region(policy: &RegionPolicy, issuer: &str) -> bool {
-    let of = |region: &String| {
-        let rest = issuer.strip_prefix(region.as_str());
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(STAND_IN_PATH))
-    };
-    issuer != policy.issuer && policy.region_issuers.values().any(of)
+    issuer != policy.issuer && policy.region_issuers.values().any(|region| region == issuer)
 }

@@ -19,7 +19,7 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::{
-    ClaimsDigest, ReaderKey, SealError, SealKeys, UnsealError, Versions,
+    ClaimsDigest, KeyVersion, ReaderKey, SealError, SealKeys, UnsealError,
     block::{BlockHeader, nonce},
 };
 
@@ -44,10 +44,10 @@ impl SealKeys {
         if own.actors.is_empty() {
             return Ok(None);
         }
-        let mut blocks = vec![seal(self.region, &self.own, claims, &own.actors)?];
+        let mut blocks = vec![seal(self.home, self.first_key(), claims, &own.actors)?];
         for (reader, trailer) in others {
             let keys = self.to.get(reader).ok_or(SealError::KeyMissing { reader: *reader })?;
-            blocks.push(seal(*reader, keys, claims, &trailer.actors)?);
+            blocks.push(seal(*reader, keys.newest(), claims, &trailer.actors)?);
         }
         Ok(Some(Value::Array(blocks)))
     }
@@ -55,11 +55,10 @@ impl SealKeys {
 
 fn seal(
     reader: RegionNumber,
-    keys: &Versions<ReaderKey>,
+    (version, key): (KeyVersion, &ReaderKey),
     claims: ClaimsDigest,
     actors: &[ActorDigests],
 ) -> Result<Value, SealError> {
-    let (version, key) = keys.newest();
     let head =
         BlockHeader { reader: Some(reader), key: version, check_value: key.check_value }.to_bytes();
     let mut body: Vec<u8> = actors.iter().flat_map(ActorDigests::to_bytes).collect();

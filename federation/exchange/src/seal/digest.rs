@@ -13,21 +13,37 @@ use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
 use zeroize::Zeroizing;
 
-/// The digest key of a home region: its holder can test guesses about users.
+use super::ReaderKey;
+
+/// The `info` from which the key of trailers is derived, and the number of the only block of output
+/// (RFC 5869 section 2.3). No input of a digest begins like it, because each begins with a length.
+const TRAILER_INFO: &[u8] = b"exequatur trailer\x01";
+
+/// The digest key of a home region: its holder can test guesses about users, and open the first
+/// trailer of their tokens.
 #[derive(Clone)]
-pub struct DigestKey(hmac::Key);
+pub struct DigestKey {
+    mac: hmac::Key,
+    trailer: ReaderKey,
+}
 
 impl DigestKey {
     /// Creates the key from 32 secret bytes.
     #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
-        Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
+        let mac = hmac::Key::new(hmac::HMAC_SHA256, bytes);
+        Self { trailer: ReaderKey::new(&derived(&mac, TRAILER_INFO)), mac }
     }
 
     /// Derives a key for one purpose from a secret that has others too.
     pub(super) fn derive(secret: &[u8; 32], purpose: &[u8]) -> Self {
-        let derived = hmac::sign(&Self::new(secret).0, purpose);
-        Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
+        Self::new(&derived(&hmac::Key::new(hmac::HMAC_SHA256, secret), purpose))
+    }
+
+    /// Returns the key of the first trailer. It comes from this key because the region and its
+    /// stand-ins have it, and each must check the tokens of the others.
+    pub(super) const fn trailer_key(&self) -> &ReaderKey {
+        &self.trailer
     }
 
     /// Returns the digest of a person for one reader.
@@ -76,10 +92,7 @@ impl DigestKey {
     #[must_use]
     pub fn index_key(&self) -> Zeroizing<[u8; 32]> {
         // No input of a digest begins like this one, because each begins with the length of its label.
-        let derived = hmac::sign(&self.0, b"exequatur person index");
-        let mut key = Zeroizing::new([0; 32]);
-        key.copy_from_slice(derived.as_ref());
-        key
+        derived(&self.mac, b"exequatur person index")
     }
 
     /// Returns the tag that authenticates a nonce of the region with this time.
@@ -111,7 +124,7 @@ impl DigestKey {
     }
 
     fn tag(&self, parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
-        let mut context = hmac::Context::with_key(&self.0);
+        let mut context = hmac::Context::with_key(&self.mac);
         for part in parts {
             // Without the lengths, bytes could move from one part to the next, and two subjects
             // would have the same digest.
@@ -125,6 +138,13 @@ impl DigestKey {
         }
         cut
     }
+}
+
+/// Returns the 32 secret bytes that a key has for a purpose.
+fn derived(key: &hmac::Key, purpose: &[u8]) -> Zeroizing<[u8; 32]> {
+    let mut bytes = Zeroizing::new([0; 32]);
+    bytes.copy_from_slice(hmac::sign(key, purpose).as_ref());
+    bytes
 }
 
 impl fmt::Debug for DigestKey {

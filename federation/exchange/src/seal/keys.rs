@@ -1,7 +1,7 @@
 //! The keys that seal and open trailers, and the claim `exq` that contains the trailers.
 //!
-//! `exq` is an array of base64url strings, one block each: the first for the issuing region itself,
-//! then one for each region that may check the token, in ascending order of region number.
+//! `exq` is an array of base64url strings, one block each: the first for the region of the issuer
+//! and its stand-ins, then one for each region that may check the token, in ascending order of region number.
 
 use std::collections::BTreeMap;
 
@@ -36,9 +36,11 @@ pub struct Versions<K> {
 pub struct SealKeys {
     /// The region's number.
     pub region: RegionNumber,
-    /// The region's digest keys.
+    /// The region whose users are served: the same one, unless it stands in for another.
+    pub home: RegionNumber,
+    /// The digest keys of `home`. The keys of the first trailer are derived from them.
     pub digest: Versions<DigestKey>,
-    /// The keys for trailers that the region seals for itself.
+    /// The keys for data that the region stores. No other region has them.
     pub own: Versions<ReaderKey>,
     /// The keys for trailers that the region seals for others, by reader.
     pub to: BTreeMap<RegionNumber, Versions<ReaderKey>>,
@@ -106,7 +108,7 @@ impl<K> Versions<K> {
 }
 
 impl SealKeys {
-    /// Seals the trailers of a token: `own` for this region, each of `others` for its reader, whose
+    /// Seals the trailers of a token: `own` for the home region, each of `others` for its reader, whose
     /// key must be there. Returns the claim `exq`.
     ///
     /// # Errors
@@ -117,16 +119,22 @@ impl SealKeys {
         own: &Trailer,
         others: &BTreeMap<RegionNumber, Trailer>,
     ) -> Result<Value, SealError> {
-        let mut blocks = vec![seal_trailer(self.region, &self.own, claims, own)?];
+        let mut blocks = vec![seal_trailer(self.home, self.first_key(), claims, own)?];
         for (reader, trailer) in others {
             let keys = self.to.get(reader).ok_or(SealError::KeyMissing { reader: *reader })?;
-            blocks.push(seal_trailer(*reader, keys, claims, trailer)?);
+            blocks.push(seal_trailer(*reader, keys.newest(), claims, trailer)?);
         }
         Ok(Value::Array(blocks))
     }
 
+    /// Returns the key that seals the first block of a new token.
+    pub(super) const fn first_key(&self) -> (KeyVersion, &ReaderKey) {
+        let (version, key) = self.digest.newest();
+        (version, key.trailer_key())
+    }
+
     /// Opens this region's trailer in the payload of a token, with its actors. `source` is the region
-    /// that issued the token, or `None` for this one.
+    /// that issued the token, or `None` for a token with the issuer of [`Self::home`].
     ///
     /// # Errors
     /// See [`UnsealError`]. Any claim that differs from the issued one gives [`UnsealError::Refused`].
@@ -137,12 +145,17 @@ impl SealKeys {
     ) -> Result<Trailer, UnsealError> {
         // The first block is the issuer's own, whichever number the region had then.
         let (head, block) = find_block(source.map(|_| self.region), payload.get(SEALED_CLAIM))?;
-        let keys = source.map_or(Some(&self.own), |source| self.from.get(&source));
-        let key = keys.and_then(|keys| keys.all().find(|key| key.check_value == head.check_value));
+        let is_named = |key: &&ReaderKey| key.check_value == head.check_value;
+        let (reader, key) = match source {
+            None => (self.home, self.digest.all().map(DigestKey::trailer_key).find(is_named)),
+            Some(source) => {
+                (self.region, self.from.get(&source).and_then(|keys| keys.all().find(is_named)))
+            }
+        };
         let key = key.ok_or(UnsealError::KeyUnknown { version: head.key })?;
         let claims = ClaimsDigest::of_payload(payload).map_err(|_| UnsealError::Content)?;
         let trailer = key.open(claims, &block)?;
-        if head.reader != Some(self.region) {
+        if head.reader != Some(reader) {
             return Err(UnsealError::NotForThisRegion);
         }
         let Some(actors) = payload.get(SEALED_ACTORS_CLAIM) else { return Ok(trailer) };
@@ -152,11 +165,10 @@ impl SealKeys {
 
 fn seal_trailer(
     reader: RegionNumber,
-    keys: &Versions<ReaderKey>,
+    (version, key): (KeyVersion, &ReaderKey),
     claims: ClaimsDigest,
     trailer: &Trailer,
 ) -> Result<Value, SealError> {
-    let (version, key) = keys.newest();
     let head = BlockHeader { reader: Some(reader), key: version, check_value: key.check_value };
     let block = key.seal(head, claims, trailer).ok_or(SealError::Failed)?;
     Ok(Value::String(base64url(&block)))

@@ -16,6 +16,9 @@ pub enum UnsealError {
     Missing,
     #[error("the token has no trailer for this region")]
     NotForThisRegion,
+    /// A stand-in can seal any trailer, so only the owner of the signing key shows this fault.
+    #[error("the claims or the trailer are not those of the region whose key has signed them")]
+    OtherSigner,
     /// A claim or the trailer was altered, or the trailer belongs to another token.
     #[error("the trailer does not belong to these claims")]
     Refused,
@@ -34,7 +37,7 @@ impl UnsealError {
     #[must_use]
     pub const fn proves_forgery(self) -> bool {
         match self {
-            Self::Malformed | Self::Missing | Self::Refused => true,
+            Self::Malformed | Self::Missing | Self::OtherSigner | Self::Refused => true,
             // During an update, nodes of two releases share the signing keys.
             Self::Version { got } => got.abs_diff(VERSION) > 1,
             Self::Content | Self::KeyUnknown { .. } | Self::NotForThisRegion | Self::Untried => {

@@ -102,6 +102,7 @@ mod tests {
         });
         SealKeys {
             region: RegionNumber::FIRST,
+            home: RegionNumber::FIRST,
             digest: Versions::only(DigestKey::new(&[1; 32])),
             own: Versions::new(own.collect()).unwrap(),
             to: BTreeMap::new(),

@@ -78,12 +78,13 @@ fn full() -> Trailer {
 fn keys(region: RegionNumber) -> SealKeys {
     let version = |n| KeyVersion::new(n).unwrap();
     let key = |byte| ReaderKey::new(&[byte; 32]);
-    let own = BTreeMap::from([(version(1), key(0x41)), (version(2), key(0x42))]);
+    let digest = [(1, 0x41), (2, 0x42)].map(|(n, byte)| (version(n), DigestKey::new(&[byte; 32])));
     let border = Versions::only(key(0x51));
     SealKeys {
         region,
-        digest: Versions::only(DigestKey::new(&[0x43; 32])),
-        own: Versions::new(own).unwrap(),
+        home: region,
+        digest: Versions::new(digest.into()).unwrap(),
+        own: Versions::only(key(0x43)),
         to: BTreeMap::from([(self::region(9), border.clone())]),
         from: BTreeMap::from([(self::region(7), border)]),
     }
@@ -127,8 +128,25 @@ fn block_bytes_match_the_released_format() {
     assert_eq!(key.seal(second, digest(&token()), &full()), Some(full_block));
     assert_eq!(key.seal(first, digest(&token()), &Trailer::default()), Some(least_block));
     assert!(key.open(digest(&token()), &full_block) == Ok(full()));
-    // The newest key of the region, version 2, seals the claim's only block.
-    assert_eq!(sealed(&full()), json!([base64url(&full_block)]));
+}
+
+/// Python's `hmac` has derived the key from `federation/docs/token-exchange.md`.
+#[test]
+fn the_first_block_is_sealed_for_the_home_region_under_its_newest_digest_key() {
+    let key =
+        ReaderKey::new(&hex("2f2056bd9356477b36992ac17fc572c7038b6e3c66b3f7535f5a955b537d1236"));
+    let head = BlockHeader {
+        reader: Some(region(7)),
+        key: KeyVersion::new(2).unwrap(),
+        check_value: key.check_value,
+    };
+    let expected = json!([base64url(&key.seal(head, digest(&token()), &full()).unwrap())]);
+    assert_eq!(sealed(&full()), expected);
+    // A stand-in has another number and another secret for stored data.
+    let own = Versions::only(ReaderKey::new(&[0x99; 32]));
+    let stand_in = SealKeys { region: region(8), own, ..keys(region(7)) };
+    assert_eq!(stand_in.seal(digest(&token()), &full(), &BTreeMap::new()).unwrap(), expected);
+    assert!(stand_in.open(None, &payload(&expected)) == Ok(full()));
 }
 
 #[test]
@@ -168,8 +186,9 @@ fn every_flipped_byte_is_refused() {
 #[test]
 fn another_key_of_the_same_version_is_unknown_and_proves_no_forgery() {
     let other = Versions::only(ReaderKey::new(&[0x99; 32]));
-    let to = BTreeMap::from([(region(9), other.clone())]);
-    let former = SealKeys { own: other, to, ..keys(region(7)) };
+    let to = BTreeMap::from([(region(9), other)]);
+    let former =
+        SealKeys { digest: Versions::only(DigestKey::new(&[0x99; 32])), to, ..keys(region(7)) };
     let claim = former.seal(digest(&token()), &full(), &[(region(9), full())].into()).unwrap();
     let unknown = UnsealError::KeyUnknown { version: KeyVersion::FIRST };
     assert!(open(&claim) == Err(unknown));
@@ -234,7 +253,7 @@ fn each_region_opens_its_own_block_and_no_other() {
 
 #[test]
 fn the_newest_key_seals_and_an_older_one_still_opens() {
-    let older = SealKeys { own: Versions::only(ReaderKey::new(&[0x41; 32])), ..keys(region(7)) };
+    let older = SealKeys { digest: Versions::only(DigestKey::new(&[0x41; 32])), ..keys(region(7)) };
     let claim = older.seal(digest(&token()), &full(), &BTreeMap::new()).unwrap();
     assert!(open(&claim) == Ok(full()));
     let newer = older.open(None, &payload(&sealed(&full())));
@@ -276,7 +295,12 @@ fn debug_output_hides_trailers_and_keys() {
     let printed = format!("{:?} {:?}", full(), full().ancestors.items().first());
     assert_eq!(printed, "Trailer(redacted) Some(Ancestor(redacted))");
     let printed = format!("{:?}", keys(region(7)));
-    assert!(!printed.contains("66") && printed.contains("ReaderKey(redacted)"), "{printed}");
+    assert!(
+        !printed.contains("66")
+            && !printed.contains("67")
+            && printed.contains("ReaderKey(redacted)"),
+        "{printed}"
+    );
 }
 
 prop_compose! {
@@ -329,8 +353,7 @@ proptest! {
         secret in any::<[u8; 32]>(),
     ) {
         let token = json!({"iss": issuer, "jti": id});
-        let own = Versions::only(ReaderKey::new(&secret));
-        let keys = SealKeys { own, ..keys(region(7)) };
+        let keys = SealKeys { digest: Versions::only(DigestKey::new(&secret)), ..keys(region(7)) };
         let claim = keys.seal(digest(&token), &trailer, &BTreeMap::new()).unwrap();
         prop_assert!(keys.open(None, &with_member(&token, SEALED_CLAIM, &claim)) == Ok(trailer));
         let length = claim[0].as_str().unwrap().len();

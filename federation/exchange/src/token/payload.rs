@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_core::{issuer::publisher, time::UnixTime};
+use exequatur_core::time::UnixTime;
 use exequatur_policy::{
     claims::UNREADABLE_CLAIM, details::Detail, provider_ids::PROVIDER_SUBJECT_CLAIM,
     region_policy::TokenForm, residency::TransferPurpose,
@@ -11,7 +11,10 @@ use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::{CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, STORED_CLAIM, TokenKind, UnsignedToken};
+use super::{
+    CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, PRIVATE_STATUS_CLAIM, STORED_CLAIM, TokenKind,
+    UnsignedToken,
+};
 use crate::seal::{ClaimsDigest, SEALED_ACTORS_CLAIM, SEALED_CLAIM};
 
 /// A member of a payload, borrowed from the token where possible.
@@ -75,8 +78,10 @@ impl UnsignedToken {
         let mut put = |name, value| members.insert(name, value);
         // A server outside the federation does not get data that only regions read.
         if self.kind != TokenKind::IdentityAssertion {
-            let publisher = publisher(&self.issuer, self.home.as_ref());
-            put("status", Status(self.status.claim(publisher)));
+            match self.home {
+                None => put("status", Status(self.status.claim(&self.issuer))),
+                Some(_) => put(PRIVATE_STATUS_CLAIM, Made(self.status.to_private_claim())),
+            };
             put(SEALED_CLAIM, Member::Value(&self.sealed));
             if let Some(actors) = &self.sealed_actors {
                 put(SEALED_ACTORS_CLAIM, Member::Value(actors));

@@ -9,10 +9,10 @@ use exequatur_exchange::{
     request::ExchangeRequest,
 };
 use exequatur_fixtures::region::RegionFiles;
-use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
+use exequatur_policy::client::ClientId;
 use serde_json::{Value, json};
 
-use super::world::{BANK, FEDERATION, NOW, ORDERS, REGION, US_ISSUER, World, ada, batch, with};
+use super::world::{BANK, FEDERATION, NOW, ORDERS, REGION, World, ada, batch, with};
 
 const KEEP: &str = "subject = 'provider'";
 const MOVE: &str = "sector = 'orders'\nprovider_subject_until = 2027-06-30";
@@ -155,8 +155,7 @@ fn the_public_part_of_a_record_names_the_claim_without_its_value() {
 fn a_stand_in_gives_the_same_names() {
     for keys in [KEEP, MOVE] {
         let home = world(keys);
-        let other = RegionPolicy { issuer: US_ISSUER.to_owned(), ..home.policy.clone() };
-        let away = World { policy: home.policy.clone().served_by(&other), ..world(keys) };
+        let away = world(keys).at_stand_in();
         let [ours, theirs] = [home, away].map(|world| world.ask(&user(ID)).payload());
         assert_eq!(theirs["exq_home"], "eu-central");
         assert_eq!((&theirs["sub"], &theirs["provider_sub"]), (&ours["sub"], &json!(ID)));

@@ -5,7 +5,7 @@ use exequatur_exchange::{
     revocation::{NotRevocableError, RevokeDecision, revoke},
     token::{OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
 };
-use exequatur_ledger::revocation::Revocation;
+use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::json;
 
@@ -29,8 +29,14 @@ fn refused(decision: &RevokeDecision) -> &'static str {
 fn a_client_revokes_its_own_token() {
     let world = World::new();
     let token = world.ask(&ada()).issued();
+    let status = StatusTarget { list: token.status().list, index: token.status().index };
     let expected = RevokeDecision::Revoke {
-        revocation: Revocation { status: token.status(), expires: token.expires() },
+        revocation: Revoke {
+            owner: region(1),
+            target: Target::Status(status),
+            mode: Mode::Cutoff,
+            expires_at: token.expires(),
+        },
         token_id: token.token_id().to_owned(),
     };
     assert_eq!(decided(&world, "gateway-eu", Some(&token)), expected);
@@ -94,7 +100,7 @@ fn foreign_and_unknown_opaque_tokens_are_distinguished() {
     for (issuer, expected) in [
         (origin(1, 1), None),
         (origin(2, 2), elsewhere),
-        (origin(2, 1), elsewhere),
+        (origin(2, 1), Some(NotRevocableError::OtherSide)),
         (origin(1, 2), elsewhere),
         (origin(999, 999), None),
     ] {

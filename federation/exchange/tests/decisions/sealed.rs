@@ -50,6 +50,7 @@ fn in_session(session: &str) -> Value {
 pub(crate) fn opened_abroad(payload: &Value) -> Result<Trailer, UnsealError> {
     let keys = SealKeys {
         region: region(2),
+        home: region(2),
         digest: Versions::only(DigestKey::new(&[0x77; 32])),
         own: Versions::only(ReaderKey::new(&[0x78; 32])),
         to: [].into(),
@@ -222,7 +223,7 @@ fn readers_cannot_link_their_opened_trailers() {
 #[test]
 fn responses_contain_no_private_members() {
     let world = numbered();
-    let payload = with(&world.ask(&ada()).payload(), &json!({"exq_home": "eu", "exq_stale": true}));
+    let payload = with(&world.ask(&ada()).payload(), &json!({"exq_stale": true}));
     let trailer = world.ask(&ada()).decide().unwrap().trailer;
     let payload = sealed_again(&world.policy, &payload, &trailer, &[]);
     let token = returned(&world, &payload, &seal_keys(&world.policy));
@@ -230,11 +231,8 @@ fn responses_contain_no_private_members() {
     let answer =
         introspect(&world.policy, &caller, Some(&token), &RevocationView::default(), world.now);
     assert!(answer.is_active());
-    // Services find accounts by home region and `sub`. The issuing region does not matter.
-    let private =
-        |name: &&String| *name != "exq_home" && name.starts_with("exq") || *name == "status";
+    let private = |name: &&String| name.starts_with("exq") || *name == "status";
     assert_eq!(answer.members().keys().find(private), None);
-    assert_eq!(answer.members()["exq_home"], "eu");
 }
 
 #[test]
@@ -244,8 +242,8 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
     let payload = world.ask(&ada()).payload();
     let others = world.ask(&ada()).with_random_byte(3).payload();
     let newer = SealKeys {
-        own: Versions::new(
-            [(KeyVersion::new(2).unwrap(), ReaderKey::new(&[6; 32]))].into_iter().collect(),
+        digest: Versions::new(
+            [(KeyVersion::new(2).unwrap(), DigestKey::new(&[6; 32]))].into_iter().collect(),
         )
         .unwrap(),
         ..seal.clone()
@@ -283,7 +281,7 @@ fn a_signer_cannot_change_add_or_remove_any_claim() {
         let changed = with(&payload, change);
         let token = returned(&world, &changed, &seal);
         let answer = introspect(&world.policy, &caller, Some(&token), &view, world.now);
-        let fault = Forgery::find(&token, region(1)).map(|forgery| forgery.fault);
+        let fault = Forgery::find(&token).map(|forgery| forgery.fault);
         (answer.is_active(), opened_abroad(&changed).is_ok(), fault)
     };
     assert_eq!(judged(&json!({})), (true, true, None));

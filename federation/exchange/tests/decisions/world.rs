@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use exequatur_core::{
     oauth::{CLIENT_ASSERTION_JWT_BEARER, GRANT_TOKEN_EXCHANGE, TokenType},
     refusal::Refusal,
-    region::RegionNumber,
+    region::{RegionId, RegionNumber},
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
@@ -99,6 +99,18 @@ impl World {
         let now = UnixTime::from_seconds(NOW);
         let revocations = RevocationView::default();
         Self { policy, keys, now, revocations, position: POSITION }
+    }
+
+    /// Returns the same region as `us-east` serves it.
+    pub(crate) fn at_stand_in(self) -> Self {
+        let region = RegionId::new("us-east").unwrap();
+        let other = RegionPolicy {
+            region_number: self.policy.region_numbers[&region],
+            region,
+            issuer: US_ISSUER.to_owned(),
+            ..self.policy.clone()
+        };
+        Self { policy: self.policy.served_by(&other), ..self }
     }
 
     /// Authenticates a client by its registered method. A file with keys and the only instance of a
@@ -338,7 +350,8 @@ pub(crate) fn seal_keys(policy: &RegionPolicy) -> SealKeys {
     let others = || policy.region_numbers.values().filter(|number| **number != here);
     let to_here = border_byte(here);
     SealKeys {
-        region: here,
+        region: policy.serving_region(),
+        home: here,
         digest: Versions::only(DigestKey::new(&[4; 32])),
         own: reader(5),
         to: others().map(|number| (*number, reader(border_byte(*number)))).collect(),

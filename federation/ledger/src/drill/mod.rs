@@ -111,8 +111,8 @@ pub struct ProbeCall {
     pub url: String,
     /// The client whose token was sent.
     pub client: String,
-    /// True if the stand-in was asked for the token.
-    pub is_by_stand_in: bool,
+    /// `kid` in the header of the token, or `None` if the client got no token.
+    pub kid: Option<String>,
     /// The reason why the call failed, or `None` if the service has answered with a status 2xx.
     pub fault: Option<String>,
 }

@@ -74,7 +74,9 @@ impl fmt::Display for StandInState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Ready => "the stand-in does not serve this region's users",
-            Self::Serving => "the stand-in already serves this region's users",
+            Self::Serving => {
+                "the stand-in serves this region's users, as it still does for 10 s after a return"
+            }
             Self::Outdated => {
                 "the stand-in's copy of this region's files is out of date: see `exequatur status`"
             }

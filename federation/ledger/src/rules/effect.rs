@@ -9,8 +9,8 @@ use crate::{
     Erasure, ErasureProgress, Genesis, KeyThumbprint, LogName,
     membership::NodeId,
     state::{
-        ConfigRow, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow, RegionRow,
-        State,
+        ConfigRow, FailoverKeys, FailoverRow, KeyRow, LogRow, MemberRow, PendingAction, PendingRow,
+        RegionRow, State,
     },
 };
 
@@ -25,6 +25,8 @@ pub(crate) enum Effect {
     Revoke(revocations::Change),
     /// A key is published or changes its state.
     Key(RegionNumber, KeyThumbprint, Box<KeyRow>),
+    /// A failover key for this region's issuer is entered or revoked.
+    FailoverKeys(RegionNumber, Box<FailoverKeys>),
     /// Logs have a newer head, or more cosigners.
     Logs(Vec<(LogName, LogRow)>),
     /// A region has announced a configuration.
@@ -62,6 +64,9 @@ pub(super) fn take(state: &mut State, effect: Effect) {
         Effect::Revoke(change) => revocations::take(state, &change),
         Effect::Key(region, kid, row) => {
             Arc::make_mut(&mut state.keys).insert((region, kid), *row);
+        }
+        Effect::FailoverKeys(home, keys) => {
+            Arc::make_mut(&mut state.failover_keys).insert(home, *keys);
         }
         Effect::Logs(rows) => {
             let logs = Arc::make_mut(&mut state.logs);

@@ -11,12 +11,13 @@ use exequatur_verify::jose::from_base64url;
 use super::{
     Case, Judgement, Verdict,
     effect::Effect,
+    failover_keys,
     regions::check_proposer_in_service,
     together::{RequiredRegions, both},
 };
 use crate::{
-    AcknowledgeKey, ActivateKey, KeyPurpose, KeyThumbprint, LedgerKey, Objection, PublishKey,
-    RetireKey, RevokeKey,
+    AcknowledgeKey, ActivateKey, KeyAlgorithm, KeyPurpose, KeyThumbprint, LedgerKey, Objection,
+    PublishKey, RetireKey, RevokeKey,
     membership::{NodeId, TEST_LEVEL},
     state::{KeyRow, KeyState, PendingAction, State},
 };
@@ -45,14 +46,18 @@ pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
     let region = case.header.region;
     if let Some(row) = case.state.keys.get(&(region, command.kid)) {
         // A retired or revoked key must not become usable by being published again.
-        let same = (row.purpose, &row.key) == (command.purpose, &command.key) && row.is_current();
+        let same = (row.purpose, row.algorithm, &row.key)
+            == (command.purpose, command.algorithm, &command.key)
+            && row.is_current();
         return if same { Ok(Verdict::duplicate()) } else { Err(Objection::Conflict) };
     }
-    let public = command.key.to_public().map_err(|_| Objection::Invalid)?;
-    let thumbprint = from_base64url(public.thumbprint().as_str());
-    // The `kid` must be the key's thumbprint, so that it cannot name another key.
-    if thumbprint.as_deref() != Some(command.kid.bytes()) || !suits(command) {
+    check_key(&command.key, command.algorithm, command.kid)?;
+    if !suits(command) {
         return Err(Objection::Invalid);
+    }
+    // A failover key signs only under the issuer of another region.
+    if failover_keys::find(case.state, region, command.kid).is_some() {
+        return Err(Objection::Conflict);
     }
     // Several regions may publish the same key. Keys are looked up by region, so a region gains
     // nothing from another region's key. If only the first region could publish a key, any region
@@ -77,12 +82,31 @@ pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
         command.kid,
         KeyRow {
             purpose: command.purpose,
+            algorithm: command.algorithm,
             key: command.key.clone(),
             state: KeyState::Published,
             published_at: case.now,
+            activated_at: None,
             acknowledged: List::empty(),
         },
     ))
+}
+
+/// Checks that a key is valid and can sign with `algorithm`. `kid` must be its thumbprint, so that it
+/// cannot name another key.
+pub(super) fn check_key(
+    key: &LedgerKey,
+    algorithm: KeyAlgorithm,
+    kid: KeyThumbprint,
+) -> Result<(), Objection> {
+    let public = key.to_public().map_err(|_| Objection::Invalid)?;
+    let thumbprint = from_base64url(public.thumbprint().as_str());
+    let fits = public.signing_algorithms().contains(&algorithm.to_jose());
+    if fits && thumbprint.as_deref() == Some(kid.bytes()) {
+        Ok(())
+    } else {
+        Err(Objection::Invalid)
+    }
 }
 
 /// Judges a node's acknowledgement of a key. The node must belong to the proposing region.
@@ -119,8 +143,13 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateKey) -> Judgement {
     if !may_sign(case.state, region, row, case.now) {
         return Err(Objection::NotReady);
     }
-    let acknowledged = List::empty();
-    Ok(put(region, command.kid, KeyRow { state: KeyState::Active, acknowledged, ..row.clone() }))
+    let next = KeyRow {
+        state: KeyState::Active,
+        activated_at: Some(case.now),
+        acknowledged: List::empty(),
+        ..row.clone()
+    };
+    Ok(put(region, command.kid, next))
 }
 
 /// Returns whether a published key may sign. All nodes of all active regions must have acknowledged
@@ -157,7 +186,9 @@ pub(super) fn retire(case: &Case<'_>, command: &RetireKey) -> Judgement {
 
 /// Judges the revocation of a key, by its own region, by two others, or by the only other one.
 pub(super) fn revoke(case: &Case<'_>, command: &RevokeKey) -> Judgement {
-    let row = key(case, command.region, command.kid)?;
+    let Ok(row) = key(case, command.region, command.kid) else {
+        return failover_keys::revoke(case, command);
+    };
     let itself = command.region == case.header.region;
     if !itself {
         check_proposer_in_service(case)?;

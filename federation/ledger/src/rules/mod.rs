@@ -11,6 +11,7 @@ mod config;
 mod drills;
 mod effect;
 mod erasures;
+mod failover_keys;
 mod genesis;
 mod keys;
 mod members;
@@ -32,6 +33,8 @@ pub(super) use admission::{Admission, BatchTime, note};
 pub use checkpoints::{LOGS_PER_REGION_MAX, checkpoint_body, cosignature_message};
 pub use config::REGIONS_GONE_MAX;
 pub(super) use config::is_staged;
+pub(super) use failover_keys::synchronise as synchronise_windows;
+pub use failover_keys::{FAILOVER_KEYS_ALIKE_MAX, FAILOVER_WINDOW_AFTER, RETURN_OVERLAP};
 pub(super) use genesis::begin_next_epoch;
 pub use keys::{ACTIVATION_WAIT, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX};
 pub(super) use keys::{DELEGATED_PER_REGION_MAX, keys_max, may_sign};
@@ -99,6 +102,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
         Command::ActivateKey(c) => keys::activate(case, c),
         Command::RetireKey(c) => keys::retire(case, c),
         Command::RevokeKey(c) => keys::revoke(case, c),
+        Command::EnterFailoverKey(c) => failover_keys::enter(case, c),
         Command::AnchorCheckpoint(c) => checkpoints::anchor(case, c),
         Command::Cosign(c) => checkpoints::cosign(case, c),
         Command::AnnounceConfig(c) => config::announce(case, c),
@@ -115,13 +119,20 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
     }
 }
 
-/// Applies the effect of a verdict.
-pub(super) fn take(state: &mut State, verdict: Verdict) {
+/// Applies the effect of a verdict. `proposed_at` is the time in the header of its proposal.
+pub(super) fn take(state: &mut State, verdict: Verdict, proposed_at: UnixTime) {
     // Tables are copied on write, so another pointer shows that the regions may have changed.
     let before = std::sync::Arc::clone(&state.regions);
+    let is_about_windows =
+        matches!(verdict.effect, Effect::FailoverKeys(..) | Effect::Withdraw { .. });
     effect::take(state, verdict.effect);
-    if !std::sync::Arc::ptr_eq(&before, &state.regions) {
+    let regions_differ = !std::sync::Arc::ptr_eq(&before, &state.regions);
+    if regions_differ {
         requests::remove_overtaken(state, &before);
+    }
+    // Only signed commands have these effects, so a leader cannot choose the time.
+    if regions_differ || is_about_windows {
+        failover_keys::synchronise(state, &before, proposed_at);
     }
     if let Some(action) = verdict.settles {
         std::sync::Arc::make_mut(&mut state.pending).remove(&action);

@@ -13,7 +13,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 
-use super::{erasures, revocations::logout_lifetime, together::is_over};
+use super::{erasures, failover_keys, revocations::logout_lifetime, together::is_over};
 use crate::{
     KeyPurpose,
     rotation::DELEGATED_LIFETIME,
@@ -51,6 +51,7 @@ pub(crate) fn purge(state: &mut State) {
     federation.purged = next;
     let now = federation.time;
     small_tables(state, now);
+    failover_keys::purge(state, now);
     erasures::purge(state, now, |page| page % ROUND == next % ROUND);
     let regions = &state.regions;
     let times = |owner: &RegionNumber| Times {

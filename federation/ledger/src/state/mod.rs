@@ -6,6 +6,7 @@
 
 mod cut;
 mod erasures;
+mod failover_keys;
 mod logouts;
 mod rows;
 mod shards;
@@ -23,6 +24,9 @@ use crate::membership::{EpochNotice, NodeId};
 pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
 pub use erasures::ErasureSummary;
 pub(crate) use erasures::{ErasurePage, Erasures};
+pub use failover_keys::{
+    FAILOVER_WINDOWS_MAX, FailoverKeyRow, FailoverKeys, FailoverWindow, WindowEnd,
+};
 pub use logouts::{EndedLogin, LogoutTable, Logouts, login_key};
 pub use rows::{
     AnchoredHead, ConfigRow, Cosigner, FailoverRow, FederationRow, KeyRow, KeyState, LogRow,
@@ -59,6 +63,8 @@ pub(super) struct State {
     pub logs: Table<LogName, Arc<LogRow>>,
     pub configs: Table<RegionNumber, ConfigRow>,
     pub failovers: Table<RegionNumber, FailoverRow>,
+    /// The failover keys, by the region under whose issuer they sign.
+    pub failover_keys: Table<RegionNumber, FailoverKeys>,
     pub pending: Table<PendingAction, PendingRow>,
     /// The notices of all epochs that survivors founded, by epoch.
     pub epochs: Table<u32, EpochNotice>,
@@ -88,6 +94,12 @@ impl State {
             let withdrawal = Withdrawal { home, stand_in: *stand_in };
             !self.pending.contains_key(&PendingAction::RemoveStandIn(withdrawal))
         })
+    }
+
+    /// Returns the region that must serve the users of `home` now.
+    pub(super) fn serving_stand_in(&self, home: RegionNumber) -> Option<RegionNumber> {
+        let named = self.regions.get(&home).filter(|row| !row.serves())?.stand_in?;
+        self.stand_ins(home).find(|accepted| *accepted == named)
     }
 
     /// Returns the stand-ins of the policy that `home` has withdrawn.

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::LedgerPosition;
 use crate::{
-    ActivateConfig, ApprovalScope, FailoverRules, IdentityKey, KeyPurpose, KeyThumbprint, Leave,
-    LedgerId, LedgerKey, PolicyVersion, REGIONS_MAX, RegionEntry, RegionState, RevokeKey,
-    RevokeRegion, SetRegionState, Signature, TreeHead,
+    ActivateConfig, ApprovalScope, FailoverRules, IdentityKey, KeyAlgorithm, KeyPurpose,
+    KeyThumbprint, Leave, LedgerId, LedgerKey, PolicyVersion, REGIONS_MAX, RegionEntry,
+    RegionState, RevokeKey, RevokeRegion, SetRegionState, Signature, TreeHead,
     membership::{Build, ClusterId, LevelRange, NodeId},
     rotation::DELEGATED_LIFETIME,
 };
@@ -117,12 +117,16 @@ replicable! {
     pub struct KeyRow {
         /// The purpose of the key.
         pub purpose: KeyPurpose,
+        /// The algorithm of its signatures.
+        pub algorithm: KeyAlgorithm,
         /// The key.
         pub key: LedgerKey,
         /// The state of the key.
         pub state: KeyState,
         /// The replicated time at which the key was published.
         pub published_at: UnixTime,
+        /// The replicated time at which the key was activated.
+        pub activated_at: Option<UnixTime>,
         /// The nodes that publish the key and verify with it. The list is cleared when the key is
         /// activated.
         pub acknowledged: List<NodeId, { crate::NODES_MAX }>,

@@ -34,7 +34,7 @@ fn activate(policy: PolicyVersion) -> Command {
     Command::ActivateConfig(ActivateConfig { policy })
 }
 
-fn switch(world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]) {
+pub(crate) fn switch(world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]) {
     for number in by {
         let outcome = world.propose(*number, stage(policy(version), regions.to_vec()));
         assert_eq!(outcome, Outcome::Applied);

@@ -14,10 +14,10 @@ use exequatur_core::{
 use exequatur_ledger::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, AnnounceDrill, ApprovalScope,
     Batch, Command, ConfigScope, DocumentOutline, DrillKind, EntryPayload, Erasure, ErasureId,
-    ErasureProgress, FailoverRules, IdentityKey, Join, KeyPurpose, Kind, Leave, Ledger, LedgerKey,
-    LogEntry, LogId, Member, Membership, Mode, Objection, Outcome, Proposal, PublishKey,
-    RaiseLevel, RegionEntry, RegionState, RequestPart, RequestRegionState, RetireKey, RevokeKey,
-    RevokeRegion, SetRegionState, SnapshotMetadata, Target, Tick, Vote, envelope,
+    ErasureProgress, FailoverRules, IdentityKey, Join, KeyAlgorithm, KeyPurpose, Kind, Leave,
+    Ledger, LedgerKey, LogEntry, LogId, Member, Membership, Mode, Objection, Outcome, Proposal,
+    PublishKey, RaiseLevel, RegionEntry, RegionState, RequestPart, RequestRegionState, RetireKey,
+    RevokeKey, RevokeRegion, SetRegionState, SnapshotMetadata, Target, Tick, Vote, envelope,
     membership::{
         Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
         Invitation, Invite, LevelRange, NodeDescription, NodeTicket, RollbackGuard,
@@ -27,6 +27,7 @@ use exequatur_verify::{jose::sha256, status_list::ListId};
 
 use super::{
     checkpoints::{Log, anchor, cosign, cosignature, name},
+    failover_keys::enter,
     regions::set,
     world::{
         BLOCK, DAY, LEDGER, LEVELS, LIFT, NOW, at, batch, description, digest_of, entries, entry,
@@ -137,10 +138,10 @@ const fn refusals() -> [HelloRefusal; 8] {
 /// Returns proposals that publish a key of each type for each purpose. The keys need not be valid.
 fn keys_of_every_kind() -> Vec<u8> {
     let keys = [
-        LedgerKey::P256(FixedBytes([2; 33])),
-        LedgerKey::Ed25519(FixedBytes([3; 32])),
-        LedgerKey::Rsa2048(Box::new(FixedBytes([4; 256]))),
-        LedgerKey::Rsa3072(Box::new(FixedBytes([5; 384]))),
+        (KeyAlgorithm::Es256, LedgerKey::P256(FixedBytes([2; 33]))),
+        (KeyAlgorithm::EdDsa, LedgerKey::Ed25519(FixedBytes([3; 32]))),
+        (KeyAlgorithm::Ps256, LedgerKey::Rsa2048(Box::new(FixedBytes([4; 256])))),
+        (KeyAlgorithm::Rs256, LedgerKey::Rsa3072(Box::new(FixedBytes([5; 384])))),
     ];
     let purposes = [
         KeyPurpose::AccessToken,
@@ -150,8 +151,13 @@ fn keys_of_every_kind() -> Vec<u8> {
         KeyPurpose::Audit,
         KeyPurpose::Witness,
     ];
-    let of = |(key, purpose): (&LedgerKey, KeyPurpose)| {
-        let command = PublishKey { purpose, key: key.clone(), kid: FixedBytes([6; 32]) };
+    let of = |((algorithm, key), purpose): (&(KeyAlgorithm, LedgerKey), KeyPurpose)| {
+        let command = PublishKey {
+            purpose,
+            algorithm: *algorithm,
+            key: key.clone(),
+            kid: FixedBytes([6; 32]),
+        };
         proposal(header(1, 0, NOW), Command::PublishKey(command)).seal()
     };
     let pairs = keys.iter().flat_map(|key| purposes.map(|purpose| (key, purpose)));
@@ -457,6 +463,8 @@ fn erasures(log: &mut GoldenLog) {
 }
 
 fn regions(log: &mut GoldenLog) {
+    log.each([3, 1], |_| enter(2, "failover key"));
+    log.one(2, enter(1, "waiting failover key"));
     log.one(2, set(2, RegionState::Draining, Some(3)));
     log.one(2, set(2, RegionState::Draining, Some(1)));
     log.one(3, revoke(2, Target::Client(9), BLOCK, NOW + 2 * DAY));

@@ -2,14 +2,15 @@
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::{
-    Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyPurpose, KeyState, KeyThumbprint, NoRoomForKey,
-    Objection, Outcome, OwnKey, OwnState, RaiseLevel, RevokeKey,
+    Bearer, Command, Join, KEYS_PER_REGION_MAX, KeyAlgorithm, KeyPurpose, KeyState, KeyThumbprint,
+    NoRoomForKey, Objection, Outcome, OwnKey, OwnState, RaiseLevel, RevokeKey,
     membership::{LevelRange, NodeDescription, TEST_LEVEL},
     rotation::{KeyFacts, Schedule, next_steps},
 };
 
-use super::world::{
-    World, description, kid, ledger_key, node, publish, refused, region, signed_ticket,
+use super::{
+    failover_keys::{bring_back, enter, hand_over},
+    world::{World, description, kid, ledger_key, node, publish, refused, region, signed_ticket},
 };
 
 /// Publishes keys of the first region until the ledger has this number.
@@ -92,6 +93,10 @@ fn with_revoked_key(purpose: KeyPurpose) -> World {
     world
 }
 
+fn to_follow(world: &World) -> Option<UnixTime> {
+    world.ledger.revocation_to_follow(region(1), KeyPurpose::AccessToken)
+}
+
 #[test]
 fn only_a_revocation_in_the_set_for_tokens_starts_a_rotation() {
     for (purpose, expected) in [
@@ -102,7 +107,7 @@ fn only_a_revocation_in_the_set_for_tokens_starts_a_rotation() {
         (KeyPurpose::Audit, false),
     ] {
         let world = with_revoked_key(purpose);
-        let found = world.ledger.revocation_to_follow(region(1)).is_some();
+        let found = to_follow(&world).is_some();
         assert_eq!(found, expected, "{purpose:?}");
     }
 }
@@ -115,9 +120,9 @@ fn a_revocation_starts_no_rotation_without_room() {
     {
         let mut world = with_revoked_key(KeyPurpose::AccessToken);
         fill(&mut world, purpose, rows);
-        assert!(world.ledger.revocation_to_follow(region(1)).is_some(), "{purpose:?}");
+        assert!(to_follow(&world).is_some(), "{purpose:?}");
         fill(&mut world, purpose, rows + 1);
-        assert_eq!(world.ledger.revocation_to_follow(region(1)), None, "{purpose:?}");
+        assert_eq!(to_follow(&world), None, "{purpose:?}");
     }
 }
 
@@ -146,13 +151,13 @@ impl HourlyRegion {
         });
         let facts: Vec<_> = facts.collect();
         let periods = ledger.key_periods(region(1), Self::ROTATE_EVERY, self.overlap);
-        let revoked_at = ledger.revocation_to_follow(region(1));
+        let revoked_at = ledger.revocation_to_follow(region(1), purpose);
         let schedule = Schedule { periods, now, common: now, revoked_at };
         let steps = next_steps(purpose, &facts, &[], &schedule);
         self.keys.retain(|key| steps.over.iter().all(|position| held[*position] != key.kid));
         if steps.due || held.is_empty() {
             let key = ledger_key(&format!("key {}", self.made.len()));
-            self.keys.push(OwnKey { purpose, kid: kid(&key), key });
+            self.keys.push(OwnKey { purpose, algorithm: KeyAlgorithm::EdDsa, kid: kid(&key), key });
             self.made.push(purpose);
         }
     }
@@ -172,7 +177,11 @@ impl HourlyRegion {
                 return;
             }
             for command in due {
-                assert_eq!(self.world.propose(1, command), Outcome::Applied);
+                if let Command::AcknowledgeKey(key) = command {
+                    self.world.acknowledge_all(1, key.kid);
+                } else {
+                    assert_eq!(self.world.propose(1, command), Outcome::Applied);
+                }
             }
         }
     }
@@ -206,9 +215,40 @@ impl HourlyRegion {
                 let age = self.world.ledger.time().since(*since);
                 assert!(age >= 900 || !promised.contains(&purpose), "{purpose:?} after {age} s");
             }
-            self.world.pass(20, 1);
+            let regions = self.world.ledger.regions().count();
+            self.world.pass(20, regions.try_into().unwrap());
         }
     }
+}
+
+#[test]
+fn a_key_from_after_each_window_signs_while_drills_go_on() {
+    let mut hourly = HourlyRegion {
+        world: World::new(2, 1),
+        overlap: Ttl::from_seconds(7_200),
+        keys: Vec::new(),
+        made: Vec::new(),
+    };
+    // The first keys sign at once.
+    for _ in 0..20 {
+        hourly.work_for_a_minute(&[]);
+    }
+    for minute in 0..90 {
+        if minute % 2 == 0 {
+            assert_eq!(hourly.world.propose(2, enter(1, &minute.to_string())), Outcome::Applied);
+            hand_over(&mut hourly.world, 2);
+            bring_back(&mut hourly.world);
+        }
+        hourly.work_for_a_minute(&SPARED);
+        let (_, since) = hourly.keys_in(KeyPurpose::AccessToken, KeyState::Active).pop().unwrap();
+        let windows = hourly.world.ledger.failover_windows(region(1));
+        for until in windows.iter().map(|window| window.end.unwrap().until) {
+            let waited = hourly.world.ledger.time().since(until);
+            assert!(until < since || waited < 3 * 18 * 60, "no later key after {waited} s");
+        }
+    }
+    let made = hourly.made.iter().filter(|purpose| **purpose == KeyPurpose::AccessToken);
+    assert!(made.count() <= 20, "{:?}", hourly.made);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     ACTIVATION_WAIT, AcknowledgeKey, ActivateKey, Command, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX,
-    KeyPurpose, KeyState, KeyThumbprint, LedgerKey, Objection, Outcome, PURGE_MARGIN, PublishKey,
-    RetireKey, RevokeKey, RevokeRegion,
+    KeyAlgorithm, KeyPurpose, KeyState, KeyThumbprint, LedgerKey, Objection, Outcome, PURGE_MARGIN,
+    PublishKey, RetireKey, RevokeKey, RevokeRegion,
 };
 
 use super::{
@@ -151,10 +151,17 @@ fn published_key_needs_its_thumbprint_and_suitable_purpose() {
     let no_point = LedgerKey::P256(FixedBytes([2; 33]));
     let broken = PublishKey { key: no_point, ..good.clone() };
     assert_eq!(world.propose(1, Command::PublishKey(broken)), refused(Objection::Invalid));
+    let unfit = PublishKey { algorithm: KeyAlgorithm::Es256, ..good.clone() };
+    assert_eq!(world.propose(1, Command::PublishKey(unfit)), refused(Objection::Invalid));
     let mut modulus = [0xa5; 256];
     modulus[255] |= 1;
     let rsa = LedgerKey::Rsa2048(Box::new(FixedBytes(modulus)));
-    let rsa = |purpose| PublishKey { purpose, kid: kid(&rsa), key: rsa.clone() };
+    let rsa = |purpose| PublishKey {
+        purpose,
+        algorithm: KeyAlgorithm::Ps256,
+        kid: kid(&rsa),
+        key: rsa.clone(),
+    };
     let others = KeyPurpose::ALL.into_iter().filter(|of| !KeyPurpose::OF_TOKENS.contains(of));
     for purpose in others {
         assert_eq!(

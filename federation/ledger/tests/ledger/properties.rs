@@ -19,6 +19,7 @@ use proptest::prelude::*;
 
 use super::{
     checkpoints::{Log, anchor, cosign, cosignature, name, with_audit_keys},
+    failover_keys::enter,
     regions::ask_return,
     snapshot::tables,
     world::{
@@ -84,6 +85,7 @@ fn key_command() -> impl Strategy<Value = Command> {
             let kid = kid(&ledger_key(&n));
             Command::AcknowledgeKey(AcknowledgeKey { region, kid, node: node(by, 0) })
         }),
+        (number(), key_name()).prop_map(|(home, n)| enter(home, &n)),
         key_name().prop_map(|n| Command::ActivateKey(ActivateKey { kid: kid(&ledger_key(&n)) })),
         (key_name(), 0..2 * DAY).prop_map(|(n, seconds)| {
             let verifies_until = at(NOW + seconds);

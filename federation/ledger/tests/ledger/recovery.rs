@@ -11,9 +11,13 @@ use exequatur_ledger::{
 };
 use exequatur_verify::status_list::ListId;
 
-use super::world::{
-    DAY, LEDGER, NOW, World, at, description, digest_of, genesis, header, identity_pair, node,
-    publish, refused, region, revoke, sign, ticket,
+use super::{
+    failover_keys::enter,
+    regions::set,
+    world::{
+        DAY, LEDGER, NOW, World, at, description, digest_of, genesis, header, identity_pair, node,
+        publish, refused, region, revoke, sign, ticket,
+    },
 };
 
 const NEXT: LedgerId = LedgerId { epoch: 1, ..LEDGER };
@@ -209,4 +213,15 @@ fn invalid_recovery_genesis_is_refused() {
     let refused = Err(RecoveryFault::Genesis(Objection::Signature));
     assert_eq!(recover(&world, &forged).map(drop), refused);
     assert_ne!(digest_of(&forged), world.ledger.genesis());
+}
+
+#[test]
+fn the_next_epoch_ends_the_duty_for_its_founder() {
+    let mut world = world();
+    assert_eq!(world.propose(3, enter(2, "failover key")), Outcome::Applied);
+    assert_eq!(world.propose(2, set(2, RegionState::Evacuated, Some(3))), Outcome::Applied);
+    let genesis = founding(world.ledger.next_genesis(ticket(2, 0)).unwrap());
+    let ledger = recover(&world, &genesis).unwrap();
+    let key = ledger.failover_keys().next().unwrap();
+    assert!(key.is_listed(at(NOW + 240)) && !key.is_listed(at(NOW + 241)));
 }

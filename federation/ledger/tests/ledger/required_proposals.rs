@@ -7,8 +7,8 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift, HeadToCosign,
-    KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState, PolicyVersion,
-    RevokeKey, rotation::PUBLISHED_BEFORE,
+    KeyAlgorithm, KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState,
+    PolicyVersion, RevokeKey, rotation::PUBLISHED_BEFORE,
 };
 
 use super::{
@@ -18,7 +18,7 @@ use super::{
 
 fn own_key(number: u16, purpose: KeyPurpose) -> OwnKey {
     let key: LedgerKey = ledger_key(&format!("{purpose:?} of region {number}"));
-    OwnKey { purpose, kid: kid(&key), key }
+    OwnKey { purpose, algorithm: KeyAlgorithm::EdDsa, kid: kid(&key), key }
 }
 
 fn keys(number: u16) -> [OwnKey; 2] {
@@ -150,7 +150,12 @@ fn only_a_later_revision_is_announced() {
 
 fn activated(world: &mut World, name: &str, purpose: KeyPurpose) -> OwnKey {
     world.activate(1, name, purpose);
-    OwnKey { purpose, kid: kid(&ledger_key(name)), key: ledger_key(name) }
+    OwnKey {
+        purpose,
+        algorithm: KeyAlgorithm::EdDsa,
+        kid: kid(&ledger_key(name)),
+        key: ledger_key(name),
+    }
 }
 
 /// Lets region 1 make its required proposals with these keys until none is left.

@@ -8,6 +8,7 @@ use exequatur_ledger::{
 
 use super::{
     checkpoints::{Log, anchor, cosign, cosignature, name, with_audit_keys},
+    failover_keys::enter,
     regions::evacuate,
     world::{DAY, NOW, World, node, publish, region, revoke, status},
 };
@@ -48,6 +49,7 @@ fn busy() -> World {
     }
     let leave = exequatur_ledger::Leave { node: node(2, 0) };
     world.propose(1, Command::Leave(leave));
+    world.propose(3, enter(2, "failover key"));
     evacuate(&mut world, 4);
     let policy = super::world::policy(7);
     world.propose(
@@ -219,7 +221,7 @@ fn forged_snapshot_never_panics_or_restores_equal() {
         let without: Vec<_> =
             frames.iter().enumerate().filter(|(n, _)| *n != at).map(|(_, f)| f.clone()).collect();
         // Only the revocations of a region may be missing.
-        let last_tables = at > 13;
+        let last_tables = at > 14;
         assert_eq!(Ledger::restore(&forged(&without), genesis).is_ok(), last_tables, "frame {at}");
         let mut twice = frames.clone();
         twice.insert(at, frames[at].clone());
@@ -264,10 +266,11 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
 fn snapshot_contains_every_table() {
     let frames = frames(&busy().ledger.snapshot(&head()));
     let numbers: Vec<u8> = frames[1..].iter().map(|(_, body)| body[1]).collect();
-    assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14, 11, 11]);
+    assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 16, 14, 11, 11]);
     // Every table has rows, so that the tests cover them, except those of removed regions and of later
     // epochs. The tests of copies and of erasures restore the tables 13 and 14.
-    for (number, (_, body)) in numbers.iter().zip(&frames[1..]).filter(|(number, _)| **number < 13)
+    for (number, (_, body)) in
+        numbers.iter().zip(&frames[1..]).filter(|(number, _)| !matches!(number, 13 | 14))
     {
         assert_eq!(body.len() > 3, !matches!(number, 3 | 12), "table {number}");
     }

@@ -10,9 +10,9 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Batch, BatchBuilder, BlockId, Command, Genesis, Header,
-    IdentityKey, KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey, LedgerPosition, Mode,
-    Objection, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Revoke, Signature,
-    SnapshotMetadata, StatusTarget, Target, Tick,
+    IdentityKey, KeyAlgorithm, KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey,
+    LedgerPosition, Mode, Objection, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry,
+    Revoke, Signature, SnapshotMetadata, StatusTarget, Target, Tick,
     membership::{Build, LevelRange, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_verify::jose::{PublicKey, from_base64url, sha256};
@@ -80,7 +80,7 @@ pub(crate) fn thumbprint(key: &PublicKey) -> KeyThumbprint {
 
 pub(crate) fn publish(name: &str, purpose: KeyPurpose) -> PublishKey {
     let key = ledger_key(name);
-    PublishKey { purpose, kid: kid(&key), key }
+    PublishKey { purpose, algorithm: KeyAlgorithm::EdDsa, kid: kid(&key), key }
 }
 
 pub(crate) fn entry(number: u16, stand_ins: &[u16]) -> RegionEntry {

@@ -95,8 +95,12 @@ impl Agreements {
         let here = facts.here();
         let own = &facts.compiled.description;
         let mut roles = own.roles.clone();
-        // A change of roles needs no approval, so it may name only stand-ins that have agreed.
-        roles.stand_ins.retain(|other| self.is_approved_stand_in(facts, other));
+        // A change of roles needs no approval, so it may name only stand-ins that have agreed, and that
+        // the senders of this region's borders have approved.
+        let withheld = self.withheld_stand_ins(facts.compiled);
+        roles
+            .stand_ins
+            .retain(|other| self.is_approved_stand_in(facts, other) && !withheld.contains(other));
         let changes = [
             DocumentChange::Profile(here.clone(), own.profile.clone()),
             DocumentChange::Roles(here.clone(), roles),
@@ -237,6 +241,7 @@ impl Agreements {
                 outgoing: None,
                 incoming: None,
                 keeping: None,
+                stand_ins: BTreeMap::new(),
                 is_approved: !needs_approval,
                 is_rejected,
                 words,

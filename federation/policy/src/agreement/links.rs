@@ -15,8 +15,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, Statement,
+    ArrivedCopy, DepositedRevision, HeldCopy, SignedStatement, StandInDecisions, StandIns,
+    Statement,
     changes::ChangeDecision,
+    guests,
     invites::OpenInvite,
     onward::{Edition, OnwardStatement, Permission},
     renewal::KeyApproval,
@@ -91,6 +93,8 @@ pub struct Link {
     inherited: Option<(Terms, UnixTime)>,
     /// The id of the offer that they have rejected.
     rejected: Option<Fingerprint>,
+    /// What they have decided about the other region's stand-ins, for this region's borders to it.
+    pub(super) stand_in_decisions: StandInDecisions,
     /// The last statement of this region.
     pub sent: Option<SignedStatement>,
     /// The last statement of the other region.
@@ -114,8 +118,10 @@ pub struct Link {
 pub struct Approved {
     /// See [`Statement::binding`].
     pub binding: Fingerprint,
-    /// The borders that are open towards the other region, if this region's file has them.
+    /// The approved borders towards the other region. [`Self::open_borders`] says whether they are open.
     pub sends: Terms,
+    /// The stand-ins of the other region that this region has approved for those borders.
+    pub(super) stand_ins: StandIns,
     /// What this region has approved to receive, if its file consents.
     pub receives: Terms,
     /// True if the other region has stated that its file does not name this one as a stand-in.
@@ -149,6 +155,11 @@ pub struct Proposal {
     /// What the other region would do with its records of this one's users, unless that is approved here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeping: Option<Keeping>,
+    /// The stand-ins of the other region, with their jurisdictions, that this region's borders to it reach in a
+    /// failover, unless they are approved here.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub stand_ins: StandIns,
     /// True if it needs no further decision in this region.
     pub is_approved: bool,
     /// True if operators of this region have rejected it.
@@ -208,6 +219,7 @@ impl Link {
             accepted: Terms::default(),
             inherited: None,
             rejected: None,
+            stand_in_decisions: StandInDecisions::default(),
             sent: None,
             received: None,
             key: None,
@@ -226,8 +238,10 @@ impl Link {
         receives: Terms,
         now: UnixTime,
     ) -> Self {
+        let decisions = sends.has_border().then(|| self.stand_in_decisions.clone());
         Self {
             former: Some((self.binding, now)),
+            stand_in_decisions: decisions.unwrap_or_default(),
             offered: (sends, now),
             inherited: Some((receives, now)),
             ..Self::new(binding)
@@ -246,7 +260,7 @@ impl Link {
         (self.offered.0.clone(), self.accepts().clone())
     }
 
-    fn accepts(&self) -> &Terms {
+    pub(super) fn accepts(&self) -> &Terms {
         self.inherited.as_ref().map_or(&self.accepted, |(terms, _)| terms)
     }
 
@@ -275,10 +289,12 @@ impl Link {
     pub fn approved(&self) -> Approved {
         let Self { binding, key, package, .. } = *self;
         let sends = key.map(|_| Terms { stand_in: None, ..self.outgoing() }).unwrap_or_default();
-        let declines_stand_in = self.theirs().is_some_and(|theirs| !theirs.names_stand_in);
+        let declines_stand_in =
+            self.theirs().is_some_and(|theirs| !theirs.stand_ins.contains(&theirs.to));
         Approved {
             binding,
             sends,
+            stand_ins: self.stand_in_decisions.approved.clone(),
             receives: self.accepted.clone(),
             declines_stand_in,
             key,
@@ -331,6 +347,7 @@ impl Link {
         self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
         // A rejection applies to exactly one offer.
         self.rejected = self.rejected.filter(|id| *id == offers.id());
+        self.settle_stand_ins(facts.compiled, other);
         self.package = self.package.filter(|_| !self.accepted.is_empty());
         self.copy = self.copy.take().filter(|_| self.package.is_some());
     }
@@ -352,7 +369,8 @@ impl Link {
             binding: self.binding,
             sequence: last.map_or(0, |last| last.sequence),
             offers: self.offered.0.clone(),
-            names_stand_in: facts.compiled.policy.stand_ins.contains(to),
+            stand_ins: facts.compiled.policy.stand_ins.clone(),
+            stand_in_decisions: self.stand_in_decisions.clone(),
             accepts: self.accepts().clone(),
             rejects: self.rejected,
             rejected_changes: self.rejected_changes.clone(),
@@ -435,14 +453,18 @@ impl Agreements {
         let keeping = self.unapproved_keeping(compiled, other);
         let kept =
             keeping.into_iter().flat_map(|terms| self.describe_keeping(compiled, other, terms));
-        let words: Vec<String> = sent.chain(received).chain(kept).collect();
+        let stand_ins = link.unapproved_stand_ins(compiled, other);
+        let reached = guests::describe(compiled, other, &stand_ins);
+        let words: Vec<String> = sent.chain(reached).chain(received).chain(kept).collect();
         (!words.is_empty()).then(|| Proposal {
-            id: Fingerprint::of_json(&(binding, &outgoing, &incoming, keeping)),
+            id: Fingerprint::of_json(&(binding, &outgoing, &incoming, keeping, &stand_ins)),
             is_approved: false,
             is_rejected: outgoing.is_none()
                 && link.rejected == incoming.as_ref().map(Terms::id)
-                && keeping.is_none_or(|terms| self.has_rejected_keeping(other, terms)),
+                && keeping.is_none_or(|terms| self.has_rejected_keeping(other, terms))
+                && guests::beyond(&stand_ins, &link.stand_in_decisions.rejected).is_empty(),
             keeping: keeping.cloned(),
+            stand_ins,
             outgoing,
             incoming,
             words,
@@ -468,9 +490,11 @@ impl Agreements {
             )
         })?;
         match &proposal.incoming {
-            None if !approves && proposal.keeping.is_none() => Err(format!(
-                "`{other}` proposes nothing. To withdraw what this region sends, remove it from the region file"
-            )),
+            None if !approves && proposal.keeping.is_none() && proposal.stand_ins.is_empty() => {
+                Err(format!(
+                    "`{other}` proposes nothing. To withdraw what this region sends, remove it from the region file"
+                ))
+            }
             Some(terms) if approves && terms.consented(compiled, other) != *terms => Err(format!(
                 "the revision in force lacks an `[[import]]` or a `[[stand_in]]` for it: `exequatur approve {other}` writes them"
             )),
@@ -489,12 +513,13 @@ impl Agreements {
         id: Fingerprint,
         approves: bool,
     ) -> Result<(), String> {
-        let Proposal { outgoing, incoming, keeping, .. } =
+        let Proposal { outgoing, incoming, keeping, stand_ins, .. } =
             self.check_decision(facts.compiled, other, id, approves)?;
         if let Some(terms) = keeping {
             self.decide_keeping(other, terms, approves);
         }
         let link = self.open_link(facts.compiled, other)?;
+        link.stand_in_decisions.decide(stand_ins, approves);
         if !approves {
             link.rejected = incoming.as_ref().map(Terms::id);
             return Ok(());
@@ -507,7 +532,8 @@ impl Agreements {
         outgoing.map_or(Ok(()), |terms| self.offer(facts, other, terms))
     }
 
-    /// Approves that this region sends these terms.
+    /// Approves that this region sends these terms. A border includes the stand-ins that the document gives
+    /// its receiver, which [`Terms::describe_offer`] names, unless operators have rejected them.
     ///
     /// # Errors
     /// The federation has no such region.
@@ -517,7 +543,13 @@ impl Agreements {
         other: &RegionId,
         terms: Terms,
     ) -> Result<(), String> {
-        self.open_link(facts.compiled, other)?.offered = (terms, facts.now);
+        let link = self.open_link(facts.compiled, other)?;
+        if terms.has_border() {
+            let decisions = &mut link.stand_in_decisions;
+            let shown = guests::declared(facts.compiled, other);
+            decisions.approved.extend(guests::beyond(&shown, &decisions.rejected));
+        }
+        link.offered = (terms, facts.now);
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 
 mod changes;
 mod copies;
+mod guests;
 mod invites;
 mod links;
 mod onward;
@@ -20,6 +21,7 @@ pub use crate::keeping::{Keeping, Recipient};
 pub use crate::terms::{StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
 pub use copies::{Acceptance, ArrivedCopy, CopyLabel, DepositedRevision, HeldCopy, StandInDuties};
+pub use guests::{StandInDecisions, StandIns};
 pub use invites::{INVITE_TTL, InvitedRegion};
 pub use links::{
     AgreementFacts, Agreements, Approved, Awaited, Link, PROPOSAL_TTL, Progress, Proposal,

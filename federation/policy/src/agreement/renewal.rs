@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AgreementFacts, Agreements, ChangeFacts, Link, OpenChange, PROPOSAL_TTL, Progress, Proposal,
+    StandIns,
 };
 use crate::{
     config::CompiledConfig,
@@ -343,6 +344,7 @@ impl Agreements {
             outgoing: None,
             incoming: None,
             keeping: None,
+            stand_ins: StandIns::new(),
             is_approved: self.key_approvals.iter().any(|approval| approval.ahead == Some(id)),
             is_rejected: false,
             words,

@@ -1,12 +1,14 @@
 //! The signed message from one region to another, with all that the sender proposes and approves
 //! now. Each statement replaces the one before it, so a region can send it any number of times.
 
+use std::collections::BTreeSet;
+
 use exequatur_core::{fixed::FixedBytes, region::RegionId};
 use exequatur_ledger::{IdentityKey, Signature};
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
-use super::OnwardStatement;
+use super::{OnwardStatement, StandInDecisions};
 use crate::{content::Fingerprint, terms::Terms};
 
 /// Separates the signatures of statements from all others of the identity key.
@@ -29,9 +31,11 @@ pub struct Statement {
     pub sequence: u64,
     /// What it would send to the receiver.
     pub offers: Terms,
-    /// True if its file names the receiver as a stand-in, whether or not that is approved. Without this, the
-    /// receiver could not tell the end of its role from approvals that a recovery has yet to renew.
-    pub names_stand_in: bool,
+    /// The stand-ins that its file names, whether or not they are approved. The sender of a border approves
+    /// them, and a stand-in tells by them the end of its role from approvals that a recovery has yet to renew.
+    pub stand_ins: BTreeSet<RegionId>,
+    /// What its operators have decided about the receiver's stand-ins.
+    pub stand_in_decisions: StandInDecisions,
     /// What it has approved of the receiver's offers.
     pub accepts: Terms,
     /// The id of the receiver's offers, if its operators have rejected them.

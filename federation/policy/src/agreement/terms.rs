@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::{region::RegionId, time::Ttl};
 
-use super::quoted;
+use super::{guests, quoted};
 use crate::{
     client::ClientAuth,
     config::{CompiledConfig, UpstreamFetch},
@@ -41,7 +41,7 @@ impl Terms {
         let words = |to: &RegionId| {
             let terms = Self::from_config(after, to);
             let is_new = !terms.is_within(&Self::from_config(before, to));
-            is_new.then(|| terms.describe(&policy.region, to, policy))
+            is_new.then(|| terms.describe_offer(after, to))
         };
         let document = &after.federation;
         let own = &after.description.profile;
@@ -129,6 +129,16 @@ impl Terms {
         }
     }
 
+    /// Describes all that this region approves with an [offer](super::Agreements::offer) of these terms.
+    #[must_use]
+    pub fn describe_offer(&self, compiled: &CompiledConfig, to: &RegionId) -> Vec<String> {
+        let mut words = self.describe(&compiled.policy.region, to, &compiled.policy);
+        if self.has_border() {
+            words.extend(guests::describe(compiled, to, &guests::declared(compiled, to)));
+        }
+        words
+    }
+
     /// Describes the terms in sentences. Both ends get the same ones.
     #[must_use]
     pub fn describe(&self, home: &RegionId, to: &RegionId, policy: &RegionPolicy) -> Vec<String> {
@@ -186,9 +196,28 @@ impl Terms {
                  encrypted copy of the region's files. It gets the pseudonym secret: this cannot be undone"
             ));
             sentences.extend(terms.describe());
+            sentences.extend(price_of_stand_in(home, to));
         }
         sentences
     }
+}
+
+/// Says what a home region gives up by having one issuer and one address with its stand-in. No file shows
+/// that, because no service and no client is configured for the stand-in.
+fn price_of_stand_in(home: &RegionId, stand_in: &RegionId) -> [String; 3] {
+    [
+        format!(
+            "  in a failover, every service that takes its keys from /jwks of {home} accepts tokens that \
+             {stand_in} signs, also a server outside the federation. One that must not needs /jwks/home"
+        ),
+        format!(
+            "  in a failover, all clients behind the balancer of {home} send their secrets and their users' \
+             tokens to {stand_in}. A dishonest stand-in can also get them during a short fault of {home}"
+        ),
+        format!(
+            "  at any time, {stand_in} can open the sealed trailer of a token of {home} that it sees"
+        ),
+    ]
 }
 
 fn set(names: &[String]) -> BTreeSet<String> {
@@ -248,8 +277,7 @@ impl StandInTerms {
         let providers = settings.upstreams.values().flat_map(Self::provider_hosts);
         let clients = policy.clients.keys().filter_map(|id| policy.published_keys(id)).map(host);
         let resources = || policy.resources.values();
-        let algorithms =
-            resources().filter_map(|resource| resource.rsa_algorithm(settings.keys.algorithm));
+        let algorithms = settings.keys.of_resources.iter().chain([&settings.keys.algorithm]);
         let mut methods = policy.clients.values().map(|client| &client.auth);
         Self {
             providers: settings.upstreams.keys().cloned().collect(),

@@ -1,5 +1,6 @@
 //! Three regions that exchange statements and stage changes, without nodes or a ledger.
 
+mod guests;
 mod onward;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,7 +180,7 @@ impl World {
             Region::new("us-east", "US", "us"),
             Region::new("ap-southeast", "SG", "apac"),
         ];
-        let mut document = crate::config::tests::federation();
+        let mut document = crate::config::tests::three_regions();
         for region in &regions {
             let entry = document.regions.get_mut(&region.name).unwrap();
             entry.profile = compiled(&region.text, None).description.profile;
@@ -958,7 +959,7 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
     let serve = |from: &str, to: &str| {
         let copy = copy(&world.regions[EU].text.replace(from, to));
-        world.compiled(US).serve_copy(&world.name(EU), &copy, &terms, &[]).unwrap()
+        world.compiled(US).serve_copy(&world.name(EU), &copy, &terms).unwrap()
     };
     assert_eq!(serve("reader = ", "viewer = ").faults, [""; 0]);
 
@@ -976,7 +977,8 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     }
     for (from, to, fault) in [
         ("claims = [\"roles\"]", "claims = [\"domain\"]", "exequatur approve"),
-        ("api.eu-central.example", "api.us-east.example", "`us-east` has it too"),
+        ("[store]", "access_token.algorithm = 'EdDSA'\n[store]", "exequatur approve"),
+        ("[[resource]]", "[[resource]]\nalgorithm = 'RS256'", "exequatur approve"),
     ] {
         let served = serve(from, to);
         assert!(served.policy.resources.is_empty(), "{to}");
@@ -984,6 +986,60 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
     }
     let served = serve("\"planted.jwks\"", "\"https://other.example/keys\"");
     assert!(served.policy.clients.is_empty(), "{:?}", served.faults);
+    assert!(!served.certificates && serve("[store]", "certificates = true\n[store]").certificates);
+    // The failover key signs for one home only, so both regions may have the same service.
+    let served = serve("api.eu-central.example", "api.us-east.example");
+    assert_eq!((served.policy.resources.len(), served.faults.len()), (1, 0));
+}
+
+#[test]
+fn stand_in_signs_with_the_algorithms_of_home_and_not_with_its_own() {
+    let mut world = World::new();
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].text += "[[resource]]\nid = 'urn:example:mail'\nalgorithm = 'RS256'\n";
+    world.regions[US].text += STAND_IN;
+    world.regions[US].edit("[store]", "access_token.algorithm = 'RS256'\n[store]");
+    let serve = |world: &World| {
+        let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
+        let copy = copy(&world.regions[EU].text);
+        let served = world.compiled(US).serve_copy(&world.name(EU), &copy, &terms).unwrap();
+        let names = served.algorithms().into_iter().map(|found| found.as_str().to_owned());
+        assert_eq!(names.collect::<BTreeSet<_>>(), terms.algorithms);
+        assert!(served.policy.resources.values().all(|resource| resource.algorithm.is_some()));
+        (served.default_algorithm.as_str(), Vec::from_iter(terms.algorithms).join(" "))
+    };
+    assert_eq!(serve(&world), ("ES256", "ES256 RS256".to_owned()));
+    world.approve(EU, US).unwrap();
+    world.approve(US, EU).unwrap();
+
+    world.regions[EU].edit("[store]", "access_token.algorithm = 'EdDSA'\n[store]");
+    assert_eq!(serve(&world), ("EdDSA", "EdDSA RS256".to_owned()));
+    world.talk();
+    let words = world.proposal(US, EU).unwrap().words.concat();
+    assert!(words.contains("signs with `EdDSA`, `RS256`"), "{words}");
+}
+
+#[test]
+fn both_ends_see_the_price_of_a_stand_in() {
+    let mut world = World::new();
+    let before = world.compiled(EU);
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    let after = world.compiled(EU);
+    let at_home = world.proposal(EU, US).unwrap().words;
+    world.approve(EU, US).unwrap();
+    for words in [Terms::proposed(&before, &after), at_home, world.proposal(US, EU).unwrap().words]
+    {
+        let words = words.concat();
+        for part in ["from /jwks of eu-central", "send their secrets", "open the sealed trailer"] {
+            assert!(words.contains(part), "{words}");
+        }
+    }
+    let added = after.stand_in_steps(&before).concat();
+    assert!(added.contains("config export haproxy") && !added.contains("border"), "{added}");
+    let removed = before.stand_in_steps(&after).concat();
+    assert!(removed.contains("config export haproxy"), "{removed}");
+    assert!(removed.contains("keys rotate digest"), "{removed}");
+    assert_eq!(after.stand_in_steps(&after), [""; 0]);
 }
 
 #[test]
@@ -999,7 +1055,7 @@ fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
         let compiled = world.compiled(US);
         let link = world.regions[US].agreements.link(&compiled, &home);
         let terms = link.unwrap().approved().receives.stand_in.unwrap();
-        compiled.serve_copy(&home, &copy(&world.regions[EU].text), &terms, &[]).unwrap()
+        compiled.serve_copy(&home, &copy(&world.regions[EU].text), &terms).unwrap()
     };
     let before = world.compiled(EU);
     let earlier_copy = copy(&world.regions[EU].text);
@@ -1041,7 +1097,7 @@ fn missing_key_file_is_named_with_the_entries_that_match_no_provider() {
     let pinned = format!("{preset}\njwks_file = 'pin'");
     let copy = copy(&world.regions[EU].text.replace(preset, &pinned));
 
-    let served = world.compiled(US).serve_copy(&world.name(EU), &copy, &terms, &[]).unwrap();
+    let served = world.compiled(US).serve_copy(&world.name(EU), &copy, &terms).unwrap();
     let faults = served.faults.concat();
     let issuer = terms.providers.iter().find(|issuer| faults.contains(issuer.as_str())).unwrap();
     assert!(faults.contains(&format!("write `jwks_files.{issuer:?} = ")), "{faults}");

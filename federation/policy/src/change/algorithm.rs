@@ -19,7 +19,7 @@ pub struct AlgorithmChange {
     pub is_default: bool,
     /// The ids of the resources.
     pub resources: Vec<String>,
-    /// The regions that stand in for this one, if they need keys for the algorithm from now on.
+    /// The regions that stand in for this one, if the algorithm is new to their terms.
     pub stand_ins: Vec<String>,
 }
 
@@ -47,13 +47,9 @@ impl AlgorithmChange {
                 changed.entry(group).or_default().push(resource.id.clone());
             }
         }
-        let needs_rsa_keys = |config: &CompiledConfig, algorithm: Algorithm| {
-            let default = config.settings.keys.algorithm;
-            let mut resources = config.policy.resources.values();
-            resources.any(|resource| resource.rsa_algorithm(default) == Some(algorithm))
-        };
         let changes = changed.into_iter().map(|((algorithm, is_default), resources)| {
-            let is_new = needs_rsa_keys(new, algorithm) && !needs_rsa_keys(old, algorithm);
+            let is_new =
+                algorithm != old_keys.algorithm && !old_keys.of_resources.contains(&algorithm);
             let stand_ins = new.policy.stand_ins.iter().filter(|_| is_new);
             let stand_ins = stand_ins.map(ToString::to_string).collect();
             Self { algorithm, is_default, resources, stand_ins }
@@ -101,10 +97,9 @@ impl AlgorithmChange {
             String::new()
         } else {
             format!(
-                ". A stand-in needs keys too. Before you apply, the operators of {} add `algorithms = \
-                 [\"{name}\"]` to their `[[stand_in]]` for this region, run `exequatur init` on every \
-                 machine with that file, and apply it; wait {minutes} minutes for those keys too. After your \
-                 apply they run `exequatur approve` for this region, and cannot stand in until then",
+                ". A stand-in signs with {name} too, and must approve that: after your apply, {} cannot \
+                 serve these resources until `exequatur approve` has run there. The failover keys follow \
+                 by themselves",
                 self.stand_ins.join(", ")
             )
         };

@@ -55,10 +55,10 @@ const REVERSIBLE: &str = "
     resource.introspect_in resource.local_max resource.max_staleness resource.on_stale
     resource.require_sender_constraint resource.scopes resource.tenant resource.token
     resource.ttl resource.typ revocation revocation.local_max revocation.max_staleness
-    revocation.on_stale revocation.stale_ttl stand_in stand_in.algorithms
+    revocation.on_stale revocation.stale_ttl stand_in
     stand_in.bearer_token_files stand_in.introspection stand_in.introspection.client_id
     stand_in.introspection.endpoint stand_in.introspection.secret_file stand_in.jwks_files
-    stand_in.region stand_in.shared_resources status_list status_list.publish_every
+    stand_in.region status_list status_list.publish_every
     status_list.ttl transfer transfer.claims transfer.clients transfer.legal_basis
     transfer.legal_basis.code transfer.legal_basis.note transfer.limits transfer.limits.acr
     transfer.limits.expires transfer.limits.ttl transfer.owner transfer.purposes

@@ -178,16 +178,14 @@ fn keys_that_widen_access_have_a_sentence() {
         (provider, "", "client_assertion.audience = ['a']", "for a can authenticate clients"),
         (provider, "", "profile.subject = ['/email']", "`/email` in tokens of"),
         (provider, "", "profile.access_markers = []", "can be an access token"),
-        (
-            "jurisdiction = \"EU\"",
-            "",
-            "stand_ins = { us-east = 'US' }",
-            "us-east may serve the users",
-        ),
+        ("jurisdiction = \"EU\"", "", "stand_ins.us-east = 'US'", "us-east may serve the users"),
     ] {
-        assert!(REGION.contains(table), "{table}");
+        // An inline table cannot get a further key.
+        let region =
+            REGION.replace("stand_ins    = { eu-west = \"EU\" }", "stand_ins.eu-west = 'EU'");
+        assert!(region.contains(table), "{table}");
         let [old, new] = [narrow, wide]
-            .map(|line| summary(&REGION.replacen(table, &format!("{table}\n{line}\n"), 1)));
+            .map(|line| summary(&region.replacen(table, &format!("{table}\n{line}\n"), 1)));
         let Difference { permits, changed, .. } = old.difference(&new);
         assert!(
             permits.iter().any(|permit| permit.text.contains(sentence)),

@@ -108,13 +108,7 @@ fn compile_without(
         let stand_ins = table.stand_in.items();
         let homes =
             stand_in::compile(stand_ins, table.has_peers(), &policy.region, &shared, report);
-        let own = settings.keys.algorithm;
-        let of_homes = homes
-            .values()
-            .flat_map(|home| home.algorithms.iter().copied())
-            .filter(|algorithm| *algorithm != own);
-        settings.keys.of_resources = resource::algorithms(&mut policy, own);
-        settings.keys.of_resources.extend(of_homes);
+        settings.keys.of_resources = resource::algorithms(&mut policy, settings.keys.algorithm);
         let name = table.region.get()?.federation.string()?;
         let federation = shared.document.unwrap_or_else(|| {
             let regions = [(policy.region.clone(), description.clone())].into();

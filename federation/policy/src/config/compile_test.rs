@@ -92,6 +92,14 @@ pub(crate) fn federation() -> FederationDocument {
     FederationDocument::parse(FEDERATION).unwrap()
 }
 
+/// Returns the document of the examples without `eu-west`, so that no region has a stand-in.
+pub(crate) fn three_regions() -> FederationDocument {
+    let mut document = federation();
+    document.regions.retain(|name, _| name.as_str() != "eu-west");
+    document.regions.values_mut().for_each(|region| region.roles.stand_ins.clear());
+    document
+}
+
 fn compiled(tables: &str) -> CompiledConfig {
     let text = format!("{REGION_FILE}{UPSTREAM}{tables}");
     compiled_with(&text, FEDERATION).unwrap_or_else(|found| panic!("{}", rendered(&found)))
@@ -432,7 +440,7 @@ fn full_example_parses_as_written() {
     assert_eq!(gateway.acts_as, ActorMode::Delegate);
     let home = &policy.upstreams["https://login.example.com/realms/global"].home;
     assert_eq!(home.services, ServicesHome::Here);
-    assert!(matches!(&home.people, UserHome::Claim { map, .. } if map.len() == 3));
+    assert!(matches!(&home.people, UserHome::Claim { map, .. } if map.len() == 4));
 }
 
 #[test]

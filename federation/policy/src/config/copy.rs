@@ -1,5 +1,5 @@
-//! The copy of a region's files for its stand-ins: providers, claim rules, conditions, resources and
-//! clients. It has no comments, transfers, paths or machine settings.
+//! The copy of a region's files for its stand-ins: providers, claim rules, conditions, resources,
+//! clients and the algorithm of tokens. It has no comments, transfers, paths or machine settings.
 //!
 //! The home region writes it, so the stand-in selects the same keys from it again, and takes the
 //! rest from the federation document.
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::region::RegionId;
+use exequatur_verify::jose::Algorithm;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -34,6 +35,11 @@ pub struct StandInCopy {
     pub(super) tables: serde_json::Value,
     /// The texts of the public files, by names that are their digests.
     pub(super) files: BTreeMap<String, String>,
+    /// `keys.access_token.algorithm`, with the default written out, so that writing that into the file
+    /// changes no copy.
+    pub(super) algorithm: String,
+    /// `keys.certificates`, because both sides publish the same JWK set.
+    certificates: bool,
 }
 
 /// A walk through the tables of a file.
@@ -51,16 +57,14 @@ impl StandInCopy {
         let file: Table = content.region.parse().unwrap_or_default();
         let algorithm =
             file.get("keys").and_then(|keys| keys.get("access_token")?.get("algorithm"));
-        let rsa =
-            algorithm.filter(|name| matches!(name.as_str(), Some("PS256" | "RS256"))).cloned();
+        let algorithm =
+            algorithm.and_then(Value::as_str).unwrap_or(Algorithm::Es256.as_str()).to_owned();
+        let certificates = file.get("keys").and_then(|keys| keys.get("certificates")?.as_bool());
+        let certificates = certificates.unwrap_or(false);
         let mut selection = Selection { named: &content.files, files: BTreeMap::new() };
         let mut tables = selection.root(file);
         let resources = tables.get_mut("resource").and_then(Value::as_array_mut);
         for resource in resources.into_iter().flatten().filter_map(Value::as_table_mut) {
-            // Services of the home region may support only its algorithm.
-            if let Some(rsa) = &rsa {
-                resource.entry("algorithm").or_insert_with(|| rsa.clone());
-            }
             // JSON has no dates. `Selection::value` reads the text back.
             for (_, value) in resource.iter_mut() {
                 if let Value::Datetime(day) = value {
@@ -76,7 +80,7 @@ impl StandInCopy {
         }
         let mut tables = serde_json::to_value(tables).unwrap_or_default();
         tables.sort_all_objects();
-        Self { tables, files: selection.files }
+        Self { tables, files: selection.files, algorithm, certificates }
     }
 
     /// Returns the copy of `compiled` as a machine makes it on which that has this
@@ -106,6 +110,11 @@ impl StandInCopy {
         let region = region.into_iter().map(|(key, text)| (key.to_owned(), text.into()));
         file.insert("region".to_owned(), Value::Table(region.collect()));
         file.extend(MACHINE.parse::<Table>().unwrap_or_default());
+        if let Some(keys) = file.get_mut("keys").and_then(Value::as_table_mut) {
+            let algorithm = ("algorithm".to_owned(), Value::from(self.algorithm.as_str()));
+            keys.insert("access_token".to_owned(), Value::Table(Table::from_iter([algorithm])));
+            keys.insert("certificates".to_owned(), self.certificates.into());
+        }
         RevisionContent { region: file.to_string(), files: selection.files }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_core::{issuer::stand_in_issuer, region::RegionId, time::Ttl};
+use exequatur_core::{issuer::stand_in_address, region::RegionId, time::Ttl};
 use exequatur_ledger::freshness::Bounds;
 
 use super::{
@@ -263,7 +263,8 @@ fn policy(
         region: here.clone(),
         jurisdiction: profile.jurisdiction.clone(),
         stand_ins: own.roles.stand_ins.clone(),
-        stand_in_issuers: stand_in_issuers(here, own, federation),
+        stand_in_addresses: stand_in_addresses(here, own, federation),
+        serving_stand_in: None,
         issuer: profile.issuer.clone(),
         // The caller sets these two.
         failover_after: None,
@@ -298,15 +299,17 @@ fn policy(
     }
 }
 
-/// Returns the issuer URLs that clients of a region use while it is out of service.
-fn stand_in_issuers(
+/// Returns the addresses at which its stand-ins answer for a region.
+fn stand_in_addresses(
     region: &RegionId,
     own: &RegionDescription,
     federation: &Federation,
-) -> Vec<String> {
+) -> BTreeMap<RegionId, String> {
     let approved = federation.approved().unwrap_or(own);
-    let issuer = |id| Some(stand_in_issuer(&federation.regions.get(id)?.issuer, region));
-    own.roles.stand_ins.intersection(&approved.roles.stand_ins).filter_map(issuer).collect()
+    let address = |id: &RegionId| {
+        Some((id.clone(), stand_in_address(&federation.regions.get(id)?.issuer, region)))
+    };
+    own.roles.stand_ins.intersection(&approved.roles.stand_ins).filter_map(address).collect()
 }
 
 /// Checks that the tables required by the listeners exist.

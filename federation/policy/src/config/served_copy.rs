@@ -3,7 +3,7 @@
 //! Other people write the copy. So it selects no file and no credential of this region, has no effect
 //! on other regions' providers, and cannot make this region's own configuration fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_verify::jose::Algorithm;
@@ -26,8 +26,13 @@ use crate::{
 /// The copy of another region's files, as this region serves it.
 #[derive(Clone, Debug)]
 pub struct ServedCopy {
-    /// The policy, [as this region applies it](RegionPolicy::served_by).
+    /// The policy, [as this region applies it](RegionPolicy::served_by). Each resource names its
+    /// algorithm, so that none depends on this region's own default.
     pub policy: RegionPolicy,
+    /// The home region's `keys.access_token.algorithm`.
+    pub default_algorithm: Algorithm,
+    /// The home region's `keys.certificates`.
+    pub certificates: bool,
     /// The providers by issuer, with this region's files and credentials.
     pub upstreams: BTreeMap<String, UpstreamFetch>,
     /// The texts of the files that `ca_file` of these providers names.
@@ -41,7 +46,7 @@ pub struct ServedCopy {
 
 impl CompiledConfig {
     /// Compiles the copy of a region that this one stands in for, without the parts that go beyond
-    /// the approved `terms`. `earlier` has the copies that this region serves already.
+    /// the approved `terms`.
     ///
     /// # Errors
     /// This region has no `[[stand_in]]` for it, or the copy has an error.
@@ -50,7 +55,6 @@ impl CompiledConfig {
         home: &RegionId,
         copy: &StandInCopy,
         terms: &StandInTerms,
-        earlier: &[&RegionPolicy],
     ) -> Result<ServedCopy, String> {
         let known =
             self.policy.region_jurisdictions.get(home).zip(self.policy.region_issuers.get(home));
@@ -74,21 +78,28 @@ impl CompiledConfig {
             })?;
         let mut served = ServedCopy {
             policy: theirs.policy.served_by(&self.policy),
+            default_algorithm: theirs.settings.keys.algorithm,
+            certificates: theirs.settings.keys.certificates,
             upstreams: theirs.settings.upstreams,
             files: content.files,
             faults: Vec::new(),
             keyless_providers: Vec::new(),
         };
         served.policy.failover_after = terms.failover_after.map(Ttl::from_seconds);
-        let others: Vec<_> = earlier.iter().copied().chain([&self.policy]).collect();
         served.restrict_providers(rule, terms);
         served.restrict_clients(terms);
-        served.restrict_resources(rule, terms, &others, self.settings.keys.algorithm);
+        served.restrict_resources(terms);
         Ok(served)
     }
 }
 
 impl ServedCopy {
+    /// Returns the algorithms of the served resources. The region needs a failover key for each.
+    #[must_use]
+    pub fn algorithms(&self) -> BTreeSet<Algorithm> {
+        self.policy.resources.values().filter_map(|resource| resource.algorithm).collect()
+    }
+
     fn unapproved(&self) -> String {
         format!("it needs `exequatur approve {}`", self.policy.region)
     }
@@ -128,48 +139,23 @@ impl ServedCopy {
         }
     }
 
-    /// The same key signs the tokens for the resources of all `others`.
-    fn restrict_resources(
-        &mut self,
-        rule: &StandInRule,
-        terms: &StandInTerms,
-        others: &[&RegionPolicy],
-        own: Algorithm,
-    ) {
-        let fault = |resource: &Resource| {
-            let Resource { id, algorithm, .. } = resource;
-            // A service that checks only the signature and `aud` would accept the tokens of both
-            // regions, so the home region could grant access to this region's service.
-            let other = others.iter().find(|other| other.resource(id).is_some());
-            if let Some(other) = other.filter(|_| !rule.shared_resources.contains(id)) {
-                return Some(format!(
-                    "`{}` has it too. If `{}` may decide who gets tokens for it here, add it to \
-                     `shared_resources` of the `[[stand_in]]`",
-                    other.region, self.policy.region
-                ));
-            }
-            let may_sign = |algorithm: Algorithm| {
-                terms.algorithms.contains(algorithm.as_str())
-                    && (algorithm == own || rule.algorithms.contains(&algorithm))
-            };
-            let classes = StandInTerms::resource_classes(&self.policy, resource);
-            // With pseudonyms in their place, the service would open second accounts.
-            let may_name = resource.provider_ids.is_none() || terms.provider_ids.contains(id);
-            let is_approved =
-                may_name && classes.is_subset(&terms.classes) && algorithm.is_none_or(may_sign);
-            (!is_approved).then(|| self.unapproved())
-        };
-        let left_out = self
-            .policy
-            .resources
-            .values()
-            .filter_map(|resource| Some((resource.id.clone(), fault(resource)?)));
-        for (id, why) in left_out.collect::<Vec<_>>() {
-            self.faults.push(format!("the resource {id:?} is not served: {why}"));
-            self.policy.resources.remove(&id);
-        }
+    fn restrict_resources(&mut self, terms: &StandInTerms) {
         for resource in self.policy.resources.values_mut() {
-            resource.algorithm = resource.algorithm.filter(|algorithm| *algorithm != own);
+            resource.algorithm.get_or_insert(self.default_algorithm);
+        }
+        let is_approved = |resource: &&Resource| {
+            let may_sign = (resource.algorithm)
+                .is_some_and(|algorithm| terms.algorithms.contains(algorithm.as_str()));
+            // With pseudonyms in their place, the service would open second accounts.
+            let may_name =
+                resource.provider_ids.is_none() || terms.provider_ids.contains(&resource.id);
+            let classes = StandInTerms::resource_classes(&self.policy, resource);
+            may_sign && may_name && classes.is_subset(&terms.classes)
+        };
+        let left_out = self.policy.resources.values().filter(|resource| !is_approved(resource));
+        for id in left_out.map(|resource| resource.id.clone()).collect::<Vec<_>>() {
+            self.faults.push(format!("the resource {id:?} is not served: {}", self.unapproved()));
+            self.policy.resources.remove(&id);
         }
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionId;
-use exequatur_verify::jose::Algorithm;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -12,8 +11,7 @@ use super::{
     client::ClientTable,
     diagnostic::Report,
     federation::Federation,
-    key::{At, Key, List, Map, Required},
-    resource::RsaAlgorithm,
+    key::{At, Key, Map, Required},
     scalar::{BearerTokenFile, KeySetFile, SecretFile},
     schema::Mark,
     settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
@@ -29,9 +27,6 @@ pub(super) struct StandInTable {
     /// approval.
     #[schemars(transform = Mark::Id)]
     pub(super) region: Required<String>,
-    /// The RSA algorithms that services of that region need. This region has keys for them. None by
-    /// default.
-    pub(super) algorithms: Key<List<RsaAlgorithm>>,
     /// For providers that have `jwks_file` in that region: table from their issuer to this region's
     /// file with the keys, in `folders.secrets`.
     pub(super) jwks_files: Key<Map<KeySetFile>>,
@@ -40,10 +35,6 @@ pub(super) struct StandInTable {
     pub(super) bearer_token_files: Key<Map<BearerTokenFile>>,
     /// This region's own credentials at the provider that has `introspection` there.
     pub(super) introspection: Key<CredentialsTable>,
-    /// Resources of that region that this one, or another one that it stands in for, has too. That
-    /// region then decides who gets tokens for them that this region's key signs. By default such a
-    /// resource is not served.
-    pub(super) shared_resources: Key<List<String>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -59,12 +50,9 @@ pub(super) struct CredentialsTable {
 /// A compiled `[[stand_in]]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StandInRule {
-    /// The RSA algorithms that this region has keys for.
-    pub algorithms: BTreeSet<Algorithm>,
     jwks_files: BTreeMap<String, String>,
     bearer_token_files: BTreeMap<String, String>,
     introspection: Option<UpstreamIntrospection>,
-    pub(super) shared_resources: Vec<String>,
 }
 
 /// Reads all `[[stand_in]]` tables.
@@ -90,13 +78,11 @@ pub(super) fn compile(
         let keys = table.jwks_files.entries();
         let tokens = table.bearer_token_files.entries();
         let rule = StandInRule {
-            algorithms: table.algorithms.values().into_iter().map(Algorithm::from).collect(),
             jwks_files: keys.map(|(issuer, file)| (issuer.clone(), file.text().value)).collect(),
             bearer_token_files: tokens
                 .map(|(url, file)| (url.clone(), file.text().value))
                 .collect(),
             introspection,
-            shared_resources: table.shared_resources.strings(),
         };
         let location = &table.region.location;
         if home == *here {
@@ -127,8 +113,10 @@ pub(super) fn warn_of_secrets(
         if let Some(Client { id, auth: ClientAuth::Secret { .. }, .. }) = client {
             let message =
                 format!("`{id}` sends its secret to a stand-in, which can then use it here");
-            let hint = "use `private_key_jwt`: an assertion is valid at one issuer only".to_owned();
-            report.warning(&table.id.location, message, Some(hint));
+            // Both sides have one issuer, and neither knows which assertions the other has seen.
+            let hint = "use `private_key_jwt`: a stand-in can then use each assertion that it gets \
+                        only once here, and only until it expires";
+            report.warning(&table.id.location, message, Some(hint.to_owned()));
         }
     }
 }

@@ -27,6 +27,10 @@ impl StandInCopy {
     /// `client["billing"].auth`. Returns `None` if `next` only adds, or changes rate limits.
     #[must_use]
     pub fn withdrawn_by(&self, next: &Self) -> Option<String> {
+        // Services may drop the earlier algorithm, and a stand-in that kept it would still seem ready.
+        if self.algorithm != next.algorithm {
+            return Some("keys.access_token.algorithm".to_owned());
+        }
         let change = Change { old: self, new: next };
         differing(&self.tables, &next.tables).find_map(|(key, old, new)| {
             let is_harmless = match key {
@@ -248,6 +252,7 @@ grants = []
             format!("{FILE}[limits]\nrate = {{ per_second = 1 }}"),
             format!("{FILE}[limits]\nconnections = 5"),
             format!("{FILE}[audit]\nkeep = '30d'"),
+            format!("{FILE}[keys.access_token]\nalgorithm = 'ES256'"),
             edited("old.pem", "same.pem"),
         ] {
             assert_eq!([withdrawn(FILE, &new), withdrawn(&new, FILE)], [None, None], "{new}");
@@ -270,6 +275,10 @@ grants = []
             (format!("{FILE}of_a_later_release = ['x']"), r#"client["batch"].of_a_later_release"#),
             (format!("{FILE}[limits]\naccess_token_ttl = '1m'"), "limits"),
             (format!("{FILE}[revocation]\nmax_staleness = '9s'"), "revocation"),
+            (
+                format!("{FILE}[keys.access_token]\nalgorithm = 'EdDSA'"),
+                "keys.access_token.algorithm",
+            ),
             (format!("{FILE}{CLAIM}required = true"), "claim"),
             (format!("{FILE}{CLAIM}to = 'roles'"), "claim"),
             (format!("{CLAIM}{FILE}"), "claim"),

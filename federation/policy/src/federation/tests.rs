@@ -6,7 +6,7 @@ use exequatur_core::{
 };
 
 use super::*;
-use crate::config::tests::federation;
+use crate::config::tests::three_regions as federation;
 
 fn name(text: &str) -> RegionId {
     RegionId::new(text).unwrap()

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use exequatur_core::{fixed::FixedBytes, issuer::STAND_IN_PATH, replicable::Replicable};
+use exequatur_core::{fixed::FixedBytes, replicable::Replicable};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
@@ -96,20 +96,31 @@ impl StatusReference {
         json!(self.claim(issuer))
     }
 
-    /// Reads the `status` claim of a token issued by `issuer`. A stand-in issuer has no lists of
-    /// its own: its tokens are in the lists of the region that runs it.
+    /// Reads the `status` claim of a token issued by `issuer`.
     #[must_use]
     pub fn from_claim(claim: &Value, issuer: &str) -> Option<Self> {
         let status_list = claim.get("status_list")?;
-        let index = u32::try_from(status_list.get("idx")?.as_u64()?).ok()?;
+        // The list must be the issuer's own. Otherwise the index would be looked up in a list that
+        // has nothing to do with the token.
         let uri = status_list.get("uri")?.as_str()?;
-        let (publisher, list) = uri.rsplit_once("/statuslists/")?;
-        // The list must be the issuer's own, or that of the region which runs the stand-in.
-        // Otherwise the index would be looked up in a list that has nothing to do with the token.
-        let below = issuer.strip_prefix(publisher)?;
-        if !below.is_empty() && !below.starts_with(STAND_IN_PATH) {
-            return None;
-        }
+        Self::read(uri.strip_prefix(issuer)?.strip_prefix("/statuslists/")?, status_list)
+    }
+
+    /// Returns the reference as a stand-in writes it, such as `{"idx":7,"list":"00000000000000ab"}`.
+    /// It names no URL, because only regions look it up, in the ledger.
+    #[must_use]
+    pub fn to_private_claim(self) -> Value {
+        json!({ "idx": self.index, "list": self.list.to_string() })
+    }
+
+    /// Reads the result of [`Self::to_private_claim`].
+    #[must_use]
+    pub fn from_private_claim(claim: &Value) -> Option<Self> {
+        Self::read(claim.get("list")?.as_str()?, claim)
+    }
+
+    fn read(list: &str, entry: &Value) -> Option<Self> {
+        let index = u32::try_from(entry.get("idx")?.as_u64()?).ok()?;
         let list = ListId::from_hex(list)?;
         (index < LIST_SIZE).then_some(Self { list, index })
     }
@@ -120,16 +131,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stand_in_tokens_reference_the_issuing_region_lists() {
+    fn list_belongs_to_exactly_one_issuer() {
         let reference = StatusReference { list: ListId::new(0xab), index: 7 };
         let claim = reference.to_claim("https://eu.example/own");
-        let of = |issuer| StatusReference::from_claim(&claim, issuer);
-        assert_eq!(of("https://eu.example/own/for/us-east"), Some(reference));
         for issuer in
-            ["https://eu.example", "https://eu.example/own/us-east", "https://eu.example/owner"]
+            ["https://eu.example", "https://eu.example/own/for/us-east", "https://eu.example/owner"]
         {
-            assert_eq!(of(issuer), None, "{issuer}");
+            assert_eq!(StatusReference::from_claim(&claim, issuer), None, "{issuer}");
         }
+    }
+
+    #[test]
+    fn private_reference_round_trips() {
+        let reference = StatusReference { list: ListId::new(0xab), index: 7 };
+        let claim = reference.to_private_claim();
+        assert_eq!(claim.to_string(), r#"{"idx":7,"list":"00000000000000ab"}"#);
+        assert_eq!(StatusReference::from_private_claim(&claim), Some(reference));
+        let beyond = StatusReference { index: LIST_SIZE, ..reference }.to_private_claim();
+        assert_eq!(StatusReference::from_private_claim(&beyond), None);
     }
 
     #[test]

@@ -70,6 +70,9 @@ pub struct OpenAgreement {
     pub ends_service_of: BTreeSet<RegionId>,
     /// True if `awaited` is only about what this region does with records of the other one's users.
     pub awaits_only_keeping: bool,
+    /// This region's stand-ins, if `awaited` is about them. The other region approves each for its border to
+    /// here, and a new one is no stand-in until then.
+    pub awaited_stand_ins: BTreeSet<RegionId>,
 }
 
 /// The subject of an agreement.
@@ -404,6 +407,9 @@ pub struct Overview {
     pub signing_keys: Vec<KeyOverview>,
     /// The last drill that has ended in that node's region.
     pub last_drill: Option<DrillOutcome>,
+    /// By stand-in of that node's region: the end of the last drill in which a service has accepted a token
+    /// that came from it through the balancer. A stand-in without such a drill has no entry.
+    pub balancer_proofs: BTreeMap<String, UnixTime>,
     /// The backups of that node's region, unless the node does not know of them.
     pub backup: Option<BackupOverview>,
     /// The audit archives of that node's region.
@@ -530,6 +536,8 @@ pub struct RegionOverview {
     /// For each of these, why it would not serve the region's users if the region were lost now, or does
     /// not serve them. It is ready if its list is empty.
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
+    /// The stand-ins whose failover keys count for it now: from an evacuation until 3 minutes after its end.
+    pub open_windows: BTreeSet<String>,
     /// The revision that it has announced.
     pub revision: Option<u64>,
     /// The time for which it has not answered the node that was asked, in seconds; `None` if it is heard.
@@ -635,6 +643,8 @@ pub struct NodeSummary {
     pub is_disk_full: bool,
     /// The regions whose users it serves now.
     pub serves_for: BTreeSet<String>,
+    /// What has reached it at its address for each region that it is a stand-in for.
+    pub arrivals: BTreeMap<String, Arrivals>,
     /// The regions that it takes over from without an operator, each with the time in seconds for which
     /// that region must be lost.
     pub failover_after: BTreeMap<String, u32>,
@@ -653,6 +663,47 @@ pub struct NodeSummary {
     pub pending_revocations: u64,
     /// The age of its view of revocations, or `None` if that is not confirmed since its start.
     pub view_age_ms: Option<u64>,
+}
+
+/// What has reached a stand-in at its address for one home region.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Arrivals {
+    /// The number of requests of authenticated clients since its duty began.
+    pub requests: u64,
+    /// The age of the last of them in seconds.
+    pub request_age_seconds: Option<u64>,
+    /// The age in seconds of the last request for `/in-service`, which a balancer sends at all times.
+    pub check_age_seconds: Option<u64>,
+}
+
+impl Arrivals {
+    /// The longest life of a stand-in's token. After that time without a request, no client has one.
+    const REQUEST_AGE_SECONDS_MAX: u64 = 120;
+    /// Twice the longest usual interval of a balancer's health checks.
+    const CHECK_AGE_SECONDS_MAX: u64 = 60;
+
+    /// Returns whether a request has arrived within the last two minutes.
+    #[must_use]
+    pub fn has_requests(self) -> bool {
+        self.request_age_seconds.is_some_and(|age| age <= Self::REQUEST_AGE_SECONDS_MAX)
+    }
+
+    /// Returns whether a check has arrived within the last minute. Anyone can send one, so only their
+    /// absence says something about the balancer.
+    #[must_use]
+    pub fn has_checks(self) -> bool {
+        self.check_age_seconds.is_some_and(|age| age <= Self::CHECK_AGE_SECONDS_MAX)
+    }
+
+    fn plus(self, other: Self) -> Self {
+        let youngest = |own: Option<u64>, theirs: Option<u64>| own.into_iter().chain(theirs).min();
+        Self {
+            requests: self.requests.saturating_add(other.requests),
+            request_age_seconds: youngest(self.request_age_seconds, other.request_age_seconds),
+            check_age_seconds: youngest(self.check_age_seconds, other.check_age_seconds),
+        }
+    }
 }
 
 /// The configuration of a region in an overview.
@@ -829,6 +880,15 @@ impl Overview {
             self.region(stand_in).into_iter().flat_map(|other| other.nodes.values().flatten());
         let faults = answers.map(|node| node.as_stand_in(home).faults);
         faults.reduce(|all, more| &all | &more).unwrap_or_else(|| [StandInFault::Silent].into())
+    }
+
+    /// Returns what has reached a stand-in for `home`, over all of its machines that answer.
+    #[must_use]
+    pub fn arrivals(&self, stand_in: &str, home: &str) -> Arrivals {
+        let machines =
+            self.region(stand_in).into_iter().flat_map(|other| other.nodes.values().flatten());
+        let each = machines.filter_map(|node| node.arrivals.get(home).copied());
+        each.fold(Arrivals::default(), Arrivals::plus)
     }
 
     /// Returns whether a stand-in has no [fault](Self::stand_in_faults), or `None` if none of its nodes

@@ -763,7 +763,6 @@ impl ServedRevision for Node {
                 home,
                 &package.stand_in.as_ref()?.copy,
                 &held.terms,
-                &[],
             ))
         });
         let faults =

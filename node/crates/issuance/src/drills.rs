@@ -2,6 +2,7 @@
 //! are in [`exequatur_ledger::drill`]. The node simulates the failure, and ends the drill.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -10,7 +11,10 @@ use std::{
 };
 
 use exequatur_consensus::consensus::control::{ControlError, DrillStatus};
-use exequatur_core::time::Ttl;
+use exequatur_core::{
+    region::RegionNumber,
+    time::{Ttl, UnixTime},
+};
 use exequatur_ledger::drill::{Drill, DrillPlan, ProbeCall, SilenceStage};
 use exequatur_platform::{clock::Clock, sync::lock};
 use exequatur_policy::interruption::Interruption;
@@ -32,7 +36,7 @@ pub type Departure = Result<(), ControlError>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct DrillOutcome {
     /// The time of its end.
-    pub ended_at: exequatur_core::time::UnixTime,
+    pub ended_at: UnixTime,
     /// The name of the drill.
     pub drill: String,
     /// The verdict of its report.
@@ -40,7 +44,22 @@ pub struct DrillOutcome {
     /// The node that ran it, and has its figures.
     pub node: String,
     /// The time of its beginning.
-    pub began_at: exequatur_core::time::UnixTime,
+    pub began_at: UnixTime,
+}
+
+/// For each stand-in, by its region's name, the end of the last drill that has proved the balancer: a
+/// token of the stand-in's failover key came from the region's own address, and a service accepted it.
+pub type BalancerProofs = BTreeMap<String, UnixTime>;
+
+/// A probe call that the node has received.
+#[derive(Clone, Debug)]
+pub struct ReceivedCall {
+    /// The time of its arrival on the monotonic clock.
+    pub at: Duration,
+    /// What the operator's command has reported.
+    pub call: ProbeCall,
+    /// The region whose key the token names, if the ledger has that key for this region's issuer.
+    pub key_owner: Option<RegionNumber>,
 }
 
 /// The drills of a node. Only one can run at a time.
@@ -58,9 +77,9 @@ pub struct Drills {
     /// The drill that has stopped this node and restarted it.
     survived: OnceLock<DrillPlan>,
     last: Mutex<Option<DrillOutcome>>,
-    /// The probe calls that are not counted yet, each with its time on the monotonic clock. `None` while
-    /// no drill is observed.
-    probe_calls: Mutex<Option<Vec<(Duration, ProbeCall)>>>,
+    balancer_proofs: Mutex<BalancerProofs>,
+    /// The probe calls that are not counted yet. `None` while no drill is observed.
+    probe_calls: Mutex<Option<Vec<ReceivedCall>>>,
     /// The verdict of the last drill of this process, once it is recorded.
     verdict: Mutex<Option<String>>,
 }
@@ -108,6 +127,7 @@ impl Drills {
             refuses_until_ms: AtomicU64::new(0),
             survived: OnceLock::new(),
             last: Mutex::default(),
+            balancer_proofs: Mutex::default(),
             probe_calls: Mutex::default(),
             verdict: Mutex::default(),
         }
@@ -125,6 +145,21 @@ impl Drills {
     #[must_use]
     pub fn last_outcome(&self) -> Option<DrillOutcome> {
         lock(&self.last).clone()
+    }
+
+    /// Notes drills that have proved the balancer, on any machine of the region and in any order.
+    pub fn note_balancer_proofs(&self, proofs: impl IntoIterator<Item = (String, UnixTime)>) {
+        let mut known = lock(&self.balancer_proofs);
+        for (stand_in, at) in proofs {
+            let last = known.entry(stand_in).or_insert(at);
+            *last = at.max(*last);
+        }
+    }
+
+    /// Returns when drills have last proved the balancer. A later drill that fails removes no entry.
+    #[must_use]
+    pub fn balancer_proofs(&self) -> BalancerProofs {
+        lock(&self.balancer_proofs).clone()
     }
 
     /// Records that a drill has stopped this node, and restarted it after `length`.
@@ -169,14 +204,15 @@ impl Drills {
     }
 
     /// Adds a probe call that has just ended. Returns whether further ones are wanted.
-    pub fn add_probe_call(&self, call: ProbeCall) -> bool {
+    pub fn add_probe_call(&self, call: ProbeCall, key_owner: Option<RegionNumber>) -> bool {
+        let received = ReceivedCall { at: self.clock.monotonic(), call, key_owner };
         let mut calls = lock(&self.probe_calls);
         let calls = calls.as_mut().filter(|calls| calls.len() < PROBE_CALLS_MAX);
-        calls.map(|calls| calls.push((self.clock.monotonic(), call))).is_some()
+        calls.map(|calls| calls.push(received)).is_some()
     }
 
-    /// Removes and returns the probe calls so far, each with its time on the monotonic clock.
-    pub fn take_probe_calls(&self) -> Vec<(Duration, ProbeCall)> {
+    /// Removes and returns the probe calls so far.
+    pub fn take_probe_calls(&self) -> Vec<ReceivedCall> {
         lock(&self.probe_calls).as_mut().map(std::mem::take).unwrap_or_default()
     }
 

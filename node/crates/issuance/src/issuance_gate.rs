@@ -70,6 +70,12 @@ impl Member {
     }
 }
 
+/// Returns `false`, unless a mutant makes a stand-in serve and sign outside its duty.
+pub(crate) fn serves_unasked() -> bool {
+    failpoint!("stand-in-unasked", true);
+    false
+}
+
 /// The copy of another region's configuration, by which this region serves its users.
 #[derive(Clone, Copy, Debug)]
 pub struct HomeCopy {
@@ -137,17 +143,18 @@ impl IssuanceGate {
     /// `apply`.
     pub fn let_requests_finish(&self) {
         if let Some(Member { instead_of: Some((_, is_replaced)), .. }) = &self.0 {
-            is_replaced.store(self.check_must_serve().is_ok(), Ordering::Relaxed);
+            is_replaced.store(self.check_may_serve().is_ok(), Ordering::Relaxed);
         }
     }
 
-    /// Checks that the region must currently serve these users. Its own users always pass. This
-    /// check comes last, so that a client can test in advance whether it would be served.
+    /// Checks that the region is on duty for these users. Its own users always pass.
     ///
     /// # Errors
     /// The reason why the region may not serve them.
     pub fn check_must_serve(&self) -> Result<(), NoStandIn> {
-        failpoint!("stand-in-unasked", Ok(()));
+        if serves_unasked() {
+            return Ok(());
+        }
         match &self.0 {
             Some(Member { shared, region, instead_of: Some((copy, is_replaced)), .. }) => {
                 let view = shared.load();
@@ -161,16 +168,56 @@ impl IssuanceGate {
         }
     }
 
-    /// Returns the refusal for a client if [`Self::check_must_serve`] fails.
+    /// Checks that the region may currently serve these users: during its duty, and in the
+    /// [overlap](exequatur_ledger::RETURN_OVERLAP) after their region's return.
+    ///
+    /// # Errors
+    /// The reason why the region may not serve them.
+    pub fn check_may_serve(&self) -> Result<(), NoStandIn> {
+        match self.check_must_serve() {
+            Err(NoStandIn::NotAsked) if self.is_in_overlap() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    fn is_in_overlap(&self) -> bool {
+        failpoint!("return-without-overlap", false);
+        self.for_home(|member, home| {
+            member.shared.load().ledger.is_in_overlap(member.region, home, member.clock.now())
+        })
+        .unwrap_or(false)
+    }
+
+    /// Returns whether this machine has a failover key for each algorithm of the copy, which signs now
+    /// or would after an evacuation. The region's own users need none.
+    #[must_use]
+    pub fn has_failover_keys(&self) -> bool {
+        self.for_home(|member, home| member.keys.has_failover_keys(home)).unwrap_or(true)
+    }
+
+    /// Returns whether this machine has a failover key that may sign for these users now. The region's
+    /// own users need none.
+    #[must_use]
+    pub fn signs_for_home(&self) -> bool {
+        self.for_home(|member, home| member.keys.signs_for(home)).unwrap_or(true)
+    }
+
+    /// Asks a question about the region whose users are served, unless that is this one.
+    fn for_home(&self, ask: impl FnOnce(&Member, RegionNumber) -> bool) -> Option<bool> {
+        Some(ask(self.0.as_ref()?, self.home_copy()?.home))
+    }
+
+    /// Returns the refusal for a client if [`Self::check_may_serve`] fails.
     #[must_use]
     pub fn not_serving_refusal(&self) -> Option<RefusalId> {
-        self.check_must_serve().err().map(|error| match error {
+        self.check_may_serve().err().map(|error| match error {
             NoStandIn::NotAsked => refusal::STAND_IN_NOT_ASKED,
             NoStandIn::Outdated => refusal::STAND_IN_OUTDATED,
         })
     }
 
-    /// Checks that the region may now sign with the key of this purpose.
+    /// Checks that the region may now sign with the key of this purpose. For another region's users it
+    /// signs only access tokens, and [the key ring](KeyRing::signing_failover) decides about the key.
     ///
     /// # Errors
     /// The reason why the region may not sign.
@@ -184,12 +231,20 @@ impl IssuanceGate {
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
             return Err(IssuanceBlock::Drill);
         }
-        let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlock::KeyEnded)?;
+        // The key is chosen first: an earlier view may not show yet that it is active.
+        let own_key = member.instead_of.is_none().then(|| keys.signing_thumbprint(purpose));
+        let own_key = own_key.map(|kid| kid.ok_or(IssuanceBlock::KeyEnded)).transpose()?;
         let view = shared.load();
         let (applied, next) = *policies.borrow();
         let policy = next.filter(|next| *next == view.ledger.policy().digest).unwrap_or(applied);
         let clock = member.check_clock(&view.ledger);
-        let checked = view.ledger.check_issuance(*region, kid, &policy, clock);
+        let checked = if let Some(kid) = own_key {
+            view.ledger.check_issuance(*region, kid, &policy, clock)
+        } else if KeyPurpose::OF_TOKENS.contains(&purpose) {
+            view.ledger.check_stand_in_issuance(*region, &policy, clock)
+        } else {
+            Err(IssuanceBlock::KeyWaits)
+        };
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
         // "Out of service" takes precedence, because it sends the client to the stand-in.
         if is_apart && checked != Err(IssuanceBlock::OutOfService) {

@@ -12,13 +12,11 @@ use crate::keyring::HeldKeys;
 pub enum RegionKeysError {
     #[error("the key store has no {algorithm} key for `{purpose}`: run `exequatur init`")]
     KeyMissing { purpose: Purpose, algorithm: &'static str },
-    // `init` reads the machine's own file, but the algorithm may come from another machine's file, or
-    // from an approval.
+    // `init` reads the machine's own file, but the algorithm may come from another machine's file.
     #[error(
         "the key store has no {algorithm} key for `{purpose}`: run `exequatur init` on every machine, with \
          the new file. It creates the key only if the machine's own file has `algorithm = \"{algorithm}\"` \
-         in a `[[resource]]`, or `algorithms = [\"{algorithm}\"]` in a `[[stand_in]]`. To stand in for a \
-         region, add the latter, run `exequatur init` and `exequatur apply`, and then approve"
+         in a `[[resource]]`"
     )]
     KeyOfServicesMissing { purpose: Purpose, algorithm: &'static str },
     #[error(transparent)]

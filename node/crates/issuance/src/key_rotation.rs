@@ -1,6 +1,8 @@
 //! Rotates the region's signing keys: detects keys that were created or destroyed outside the node,
 //! replaces old keys, and destroys keys that are no longer needed. [`KeyRing`] decides what is due.
 
+mod failover;
+
 use std::{
     collections::BTreeMap,
     convert::Infallible,
@@ -118,6 +120,8 @@ pub struct KeyRotator {
     unanswered: Arc<AtomicUsize>,
     /// The reason and the next step for each purpose whose last key could not be created.
     uncreated: std::sync::Mutex<BTreeMap<KeyPurpose, String>>,
+    /// The same for a failover key.
+    failover_fault: std::sync::Mutex<Option<String>>,
     seams: Seams,
 }
 
@@ -171,6 +175,7 @@ impl KeyRotator {
             known: Mutex::default(),
             unanswered: Arc::default(),
             uncreated: std::sync::Mutex::default(),
+            failover_fault: std::sync::Mutex::default(),
             seams: seams.clone(),
         }
     }
@@ -186,6 +191,10 @@ impl KeyRotator {
     /// the key is no longer due, also if another node has created it or the settings have changed.
     #[must_use]
     pub fn creation_fault(&self) -> Option<String> {
+        self.rotation_fault().or_else(|| lock(&self.failover_fault).clone())
+    }
+
+    fn rotation_fault(&self) -> Option<String> {
         if lock(&self.uncreated).is_empty() {
             return None;
         }
@@ -525,6 +534,11 @@ impl KeyRotator {
                 KeyChange::Made(purpose, kid) => {
                     tracing::info!(purpose = purpose.as_str(), %kid, "created a key");
                     Event::KeyMade { purpose: purpose.as_str(), kid }
+                }
+                KeyChange::MadeFailover(kid) => {
+                    let purpose = Purpose::Failover.as_str();
+                    tracing::info!(purpose, %kid, "created a key");
+                    Event::KeyMade { purpose, kid }
                 }
                 KeyChange::Destroyed(kid) => {
                     tracing::info!(%kid, "a key was destroyed");

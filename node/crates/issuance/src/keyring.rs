@@ -1,6 +1,8 @@
 //! The region's signing keys: previous, current and next. The ledger decides which key is current.
 //! Every signature reads the key ring, so a revoked key cannot sign.
 
+mod failover;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -15,15 +17,22 @@ use exequatur_core::{
 };
 use exequatur_keystore::{HeldKey, KeyStore, KeyStoreError, Purpose, Signer};
 use exequatur_ledger::{
-    KeyPurpose, KeyRow, KeyState, KeyThumbprint, OwnKey,
+    FailoverNeeds, KeyPurpose, KeyState, KeyThumbprint, OwnKey,
     rotation::{self, KeyFacts, RotationSteps, Schedule},
 };
 use exequatur_platform::{clock::Clock, failpoint};
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
+use tokio::sync::watch;
 
-/// The keys of a key store whose signatures others verify, by purpose, oldest first.
+pub use failover::TokenKey;
+
+/// The keys of a key store whose signatures others verify, oldest first.
 #[derive(Clone, Default)]
-pub struct HeldKeys(BTreeMap<KeyPurpose, Vec<RingKey>>);
+pub struct HeldKeys {
+    own: BTreeMap<KeyPurpose, Vec<RingKey>>,
+    /// They are kept apart, so that nothing that looks for a key of the region can find one.
+    failover: Vec<RingKey>,
+}
 
 #[derive(Clone)]
 struct RingKey {
@@ -36,6 +45,8 @@ pub struct KeyRing {
     held: ArcSwap<HeldKeys>,
     /// The revoked keys that the database lists. An earlier ledger may have revoked them.
     revoked: ArcSwap<BTreeSet<KeyThumbprint>>,
+    /// The failover keys that this machine must have.
+    failover_needs: watch::Sender<FailoverNeeds>,
     /// The ledger, which contains the state of each key.
     ledger: SharedLedger,
     region: RegionNumber,
@@ -52,6 +63,8 @@ pub struct Signers(Arc<KeyRing>);
 pub enum KeyChange {
     /// A key of this purpose was added.
     Made(KeyPurpose, KeyId),
+    /// A failover key was added.
+    MadeFailover(KeyId),
     /// A key was removed.
     Destroyed(KeyId),
 }
@@ -76,8 +89,8 @@ pub struct DueKey {
 
 impl HeldKeys {
     /// Reads the keys of these purposes, with any algorithm. Purposes that are not published in the
-    /// ledger are skipped. Keys for services that require an algorithm are always read, because
-    /// their tokens may still be valid after the configuration has changed. This function blocks.
+    /// ledger are skipped. Failover keys, and keys for services that require an algorithm, are always
+    /// read, because they outlast the configuration that needs them. This function blocks.
     pub fn read(
         store: &dyn KeyStore,
         purposes: impl IntoIterator<Item = Purpose>,
@@ -88,7 +101,16 @@ impl HeldKeys {
             let Some(published) = purpose.in_ledger() else { continue };
             all.extend(store.held(purpose)?.into_iter().map(|key| (published, key)));
         }
-        Ok(all.into_iter().collect())
+        let failover =
+            store.held(Purpose::Failover)?.into_iter().filter_map(RingKey::new).collect();
+        Ok(Self { failover, ..all.into_iter().collect() })
+    }
+
+    /// Adds failover keys that are in no key store.
+    #[cfg(any(test, feature = "testing"))]
+    #[must_use]
+    pub fn with_failover(self, keys: impl IntoIterator<Item = HeldKey>) -> Self {
+        Self { failover: keys.into_iter().filter_map(RingKey::new).collect(), ..self }
     }
 
     /// Returns true if there is a key of this purpose.
@@ -107,7 +129,11 @@ impl HeldKeys {
         &self,
         purpose: KeyPurpose,
     ) -> impl DoubleEndedIterator<Item = &RingKey> + ExactSizeIterator {
-        self.0.get(&purpose).map(Vec::as_slice).unwrap_or_default().iter()
+        self.own.get(&purpose).map(Vec::as_slice).unwrap_or_default().iter()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &RingKey> {
+        self.own.values().flatten().chain(&self.failover)
     }
 }
 
@@ -116,12 +142,9 @@ impl FromIterator<(KeyPurpose, HeldKey)> for HeldKeys {
     fn from_iter<I: IntoIterator<Item = (KeyPurpose, HeldKey)>>(keys: I) -> Self {
         let mut all: BTreeMap<KeyPurpose, Vec<RingKey>> = BTreeMap::new();
         for (purpose, held) in keys {
-            // The id of a key is its thumbprint, so the conversion succeeds.
-            if let Some(kid) = thumbprint(held.signer.key_id().as_str()) {
-                all.entry(purpose).or_default().push(RingKey { kid, held });
-            }
+            all.entry(purpose).or_default().extend(RingKey::new(held));
         }
-        Self(all)
+        Self { own: all, failover: Vec::new() }
     }
 }
 
@@ -137,6 +160,7 @@ impl Signers {
         let ring = KeyRing {
             held: ArcSwap::default(),
             revoked: ArcSwap::default(),
+            failover_needs: watch::Sender::default(),
             ledger,
             region,
             clock,
@@ -159,14 +183,14 @@ impl Signers {
     }
 
     /// Returns the key for tokens or border grants with this id, or `None` if its signatures are
-    /// not valid now.
+    /// not valid now. A failover key is returned only while it may sign.
     #[must_use]
     pub fn for_key_id(&self, kid: &KeyId) -> Option<Arc<dyn Signer>> {
         let held = self.0.held.load();
         let purposes = KeyPurpose::OF_TOKENS.into_iter().chain([KeyPurpose::BorderGrant]);
         let mut all = purposes.flat_map(|purpose| self.0.alive(&held, purpose));
-        let key = all.find(|key| key.held.signer.key_id() == kid)?;
-        Some(Arc::clone(&key.held.signer))
+        let key = all.find(|key| key.held.signer.key_id() == kid);
+        key.map(|key| Arc::clone(&key.held.signer)).or_else(|| self.0.failover_signer(kid))
     }
 
     /// Returns true if so many messages wait for the key with this id that a new request should be
@@ -174,7 +198,7 @@ impl Signers {
     #[must_use]
     pub fn is_overloaded(&self, kid: &KeyId) -> bool {
         let held = self.0.held.load();
-        let mut signers = held.0.values().flatten().map(|key| &key.held.signer);
+        let mut signers = held.all().map(|key| &key.held.signer);
         signers.any(|signer| signer.key_id() == kid && signer.is_overloaded())
     }
 }
@@ -202,28 +226,32 @@ impl KeyRing {
     pub fn replace(&self, mut held: HeldKeys) -> Vec<KeyChange> {
         let before = self.held.load_full();
         let now = self.clock.now();
-        for key in held.0.values_mut().flatten() {
-            let known = before.0.values().flatten().find(|known| known.kid == key.kid);
+        for key in held.own.values_mut().flatten().chain(&mut held.failover) {
+            let known = before.all().find(|known| known.kid == key.kid);
             // If a clock that was fast dated the key ahead, its age counts from the time when it
             // was first seen.
             let made_at = known.map_or(key.held.made_at.min(now), |known| known.held.made_at);
             key.held.made_at = made_at;
         }
-        let silent = held.0.values().all(Vec::is_empty);
-        for (purpose, keys) in &before.0 {
-            let found = held.0.entry(*purpose).or_default();
+        let silent = held.own.values().all(Vec::is_empty);
+        if silent && held.failover.is_empty() {
+            held.failover.clone_from(&before.failover);
+        }
+        for (purpose, keys) in &before.own {
+            let found = held.own.entry(*purpose).or_default();
             // Services can change their algorithm, and then no new key is created for the old one.
             if found.is_empty() && (silent || purpose.algorithm().is_none()) {
                 found.clone_from(keys);
             }
         }
-        let missing =
-            |of: &RingKey, from: &HeldKeys| from.0.values().flatten().all(|k| k.kid != of.kid);
+        let missing = |of: &RingKey, from: &HeldKeys| from.all().all(|k| k.kid != of.kid);
         let made =
-            held.0.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
+            held.own.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
         let made = made.filter(|(_, key)| missing(key, &before));
         let made = made.map(|(purpose, key)| KeyChange::Made(*purpose, key.id()));
-        let gone = before.0.values().flatten().filter(|key| missing(key, &held));
+        let failover = held.failover.iter().filter(|key| missing(key, &before));
+        let made = made.chain(failover.map(|key| KeyChange::MadeFailover(key.id())));
+        let gone = before.all().filter(|key| missing(key, &held));
         let changes = made.chain(gone.map(|key| KeyChange::Destroyed(key.id()))).collect();
         self.held.store(Arc::new(held));
         changes
@@ -281,41 +309,14 @@ impl KeyRing {
         // it.
         let verifies = purposes.contains(&row.purpose) && row.verifies(self.clock.now());
         let row = verifies.then_some(row)?;
-        own.or_else(|| others(&held, row))
+        own.or_else(|| Some((row.algorithm.to_jose(), row.key.to_public().ok()?)))
     }
 
-    /// Returns the key that currently verifies an access token, for any of the algorithms that
-    /// services require.
+    /// Returns the region's own key that currently verifies an access token, for any of the
+    /// algorithms that services require. [`Self::token_key`] also finds failover keys.
     #[must_use]
     pub fn verifying_token(&self, kid: &str) -> Option<(Algorithm, PublicKey)> {
         self.verifying_key_for(&KeyPurpose::OF_TOKENS, kid)
-    }
-
-    /// Returns the keys for a JWK set of the region: every key that verifies signatures now or will
-    /// do so, if the set `has` its purpose. In a federation, this includes the keys of the region's
-    /// other nodes. The key that currently signs access tokens is the first, because some services
-    /// use no other one.
-    #[must_use]
-    pub fn published(&self, has: impl Fn(KeyPurpose) -> bool) -> Vec<(Algorithm, PublicKey)> {
-        let held = self.held.load();
-        let view = self.ledger.load();
-        let first = self.signs(&held, KeyPurpose::AccessToken).map(RingKey::public);
-        let mut published = Vec::new();
-        // Most verifiers accept any key of the set for an access token, so the keys that sign tree
-        // heads stay out of it.
-        for purpose in
-            KeyPurpose::ALL.iter().filter(|purpose| !purpose.signs_heads() && has(**purpose))
-        {
-            published.extend(self.alive(&held, *purpose).map(RingKey::public));
-            let rows = view.ledger.verifying_keys(self.region, self.clock.now());
-            let elsewhere = rows.filter(|(kid, row)| {
-                row.purpose == *purpose && held.for_purpose(*purpose).all(|key| key.kid != *kid)
-            });
-            published.extend(elsewhere.filter_map(|(_, row)| others(&held, row)));
-        }
-        // The sort is stable, so all other keys keep their order.
-        published.sort_by_key(|key| first.as_ref() != Some(key));
-        published
     }
 
     /// Returns every key with its state. The keys of each purpose are ordered from the oldest to
@@ -323,7 +324,7 @@ impl KeyRing {
     #[must_use]
     pub fn list(&self) -> Vec<(KeyPurpose, KeyId, Option<KeyState>)> {
         let held = self.held.load();
-        let all = held.0.keys().flat_map(|purpose| {
+        let all = held.own.keys().flat_map(|purpose| {
             self.kept(&held, *purpose).map(|(kept, key)| (*purpose, key.id(), kept.state))
         });
         all.collect()
@@ -335,14 +336,16 @@ impl KeyRing {
     pub fn own_keys(&self) -> Vec<OwnKey> {
         let held = self.held.load();
         let all =
-            held.0.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
+            held.own.iter().flat_map(|(purpose, keys)| keys.iter().map(move |key| (purpose, key)));
         let view = self.ledger.load();
         let revoked = self.revoked.load();
         // What an earlier ledger has revoked must not be published in this one.
         all.filter(|(_, key)| {
             !revoked.contains(&key.kid) || view.ledger.key(self.region, key.kid).is_some()
         })
-        .filter_map(|(purpose, key)| OwnKey::new(*purpose, key.held.signer.public_key()))
+        .filter_map(|(purpose, key)| {
+            OwnKey::new(*purpose, key.held.signer.algorithm(), key.held.signer.public_key())
+        })
         .collect()
     }
 
@@ -418,12 +421,12 @@ impl KeyRing {
         let missing = self.missing();
         let now = self.clock.now();
         let common = self.ledger.load().ledger.time();
-        let revoked_at = self.ledger.load().ledger.revocation_to_follow(self.region);
         let periods = self.ledger.load().ledger.key_periods(self.region, rotate_every, overlap);
         let has_room = self.ledger.load().ledger.key_room(self.region).allows_rotation();
         let mut rotation_plan = RotationPlan::default();
         for (wanted, algorithm) in plan {
             let Some(purpose) = wanted.in_ledger() else { continue };
+            let revoked_at = self.revocation_to_follow(purpose);
             let schedule = Schedule { periods, now, common, revoked_at };
             let elsewhere = missing.values().filter(|(of, _)| *of == purpose);
             let elsewhere: Vec<_> = elsewhere.map(|(_, since)| *since).collect();
@@ -447,7 +450,7 @@ impl KeyRing {
             |of: &KeyPurpose| plan.iter().any(|(purpose, _)| purpose.in_ledger() == Some(*of));
         // The keys of a purpose that the configuration no longer needs stay until their tokens have
         // expired.
-        for purpose in held.0.keys().filter(|purpose| !wanted(purpose)) {
+        for purpose in held.own.keys().filter(|purpose| !wanted(purpose)) {
             let ended = self.kept(&held, *purpose);
             // Destruction cannot be undone, so it waits for both this node's clock and the ledger's
             // time.
@@ -457,6 +460,12 @@ impl KeyRing {
             rotation_plan.over.extend(ended.map(|(_, key)| key.id()));
         }
         rotation_plan
+    }
+
+    fn revocation_to_follow(&self, purpose: KeyPurpose) -> Option<UnixTime> {
+        let view = self.ledger.load();
+        failpoint!("window-starts-no-rotation", view.ledger.key_revoked_at(self.region));
+        view.ledger.revocation_to_follow(self.region, purpose)
     }
 
     /// Returns each key of a purpose with its state. No key counts as outdated.
@@ -542,6 +551,11 @@ impl KeyRing {
 }
 
 impl RingKey {
+    /// The id of a key is its thumbprint, so this succeeds.
+    fn new(held: HeldKey) -> Option<Self> {
+        Some(Self { kid: thumbprint(held.signer.key_id().as_str())?, held })
+    }
+
     fn id(&self) -> KeyId {
         self.held.signer.key_id().clone()
     }
@@ -549,22 +563,6 @@ impl RingKey {
     fn public(&self) -> (Algorithm, PublicKey) {
         (self.held.signer.algorithm(), self.held.signer.public_key().clone())
     }
-}
-
-/// Returns a key of another node of the region. For an RSA key without a fixed algorithm, uses the
-/// algorithm of this node's keys.
-fn others(held: &HeldKeys, row: &KeyRow) -> Option<(Algorithm, PublicKey)> {
-    let key = row.key.to_public().ok()?;
-    let own = held.for_purpose(row.purpose).rev().map(|own| own.held.signer.algorithm());
-    let fits = |algorithm: &Algorithm| key.signing_algorithms().contains(algorithm);
-    let algorithm = row
-        .purpose
-        .algorithm()
-        .into_iter()
-        .chain(own)
-        .find(fits)
-        .or_else(|| key.signing_algorithms().first().copied())?;
-    Some((algorithm, key))
 }
 
 /// Converts a key id into the ledger's format.

@@ -33,6 +33,7 @@ pub fn seal_keys(secrets: &Secrets, region: RegionNumber) -> Result<SealKeys, Re
     let digest = Versions::new(all_versions(secrets, DIGEST, DigestKey::new)).ok_or(missing)?;
     Ok(SealKeys {
         region,
+        home: region,
         digest,
         own: own_keys(secrets)?,
         to: BTreeMap::new(),

@@ -7,7 +7,7 @@
 //!
 //! A region configures one key store, and there is no fallback to another kind. If the key store
 //! cannot be opened, the node does not start. If it fails later, only issuance stops. Missing keys
-//! are never created implicitly: only `init` and key rotation call [`KeyStore::create`]. This crate
+//! are never created implicitly: only `init` and the rotator call [`KeyStore::create`]. This crate
 //! does not know what is signed, when a key becomes active, or who requests a signature.
 //!
 //! Signatures have the JOSE format (RFC 7518 section 3, RFC 8037 section 3.1): `r || s` for ES256.
@@ -57,6 +57,9 @@ pub enum Purpose {
     Audit,
     /// Authorization grants for another region (RFC 7523).
     BorderGrant,
+    /// Access tokens under the issuer of a region that this one stands in for. The keys have any
+    /// algorithm, and the ledger says for which region each one signs.
+    Failover,
     /// The region's proposals to the ledger.
     Identity,
     /// Signed introspection responses (RFC 9701).
@@ -69,7 +72,7 @@ pub enum Purpose {
 
 impl Purpose {
     /// All purposes, in the order of reports.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Identity,
         Self::AccessToken,
         Self::AccessTokenDelegated,
@@ -80,10 +83,18 @@ impl Purpose {
         Self::StatusList,
         Self::Audit,
         Self::Witness,
+        Self::Failover,
     ];
 
     /// The purposes of access tokens for services that require an algorithm.
     pub const OF_SERVICES: [Self; 2] = [Self::AccessTokenPs256, Self::AccessTokenRs256];
+
+    /// Returns whether nodes destroy the last key of this purpose when it is no longer needed. A key
+    /// store without such a key has then lost nothing.
+    #[must_use]
+    pub const fn is_optional(self) -> bool {
+        matches!(self, Self::AccessTokenPs256 | Self::AccessTokenRs256 | Self::Failover)
+    }
 
     /// Returns the purpose of access tokens for services that require this algorithm.
     #[must_use]
@@ -95,8 +106,9 @@ impl Purpose {
         }
     }
 
-    /// Returns the purpose of the published key in the ledger, or `None` for the identity key,
-    /// which the federation document contains.
+    /// Returns the purpose of the published key in the ledger's table of keys. Returns `None` for the
+    /// identity key, which the federation document contains, and for failover keys, which have a table
+    /// of their own.
     #[must_use]
     pub const fn in_ledger(self) -> Option<KeyPurpose> {
         match self {
@@ -106,7 +118,7 @@ impl Purpose {
             Self::AccessTokenRs256 => Some(KeyPurpose::AccessTokenRs256),
             Self::Audit => Some(KeyPurpose::Audit),
             Self::BorderGrant => Some(KeyPurpose::BorderGrant),
-            Self::Identity => None,
+            Self::Failover | Self::Identity => None,
             Self::Response => Some(KeyPurpose::Response),
             Self::StatusList => Some(KeyPurpose::StatusList),
             Self::Witness => Some(KeyPurpose::Witness),
@@ -125,6 +137,7 @@ impl Purpose {
             | Self::AccessTokenPs256
             | Self::AccessTokenRs256
             | Self::BorderGrant
+            | Self::Failover
             | Self::Identity
             | Self::Response
             | Self::StatusList => None,
@@ -151,6 +164,7 @@ impl Purpose {
     pub const fn as_str(self) -> &'static str {
         match self.in_ledger() {
             Some(published) => published.as_str(),
+            None if matches!(self, Self::Failover) => "failover",
             None => "identity",
         }
     }

@@ -4,8 +4,8 @@
 //!
 //! `failpoint!("log-sync")` is placed directly before or after a step that must survive a crash on
 //! either side. `failpoint!("log-not-cut", Ok(()))` is a mutant: when it is set to `return`, the
-//! enclosing function returns this value immediately. Names are unique. [`STEPS`] lists the steps,
-//! and [`MUTANTS`] the mutants.
+//! enclosing function returns this value immediately. With `if CONDITION => VALUE`, it does so only while
+//! the condition holds. Names are unique. [`STEPS`] lists the steps, and [`MUTANTS`] the mutants.
 
 #[cfg(all(feature = "failpoints", debug_assertions))]
 #[doc(hidden)]
@@ -18,6 +18,9 @@ macro_rules! failpoint {
     ($name:literal) => {
         $crate::failpoints::fail::fail_point!($name);
     };
+    ($name:literal, if $condition:expr => $instead:expr) => {
+        $crate::failpoints::fail::fail_point!($name, $condition, |_| $instead);
+    };
     ($name:literal, $instead:expr) => {
         $crate::failpoints::fail::fail_point!($name, |_| $instead);
     };
@@ -27,7 +30,7 @@ macro_rules! failpoint {
 #[cfg(not(all(feature = "failpoints", debug_assertions)))]
 #[macro_export]
 macro_rules! failpoint {
-    ($name:literal $(, $instead:expr)?) => {};
+    ($name:literal $($rest:tt)*) => {};
 }
 
 /// The active failpoints. They are reset when this value is dropped.
@@ -142,6 +145,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("epoch-not-counted", "a ledger that is founded again has the epoch of the earlier one"),
     ("fault-ignored", "a node continues after its disk has failed"),
     ("heads-not-cosigned", "witnesses do not sign the heads of other regions' audit logs"),
+    ("in-service-unasked", "a stand-in passes the checks of balancers without a duty"),
     ("issuance-not-checked", "tokens are issued under a key that other regions do not know yet"),
     ("late-batch-not-fenced", "a batch is saved after its writer has found that it was lost"),
     ("leader-not-written", "the leader acknowledges proposals and writes nothing"),
@@ -156,6 +160,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("loss-not-recorded", "a node continues after a loss, and does not record it"),
     ("mark-dropped-early", "a node forgets its own revocation before its ledger has it"),
     ("mark-not-made", "a node does not enforce its own pending revocations"),
+    ("other-side-not-revoked", "the revocation of a token that the other side has signed is acknowledged, and ends nothing"),
+    ("other-side-refused", "a token that the other side has signed is called inactive"),
     ("outage-not-reported", "the evacuation of a stand-in does not name the users that it leaves"),
     ("outbox-not-saved", "a revocation that waits for the federation is not on disk"),
     ("outbox-not-sent", "a revocation that waits is never sent"),
@@ -173,17 +179,24 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("recovery-keeps-backup", "a recovery puts the backup's revision in force, and ignores later ones"),
     ("request-not-withdrawn", "the request for an evacuation outlives its command"),
     ("return-not-advised", "`status` never advises to bring a region back"),
+    ("return-without-overlap", "a stand-in stops at the moment at which its home region returns"),
     ("reuse-not-ended", "a login continues although two machines have accepted its refresh token"),
     ("revoke-answered-early", "a revocation is acknowledged before it is committed"),
     ("snapshot-not-installed", "a node treats a snapshot as installed"),
     ("snapshot-not-kept", "a snapshot is not written, and the log is truncated as if it were"),
     ("stand-in-always-ready", "`status` calls every stand-in ready"),
+    ("stand-in-forgets-values", "a stand-in does not save the single-use values that it accepts"),
+    ("stand-in-not-ended", "`revoke region --end-stand-in` leaves the stand-in and its window"),
+    ("stand-in-not-recorded", "a stand-in issues tokens without an audit record"),
+    ("stand-in-omits-home-keys", "a stand-in's key set has only failover keys"),
     ("stand-in-unasked", "a stand-in also serves users whose region is in service"),
     ("start-not-counted", "a start is not counted"),
     ("values-not-restored", "batches are saved again without their single-use values"),
     ("view-confirms-itself", "a node confirms its view by its own ledger"),
     ("vote-needs-slot", "a vote waits for the HSM"),
     ("vote-not-saved", "a vote does not survive a crash"),
+    ("window-ignored", "a key set has failover keys outside their window"),
+    ("window-starts-no-rotation", "a region keeps its signing key after the window of a failover key"),
 ];
 
 #[cfg(test)]

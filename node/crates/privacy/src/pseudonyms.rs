@@ -256,7 +256,7 @@ fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
     let stand_ins = if stand_ins.is_empty() {
         stand_ins
     } else {
-        format!(", which may be a stand-in:{stand_ins}")
+        format!(". If the token has `exq_home`, a stand-in has issued it:{stand_ins}")
     };
     AdminError::new(
         Cause::NotRevocable,

@@ -3,14 +3,16 @@
 use std::path::Path;
 
 use super::calls::Calls;
-use crate::kit::{PARTY, REGIONS, Region};
+use crate::kit::{EU_WEST, PARTY, REGIONS, Region};
 
 /// All regions of the demo. The story's region is the first.
-pub(crate) const SITES: [Region; 3] = [REGIONS[0], REGIONS[1], REGIONS[2]];
+pub(crate) const SITES: [Region; 3] = [REGIONS[0], REGIONS[1], EU_WEST];
 /// The home region of the demo's users.
 pub(crate) const REGION: &str = SITES[0].name;
 /// The home region of the user that [`REGION`] refuses.
 pub(crate) const OTHER_REGION: &str = SITES[1].name;
+/// The region that stands in for [`REGION`]. It is in the same jurisdiction.
+pub(crate) const STAND_IN: &str = SITES[2].name;
 
 /// The resource that regional tokens are issued for.
 pub(crate) const RESOURCE: &str = "https://orders.eu.example";
@@ -148,13 +150,12 @@ introspect_as = ["{INTROSPECTOR}"]
     }
 }
 
-/// Returns the table with which [`OTHER_REGION`] can serve the users of [`REGION`].
+/// Returns the table with which [`STAND_IN`] can serve the users of [`REGION`].
 pub(crate) fn stand_in_table() -> String {
     format!(
         r#"
 [[stand_in]]                                        # serves that region's users while it is lost
-region           = "{REGION}"
-shared_resources = ["{RESOURCE}"]
+region = "{REGION}"
 "#
     )
 }

@@ -3,6 +3,7 @@
 //! certificate, the clients' credentials for `curl`, and the clients' keys.
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,21 +12,24 @@ use zeroize::Zeroizing;
 
 use super::{
     bound::KeyClient,
-    configuration::{OTHER_REGION, REGION, SITES, Tables, stand_in_table},
+    configuration::{REGION, SITES, STAND_IN, Tables, stand_in_table},
     http::Credentials,
 };
 use crate::{
     directory::{DemoDirectory, FilesError},
     kit::{
-        AUDIENCE, Authority, KitError, Node, REGION_FILE, Region, RegionFile, Slot, key::Es256Key,
+        AUDIENCE, Authority, Balancer, BalancerOptions, KitError, Node, REGION_FILE, Region,
+        RegionFile, Slot, key::Es256Key,
     },
 };
 
 /// The certificate of the authority for all regions' endpoints.
 pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 
-/// The time after which the second region takes over from the first: the shortest that `plan` accepts
-/// without a warning.
+/// The names in the certificates of all endpoints.
+const HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
+
+/// The time after which the stand-in takes over: the shortest that `plan` accepts without a warning.
 pub(crate) const FAILOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// The paths and the issuer of one region.
@@ -50,8 +54,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) authority: Option<&'a Authority>,
     /// True if the keys are in SoftHSM.
     pub(crate) hsm: bool,
-    /// True if the second region stands in for the first, without an operator.
-    pub(crate) stand_in: bool,
+    /// The listener of the first region's balancer, or `None` if that region has no stand-in.
+    pub(crate) balancer: Option<SocketAddr>,
 }
 
 impl Layout {
@@ -74,24 +78,39 @@ pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node
     // All regions are on one host, whose name would not tell them apart.
     file.name = Some(format!("{name}-1"));
     file.tls = around.authority.is_some();
+    let address = around.balancer.filter(|_| name == REGION).unwrap_or(file.public);
     file.issuer = match file.tls {
-        true => format!("https://localhost:{}/{name}", file.public.port()),
-        false => format!("http://{}/{name}", file.public),
+        true => format!("https://localhost:{}/{name}", address.port()),
+        false => format!("http://{address}/{name}"),
     };
     file.slot = around.hsm.then(|| Slot::create(&directory, name)).transpose()?;
     file.logout_audience = Some(AUDIENCE.to_owned());
     file.tables = tables.to_toml();
-    if around.stand_in && name == REGION {
-        file.stand_ins = vec![SITES[1]];
+    if around.balancer.is_some() && name == REGION {
+        file.stand_ins = vec![SITES[2]];
         file.failover_after = Some(FAILOVER_AFTER);
-    } else if around.stand_in && name == OTHER_REGION {
+    } else if around.balancer.is_some() && name == STAND_IN {
         file.tables += &stand_in_table();
     }
     let node = Node::new(directory, around.program, file)?;
     if let Some(authority) = around.authority {
-        authority.issue(&["localhost", "127.0.0.1"])?.write(&node.directory, "tls")?;
+        authority.issue(&HOSTS)?.write(&node.directory, "tls")?;
     }
     Ok(node)
+}
+
+/// Starts the balancer of the first region, if that region has a stand-in.
+pub(crate) fn start_balancer(
+    nodes: &[Node],
+    around: Surroundings<'_>,
+) -> Result<Option<Balancer>, KitError> {
+    let (Some(listen), [home, _, stand_in]) = (around.balancer, nodes) else { return Ok(None) };
+    let options = BalancerOptions {
+        certificate: around.authority.map(|authority| authority.issue(&HOSTS)).transpose()?,
+        authority_pem: around.authority.map(|authority| authority.pem.clone()),
+        ..BalancerOptions::for_region(listen, &home.file, &[&stand_in.file])
+    };
+    Balancer::start(options).map(Some)
 }
 
 /// Writes a client's credentials to a file for `curl -K`, so that no command contains a secret.

@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(value["cascade"]["milliseconds"], 3.25);
         assert_eq!(names(&value["failover"]), ["killed", "milliseconds", "new_leader"]);
         assert_eq!(value["exchange"]["milliseconds"], 2.417);
-        let visible = json!({ "us-east": 3.25, "ap-southeast": 3.5 });
+        let visible = json!({ "us-east": 3.25, "eu-west": 3.5 });
         let revocation = json!({ "acknowledged_ms": 2.75, "visible_ms": visible });
         assert_eq!(value["revocation"], revocation);
     }

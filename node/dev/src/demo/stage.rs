@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_platform::seams::Seams;
+use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use serde_json::Value;
 use tokio::task::block_in_place;
 
@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     directory::DemoDirectory,
-    kit::{self, Authority, GlobalIssuer, Node},
+    kit::{self, Authority, Balancer, GlobalIssuer, KitError, Node},
     signals::Signals,
 };
 
@@ -47,6 +47,8 @@ pub(super) struct Stage<'a> {
 struct PreparedStage {
     nodes: Vec<Node>,
     layouts: Vec<Layout>,
+    /// Only the tour has a stand-in, and therefore needs a balancer.
+    balancer: Option<Balancer>,
     clients: Clients,
     http: HttpClient,
 }
@@ -146,9 +148,10 @@ impl Stage<'_> {
         if let Some(authority) = &authority {
             above.write(files::AUTHORITY_FILE, &authority.pem)?;
         }
-        let stand_in = self.options.story == Story::Tour;
+        let balancer = (self.options.story == Story::Tour).then(free_port);
+        let balancer = balancer.transpose().map_err(KitError::Listen)?;
         let around =
-            Surroundings { program, upstream, authority: authority.as_ref(), hsm, stand_in };
+            Surroundings { program, upstream, authority: authority.as_ref(), hsm, balancer };
         let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
         let nodes = tables.into_iter().map(|tables| files::write(tables, around));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
@@ -162,6 +165,7 @@ impl Stage<'_> {
         story::up(page, "federation", &formed, Some(took))?;
         Ok(PreparedStage {
             layouts: nodes.iter().map(Layout::new).collect(),
+            balancer: files::start_balancer(&nodes, around)?,
             nodes,
             clients: Clients { gateway, introspector, orders, billing },
             http: HttpClient::new(authority.map(|authority| authority.pem).as_deref())?,
@@ -174,7 +178,7 @@ impl Stage<'_> {
         regions: &mut Regions<'_>,
         page: &mut Page<'_>,
     ) -> Result<StoryOutcome, DemoError> {
-        let PreparedStage { nodes, layouts, clients, http } = prepared;
+        let PreparedStage { nodes, layouts, balancer, clients, http } = prepared;
         let started = self.seams.clock.monotonic();
         let agreed = block_in_place(|| regions.wait_until_agreed())?;
         let took = self.seams.clock.monotonic().saturating_sub(started);
@@ -198,7 +202,9 @@ impl Stage<'_> {
             Story::Chain => return Ok(StoryOutcome::Chain(traveller.call().await?)),
             Story::Keys => return Ok(StoryOutcome::Keys(traveller.keep_keys().await?)),
             Story::Tour => {
-                return Ok(StoryOutcome::Tour(Box::new(traveller.tour(nodes, regions).await?)));
+                let balancer = balancer.as_ref().ok_or(DemoError::NoRegion)?;
+                let tour = traveller.tour(nodes, balancer, regions).await?;
+                return Ok(StoryOutcome::Tour(Box::new(tour)));
             }
             Story::Token => {}
         }

@@ -37,7 +37,7 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     let authority = (!plain_http).then(|| Authority::new("an authority").unwrap());
     let program = Path::new("/usr/bin/exequatur");
     let authority = authority.as_ref();
-    let around = Surroundings { program, upstream, authority, hsm: false, stand_in: false };
+    let around = Surroundings { program, upstream, authority, hsm: false, balancer: None };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
     let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
     nodes.iter().map(Layout::new).collect()
@@ -151,10 +151,8 @@ fn stolen() -> KeyReplacement {
 }
 
 fn spread() -> Spread {
-    let refused = vec![
-        ("us-east", Duration::from_micros(3_250)),
-        ("ap-southeast", Duration::from_micros(3_500)),
-    ];
+    let refused =
+        vec![("us-east", Duration::from_micros(3_250)), ("eu-west", Duration::from_micros(3_500))];
     Spread { acknowledged: Duration::from_micros(2_750), refused }
 }
 

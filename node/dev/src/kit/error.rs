@@ -42,6 +42,8 @@ pub enum KitError {
     ProgramMissing { name: String, directory: PathBuf },
     #[error("`{expected}` is not in this text:\n{text}")]
     Recipe { expected: String, text: String },
+    #[error("cannot serve with this certificate and key: {0}")]
+    ServerCertificate(String),
     #[error("SoftHSM2 is not installed ({0} not found): install the Debian package `softhsm2`")]
     SoftHsmMissing(&'static str),
     #[error("cannot start `{command}`")]

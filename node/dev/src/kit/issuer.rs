@@ -5,9 +5,8 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     sync::{Arc, Mutex},
-    thread::{self, JoinHandle},
 };
 
 use axum::{
@@ -21,18 +20,17 @@ use exequatur_core::time::Ttl;
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     entropy::{SystemEntropy, draw},
-    net::{limits::Limits, loopback::free_port, serve::Server, tls::Tls},
+    net::{loopback::free_port, tls::Tls},
     sync::lock,
-    telemetry::metrics::Metrics,
 };
 use exequatur_verify::jose::{Algorithm, base64url};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
 
 use super::{
     KitError,
     key::{Es256Key, KeyError},
+    server::ServerThread,
 };
 
 /// The path of the realm in the issuer URL, as in Keycloak.
@@ -64,12 +62,6 @@ pub struct GlobalIssuer {
     provider: Mutex<Arc<Provider>>,
     /// `None` while the provider is stopped.
     server: Mutex<Option<ServerThread>>,
-}
-
-struct ServerThread {
-    /// The thread ends when this is dropped.
-    keep_running: oneshot::Sender<()>,
-    thread: JoinHandle<()>,
 }
 
 /// The claims of a token that a request can choose.
@@ -161,12 +153,7 @@ impl GlobalIssuer {
 
     /// Closes the listener and all connections.
     pub fn stop(&self) {
-        let server = lock(&self.server).take();
-        if let Some(ServerThread { keep_running, thread }) = server {
-            drop(keep_running);
-            // A thread that has panicked has closed them too.
-            thread.join().ok();
-        }
+        *lock(&self.server) = None;
     }
 
     /// Serves again at the same address, with a new key.
@@ -184,35 +171,8 @@ impl GlobalIssuer {
     }
 }
 
-impl Drop for GlobalIssuer {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
 fn serve(address: SocketAddr, provider: Arc<Provider>) -> io::Result<ServerThread> {
-    let listener = TcpListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = {
-        let _entered = runtime.enter();
-        tokio::net::TcpListener::from_std(listener)?
-    };
-    let server = Server {
-        service: router(provider),
-        tls: Tls::Plain,
-        limits: Limits::public(),
-        meters: Metrics::new().connections("global_issuer"),
-    };
-    let (keep_running, stopped) = oneshot::channel();
-    let serving = async {
-        tokio::select! {
-            _ = server.serve(listener, std::future::pending()) => {}
-            _ = stopped => {}
-        }
-    };
-    let builder = thread::Builder::new().name("global-issuer".to_owned());
-    Ok(ServerThread { keep_running, thread: builder.spawn(move || runtime.block_on(serving))? })
+    ServerThread::start("global_issuer", address, Tls::Plain, router(provider))
 }
 
 fn router(provider: Arc<Provider>) -> Router {

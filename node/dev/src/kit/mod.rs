@@ -3,10 +3,11 @@
 //!
 //! A [`RegionFile`] describes a region, and a [`Node`] is its directory with the program that runs
 //! there. [`form`] makes nodes a federation with the commands that operators use. A [`Process`] ends
-//! when its value is dropped.
+//! when its value is dropped. A [`Balancer`] keeps a region's address through a failover.
 //!
 //! All functions block. An async caller uses `spawn_blocking` or `block_in_place`.
 
+mod balancer;
 mod certificate;
 mod error;
 mod federation;
@@ -16,10 +17,13 @@ pub mod key;
 mod node;
 mod process;
 mod region_file;
+mod server;
 mod softhsm;
 mod wait;
 
+pub(crate) use self::server::ServerThread;
 pub use self::{
+    balancer::{Balancer, BalancerOptions, HomeNode, routing},
     certificate::{Authority, CertifiedKey},
     error::KitError,
     federation::{JoinRequest, Leader, apply_all, approve_all, form, invite, wait_for_leader},
@@ -27,7 +31,7 @@ pub use self::{
     issuer::{AUDIENCE, GlobalIssuer, PARTY},
     node::{Node, REGION_FILE, create_directory, write_private},
     process::{Output, Process, find_program, output, run},
-    region_file::{REGIONS, Region, RegionFile},
+    region_file::{EU_WEST, REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},
     wait::{PATIENCE, wait_for},
 };

@@ -19,6 +19,9 @@ pub const REGIONS: [Region; 5] = [
     Region { name: "ap-northeast", jurisdiction: "JP" },
 ];
 
+/// A second region in the jurisdiction of the first of [`REGIONS`], to stand in for it.
+pub const EU_WEST: Region = Region { name: "eu-west", jurisdiction: "EU" };
+
 /// A region of a federation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Region {

@@ -22,6 +22,12 @@ app.kubernetes.io/instance: {{ include "exequatur.name" . | quote }}
 app.kubernetes.io/component: node
 {{- end }}
 
+{{/* Selects the pods that run HAProxy. */}}
+{{- define "exequatur.balancerSelector" -}}
+{{ include "exequatur.instance" . }}
+app.kubernetes.io/component: balancer
+{{- end }}
+
 {{/*
 The labels and annotations of an object. It takes a dictionary with `root`, and optionally with `labels` and
 `annotations`, which are lists of maps. A later map wins over an earlier one, and each wins over the common values.

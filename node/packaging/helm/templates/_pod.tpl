@@ -35,9 +35,8 @@ OTEL_TRACES_SAMPLER_ARG: {{ quote . }}
 {{- end }}
 {{- end }}
 
-{{/* What the pods of nodes and of repairs share. It ends with the list of volumes. */}}
-{{- define "exequatur.pod" -}}
-serviceAccountName: {{ include "exequatur.serviceAccount" . | quote }}
+{{/* What all pods share. */}}
+{{- define "exequatur.placement" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- $pullSecrets := list }}
@@ -53,6 +52,12 @@ imagePullSecrets: {{ uniq . | toJson }}
 {{- end }}
 {{- end }}
 securityContext: {{ include "exequatur.securityContext" (list . .Values.podSecurityContext) }}
+{{- end }}
+
+{{/* What the pods of nodes and of repairs share. It ends with the list of volumes. */}}
+{{- define "exequatur.pod" -}}
+serviceAccountName: {{ include "exequatur.serviceAccount" . | quote }}
+{{ include "exequatur.placement" . }}
 volumes:
   - name: configuration
     configMap: { name: {{ include "exequatur.name" . }} }

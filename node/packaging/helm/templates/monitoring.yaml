@@ -1,4 +1,5 @@
 {{- if .Values.monitoring.serviceMonitor }}
+{{- $region := dig "region" "name" (include "exequatur.name" .) (fromToml .Values.rules) }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -16,7 +17,24 @@ spec:
       honorLabels: true
       relabelings:
         - targetLabel: region
-          replacement: {{ dig "region" "name" (include "exequatur.name" .) (fromToml .Values.rules) | quote }}
+          replacement: {{ quote $region }}
+{{- if .Values.balancer.config }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "exequatur.name" . }}-balancer
+  namespace: {{ quote .Release.Namespace }}
+  {{- include "exequatur.metadata" (dict "root" . "labels" (list .Values.monitoring.labels)) | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- include "exequatur.balancerSelector" . | nindent 6 }}
+  endpoints:
+    - port: metrics
+      relabelings:
+        - { targetLabel: job, replacement: exequatur-balancer }
+        - { targetLabel: region, replacement: {{ quote $region }} }
+{{- end }}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---

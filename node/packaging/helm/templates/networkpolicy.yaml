@@ -20,6 +20,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "exequatur.instance" . | nindent 14 }}
+            matchExpressions: [{ key: app.kubernetes.io/component, operator: NotIn, values: [balancer] }]
         {{- range .Values.peer.from }}
         - {{ toJson . }}
         {{- end }}
@@ -27,7 +28,17 @@ spec:
     {{- with .Values.monitoring.from }}
     - ports:
         - port: 9090
+        {{- if $.Values.balancer.config }}
+        - port: 8405
+        {{- end }}
       from: {{ toJson . }}
+    {{- end }}
+    {{- if .Values.balancer.config }}
+    - ports:
+        - port: 9090
+      from:
+        - podSelector:
+            matchLabels: {{- include "exequatur.balancerSelector" . | nindent 14 }}
     {{- end }}
     {{- if and .Values.admin.enabled .Values.admin.from }}
     - ports:

@@ -1,5 +1,5 @@
 // Command go-client gets a person's token with Exequatur's library, calls a service, and prints the answer. The
-// library finds the person's home region, and follows it to its stand-in.
+// library finds the person's home region.
 package main
 
 import (
@@ -19,7 +19,6 @@ func main() {
 	clientID := flag.String("client-id", "", "the id of this [[client]] there")
 	resource := flag.String("resource", "", "the id of the service's [[resource]]")
 	service := flag.String("url", "http://127.0.0.1:8080/orders", "the URL to call")
-	trusts := flag.Bool("secret-to-stand-ins", false, "let a stand-in receive the client's secret")
 	flag.Parse()
 	federation, err := os.ReadFile(*file)
 	if err != nil {
@@ -29,9 +28,8 @@ func main() {
 	// Once for the process:
 	credentials := client.Credentials{ID: *clientID, Secret: os.Getenv("EXEQUATUR_CLIENT_SECRET")}
 	regions, err := client.New(client.Config{
-		Federation:       federation,
-		Credentials:      map[string]client.Credentials{*region: credentials},
-		SecretToStandIns: *trusts,
+		Federation:  federation,
+		Credentials: map[string]client.Credentials{*region: credentials},
 	})
 	if err != nil {
 		log.Fatal(err)

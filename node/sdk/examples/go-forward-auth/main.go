@@ -1,6 +1,5 @@
 // Command go-forward-auth is a service that asks /verify about each request, as a gateway does. The region checks
-// audience, scope, revocations and proofs of possession. It needs only the standard library. With the failover proxy as
-// its endpoint, it follows the region to its stand-in.
+// audience, scope, revocations and proofs of possession. It needs only the standard library.
 package main
 
 import (
@@ -17,7 +16,7 @@ import (
 func main() {
 	secret := os.Getenv("EXEQUATUR_CLIENT_SECRET")
 	listen := flag.String("listen", "127.0.0.1:8080", "the address of this service")
-	endpoint := flag.String("endpoint", "http://127.0.0.1:8480/verify", "the URL of /verify")
+	endpoint := flag.String("endpoint", "https://eu.id.example/verify", "the URL of /verify")
 	audience := flag.String("audience", "", "the id of this service's [[resource]]: a URL with the host that clients use")
 	clientID := flag.String("client-id", "", "a client that introspect_as of the resource names")
 	flag.Parse()
@@ -76,8 +75,8 @@ func unavailable(w http.ResponseWriter, cause any) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
-// client follows no redirect, which could take the token to another host. Its time limit leaves the failover proxy
-// enough time to give up a silent region, and to ask the stand-in.
+// client follows no redirect, which could take the token to another host. Without a time limit, requests would pile
+// up while the region is silent.
 var client = &http.Client{
 	Timeout:       15 * time.Second,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

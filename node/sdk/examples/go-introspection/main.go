@@ -1,5 +1,5 @@
 // Command go-introspection is a service that asks the region about each token (RFC 7662). It needs only the standard
-// library. With the failover proxy as its endpoint, it follows the region to its stand-in.
+// library.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 func main() {
 	region := &introspector{secret: os.Getenv("EXEQUATUR_CLIENT_SECRET")}
 	listen := flag.String("listen", "127.0.0.1:8080", "the address of this service")
-	flag.StringVar(&region.endpoint, "endpoint", "http://127.0.0.1:8480/introspect", "the URL of /introspect")
+	flag.StringVar(&region.endpoint, "endpoint", "https://eu.id.example/introspect", "the URL of /introspect")
 	flag.StringVar(&region.audience, "audience", "", "the id of this service's [[resource]]")
 	flag.StringVar(&region.clientID, "client-id", "", "a client that introspect_as of the resource names")
 	flag.Parse()
@@ -89,8 +89,8 @@ func refuse(w http.ResponseWriter, status int, challenge string) {
 	w.WriteHeader(status)
 }
 
-// client follows no redirect, which could take the token to another host. Its time limit leaves the failover proxy
-// enough time to give up a silent region, and to ask the stand-in.
+// client follows no redirect, which could take the token to another host. Without a time limit, requests would pile
+// up while the region is silent.
 var client = &http.Client{
 	Timeout:       15 * time.Second,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

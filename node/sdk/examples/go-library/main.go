@@ -1,5 +1,4 @@
-// Command go-library is a service that verifies tokens itself. The library checks revocations, and accepts the tokens
-// of a stand-in only while the home region is lost.
+// Command go-library is a service that verifies tokens itself. The library also checks revocations.
 package main
 
 import (
@@ -17,10 +16,6 @@ func main() {
 	listen := flag.String("listen", "127.0.0.1:8080", "the address of this service")
 	flag.StringVar(&config.Issuer, "issuer", "", "the issuer of the home region")
 	flag.StringVar(&config.Audience, "audience", "", "the id of this service's [[resource]]")
-	flag.Func("stand-in", "the issuer of a stand-in; repeat it for each", func(issuer string) error {
-		config.StandIns = append(config.StandIns, issuer)
-		return nil
-	})
 	flag.Parse()
 	region, err := verify.New(config)
 	if err != nil {

@@ -1,5 +1,4 @@
-// Command go-oauth2 gets a token with golang.org/x/oauth2, calls a service, and prints the answer. With the failover
-// proxy as its endpoint, it follows the region to its stand-in.
+// Command go-oauth2 gets a token with golang.org/x/oauth2, calls a service, and prints the answer.
 package main
 
 import (
@@ -20,7 +19,7 @@ import (
 
 func main() {
 	config := clientcredentials.Config{ClientSecret: os.Getenv("EXEQUATUR_CLIENT_SECRET"), EndpointParams: url.Values{}}
-	flag.StringVar(&config.TokenURL, "endpoint", "http://127.0.0.1:8480/token", "the URL of /token")
+	flag.StringVar(&config.TokenURL, "endpoint", "https://eu.id.example/token", "the URL of /token")
 	flag.StringVar(&config.ClientID, "client-id", "", "the id of this [[client]]")
 	scopes := flag.String("scope", "orders:read", "the scopes, separated by spaces")
 	resource := flag.String("resource", "", "the id of the service's [[resource]], unless the scopes select it")

@@ -38,12 +38,8 @@ type Config struct {
 	// only [Source.Transport] can present them. It must be the key of global tokens that are bound.
 	ProofKey *jose.JSONWebKey
 
-	// SecretToStandIns lets a stand-in receive the client's secret, which it could use in the home region. Without
-	// it, only a client with a key uses stand-ins.
-	SecretToStandIns bool
-
-	// Observe receives the outcome of each attempt that a stand-in can serve, for the report of a drill. It is
-	// called from several goroutines, and the token waits for it.
+	// Observe receives the outcome of each request for a token of the home region, for the report of a drill.
+	// It is called from several goroutines, and the token waits for it.
 	Observe func(Attempt)
 
 	// HTTPClient supplies the Transport and the Timeout of requests to regions, for example for a private
@@ -100,10 +96,8 @@ func (a Attempt) MarshalJSON() ([]byte, error) {
 
 // timing has the clock and the time limits, which tests replace.
 type timing struct {
-	now      func() time.Time
-	request  time.Duration // for any answer
-	silence  time.Duration // without an answer of the home region, until its stand-ins are asked
-	question time.Duration // for the home region to say whether it serves
+	now     func() time.Time
+	request time.Duration // for any answer
 }
 
 // A Client is an application with its credentials, and the tokens that it keeps. Create one for the whole process.
@@ -121,8 +115,7 @@ type Client struct {
 // federationFile is what `exequatur config export` writes.
 type federationFile struct {
 	Regions map[string]struct {
-		Issuer   string   `json:"issuer"`
-		StandIns []string `json:"stand_ins"`
+		Issuer string `json:"issuer"`
 	} `json:"regions"`
 	HomeRegions map[string]homeRule `json:"home_regions"`
 }
@@ -154,7 +147,7 @@ func newClient(config Config) (*Client, error) {
 				name, slices.Sorted(maps.Keys(file.Regions)))
 		}
 	}
-	timing := &timing{now: time.Now, request: 10 * time.Second, silence: 3 * time.Second, question: 2 * time.Second}
+	timing := &timing{now: time.Now, request: 10 * time.Second}
 	client := &Client{
 		regions: map[string]*region{},
 		homes: &homeRegions{
@@ -201,7 +194,6 @@ func parseFederation(text []byte) (*federationFile, error) {
 	return &file, nil
 }
 
-// addRegion adds a region and its stand-ins.
 func (c *Client) addRegion(name string, file *federationFile, config *Config) error {
 	own := config.Credentials[name]
 	if own.ID == "" || (own.Secret == "") == (own.Key == nil) {
@@ -214,39 +206,29 @@ func (c *Client) addRegion(name string, file *federationFile, config *Config) er
 			return fmt.Errorf("the Key of its Credentials cannot sign: %w", err)
 		}
 	}
-	var all []*region
-	for index, issuer := range slices.Concat([]string{file.Regions[name].Issuer}, file.Regions[name].StandIns) {
-		if err := fetch.CheckIssuer(issuer); err != nil {
-			return err
-		}
-		getsSecret := index == 0 || config.SecretToStandIns
-		authenticate := func(request *http.Request, form url.Values) error {
-			switch {
-			case key != nil:
-				assertion, err := key.assertion(own.ID, issuer, c.timing.now())
-				form.Set("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer")
-				form.Set("client_assertion", assertion)
-				return err
-			case getsSecret:
-				fetch.SetBasicAuth(request, own.ID, own.Secret)
-				return nil
-			}
-			return errorf(ErrUnavailable, "the region `%s` is out of service, and its stand-in %s is not used, "+
-				"because the client's secret is valid at home too: authenticate with a key, or set "+
-				"Config.SecretToStandIns", name, issuer)
-		}
-		all = append(all, &region{
-			name:         name,
-			issuer:       issuer,
-			clientID:     own.ID,
-			authenticate: authenticate,
-			prover:       c.prover,
-			http:         fetch.New(config.HTTPClient),
-			timing:       c.timing,
-		})
+	issuer := file.Regions[name].Issuer
+	if err := fetch.CheckIssuer(issuer); err != nil {
+		return err
 	}
-	all[0].standIns = all[1:]
-	c.regions[name] = all[0]
+	authenticate := func(request *http.Request, form url.Values) error {
+		if key == nil {
+			fetch.SetBasicAuth(request, own.ID, own.Secret)
+			return nil
+		}
+		assertion, err := key.assertion(own.ID, issuer, c.timing.now())
+		form.Set("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer")
+		form.Set("client_assertion", assertion)
+		return err
+	}
+	c.regions[name] = &region{
+		name:         name,
+		issuer:       issuer,
+		clientID:     own.ID,
+		authenticate: authenticate,
+		prover:       c.prover,
+		http:         fetch.New(config.HTTPClient),
+		timing:       c.timing,
+	}
 	return nil
 }
 

@@ -14,7 +14,6 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -31,14 +30,13 @@ func newKey(t *testing.T) *jose.JSONWebKey {
 	return &jose.JSONWebKey{Key: key, Algorithm: "ES256", KeyID: "k"}
 }
 
-// withKey lets the client authenticate with a key and prove it, without a permission for secrets.
+// withKey lets the client authenticate with a key and prove it.
 func withKey(key *jose.JSONWebKey) func(*Config) {
 	return func(config *Config) {
 		for region := range config.Credentials {
 			config.Credentials[region] = Credentials{ID: "shop", Key: key}
 		}
 		config.ProofKey = key
-		config.SecretToStandIns = false
 	}
 }
 
@@ -95,7 +93,7 @@ func together(count int, work func(index int)) (wait func()) {
 }
 
 func TestNewRefusesAWrongConfiguration(t *testing.T) {
-	const file = `{"regions": {"eu": {"issuer": "https://eu.example", "stand_ins": []}}, "home_regions": {}}`
+	const file = `{"regions": {"eu": {"issuer": "https://eu.example"}}, "home_regions": {}}`
 	replace := func(from, to string) func(*Config) {
 		return func(c *Config) { c.Federation = []byte(strings.Replace(file, from, to, 1)) }
 	}
@@ -109,9 +107,7 @@ func TestNewRefusesAWrongConfiguration(t *testing.T) {
 		{"lacks `regions`", replace("home_regions", "other")},
 		{"JSON Pointer", replace("{}", `{"https://login.example": {"from": "region"}}`)},
 		{"not an HTTPS URL", replace("https://", "http://127.0.0.1.")},
-		{"not an HTTPS URL", replace("[]", `["http://us.example/for/eu"]`)},
 		{`write "https://eu.example"`, replace("eu.example", "eu.example/")},
-		{`write "https://us.example/for/eu"`, replace("[]", `["https://us.example/for/eu/"]`)},
 		{"is empty", func(c *Config) { c.Credentials = nil }},
 		{`"uk" is not a region`, func(c *Config) { c.Credentials["uk"] = c.Credentials["eu"] }},
 		{`"uk" is not a region`, func(c *Config) { c.Services = map[string]string{"https://uk.example": "uk"} }},
@@ -190,91 +186,19 @@ func TestAKeySignsEachRequestAnewWithTheNonceOfItsRegion(t *testing.T) {
 	}
 }
 
-func TestAClientWithAKeyNeedsNoPermissionForAStandIn(t *testing.T) {
-	f := newFederation(t)
-	key := newKey(t)
-	f.lose(hangUp)
-	expectToken(t, f.client(withKey(key)).TokenSource(t.Context(), euService, european(t, "ada")), "us/for/eu 1")
-	last := f.expect("eu exchange", "us/for/eu in-service", "eu in-service", "us/for/eu exchange")[3]
-	want := map[string]any{"aud": f.url("us/for/eu")}
-	expectSigned(t, last.form.Get("client_assertion"), key, "client-authentication+jwt", want)
-}
-
-func TestASilentRegionIsReplacedByItsStandIn(t *testing.T) {
-	f := newFederation(t)
-	client := f.client()
-	client.timing.silence = 0
-	f.lose(silent)
-	expectToken(t, client.TokenSource(t.Context(), euService, european(t, "ada")), "us/for/eu 1")
-}
-
-func TestASilentStandInDoesNotHoldUpASlowRegion(t *testing.T) {
-	f := newFederation(t)
-	slow, _, release := held(t)
-	f.answer("eu", slow)
-	client := f.client(withTransport(func(request *http.Request) (*http.Response, error) {
-		if request.URL.Path != "/for/eu/in-service" {
-			return http.DefaultTransport.RoundTrip(request)
-		}
-		release()
-		<-request.Context().Done()
-		return nil, request.Context().Err()
-	}))
-	client.timing.silence = 0
-	expectToken(t, client.TokenSource(t.Context(), euService, european(t, "ada")), "eu 1")
-}
-
-func TestASilentRegionIsAskedEveryFiveSeconds(t *testing.T) {
-	f := newFederation(t)
-	f.lose(hangUp)
-	var asked []int64
-	client := f.client(withTransport(func(request *http.Request) (*http.Response, error) {
-		if request.URL.Path != "/in-service" {
-			return http.DefaultTransport.RoundTrip(request)
-		}
-		asked = append(asked, f.now().Unix())
-		<-request.Context().Done()
-		return nil, request.Context().Err()
-	}))
-	client.timing.question = time.Millisecond
-	for index, seconds := range []int{0, 4, 1} {
-		f.advance(seconds)
-		source := client.TokenSource(t.Context(), euService, european(t, fmt.Sprint(index)))
-		expectToken(t, source, fmt.Sprint("us/for/eu ", index+1))
-	}
-	if !slices.Equal(asked, []int64{1000, 1005}) {
-		t.Errorf("the region was asked at %v, want 1000 and 1005", asked)
-	}
-}
-
-func TestClientCredentialsFollowAStandInByTheRule(t *testing.T) {
+func TestClientCredentialsAreKeptAndOutlastAnOutage(t *testing.T) {
 	f := newFederation(t)
 	source := f.client().ClientCredentials(t.Context(), "eu", euService, WithScopes("read"))
-	f.play(script{Answers: map[string][]reply{"eu": {hangUp}}, StandingIn: true, HomeSays: 204})
+	f.answer("eu", hangUp)
 	if _, err := source.Token(); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("while the region serves: %v, want ErrUnavailable", err)
+		t.Errorf("Token() = %v, want ErrUnavailable", err)
 	}
-	f.expect("eu client_credentials", "us/for/eu in-service", "eu in-service")
-
-	f.lose(hangUp)
-	expectToken(t, source, "us/for/eu 1")
-	expectToken(t, source, "us/for/eu 1")
-	last := f.expect("eu client_credentials", "us/for/eu in-service", "eu in-service", "us/for/eu client_credentials")[3]
+	expectToken(t, source, "eu 1")
+	expectToken(t, source, "eu 1")
+	last := f.expect("eu client_credentials", "eu client_credentials")[1]
 	if last.form.Get("resource") != euService || last.form.Get("scope") != "read" {
 		t.Errorf("form = %v", last.form)
 	}
-
-	f.play(script{})
-	f.advance(241)
-	expectToken(t, source, "eu 1")
-	f.expect("us/for/eu in-service", "eu client_credentials")
-
-	f.lose(hangUp)
-	careful := f.client(func(config *Config) { config.SecretToStandIns = false })
-	if _, err := careful.ClientCredentials(t.Context(), "eu", euService).Token(); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("without a permission for the secret: %v, want ErrUnavailable", err)
-	}
-	f.expect("eu client_credentials", "us/for/eu in-service", "eu in-service")
 }
 
 func TestABlockOfTheClientEndsATokenThatIsStillValid(t *testing.T) {
@@ -365,7 +289,7 @@ func TestPeopleKeepTheirOwnTokensWhileTheCacheOverflowsAndTheRegionFlaps(t *test
 		for round := range 12 {
 			switch round % 4 {
 			case 1:
-				f.lose(hangUp)
+				f.answer("eu", hangUp)
 			case 3:
 				f.play(script{})
 				f.advance(250)

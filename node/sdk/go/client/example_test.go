@@ -33,7 +33,7 @@ func startRegion() (federation []byte, service string, stop func()) {
 	})
 	server := httptest.NewServer(mux)
 	federation = fmt.Appendf(nil, `{
-		"regions": {"eu-central": {"issuer": %q, "stand_ins": []}},
+		"regions": {"eu-central": {"issuer": %q}},
 		"home_regions": {"https://login.example": {"fixed": "eu-central"}}
 	}`, server.URL)
 	return federation, server.URL, server.Close

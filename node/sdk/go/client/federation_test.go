@@ -44,9 +44,7 @@ var (
 
 // A script says how the regions answer.
 type script struct {
-	Answers    map[string][]reply `json:"answers"`
-	StandingIn bool               `json:"standing_in"`
-	HomeSays   int                `json:"home_says"`
+	Answers map[string][]reply `json:"answers"`
 }
 
 type received struct {
@@ -58,7 +56,7 @@ type received struct {
 
 func (r received) has(text string) bool { return strings.Contains(fmt.Sprint(r.header, r.form), text) }
 
-// A federation has the regions eu, us and ap on loopback, and a clock. us stands in for eu at /for/eu.
+// A federation has the regions eu, us and ap on loopback, and a clock.
 type federation struct {
 	t       *testing.T
 	vectors *vectors
@@ -88,15 +86,15 @@ func newFederation(t *testing.T) *federation {
 	return f
 }
 
-func (f *federation) url(issuer string) string { return f.servers[issuer[:2]].URL + issuer[2:] }
+func (f *federation) url(issuer string) string { return f.servers[issuer].URL }
 
-// client returns a client with a secret that stand-ins may get.
+// client returns a client with a secret.
 func (f *federation) client(changes ...func(*Config)) *Client {
 	f.t.Helper()
 	file := marshal(f.t, map[string]any{
 		"home_regions": f.vectors.HomeRegions,
 		"regions": map[string]any{
-			"eu": map[string]any{"issuer": f.url("eu"), "stand_ins": []string{f.url("us/for/eu")}},
+			"eu": map[string]any{"issuer": f.url("eu")},
 			"us": map[string]any{"issuer": f.url("us")},
 			"ap": map[string]any{"issuer": f.url("ap")},
 			"sa": map[string]any{"issuer": "http://127.0.0.1:1"},
@@ -104,10 +102,9 @@ func (f *federation) client(changes ...func(*Config)) *Client {
 	})
 	own := Credentials{ID: "shop", Secret: "a secret"}
 	config := Config{
-		Federation:       file,
-		Credentials:      map[string]Credentials{"eu": own, "us": own, "ap": own},
-		Services:         f.vectors.Services,
-		SecretToStandIns: true,
+		Federation:  file,
+		Credentials: map[string]Credentials{"eu": own, "us": own, "ap": own},
+		Services:    f.vectors.Services,
 	}
 	for _, change := range changes {
 		change(&config)
@@ -117,7 +114,7 @@ func (f *federation) client(changes ...func(*Config)) *Client {
 		f.t.Fatal(err)
 	}
 	// A region does not count as silent because the machine pauses.
-	*client.timing = timing{now: f.now, request: time.Hour, silence: time.Hour, question: time.Hour}
+	*client.timing = timing{now: f.now, request: time.Hour}
 	return client
 }
 
@@ -139,14 +136,9 @@ func (f *federation) play(script script) {
 	f.script = script
 }
 
-// answer sets the next answers of one issuer, while no stand-in serves.
+// answer sets the next answers of one issuer.
 func (f *federation) answer(issuer string, replies ...reply) {
 	f.play(script{Answers: map[string][]reply{issuer: replies}})
-}
-
-// lose lets eu fail its next token request in this way, while its stand-in serves.
-func (f *federation) lose(failure reply) {
-	f.play(script{Answers: map[string][]reply{"eu": {failure}}, StandingIn: true})
 }
 
 // take returns the requests since it was last called.
@@ -176,7 +168,7 @@ func (f *federation) serve(region string, w http.ResponseWriter, r *http.Request
 	if err := r.ParseForm(); err != nil {
 		panic(http.ErrAbortHandler) // The client has withdrawn the request.
 	}
-	folder, kind := path.Split(r.URL.Path)
+	kind := path.Base(r.URL.Path)
 	switch form := r.PostForm; {
 	case form.Has("refresh_token"):
 		kind = "refresh " + form.Get("refresh_token")
@@ -189,7 +181,7 @@ func (f *federation) serve(region string, w http.ResponseWriter, r *http.Request
 	case form.Has("grant_type"):
 		kind = form.Get("grant_type")
 	}
-	given := f.record(received{region + strings.TrimSuffix(folder, "/"), kind, r.Header, r.PostForm})
+	given := f.record(received{region, kind, r.Header, r.PostForm})
 	if given.before != nil {
 		given.before(r)
 	}
@@ -213,15 +205,6 @@ func (f *federation) record(request received) reply {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.requests = append(f.requests, request)
-	if request.kind == "in-service" {
-		switch isHome := request.issuer == "eu"; {
-		case isHome && f.script.HomeSays != 0:
-			return reply{Status: f.script.HomeSays}
-		case isHome == f.script.StandingIn:
-			return reply{Status: http.StatusServiceUnavailable}
-		}
-		return reply{Status: http.StatusNoContent}
-	}
 	var given reply
 	if replies := f.script.Answers[request.issuer]; len(replies) > 0 {
 		given = replies[0]

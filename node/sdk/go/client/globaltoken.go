@@ -8,7 +8,8 @@ import (
 	"net/url"
 )
 
-// A globalToken is personal data, which only the home region receives, or a region that stands in for it.
+// A globalToken is personal data, which only the home region receives. In a failover, its balancer passes it
+// to a stand-in.
 //
 // Architecture Invariant: only this type sends a global token. The token itself determines where it is sent, and no
 // method has a parameter for another destination.
@@ -57,7 +58,9 @@ func (c *Client) readGlobalToken(text string, options *options) (*globalToken, e
 // exchangeForService returns a token for a service of the home region.
 func (g *globalToken) exchangeForService(ctx context.Context, resource, scope string) (*issued, error) {
 	form := g.form(url.Values{"resource": {resource}, "scope": {scope}})
-	return g.home.requestWhereServed(ctx, form, g.learn)
+	token, err := g.home.request(ctx, form)
+	g.learn(err)
+	return token, err
 }
 
 // exchangeForGrant returns a border grant for the region of an issuer. Stand-ins issue none.

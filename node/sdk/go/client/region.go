@@ -19,7 +19,7 @@ import (
 // answerLimit is the size of the largest answer that is read, in bytes.
 const answerLimit = 1 << 20
 
-// A region is one issuer, with the client's credentials there. A stand-in has the name of the region that it serves.
+// A region is one issuer, with the client's credentials there.
 type region struct {
 	name     string
 	issuer   string
@@ -27,19 +27,15 @@ type region struct {
 	// authenticate adds the client's credentials to a request. It is a function so that fmt cannot print a secret.
 	authenticate func(*http.Request, url.Values) error
 	prover       signer // nil without DPoP
-	standIns     []*region
 	http         *fetch.Client
 	timing       *timing
 
-	mu          sync.Mutex
-	nonce       string
-	isAway      bool
-	silentUntil time.Time
+	mu    sync.Mutex
+	nonce string
 }
 
 // issued is a region's answer with a token.
 type issued struct {
-	by           *region
 	accessToken  string
 	refreshToken string
 	scope        string
@@ -73,7 +69,6 @@ func (r *region) request(ctx context.Context, form url.Values) (*issued, error) 
 		return nil, r.refusal(response, body)
 	}
 	return &issued{
-		by:           r,
 		accessToken:  body.AccessToken,
 		refreshToken: body.RefreshToken,
 		scope:        body.Scope,
@@ -106,7 +101,6 @@ func (r *region) post(ctx context.Context, form url.Values) (*fetch.Response, *a
 }
 
 func (r *region) newRequest(ctx context.Context, form url.Values) (*http.Request, error) {
-	// The form is copied, because the home region's assertion must not reach a stand-in.
 	sent := url.Values{}
 	for name := range form {
 		if value := form.Get(name); value != "" {

@@ -69,9 +69,8 @@ var _ oauth2.TokenSource = (*Source)(nil)
 // TokenSource returns the source of tokens for a resource, for the person of a global token. It sends no request.
 // Only [Source.Token] uses ctx.
 //
-// The global token goes to the person's home region and to no other, except to that region's stand-in: if the
-// stand-in says that it serves, and the home region answers /in-service with a server error, or not within 2 s.
-// Services of other regions are unavailable during that time.
+// The global token goes to the person's home region and to no other. While a stand-in serves at that region's
+// address, services of other regions are unavailable.
 func (c *Client) TokenSource(ctx context.Context, resource, globalToken string, opts ...Option) *Source {
 	options := newOptions(opts)
 	key := cacheKey{
@@ -121,15 +120,14 @@ func (c *Client) issueAtHome(ctx context.Context, subject *globalToken, login *l
 			"resource":      {resource},
 		})
 	}
-	if err == nil && token.by == subject.home && token.refreshToken != "" {
+	if err == nil && token.refreshToken != "" {
 		login.refreshToken = token.refreshToken
 	}
 	return token, err
 }
 
 // ClientCredentials returns the source of the client's own tokens for a resource of the named region (RFC 6749
-// section 4.4). It follows the region's stand-in by the rule of [Client.TokenSource], and sends no request. Only
-// [Source.Token] uses ctx. Of the options, only [WithScopes] has an effect.
+// section 4.4). It sends no request. Only [Source.Token] uses ctx. Of the options, only [WithScopes] has an effect.
 func (c *Client) ClientCredentials(ctx context.Context, region, resource string, opts ...Option) *Source {
 	key := cacheKey{region: region, resource: resource, scope: newOptions(opts).scope}
 	return &Source{ctx: ctx, client: c, key: key, issue: func(ctx context.Context, _ *login) (*issued, error) {
@@ -138,7 +136,7 @@ func (c *Client) ClientCredentials(ctx context.Context, region, resource string,
 			return nil, err
 		}
 		form := url.Values{"grant_type": {"client_credentials"}, "resource": {resource}, "scope": {key.scope}}
-		token, err := home.requestWhereServed(ctx, form, func(error) {})
+		token, err := home.request(ctx, form)
 		c.report(home, err)
 		return token, err
 	}}

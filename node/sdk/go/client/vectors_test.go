@@ -24,14 +24,13 @@ type vectors struct {
 }
 
 type vectorCase struct {
-	Name             string       `json:"name"`
-	Issuer           string       `json:"issuer"`
-	Home             any          `json:"home"`
-	Opaque           bool         `json:"opaque"`
-	WithClaims       any          `json:"with_claims"`
-	LoggedOut        bool         `json:"logged_out"`
-	SecretToStandIns *bool        `json:"secret_to_stand_ins"`
-	Calls            []vectorCall `json:"calls"`
+	Name       string       `json:"name"`
+	Issuer     string       `json:"issuer"`
+	Home       any          `json:"home"`
+	Opaque     bool         `json:"opaque"`
+	WithClaims any          `json:"with_claims"`
+	LoggedOut  bool         `json:"logged_out"`
+	Calls      []vectorCall `json:"calls"`
 }
 
 type vectorCall struct {
@@ -68,9 +67,7 @@ func TestVectors(t *testing.T) {
 	for _, test := range readVectors(t).Cases {
 		t.Run(test.Name, func(t *testing.T) {
 			f := newFederation(t)
-			client := f.client(func(config *Config) {
-				config.SecretToStandIns = test.SecretToStandIns == nil || *test.SecretToStandIns
-			})
+			client := f.client()
 			var last *oauth2.Token
 			for index, call := range test.Calls {
 				t.Logf("call %d", index)
@@ -152,9 +149,9 @@ func (call *vectorCall) check(t *testing.T, token *oauth2.Token, err error) {
 func TestNoOtherRegionGetsTheGlobalTokenWhateverRegionsAnswer(t *testing.T) {
 	f := newFederation(t)
 	global := european(t, "ada")
-	try := func(service string, isLost bool, replies ...reply) {
-		answers := map[string][]reply{"eu": replies, "us": replies, "ap": replies, "us/for/eu": replies}
-		f.play(script{Answers: answers, StandingIn: isLost})
+	try := func(service string, replies ...reply) {
+		answers := map[string][]reply{"eu": replies, "us": replies, "ap": replies}
+		f.play(script{Answers: answers})
 		_, _ = f.client().TokenSource(t.Context(), service, global).Token() // Any outcome is allowed.
 		got := map[string]bool{}
 		for _, request := range f.take() {
@@ -162,18 +159,14 @@ func TestNoOtherRegionGetsTheGlobalTokenWhateverRegionsAnswer(t *testing.T) {
 				got[request.issuer] = true
 			}
 		}
-		if isLost {
-			delete(got, "us/for/eu")
-		}
 		if !maps.Equal(got, map[string]bool{"eu": true}) {
-			t.Errorf("%s, lost: %t, answers %+v: the global token went to %v", service, isLost, replies, got)
+			t.Errorf("%s, answers %+v: the global token went to %v", service, replies, got)
 		}
 	}
 	for service := range f.vectors.Services {
 		for _, first := range f.vectors.Faults {
 			for _, second := range f.vectors.Faults {
-				try(service, false, first, second)
-				try(service, true, first, second)
+				try(service, first, second)
 			}
 		}
 	}

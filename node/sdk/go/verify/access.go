@@ -21,8 +21,6 @@ type Access struct {
 	Scopes  []string
 	Roles   []string
 	Expires time.Time
-	// Home is the name of the home region if a stand-in has issued the token, and otherwise empty.
-	Home string
 	// RevocationsUnknown is true if only [Config.AcceptUnknown] has let the token pass. No revocation before Since is
 	// missing then. Since is zero if the region has not named such a time.
 	RevocationsUnknown bool

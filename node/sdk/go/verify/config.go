@@ -18,18 +18,13 @@ type Config struct {
 	// Audience is the id of the service's [[resource]] in the region file.
 	Audience string
 
-	// StandIns are further issuers, copied from stand_in_issuers of the home region's metadata. Their tokens are
-	// accepted only while the home region is out of service.
-	StandIns []string
-
-	// DiscoverStandIns also accepts the stand-ins that the home region's metadata names. They are read whenever its keys
-	// are renewed, so call [Verifier.Run]: otherwise a service without requests keeps a stand-in that was removed. A
-	// process that starts during an outage cannot learn them, and knows only StandIns. At most 16 are learned.
-	DiscoverStandIns bool
+	// HomeKeysOnly accepts only the keys of the region itself, and so no token of a stand-in. The service is then
+	// unavailable in a failover.
+	HomeKeysOnly bool
 
 	// Feed lets the service learn of a revocation within milliseconds, while [Verifier.Run] runs and the home region
-	// serves. Without it, and for a stand-in's tokens, the service learns from status lists, by default within 70 s. A
-	// lost region reports nothing, so its tokens are accepted until MaxStaleness is over.
+	// serves. Without it, the service learns from status lists, by default within 70 s. A lost region
+	// reports nothing, so its tokens are accepted until MaxStaleness is over.
 	Feed *Feed
 
 	// Type is the typ of tokens. It is "at+jwt" by default, and "JWT" if the [[resource]] says so.
@@ -40,7 +35,8 @@ type Config struct {
 	BaseURL string
 
 	// MaxStaleness is how long revocations may be unknown, in whole seconds. By default, it is twice the ttl of the
-	// region's status lists and 30 s.
+	// region's status lists and 30 s. A stand-in's token is in no list, and is accepted for this time from its iat: by
+	// default for 150 s.
 	MaxStaleness time.Duration
 
 	// AcceptUnknown accepts tokens also after MaxStaleness. [Access.RevocationsUnknown] is true then.
@@ -76,10 +72,8 @@ func (Feed) Format(f fmt.State, _ rune) { fmt.Fprint(f, "Feed(redacted)") }
 func (Feed) LogValue() slog.Value { return slog.StringValue("Feed(redacted)") }
 
 func (c *Config) check() error {
-	for _, issuer := range append([]string{c.Issuer}, c.StandIns...) {
-		if err := fetch.CheckIssuer(issuer); err != nil {
-			return err
-		}
+	if err := fetch.CheckIssuer(c.Issuer); err != nil {
+		return err
 	}
 	switch {
 	case c.Audience == "":

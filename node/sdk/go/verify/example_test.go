@@ -13,15 +13,14 @@ import (
 	"exequatur.example/sdk/verify/verifytest"
 )
 
-// A whole service, which follows revocations and survives the loss of its region.
+// A whole service, which follows revocations.
 func Example() {
 	ctx := context.Background()
 	verifier, err := verify.New(verify.Config{
 		Issuer:   "https://eu.id.example",
 		Audience: "https://api.eu.example/orders",
-		// The rest is optional.
-		StandIns: []string{"https://us.id.example/for/eu-central"},
-		Feed:     &verify.Feed{ClientID: "orders-api", ClientSecret: os.Getenv("CLIENT_SECRET")},
+		// The feed is optional.
+		Feed: &verify.Feed{ClientID: "orders-api", ClientSecret: os.Getenv("CLIENT_SECRET")},
 	})
 	if err != nil {
 		log.Fatal(err)

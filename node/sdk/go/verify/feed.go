@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	"exequatur.example/sdk/internal/fetch"
@@ -17,40 +16,18 @@ import (
 // eventBytesMax bounds a line of the feed, and the data of an event.
 const eventBytesMax = 4096
 
-// Run does the work that no request causes, until ctx ends, and then returns the context's error. Call it once, in a
-// goroutine of its own.
-//
-// With [Config.Feed], it follows the feed of revocations, and connects again after every failure. With
-// [Config.DiscoverStandIns], it keeps the stand-ins known while no requests arrive. A verifier with neither does not need
-// Run.
+// Run follows the feed of revocations until ctx ends, and then returns the context's error. It connects again after
+// every failure. Call it once, in a goroutine of its own. A verifier without [Config.Feed] does not need Run.
 func (v *Verifier) Run(ctx context.Context) error {
 	if !v.isRunning.CompareAndSwap(false, true) {
 		return errors.New("verify: Run is running already: call it once for each Verifier")
 	}
 	defer v.isRunning.Store(false)
-	var tasks sync.WaitGroup
-	if v.service.discoversStandIns {
-		tasks.Add(1)
-		go func() {
-			defer tasks.Done()
-			v.keepStandInsKnown(ctx)
-		}()
-	}
 	if v.feed != nil {
 		v.followFeed(ctx)
 	}
 	<-ctx.Done()
-	tasks.Wait()
 	return ctx.Err()
-}
-
-func (v *Verifier) keepStandInsKnown(ctx context.Context) {
-	for ctx.Err() == nil {
-		if v.service.home.knownKeys().areOld(v.now().Unix()) {
-			v.renew(keysOf(v.service.home))
-		}
-		sleep(ctx, keysPause)
-	}
 }
 
 func (v *Verifier) followFeed(ctx context.Context) {
@@ -81,11 +58,11 @@ func sleep(ctx context.Context, duration time.Duration) {
 
 // readFeed reads one stream until it ends or falls silent.
 func (v *Verifier) readFeed(ctx context.Context, lastID string, take func(event)) error {
-	metadata, err := v.fetchMetadata(ctx, v.service.home)
+	metadata, err := v.fetchMetadata(ctx)
 	if err != nil {
 		return err
 	}
-	url, err := addressIn(metadata, v.service.home, "revocation_feed_endpoint")
+	url, err := v.addressIn(metadata, "revocation_feed_endpoint")
 	if err != nil {
 		return err
 	}

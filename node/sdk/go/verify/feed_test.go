@@ -43,6 +43,9 @@ func TestTheFeedRevokesAndResumes(t *testing.T) {
 	v, _ := home.verifier(Config{Feed: &Feed{"orders:api", "a+b"}, HTTPClient: &http.Client{Timeout: time.Nanosecond}})
 	run(t, v)
 	first := <-streams
+	if v.Run(t.Context()) == nil {
+		t.Error("a second Run has returned no error")
+	}
 	id, secret, _ := first.request.BasicAuth()
 	if id != "orders%3Aapi" || secret != "a%2Bb" || first.request.Header.Get("Last-Event-ID") != "" {
 		t.Errorf("the first request has %v", first.request.Header)

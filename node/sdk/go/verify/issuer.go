@@ -6,8 +6,6 @@ import (
 	"maps"
 	"strings"
 	"sync"
-
-	"exequatur.example/sdk/internal/fetch"
 )
 
 const (
@@ -17,6 +15,8 @@ const (
 	keysMaxSeconds     = 300
 	// A token lives for an hour at most. By then the list contains its revocation.
 	eventsKeptSeconds = 2 * 3600
+	// The answer 410 to a list counts for this long. The region serves the same list again after its return.
+	goneSeconds = 5
 	// clocksApartSeconds is how far the clocks of two machines may differ.
 	clocksApartSeconds = 60
 )
@@ -26,15 +26,9 @@ var (
 	errListOvertaken  = errors.New("the feed was reset while the status list was on its way")
 )
 
-// An issuer holds what the home region or a stand-in has published, as far as it is known.
+// An issuer holds what the region has published, as far as it is known.
 type issuer struct {
 	url string
-	// publisher is the region whose status lists the tokens name.
-	publisher string
-	// home is the name of the region for which a stand-in serves. It is empty for the home region itself.
-	home string
-
-	inService inServiceAnswers
 
 	// mu is never held during a request, a signature check or a decompression.
 	mu    sync.RWMutex
@@ -42,6 +36,8 @@ type issuer struct {
 	lists map[string]*statusList
 	// dated has the last version of each list that had as_of.
 	dated map[string]*statusList
+	// gone has the lists whose address has answered 410, and the time of that answer.
+	gone map[string]int64
 	// The remaining fields are what the feed has said.
 	asOf     int64
 	resets   uint64
@@ -73,44 +69,20 @@ func (k issuerKeys) areOld(now int64) bool {
 
 func newIssuer(url string) *issuer {
 	return &issuer{
-		url:       url,
-		publisher: url,
-		lists:     map[string]*statusList{},
-		dated:     map[string]*statusList{},
-		reported:  map[string]*reportedList{},
+		url:      url,
+		lists:    map[string]*statusList{},
+		dated:    map[string]*statusList{},
+		gone:     map[string]int64{},
+		reported: map[string]*reportedList{},
 	}
 }
 
-// newStandIn takes an issuer such as https://us.example/for/eu, whose lists are those of https://us.example.
-func newStandIn(url string) (*issuer, error) {
-	const separator = "/for/"
-	at := strings.LastIndex(url, separator)
-	if at < 0 || at+len(separator) == len(url) {
-		return nil, fmt.Errorf("%q is not the issuer of a stand-in, which ends with /for/REGION: "+
-			"copy it from `stand_in_issuers` of the home region's metadata", url)
-	}
-	standIn := newIssuer(url)
-	standIn.publisher = url[:at]
-	standIn.home = url[at+len(separator):]
-	return standIn, nil
-}
-
-// newLearnedStandIn takes an issuer from the metadata of the home region.
-func newLearnedStandIn(url string, home *issuer) (*issuer, error) {
-	if err := fetch.CheckIssuer(url); err != nil {
-		return nil, err
-	}
-	// The loopback of a region elsewhere is not that of this machine, where any process could answer with its keys.
-	isPlain := func(url string) bool { return strings.HasPrefix(strings.ToLower(url), "http:") }
-	if isPlain(url) && !isPlain(home.url) {
-		return nil, fmt.Errorf("the stand-in %q does not use HTTPS, although its home region does", url)
-	}
-	return newStandIn(url)
-}
+// keysDocument returns the name under which the keys are fetched.
+func (i *issuer) keysDocument() document { return document(i.url) }
 
 // publishes reports whether the text is the address of a status list of this issuer.
 func (i *issuer) publishes(uri string) bool {
-	path, isBelow := strings.CutPrefix(uri, i.publisher)
+	path, isBelow := strings.CutPrefix(uri, i.url)
 	id, isList := strings.CutPrefix(path, "/statuslists/")
 	return isBelow && isList && len(id) == 16 && strings.Trim(id, "0123456789abcdef") == ""
 }
@@ -138,13 +110,17 @@ func (i *issuer) takeKeys(ofTokens, ofLists []byte, now int64) error {
 	keys := issuerKeys{fetched: now}
 	var err error
 	if keys.ofTokens, err = parseKeySet(ofTokens); err != nil {
-		return fmt.Errorf("`jwks_uri`: %w", err)
+		return fmt.Errorf("the keys of tokens: %w", err)
 	}
 	if keys.ofLists, err = parseKeySet(ofLists); err != nil {
 		return fmt.Errorf("`status_list_jwks_uri`: %w", err)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	// Lists end with their key. Otherwise a stand-in could sign one with a key of its own that outlasts the failover.
+	isDisowned := func(_ string, list *statusList) bool { return !keys.ofLists.contains(list.key) }
+	maps.DeleteFunc(i.lists, isDisowned)
+	maps.DeleteFunc(i.dated, isDisowned)
 	i.keys = keys
 	return nil
 }
@@ -155,7 +131,7 @@ func (i *issuer) takeList(uri, text string, resets uint64, now int64) error {
 	if err != nil {
 		return fmt.Errorf("the status list is %w", err)
 	}
-	if signed.typ() != "statuslist+jwt" || signed.claims.text("iss") != i.publisher || signed.claims.text("sub") != uri {
+	if signed.typ() != "statuslist+jwt" || signed.claims.text("iss") != i.url || signed.claims.text("sub") != uri {
 		return errors.New("`typ`, `iss` or `sub` is not that of the status list at this address")
 	}
 	key := i.knownKeys().ofLists[signed.header.KeyID]
@@ -169,6 +145,7 @@ func (i *issuer) takeList(uri, text string, resets uint64, now int64) error {
 	if err != nil {
 		return err
 	}
+	list.key = key
 
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -183,7 +160,16 @@ func (i *issuer) takeList(uri, text string, resets uint64, now int64) error {
 	if list.isDated {
 		i.dated[uri] = list
 	}
+	delete(i.gone, uri)
 	return nil
+}
+
+// takeGone records that the address of a list has answered 410, as it does while a stand-in serves.
+func (i *issuer) takeGone(uri string, now int64) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	maps.DeleteFunc(i.gone, func(_ string, answered int64) bool { return answered+goneSeconds <= now })
+	i.gone[uri] = now
 }
 
 // takeEvent acts on an event of the feed, and ignores unknown names.
@@ -222,18 +208,22 @@ type statusFacts struct {
 	list, dated *statusList
 	feedAsOf    int64
 	isReported  bool
+	// isGone is true if the address of the list has answered 410 a moment ago.
+	isGone bool
 }
 
-func (i *issuer) statusFacts(uri string, index int) statusFacts {
+func (i *issuer) statusFacts(uri string, index int, now int64) statusFacts {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
 	reported := i.reported[uri]
+	gone, wasGone := i.gone[uri]
 	return statusFacts{
 		keys:       i.keys,
 		list:       i.lists[uri],
 		dated:      i.dated[uri],
 		feedAsOf:   i.asOf,
 		isReported: reported != nil && reported.marks[index/8]>>(index%8)&1 == 1,
+		isGone:     wasGone && gone <= now && now < gone+goneSeconds,
 	}
 }
 

@@ -184,3 +184,5 @@ func (u *usedProofs) raiseFloor(key string, issued int64) {
 		u.floor = max(u.floor, dropped.issued)
 	}
 }
+
+func distance(a, b int64) int64 { return max(a-b, b-a) }

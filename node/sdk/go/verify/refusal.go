@@ -12,27 +12,26 @@ type Reason string
 
 // The reasons of a [Refusal]. Its status is 401 unless noted.
 const (
-	ReasonMissing       Reason = "missing"         // The request has no access token.
-	ReasonOpaque        Reason = "opaque"          // Only the region's /introspect can verify the token.
-	ReasonMalformed     Reason = "malformed"       // The text is not a token, or lacks a claim.
-	ReasonWrongType     Reason = "wrong_type"      // The token is not an access token of the configured type.
-	ReasonIssuer        Reason = "issuer"          // The token is from another issuer.
-	ReasonKeyUnknown    Reason = "key_unknown"     // The issuer does not publish the token's key.
-	ReasonSignature     Reason = "signature"       // The signature is invalid.
-	ReasonAudience      Reason = "audience"        // The token is for another service.
-	ReasonExpired       Reason = "expired"         // The token has expired.
-	ReasonNotYetValid   Reason = "not_yet_valid"   // The token begins more than a minute from now.
-	ReasonBinding       Reason = "binding"         // The claim cnf does not fit the request's scheme, or is unknown.
-	ReasonCertificate   Reason = "certificate"     // The token is bound to a certificate that the request does not show.
-	ReasonProofMissing  Reason = "proof_missing"   // The token is bound to a key, and the request has no proof.
-	ReasonProofInvalid  Reason = "proof_invalid"   // The proof does not fit the token or the request.
-	ReasonProofReplayed Reason = "proof_replayed"  // The proof was used before.
-	ReasonScope         Reason = "scope"           // 403: The token lacks a scope.
-	ReasonRevoked       Reason = "revoked"         // The token is revoked.
-	ReasonHomeServes    Reason = "home_serves"     // The token is from a stand-in, although the home region serves.
-	ReasonStandInServes Reason = "stand_in_serves" // The token is from a lost home region, and a stand-in serves.
-	ReasonUnknown       Reason = "unknown"         // 503: Revocations are not known up to now.
-	ReasonUnavailable   Reason = "unavailable"     // 503: A document that the decision needs could not be fetched.
+	ReasonMissing       Reason = "missing"        // The request has no access token.
+	ReasonOpaque        Reason = "opaque"         // Only the region's /introspect can verify the token.
+	ReasonMalformed     Reason = "malformed"      // The text is not a token, or lacks a claim.
+	ReasonWrongType     Reason = "wrong_type"     // The token is not an access token of the configured type.
+	ReasonIssuer        Reason = "issuer"         // The token is from another issuer.
+	ReasonKeyUnknown    Reason = "key_unknown"    // The issuer does not publish the token's key.
+	ReasonSignature     Reason = "signature"      // The signature is invalid.
+	ReasonAudience      Reason = "audience"       // The token is for another service.
+	ReasonExpired       Reason = "expired"        // The token has expired.
+	ReasonNotYetValid   Reason = "not_yet_valid"  // The token begins more than a minute from now.
+	ReasonBinding       Reason = "binding"        // The claim cnf does not fit the request's scheme, or is unknown.
+	ReasonCertificate   Reason = "certificate"    // The token is bound to a certificate that the request does not show.
+	ReasonProofMissing  Reason = "proof_missing"  // The token is bound to a key, and the request has no proof.
+	ReasonProofInvalid  Reason = "proof_invalid"  // The proof does not fit the token or the request.
+	ReasonProofReplayed Reason = "proof_replayed" // The proof was used before.
+	ReasonScope         Reason = "scope"          // 403: The token lacks a scope.
+	ReasonRevoked       Reason = "revoked"        // The token is revoked.
+	ReasonStale         Reason = "stale"          // Revocations of the token are unknown for too long, and only a new one helps.
+	ReasonUnknown       Reason = "unknown"        // 503: Revocations are not known up to now.
+	ReasonUnavailable   Reason = "unavailable"    // 503: A document that the decision needs could not be fetched.
 )
 
 const (
@@ -68,8 +67,7 @@ var refusals = map[Reason]struct {
 	ReasonProofReplayed: {401, invalidProof, "the proof was used before"},
 	ReasonScope:         {403, "insufficient_scope", "the token lacks a scope"},
 	ReasonRevoked:       {401, invalidToken, "the token is revoked"},
-	ReasonHomeServes:    {401, invalidToken, "the token is from a stand-in, but the home region serves"},
-	ReasonStandInServes: {401, invalidToken, "the home region is out of service: get a token from its stand-in"},
+	ReasonStale:         {401, invalidToken, "the token's status can no longer be checked: get a new token"},
 	ReasonUnknown:       {503, "", "revocations are not known up to now"},
 	ReasonUnavailable:   {503, "", "the issuer's keys or its status list are not available"},
 }
@@ -88,20 +86,11 @@ type Refusal struct {
 	cause  error
 	// due is a document that could change the answer.
 	due document
-	// background has documents that should be fetched while the request waits for due, or for later requests.
-	background []document
-	// issuer is that of the token, if only the lack of its documents prevents an answer.
-	issuer *issuer
 }
 
 func refuse(reason Reason) *Refusal { return &Refusal{Reason: reason} }
 
 func unavailable(due document) *Refusal { return &Refusal{Reason: ReasonUnavailable, due: due} }
-
-// lacking refuses a token for want of a document of its own issuer.
-func lacking(due document) *Refusal {
-	return &Refusal{Reason: ReasonUnavailable, due: due, issuer: due.issuer}
-}
 
 // Error returns the description that the challenge has too.
 func (r *Refusal) Error() string {

@@ -28,7 +28,6 @@ const (
 	metadataPath = "/.well-known/openid-configuration"
 	listKeysPath = "/jwks/status-lists"
 	listPath     = "/statuslists/00000000000000ab"
-	standInPath  = "/for/eu"
 )
 
 // A clock moves only when a test advances it.
@@ -36,7 +35,7 @@ type clock struct{ seconds atomic.Int64 }
 
 func (c *clock) now() time.Time { return time.Unix(1_782_000_000+c.seconds.Load(), 0) }
 
-// A region is an HTTP server that is an issuer, and also the stand-in of the region "eu". Tests replace its handlers.
+// A region is an HTTP server that is an issuer. Tests replace its handlers.
 type region struct {
 	url   string
 	clock *clock
@@ -51,11 +50,12 @@ type region struct {
 
 func newRegion(t testing.TB, c *clock) *region {
 	r := &region{clock: c, tokenKey: newKey(), listKey: newKey(), requests: map[string]int{}}
-	r.handlers = map[string]http.HandlerFunc{"/in-service": answerWith(http.StatusNoContent), listPath: r.serveList}
-	for _, prefix := range []string{"", standInPath} {
-		r.handlers[prefix+metadataPath] = func(w http.ResponseWriter, _ *http.Request) { r.serveMetadata(w, r.url+prefix) }
-		r.handlers[prefix+"/jwks"] = r.serveKeys(&r.tokenKey)
-		r.handlers[prefix+listKeysPath] = r.serveKeys(&r.listKey)
+	r.handlers = map[string]http.HandlerFunc{
+		metadataPath: r.serveMetadata,
+		"/jwks":      r.serveKeys(&r.tokenKey),
+		"/jwks/home": r.serveKeys(&r.tokenKey),
+		listKeysPath: r.serveKeys(&r.listKey),
+		listPath:     r.serveList,
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		handler := answerWith(http.StatusNotFound)
@@ -120,10 +120,12 @@ func (r *region) wantCount(t *testing.T, path string, want int) {
 // publish replaces members of the metadata, and removes those that are nil.
 func (r *region) publish(members map[string]any) { r.change(func() { r.metadata = members }) }
 
-func (r *region) serveMetadata(w http.ResponseWriter, issuer string) {
+func (r *region) serveMetadata(w http.ResponseWriter, _ *http.Request) {
+	issuer := r.url
 	metadata := map[string]any{
 		"issuer":                   issuer,
 		"jwks_uri":                 issuer + "/jwks",
+		"home_jwks_uri":            issuer + "/jwks/home",
 		"status_list_jwks_uri":     issuer + listKeysPath,
 		"revocation_feed_endpoint": issuer + "/revocations",
 	}
@@ -174,8 +176,18 @@ func (r *region) token(changes map[string]any) string {
 	return r.signToken(must(json.Marshal(r.claims(changes))))
 }
 
-func (r *region) standInToken() string {
-	return r.token(map[string]any{"iss": r.url + standInPath, "exq_home": "eu"})
+// standInToken returns a token as a stand-in issues it, but with a longer life.
+func (r *region) standInToken(key jose.JSONWebKey) string {
+	claims := r.claims(map[string]any{"exq_home": "eu"})
+	delete(claims, "status")
+	return sign(key, "at+jwt", must(json.Marshal(claims)))
+}
+
+// failOver answers as the region's balancer does while a stand-in serves with this key.
+func (r *region) failOver(key jose.JSONWebKey) {
+	r.handle("/jwks", r.serveKeys(&r.tokenKey, &key))
+	r.handle("/jwks/home", answerWith(http.StatusServiceUnavailable))
+	r.handle(listPath, answerWith(http.StatusGone))
 }
 
 func (r *region) signToken(payload []byte) (text string) {
@@ -192,7 +204,7 @@ func (r *region) verifier(config Config) (*Verifier, *logBuffer) {
 	v := must(New(config))
 	v.now = r.clock.now
 	v.limits = limits{
-		request: time.Hour, document: time.Hour, inService: time.Hour, feedSilence: time.Hour,
+		request: time.Hour, document: time.Hour, feedSilence: time.Hour,
 		feedPause: time.Millisecond, feedPauseMax: time.Millisecond,
 	}
 	return v, log

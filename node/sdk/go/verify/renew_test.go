@@ -12,7 +12,7 @@ import (
 func TestAServiceStartsDuringAnOutage(t *testing.T) {
 	home := newRegion(t, &clock{})
 	serve := home.handle(metadataPath, answerWith(http.StatusBadGateway))
-	v, log := home.verifier(Config{Feed: &Feed{"id", "secret"}, DiscoverStandIns: true})
+	v, log := home.verifier(Config{Feed: &Feed{"id", "secret"}})
 	settle(t, v)
 	home.wantCount(t, metadataPath, 0)
 
@@ -70,13 +70,13 @@ func TestWaitsAreBounded(t *testing.T) {
 	}
 }
 
-func TestUnknownKeysCauseOneFetchInTenSeconds(t *testing.T) {
+func TestUnknownKeysCauseOneFetchInTwoSeconds(t *testing.T) {
 	home := newRegion(t, &clock{})
 	v, _ := home.verifier(Config{})
 	old := home.token(nil)
 	wantReason(t, v, old, accepted)
 	home.change(func() { home.tokenKey = newKey() })
-	home.clock.seconds.Add(9)
+	home.clock.seconds.Add(1)
 	wantReason(t, v, home.token(nil), ReasonKeyUnknown)
 	home.clock.seconds.Add(1)
 	wantReason(t, v, home.token(nil), accepted)
@@ -198,158 +198,68 @@ func TestAListFromBeforeAResetIsFetchedAgain(t *testing.T) {
 	wantReason(t, v, home.token(nil), ReasonRevoked)
 }
 
-func TestTheHomeRegionDecidesAboutAStandIn(t *testing.T) {
-	for _, c := range []struct {
-		name      string
-		inService http.HandlerFunc
-		want      Reason
-	}{
-		{"204", answerWith(204), ReasonHomeServes},
-		{"503", answerWith(503), accepted},
-		{"502", answerWith(502), accepted},
-		{"silence", staySilent, accepted},
-		{"a closed connection", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, accepted},
-		{"200", answerWith(200), ReasonUnavailable},
-		{"404", answerWith(404), ReasonUnavailable},
-		{"a redirect", http.RedirectHandler("http://127.0.0.1:1/", http.StatusFound).ServeHTTP, ReasonUnavailable},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			home := newRegion(t, &clock{})
-			other := newRegion(t, home.clock)
-			home.handle("/in-service", c.inService)
-			v, _ := home.verifier(Config{StandIns: []string{other.url + standInPath}})
-			if c.name == "silence" {
-				v.limits.inService = 10 * time.Millisecond
-			}
-			wantReason(t, v, other.standInToken(), c.want)
-			home.wantCount(t, metadataPath, 0)
-		})
-	}
-}
+func TestARunningServiceFollowsAFailoverAndTheReturn(t *testing.T) {
+	home := newRegion(t, &clock{})
+	v, _ := home.verifier(Config{})
+	early, key := home.token(nil), newKey()
+	wantReason(t, v, early, accepted)
 
-// evacuate returns a region that is out of service, its stand-in that serves, and a configuration that names it.
-func evacuate(t *testing.T) (home, other *region, config Config) {
-	home = newRegion(t, &clock{})
-	other = newRegion(t, home.clock)
-	home.handle("/in-service", answerWith(503))
-	other.handle(standInPath+"/in-service", answerWith(204))
-	return home, other, Config{StandIns: []string{other.url + standInPath}}
-}
+	home.handle("/jwks", answerWith(503))
+	home.handle(listPath, answerWith(503))
+	home.clock.seconds.Add(151)
+	wantReason(t, v, early, ReasonUnknown)
+	wantReason(t, v, home.standInToken(key), ReasonKeyUnknown)
 
-func TestATokenOfALostRegionGets401IfItsStandInServes(t *testing.T) {
-	home, other, config := evacuate(t)
-	v, _ := home.verifier(config)
-	wantReason(t, v, home.token(nil), accepted) // An evacuated region still publishes.
-	settle(t, v)
+	home.failOver(key)
+	home.clock.seconds.Add(2)
+	wantReason(t, v, home.standInToken(key), accepted)
+	wantReason(t, v, early, ReasonStale)
 
-	home.handle(metadataPath, answerWith(502))
-	asked := home.count("/in-service")
-	v, _ = home.verifier(Config{})
-	wantReason(t, v, home.token(nil), ReasonUnavailable)
-	home.wantCount(t, "/in-service", asked)
-	for status, want := range map[int]Reason{204: ReasonStandInServes, 503: ReasonUnavailable, 404: ReasonUnavailable} {
-		other.handle(standInPath+"/in-service", answerWith(status))
-		v, _ = home.verifier(config)
-		wantReason(t, v, home.token(nil), want)
-	}
-}
-
-func TestRequestsDoNotWaitForASilentRegionWhileItsStandInServes(t *testing.T) {
-	home, other, config := evacuate(t)
-	home.hold(t, metadataPath)
-	v, _ := home.verifier(config)
-	token := home.token(nil)
-	v.limits.request = time.Millisecond
-	eventually(t, "the token gets 401", func() bool { return ask(t.Context(), v, token) == ReasonStandInServes })
-
-	v.limits.request = time.Hour
-	<-v.renew(inServiceOf(v.service.home))
-	<-v.renew(inServiceOf(v.service.standIns()[0]))
-	asked := other.count(standInPath + "/in-service")
-	home.clock.seconds.Add(1)
-	wantReason(t, v, token, ReasonStandInServes)
-	other.wantCount(t, standInPath+"/in-service", asked)
-	home.clock.seconds.Add(1)
-	wantReason(t, v, token, ReasonStandInServes)
-}
-
-func TestALearnedStandInEndsThe503Too(t *testing.T) {
-	home, _, config := evacuate(t)
-	home.publish(map[string]any{"stand_in_issuers": config.StandIns})
-	v, _ := home.verifier(Config{DiscoverStandIns: true})
-	token := home.token(nil)
-	wantReason(t, v, token, accepted)
-	settle(t, v)
-	home.handle(metadataPath, answerWith(502))
+	home.handle(listPath, home.serveList)
+	wantReason(t, v, home.token(nil), accepted)
+	home.handle("/jwks", home.serveKeys(&home.tokenKey))
 	home.clock.seconds.Add(300)
-	wantReason(t, v, token, ReasonStandInServes)
+	wantReason(t, v, home.standInToken(key), ReasonKeyUnknown)
 }
 
-func TestASlowIssuerDoesNotBlockAnother(t *testing.T) {
-	for _, isHomeSlow := range []bool{true, false} {
-		home := newRegion(t, &clock{})
-		other := newRegion(t, home.clock)
-		home.handle("/in-service", answerWith(503))
-		v, _ := home.verifier(Config{StandIns: []string{other.url + standInPath}})
-		if isHomeSlow {
-			arrived, _ := home.hold(t, metadataPath)
-			go ask(t.Context(), v, home.token(nil))
-			<-arrived
-			wantReason(t, v, other.standInToken(), accepted)
-		} else {
-			arrived, _ := other.hold(t, standInPath+metadataPath)
-			go ask(t.Context(), v, other.standInToken())
-			<-arrived
-			wantReason(t, v, home.token(nil), accepted)
-		}
-	}
-}
-
-func TestStandInsAreLearnedOnlyOnRequest(t *testing.T) {
+func TestAServiceStartsWhileAStandInServes(t *testing.T) {
 	home := newRegion(t, &clock{})
-	other := newRegion(t, home.clock)
-	home.handle("/in-service", answerWith(503))
-	const insecure = "http://us.example/for/eu"
-	home.publish(map[string]any{"stand_in_issuers": []any{7, other.url, insecure, other.url + standInPath}})
-	token := other.standInToken()
-
-	plain, _ := home.verifier(Config{})
-	wantReason(t, plain, home.token(nil), accepted)
-	wantReason(t, plain, token, ReasonIssuer)
-
-	v, _ := home.verifier(Config{DiscoverStandIns: true})
-	wantReason(t, v, token, accepted)
-	wantReason(t, v, other.token(nil), ReasonIssuer)
-	wantReason(t, v, other.token(map[string]any{"iss": insecure, "exq_home": "eu"}), ReasonIssuer)
-
-	renew := func() {
-		home.clock.seconds.Add(10)
-		<-v.renew(keysOf(v.service.home))
-	}
-	renew()
-	wantReason(t, v, token, accepted)
-	other.wantCount(t, standInPath+"/jwks", 1)
-
-	serve := home.handle(metadataPath, answerWith(503))
-	renew()
-	wantReason(t, v, token, accepted)
-	late, _ := home.verifier(Config{DiscoverStandIns: true})
-	wantReason(t, late, token, ReasonUnavailable)
-
-	home.handle(metadataPath, serve)
-	home.publish(nil)
-	renew()
-	wantReason(t, v, token, ReasonIssuer)
-}
-
-func TestRunLearnsStandInsWithoutARequest(t *testing.T) {
-	home := newRegion(t, &clock{})
-	const standIn = "https://us.example/for/eu"
-	home.publish(map[string]any{"stand_in_issuers": []string{standIn}})
-	v, _ := home.verifier(Config{DiscoverStandIns: true})
+	key := newKey()
+	home.failOver(key)
+	home.handle("/revocations", answerWith(503))
+	v, _ := home.verifier(Config{Feed: &Feed{"id", "secret"}})
 	run(t, v)
-	eventually(t, "the stand-in is known", func() bool { return v.service.issuerNamed(standIn) != nil })
-	if v.Run(t.Context()) == nil {
-		t.Error("a second Run has returned no error")
+	access := must(v.VerifyCredentials(t.Context(), Credentials{Authorization: "Bearer " + home.standInToken(key)}))
+	wantReason(t, v, home.token(nil), ReasonStale)
+	if _, err := v.Status(t.Context(), home.claims(nil)); reasonOf(err) != ReasonStale {
+		t.Errorf("Status() = %v, want %s", err, ReasonStale)
 	}
+	home.clock.seconds.Add(151)
+	if got := reasonOf(v.Recheck(t.Context(), access)); got != ReasonStale {
+		t.Errorf("Recheck() = %s, want %s", got, ReasonStale)
+	}
+}
+
+func TestOnly410ForAListMakesATokenStale(t *testing.T) {
+	for status, path := range map[int]string{404: listPath, 503: listPath, 410: "/jwks"} {
+		home := newRegion(t, &clock{})
+		home.handle(path, answerWith(status))
+		v, _ := home.verifier(Config{})
+		wantReason(t, v, home.token(nil), ReasonUnavailable)
+	}
+}
+
+func TestAServiceWithOnlyHomeKeysRefusesTheFailoverKey(t *testing.T) {
+	home := newRegion(t, &clock{})
+	key := newKey()
+	home.failOver(key)
+	v, _ := home.verifier(Config{HomeKeysOnly: true})
+	wantReason(t, v, home.standInToken(key), ReasonUnavailable)
+
+	// After the return, /jwks has the failover key until its window ends.
+	home.handle("/jwks/home", home.serveKeys(&home.tokenKey))
+	home.handle(listPath, home.serveList)
+	home.clock.seconds.Add(2)
+	wantReason(t, v, home.standInToken(key), ReasonKeyUnknown)
+	wantReason(t, v, home.token(nil), accepted)
 }

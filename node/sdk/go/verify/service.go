@@ -3,55 +3,29 @@ package verify
 import (
 	"cmp"
 	"crypto/sha256"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
-// A document is something that an issuer publishes. The zero value is none.
-type document struct {
-	issuer *issuer
-	kind   documentKind
-	// url is the address of a list or of /in-service. For the keys, it is the issuer.
-	url string
-}
+// unlistedStalenessSeconds is the default of [Config.MaxStaleness] for a token without status. It equals that of a list
+// with the default ttl.
+const unlistedStalenessSeconds = 150
 
-type documentKind int
-
-const (
-	kindKeys documentKind = iota + 1
-	kindList
-	kindInService
-)
-
-func keysOf(from *issuer) document { return document{from, kindKeys, from.url} }
-
-func inServiceOf(from *issuer) document {
-	return document{from, kindInService, from.url + "/in-service"}
-}
-
-func (r reference) document() document { return document{r.issuer, kindList, r.list} }
+// A document can be fetched: it is the address of a status list, or the issuer for its keys. The zero value is none.
+type document string
 
 // A moment is the time of a decision in seconds since 1970, with the documents that its request has waited for.
 type moment struct {
-	now int64
-	// began is the time at which the request arrived.
-	began int64
+	now   int64
 	tried []document
 }
 
 // A service decides about requests. It reads no clock and no socket: it is given documents, and names those that are
 // due.
 type service struct {
-	home               *issuer
-	configured         map[string]*issuer
-	configuredStandIns []*issuer
-	// learned has the stand-ins of the home region's metadata. It is nil until that was read.
-	learned           atomic.Pointer[map[string]*issuer]
-	discoversStandIns bool
+	home *issuer
 
 	audience, typ, baseURL string
 	maxStaleness           time.Duration
@@ -61,32 +35,17 @@ type service struct {
 	proofs *usedProofs
 }
 
-func newService(config Config) (*service, error) {
-	home := newIssuer(config.Issuer)
-	s := &service{
-		home:              home,
-		configured:        map[string]*issuer{},
-		discoversStandIns: config.DiscoverStandIns,
-		audience:          config.Audience,
-		typ:               normalType(cmp.Or(config.Type, "at+jwt")),
-		baseURL:           strings.TrimRight(cmp.Or(config.BaseURL, origin(config.Audience)), "/"),
-		maxStaleness:      config.MaxStaleness,
-		acceptUnknown:     config.AcceptUnknown,
-		tokens:            tokenCache{kept: cmp.Or(config.TokensKept, defaultTokensKept), tokens: map[digest]*token{}},
-		proofs:            newUsedProofs(proofsKept),
+func newService(config Config) *service {
+	return &service{
+		home:          newIssuer(config.Issuer),
+		audience:      config.Audience,
+		typ:           normalType(cmp.Or(config.Type, "at+jwt")),
+		baseURL:       strings.TrimRight(cmp.Or(config.BaseURL, origin(config.Audience)), "/"),
+		maxStaleness:  config.MaxStaleness,
+		acceptUnknown: config.AcceptUnknown,
+		tokens:        tokenCache{kept: cmp.Or(config.TokensKept, defaultTokensKept), tokens: map[digest]*token{}},
+		proofs:        newUsedProofs(proofsKept),
 	}
-	for _, name := range config.StandIns {
-		standIn, err := newStandIn(name)
-		if err != nil {
-			return nil, err
-		}
-		if s.configured[name] == nil {
-			s.configured[name] = standIn
-			s.configuredStandIns = append(s.configuredStandIns, standIn)
-		}
-	}
-	s.configured[home.url] = home
-	return s, nil
 }
 
 func origin(audience string) string {
@@ -95,49 +54,6 @@ func origin(audience string) string {
 		return ""
 	}
 	return address.Scheme + "://" + address.Host
-}
-
-func (s *service) issuerNamed(name string) *issuer {
-	if found := s.configured[name]; found != nil {
-		return found
-	}
-	if learned := s.learned.Load(); learned != nil {
-		return (*learned)[name]
-	}
-	return nil
-}
-
-// standIns returns the configured stand-ins in their order, and then the learned ones.
-func (s *service) standIns() []*issuer {
-	all := slices.Clone(s.configuredStandIns)
-	if learned := s.learned.Load(); learned != nil {
-		for _, name := range slices.Sorted(maps.Keys(*learned)) {
-			if s.configured[name] == nil {
-				all = append(all, (*learned)[name])
-			}
-		}
-	}
-	return all
-}
-
-// takeStandIns replaces the learned stand-ins. Those that remain keep their documents.
-func (s *service) takeStandIns(named map[string]*issuer) {
-	learned := maps.Clone(named)
-	for name := range learned {
-		learned[name] = cmp.Or(s.issuerNamed(name), learned[name])
-	}
-	s.learned.Store(&learned)
-}
-
-// refuseIssuer refuses a token whose issuer is not known. The home region's metadata may yet name it as a stand-in.
-func (s *service) refuseIssuer(name string) *Refusal {
-	switch {
-	case !s.discoversStandIns || !strings.Contains(name, "/for/"):
-		return refuse(ReasonIssuer)
-	case s.learned.Load() == nil:
-		return unavailable(keysOf(s.home))
-	}
-	return &Refusal{Reason: ReasonIssuer, due: keysOf(s.home)}
 }
 
 // verify returns who sends a request, and the documents that should be renewed.
@@ -151,56 +67,6 @@ func (s *service) verify(shown *Credentials, scopes []string, at moment) (*Acces
 		refusal.scheme = scheme
 	}
 	return access, due, refusal
-}
-
-// referToStandIn turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
-//
-// Clients replace a token only after 401. The answers of /in-service count as of the arrival of the request, because
-// they would be too old after its wait for a silent region.
-func (s *service) referToStandIn(refusal *Refusal, at moment) *Refusal {
-	if refusal.issuer != s.home {
-		return refusal
-	}
-	standIns := s.standIns()
-	home := s.home.inService.last(at)
-	if len(standIns) == 0 || home.isRecent && home.serves {
-		return refusal
-	}
-	var questions []document
-	if !home.isRecent {
-		questions = append(questions, inServiceOf(s.home))
-	}
-	var wasLost, isLost bool
-	for _, standIn := range standIns {
-		other := standIn.inService.last(at)
-		if !other.isRecent {
-			questions = append(questions, inServiceOf(standIn))
-		}
-		if home.isAway && other.serves {
-			wasLost = true
-			isLost = isLost || home.isRecent && other.isRecent
-		}
-	}
-	// An evacuated region still publishes, so a request that has begun to fetch from it continues.
-	isFetching := slices.ContainsFunc(at.tried, func(due document) bool { return due.kind != kindInService })
-	wanted := []document{refusal.due}
-	switch {
-	case isLost:
-		refusal = &Refusal{Reason: ReasonStandInServes, scheme: refusal.scheme}
-	case wasLost && !isFetching:
-		wanted = slices.Concat(questions, wanted)
-	default:
-		wanted = slices.Concat(wanted, questions)
-	}
-	wanted = slices.DeleteFunc(wanted, func(due document) bool {
-		return due == document{} || slices.Contains(at.tried, due)
-	})
-	if len(wanted) > 0 && (!isLost || isFetching) {
-		refusal.due = wanted[0]
-		wanted = wanted[1:]
-	}
-	refusal.background = wanted
-	return refusal
 }
 
 func splitAuthorization(header string) (scheme, text string) {
@@ -253,11 +119,11 @@ func (s *service) verifyToken(
 // recheck repeats the checks whose result can change after a request was accepted.
 func (s *service) recheck(verified *token, at moment) ([]document, *Refusal) {
 	// A token that another service has verified was checked against another audience.
-	if s.issuerNamed(verified.issuer.url) != verified.issuer {
+	if verified.issuer != s.home {
 		return nil, refuse(ReasonIssuer)
 	}
 	if !s.stillTrusts(verified) {
-		return nil, &Refusal{Reason: ReasonKeyUnknown, due: keysOf(verified.issuer)}
+		return nil, &Refusal{Reason: ReasonKeyUnknown, due: s.home.keysDocument()}
 	}
 	if refusal := checkTimes(verified, at.now); refusal != nil {
 		return nil, refusal
@@ -266,10 +132,9 @@ func (s *service) recheck(verified *token, at moment) ([]document, *Refusal) {
 	return due, refusal
 }
 
-// stillTrusts reports whether the token's issuer is still accepted, and still publishes the token's key.
+// stillTrusts reports whether the issuer still publishes the token's key.
 func (s *service) stillTrusts(verified *token) bool {
-	from := verified.issuer
-	return s.issuerNamed(from.url) == from && from.knownKeys().ofTokens.contains(verified.key)
+	return s.home.knownKeys().ofTokens.contains(verified.key)
 }
 
 // read checks what depends neither on the request nor on the times of the token.
@@ -285,20 +150,17 @@ func (s *service) read(text string, now int64) (*token, *Refusal) {
 		return nil, refuse(ReasonWrongType)
 	}
 	claims := signed.claims
-	from := s.issuerNamed(claims.text("iss"))
-	if from == nil {
-		return nil, s.refuseIssuer(claims.text("iss"))
-	}
-	if claims.text("exq_home") != from.home || from.home == "" && claims["exq_home"] != nil {
+	from := s.home
+	if claims.text("iss") != from.url {
 		return nil, refuse(ReasonIssuer)
 	}
 	keys := from.knownKeys()
 	key := keys.ofTokens[signed.header.KeyID]
 	switch {
 	case key == nil && keys.areCurrent(now):
-		return nil, &Refusal{Reason: ReasonKeyUnknown, due: keysOf(from)}
+		return nil, &Refusal{Reason: ReasonKeyUnknown, due: from.keysDocument()}
 	case key == nil:
-		return nil, lacking(keysOf(from))
+		return nil, unavailable(from.keysDocument())
 	case !key.signs(signed):
 		return nil, refuse(ReasonSignature)
 	case claims.text("aud") != s.audience && !slices.Contains(claims.texts("aud"), s.audience):
@@ -362,15 +224,12 @@ func (s *service) admit(ref reference, at moment) (Status, []document, *Refusal)
 		return status, nil, refuse(ReasonRevoked)
 	}
 	refusal = &Refusal{Reason: ReasonUnknown, Since: status.Since}
-	if !s.acceptUnknown {
-		refusal.issuer = ref.issuer
-	}
-	list := ref.document()
+	list := document(ref.list)
 	if slices.Contains(due, list) {
 		refusal.due = list
 	}
 	// Even a service that accepts what is unknown first tries to know.
-	if !s.acceptUnknown || refusal.due == list && !slices.Contains(at.tried, list) {
+	if !s.acceptUnknown || refusal.due != "" && !slices.Contains(at.tried, list) {
 		return status, nil, refusal
 	}
 	return status, due, nil
@@ -378,17 +237,11 @@ func (s *service) admit(ref reference, at moment) (Status, []document, *Refusal)
 
 // statusOfClaims returns the status of a token that another library has verified.
 func (s *service) statusOfClaims(claims object, now int64) (Status, []document, *Refusal) {
-	from := s.issuerNamed(claims.text("iss"))
-	if from == nil {
-		return Status{}, nil, s.refuseIssuer(claims.text("iss"))
+	if claims.text("iss") != s.home.url {
+		return Status{}, nil, refuse(ReasonIssuer)
 	}
-	begins, hasTime := claims.seconds("iat")
-	if !claims.has("iat") {
-		begins = now
-		hasTime = true
-	}
-	ref, hasStatus := readReference(claims, from, begins)
-	if !hasTime || !hasStatus {
+	ref, ok := readReference(claims, s.home)
+	if !ok {
 		return Status{}, nil, refuse(ReasonMalformed)
 	}
 	return s.status(ref, now)
@@ -396,30 +249,32 @@ func (s *service) statusOfClaims(claims object, now int64) (Status, []document, 
 
 // status checks what depends on the age of documents. If the list is due, it is the first document.
 func (s *service) status(ref reference, now int64) (Status, []document, *Refusal) {
-	facts := ref.issuer.statusFacts(ref.list, ref.index)
+	facts := s.home.statusFacts(ref.list, ref.index, now)
 	if facts.isReported {
 		return Status{State: StateRevoked}, nil, nil
 	}
 	var due []document
 	if facts.keys.areOld(now) {
 		if !facts.keys.areCurrent(now) {
-			return Status{}, nil, lacking(keysOf(ref.issuer))
+			return Status{}, nil, unavailable(s.home.keysDocument())
 		}
-		due = append(due, keysOf(ref.issuer))
+		due = append(due, s.home.keysDocument())
 	}
-	if ref.issuer != s.home {
-		switch admits, isOld := s.home.inService.judge(ref.begins, now); {
-		case !admits && isOld:
-			return Status{}, nil, unavailable(inServiceOf(s.home))
-		case !admits:
-			return Status{}, nil, refuse(ReasonHomeServes)
-		case isOld:
-			due = append(due, inServiceOf(s.home))
+	if ref.list == "" {
+		status, refusal := s.unlistedStatus(ref.issued, now)
+		if refusal != nil {
+			return Status{}, nil, refusal
 		}
+		return status, due, nil
 	}
+	// After 410 a token gets 401, because clients replace it only then. The list is still requested first: the region
+	// may have returned, and its new tokens name the same list.
 	list := facts.list
 	if list == nil || list.expires <= now {
-		return Status{}, nil, lacking(ref.document())
+		if facts.isGone {
+			return Status{}, nil, &Refusal{Reason: ReasonStale, due: document(ref.list)}
+		}
+		return Status{}, nil, unavailable(document(ref.list))
 	}
 	if !list.covers(ref.index) {
 		return Status{}, nil, refuse(ReasonMalformed)
@@ -431,20 +286,39 @@ func (s *service) status(ref reference, now int64) (Status, []document, *Refusal
 	}
 	since := max(dated.asOf, facts.feedAsOf)
 	// A list that does not change is signed once in a ttl, and then used for another one.
-	maxStaleness := 2*list.ttl + 30
-	if s.maxStaleness != 0 {
-		maxStaleness = int64(s.maxStaleness / time.Second)
+	isKnown := since != 0 && now <= since+s.stalenessOr(2*list.ttl+30)
+	if facts.isGone && !isKnown && !s.acceptUnknown {
+		return Status{}, nil, &Refusal{Reason: ReasonStale, due: document(ref.list)}
 	}
-	isKnown := since != 0 && now <= since+maxStaleness
 	// The region may have a better list at any moment.
 	isPoor := !isKnown || !list.isDated
-	if list.isOld(now) || isPoor && list.fetched != now {
-		due = slices.Insert(due, 0, ref.document())
+	if !facts.isGone && (list.isOld(now) || isPoor && list.fetched != now) {
+		due = slices.Insert(due, 0, document(ref.list))
 	}
 	if !isKnown {
 		return Status{State: StateUnknown, Since: timeOrZero(since)}, due, nil
 	}
 	return Status{State: StateValid}, due, nil
+}
+
+// unlistedStatus returns the status of a token without the claim status, such as a stand-in's. The feed does not report
+// such a token.
+func (s *service) unlistedStatus(issued, now int64) (Status, *Refusal) {
+	switch {
+	// An iat far ahead would keep the token fresh for as long.
+	case issued > now+clocksApartSeconds:
+		return Status{}, refuse(ReasonNotYetValid)
+	case now <= issued+s.stalenessOr(unlistedStalenessSeconds):
+		return Status{State: StateValid}, nil
+	case s.acceptUnknown:
+		return Status{State: StateUnknown, Since: timeOrZero(issued)}, nil
+	}
+	return Status{}, refuse(ReasonStale)
+}
+
+// stalenessOr returns the seconds for which revocations may be unknown, given their default.
+func (s *service) stalenessOr(seconds int64) int64 {
+	return cmp.Or(int64(s.maxStaleness/time.Second), seconds)
 }
 
 func timeOrZero(seconds int64) time.Time {

@@ -19,6 +19,8 @@ const (
 
 // A statusList is one version of a token status list. It does not change. Times are seconds since 1970.
 type statusList struct {
+	// key has signed the list.
+	key     *publishedKey
 	fetched int64
 	expires int64
 	ttl     int64

@@ -19,10 +19,11 @@ type digest [sha256.Size]byte
 // A token has a verified signature, issuer and audience. It does not change.
 type token struct {
 	reference
+	issuer          *issuer
 	key             *publishedKey
 	subject, client string
 	scopes, roles   []string
-	expires         int64
+	begins, expires int64
 	// boundTo is the claim cnf. It can be empty although isBound is true, and then fits no request.
 	boundTo object
 	isBound bool
@@ -31,18 +32,23 @@ type token struct {
 
 // A reference has what the status of a token depends on.
 type reference struct {
-	issuer *issuer
-	begins int64
+	// list is empty for a token without the claim status. Then only issued, its iat, counts.
 	list   string
 	index  int
+	issued int64
 }
 
-// readReference accepts only a list of the issuer, because the address is fetched.
-func readReference(claims object, from *issuer, begins int64) (reference, bool) {
+// readReference accepts only a list of the issuer, because the address is fetched. A status that is malformed does not
+// count as an absent one.
+func readReference(claims object, from *issuer) (reference, bool) {
+	if !claims.has("status") {
+		issued, hasTime := claims.seconds("iat")
+		return reference{issued: issued}, hasTime
+	}
 	status := claims.object("status").object("status_list")
 	uri := status.text("uri")
 	index, isIndex := status.index("idx", listSize)
-	return reference{issuer: from, begins: begins, list: uri, index: index}, isIndex && from.publishes(uri)
+	return reference{list: uri, index: index}, isIndex && from.publishes(uri)
 }
 
 // readToken reads a verified token. It returns nil if a claim is missing or malformed.
@@ -53,18 +59,20 @@ func readToken(signed *signedText, from *issuer, key *publishedKey) *token {
 	expires, hasExpiry := claims.seconds("exp")
 	issued, hasTime := claims.seconds("iat")
 	notBefore, hasNotBefore := claims.seconds("nbf")
-	status, hasStatus := readReference(claims, from, max(issued, notBefore))
+	status, hasStatus := readReference(claims, from)
 	if !hasSubject || !hasClient || !hasExpiry || !hasTime || !hasStatus || hasNotBefore != claims.has("nbf") {
 		return nil
 	}
 	return &token{
 		reference: status,
+		issuer:    from,
 		key:       key,
 		subject:   subject,
 		client:    client,
 		// Only the space separates scopes (RFC 6749 section 3.3).
 		scopes:  strings.FieldsFunc(claims.text("scope"), func(r rune) bool { return r == ' ' }),
 		roles:   claims.texts("roles"),
+		begins:  max(issued, notBefore),
 		expires: expires,
 		boundTo: claims.object("cnf"),
 		isBound: claims.has("cnf"),
@@ -80,7 +88,6 @@ func (t *token) access(status Status) *Access {
 		Scopes:             slices.Clone(t.scopes),
 		Roles:              slices.Clone(t.roles),
 		Expires:            time.Unix(t.expires, 0),
-		Home:               t.issuer.home,
 		RevocationsUnknown: status.State == StateUnknown,
 		Since:              status.Since,
 		token:              t,

@@ -28,24 +28,22 @@ type vectors struct {
 type vectorCase struct {
 	Name   string
 	Config struct {
-		AcceptUnknown bool     `json:"accept_unknown"`
-		BaseURL       string   `json:"base_url"`
-		MaxStaleness  int64    `json:"max_staleness"`
-		ProofsKept    int      `json:"proofs_kept"`
-		StandIns      []string `json:"stand_ins"`
+		AcceptUnknown bool   `json:"accept_unknown"`
+		BaseURL       string `json:"base_url"`
+		MaxStaleness  int64  `json:"max_staleness"`
+		ProofsKept    int    `json:"proofs_kept"`
 		Typ           string
 	}
 	Steps []vectorStep
 }
 
 type vectorStep struct {
-	At, Began                 int64
-	Issuer, Keys, List, Event string
-	ListKeys                  string `json:"list_keys"`
-	InService                 *bool  `json:"in_service"`
-	Data, Claims, Expect      map[string]any
-	Scopes                    []string
-	Request                   *struct {
+	At                      int64
+	Keys, List, Gone, Event string
+	ListKeys                string `json:"list_keys"`
+	Data, Claims, Expect    map[string]any
+	Scopes                  []string
+	Request                 *struct {
 		Method, Path, Host, Authorization, Proof string
 		Certificate                              []byte
 	}
@@ -67,30 +65,29 @@ func loadVectors(t testing.TB) *vectors {
 }
 
 func (all *vectors) newService(c vectorCase) *service {
-	s := must(newService(Config{
+	s := newService(Config{
 		Issuer:        all.Config.Issuer,
 		Audience:      all.Config.Audience,
-		StandIns:      c.Config.StandIns,
 		Type:          c.Config.Typ,
 		BaseURL:       c.Config.BaseURL,
 		MaxStaleness:  time.Duration(c.Config.MaxStaleness) * time.Second,
 		AcceptUnknown: c.Config.AcceptUnknown,
-	}))
+	})
 	s.proofs = newUsedProofs(cmp.Or(c.Config.ProofsKept, proofsKept))
 	return s
 }
 
 // take gives the service a document or an event. The next request shows whether it is used.
 func (all *vectors) take(t testing.TB, s *service, step vectorStep, now int64) {
-	from := s.issuerNamed(cmp.Or(step.Issuer, all.Config.Issuer))
+	from := s.home
 	switch {
 	case step.Keys != "":
 		_ = from.takeKeys(all.Keys[step.Keys], all.Keys[cmp.Or(step.ListKeys, step.Keys)], now)
 	case step.List != "":
 		list := all.Lists[step.List]
 		_ = from.takeList(list.URI, list.Text, from.resetCount(), now)
-	case step.InService != nil:
-		from.inService.takeAnswer(*step.InService, now)
+	case step.Gone != "":
+		from.takeGone(step.Gone, now)
 	case step.Event != "":
 		from.takeEvent(step.Event, step.Data, now)
 	default:
@@ -121,25 +118,21 @@ func answer(s *service, step vectorStep, now int64) map[string]any {
 		}
 	}
 	if refusal != nil {
-		refusal = s.referToStandIn(refusal, moment{now: now, began: cmp.Or(step.Began, now)})
 		if step.Request != nil {
 			given["status"] = refusal.StatusCode()
 			given["headers"] = describeHeader(refusal.Header())
 		}
 		given["answer"] = refusal.Reason
 		since = refusal.Since
-		if refusal.due != (document{}) {
+		if refusal.due != "" {
 			due = append(due, refusal.due)
 		}
-		due = append(due, refusal.background...)
 	}
 	if !since.IsZero() {
 		given["since"] = since.Unix()
 	}
-	var urls []string
-	for _, document := range due {
-		urls = append(urls, document.url)
-		given["due"] = urls
+	if len(due) > 0 {
+		given["due"] = due
 	}
 	var decoded map[string]any
 	if err := json.Unmarshal(must(json.Marshal(given)), &decoded); err != nil {
@@ -155,9 +148,6 @@ func describeAccess(access *Access) map[string]any {
 		"client":  access.Client,
 		"scopes":  append([]string{}, slices.Sorted(slices.Values(access.Scopes))...),
 		"roles":   append([]string{}, access.Roles...),
-	}
-	if access.Home != "" {
-		given["home"] = access.Home
 	}
 	if access.RevocationsUnknown {
 		given["since"] = 0

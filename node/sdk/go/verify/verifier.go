@@ -27,6 +27,8 @@ type Verifier struct {
 	now               func() time.Time
 	limits            limits
 	isRunning         atomic.Bool
+	// tokenKeys is the member of the metadata with the address of the keys of tokens.
+	tokenKeys string
 
 	mu       sync.Mutex
 	renewals map[document]*renewal
@@ -39,8 +41,6 @@ type limits struct {
 	// request is the time that a request waits for all its documents.
 	request  time.Duration
 	document time.Duration
-	// inService is below request, because a request waits for this answer and then for a status list.
-	inService time.Duration
 	// feedSilence is three times the interval at which the feed sends something.
 	feedSilence             time.Duration
 	feedPause, feedPauseMax time.Duration
@@ -49,7 +49,6 @@ type limits struct {
 var defaultLimits = limits{
 	request:      2 * time.Second,
 	document:     5 * time.Second,
-	inService:    time.Second,
 	feedSilence:  15 * time.Second,
 	feedPause:    time.Second,
 	feedPauseMax: 30 * time.Second,
@@ -67,19 +66,19 @@ func New(config Config) (*Verifier, error) {
 	if err := config.check(); err != nil {
 		return nil, fmt.Errorf("verify: %w", err)
 	}
-	decider, err := newService(config)
-	if err != nil {
-		return nil, fmt.Errorf("verify: %w", err)
-	}
 	v := &Verifier{
-		service:           decider,
+		service:           newService(config),
 		client:            fetch.New(&http.Client{Transport: fetch.TransportOf(config.HTTPClient)}),
 		clientCertificate: config.ClientCertificate,
 		logger:            config.Logger,
 		now:               time.Now,
 		limits:            defaultLimits,
+		tokenKeys:         "jwks_uri",
 		renewals:          map[document]*renewal{},
 		hinted:            map[Reason]time.Time{},
+	}
+	if config.HomeKeysOnly {
+		v.tokenKeys = "home_jwks_uri"
 	}
 	if config.Feed != nil {
 		feed := *config.Feed
@@ -159,7 +158,8 @@ func (v *Verifier) Status(ctx context.Context, claims map[string]any) (Status, e
 	var status Status
 	err := v.decide(ctx, func(at moment) (due []document, refusal *Refusal) {
 		status, due, refusal = v.service.statusOfClaims(claims, at.now)
-		if status.State == StateUnknown && len(due) > 0 && due[0].kind == kindList && !slices.Contains(at.tried, due[0]) {
+		needsList := status.State == StateUnknown && len(due) > 0 && due[0] != v.service.home.keysDocument()
+		if needsList && !slices.Contains(at.tried, due[0]) {
 			return nil, unavailable(due[0])
 		}
 		return due, refusal
@@ -178,22 +178,16 @@ func (v *Verifier) AsOf() time.Time { return timeOrZero(v.service.home.knownUnti
 func (v *Verifier) decide(ctx context.Context, decision func(moment) ([]document, *Refusal)) error {
 	var tried []document
 	var patience context.Context
-	began := v.now().Unix()
 	for {
 		resets := v.service.home.resetCount()
-		at := moment{now: v.now().Unix(), began: began, tried: tried}
-		due, refusal := decision(at)
+		due, refusal := decision(moment{now: v.now().Unix(), tried: tried})
 		if refusal == nil {
 			for _, old := range due {
 				v.renew(old)
 			}
 			return nil
 		}
-		refusal = v.service.referToStandIn(refusal, at)
-		for _, wanted := range refusal.background {
-			v.renew(wanted)
-		}
-		if refusal.due == (document{}) || slices.Contains(tried, refusal.due) {
+		if refusal.due == "" || slices.Contains(tried, refusal.due) {
 			v.hint(refusal.Reason)
 			return refusal
 		}
@@ -224,7 +218,7 @@ func (v *Verifier) hint(reason Reason) {
 	var check, expected string
 	switch reason {
 	case ReasonIssuer:
-		check = "Config.Issuer and Config.StandIns with the region's metadata"
+		check = "Config.Issuer with the region's metadata"
 		expected = v.service.home.url
 	case ReasonAudience:
 		check = "Config.Audience with the `id` of the service's [[resource]]"

@@ -26,8 +26,6 @@ func TestNewRefusesAnInvalidConfig(t *testing.T) {
 		"eu.example\" is not an":     func(c *Config) { c.Issuer = "http://eu.example" },
 		`write "https://eu.example"`: func(c *Config) { c.Issuer += "/" },
 		"Config.Audience":            func(c *Config) { c.Audience = "" },
-		"for/eu\" is not an HTTP":    func(c *Config) { c.StandIns = []string{"http://us.example/for/eu"} },
-		"ends with /for/REGION":      func(c *Config) { c.StandIns = []string{"https://us.example"} },
 		"Config.BaseURL":             func(c *Config) { c.BaseURL = "api.example" },
 		"Config.MaxStaleness":        func(c *Config) { c.MaxStaleness = 150 },
 		"Config.Feed":                func(c *Config) { c.Feed = &Feed{ClientID: "orders"} },
@@ -80,7 +78,6 @@ func TestClaimsAreReadExactly(t *testing.T) {
 		{nil, `"x":[{"a":1,"a":2}]`, ReasonMalformed},
 		{nil, `"cnf":null`, ReasonBinding},
 		{nil, `"nbf":1e300`, ReasonNotYetValid},
-		{nil, `"exq_home":7`, ReasonIssuer},
 		{nil, "\"x\":\"\xff\"", ReasonMalformed},
 		{nil, `"x":"\udc00\ud800"`, ReasonMalformed},
 		{nil, `"x":"\ud83d\ude00 \\ud800 \ufffd \\"`, accepted},
@@ -282,7 +279,7 @@ func TestStatusWaitsForABetterList(t *testing.T) {
 
 func TestDocumentsChangeUnderLoad(t *testing.T) {
 	home := newRegion(t, &clock{})
-	v, _ := home.verifier(Config{TokensKept: 2, DiscoverStandIns: true})
+	v, _ := home.verifier(Config{TokensKept: 2})
 	revoked := home.token(nil)
 	home.revoke()
 	var valid []string

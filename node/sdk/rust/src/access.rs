@@ -71,12 +71,6 @@ impl Access {
         self.said.expires.seconds()
     }
 
-    /// Returns the region of a person whom another region serves meanwhile.
-    #[must_use]
-    pub fn home(&self) -> Option<&str> {
-        self.claim("exq_home").and_then(Value::as_str)
-    }
-
     /// Returns the time since which revocations are not known, in seconds since 1970. `None` if
     /// they are. Only [`Config::accept_unknown`](crate::Config::accept_unknown) accepts such
     /// tokens.

@@ -20,14 +20,12 @@ use tokio::time::{error::Elapsed, timeout};
 use crate::{ConfigError, Credentials, testing::Documents};
 
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The time for an answer of `/in-service`. A request waits for it, and then for a status list.
-const IN_SERVICE_DEADLINE: Duration = Duration::from_secs(1);
 /// The time after which a silent feed is broken. It sends something every 5 s.
 const SILENCE: Duration = Duration::from_secs(15);
 /// The maximum length of an event in bytes.
 const EVENT_BYTES_MAX: usize = 4_096;
 
-/// Fetches the documents of issuers. It follows no redirects, because they could lead to any host.
+/// Fetches the documents of a region. It follows no redirects, because they could lead to any host.
 pub(crate) struct Fetcher {
     client: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
     /// The documents of a region for tests, which are read without a connection.
@@ -88,26 +86,6 @@ impl Fetcher {
             Ok(Limited::new(body, bytes_max).collect().await?.to_bytes())
         };
         timeout(DEADLINE, answer).await?
-    }
-
-    /// Returns true for the status 204, and false for a server error or no answer.
-    ///
-    /// # Errors
-    /// The answer has another status, which tells nothing.
-    pub(crate) async fn is_in_service(&self, url: &str) -> Result<bool, FetchError> {
-        // A region for tests always serves, so its stand-ins never matter.
-        if self.test.is_some() {
-            return Ok(true);
-        }
-        let request = Request::get(url).header(header::CACHE_CONTROL, "no-cache");
-        match timeout(IN_SERVICE_DEADLINE, self.send(request)).await {
-            Ok(Err(FetchError::Status(StatusCode::NO_CONTENT))) => Ok(true),
-            Ok(Err(FetchError::Status(status))) if !status.is_server_error() => {
-                Err(FetchError::Status(status))
-            }
-            Ok(Ok(response)) => Err(FetchError::Status(response.status())),
-            Ok(Err(_)) | Err(_) => Ok(false),
-        }
     }
 
     /// Connects to a feed. `last` is the id of the last event that arrived.

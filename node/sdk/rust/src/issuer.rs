@@ -6,7 +6,6 @@ use std::{
 };
 
 use exequatur_core::{
-    issuer::STAND_IN_PATH,
     oauth::TYP_STATUS_LIST,
     time::{Ttl, UnixTime},
 };
@@ -28,6 +27,9 @@ const EVENTS_KEPT: Ttl = Ttl::from_seconds(2 * 3_600);
 /// The additional staleness that is allowed by default: the delay of a list's publication, and
 /// time to fetch it.
 const STALENESS_MARGIN_SECONDS: u64 = 30;
+/// The time for which the answer 410 to a status list counts. It is short, because the region serves
+/// the same list again after its return.
+const GONE: Ttl = Ttl::from_seconds(5);
 /// The age in seconds at which keys are fetched again.
 const KEYS_RENEWED_SECONDS: u64 = 120;
 /// The age in seconds from which keys are not used. A revoked key thus ends within five minutes.
@@ -51,10 +53,6 @@ pub enum Status {
 /// An issuer, and its documents as far as they are known.
 pub(crate) struct Issuer {
     pub(crate) issuer: String,
-    /// The name of the region that this issuer stands in for.
-    pub(crate) home: Option<String>,
-    /// The issuer that publishes the status lists.
-    publisher: String,
     published: RwLock<PublishedDocuments>,
 }
 
@@ -68,6 +66,8 @@ struct PublishedDocuments {
     lists: HashMap<ListId, Arc<StatusList>>,
     /// The last version of each list that had `as_of`. A node that has just started omits it.
     dated: HashMap<ListId, Arc<StatusList>>,
+    /// The lists whose address answered 410, and the time of that answer.
+    gone: HashMap<ListId, UnixTime>,
     /// The indexes that the feed reported, and the time of the last report.
     revoked: HashMap<ListId, (Marks, UnixTime)>,
     as_of: Option<UnixTime>,
@@ -75,6 +75,8 @@ struct PublishedDocuments {
 }
 
 struct StatusList {
+    /// The key that has signed it, and its `kid`.
+    key: (String, PublicKey),
     fetched: UnixTime,
     expires: UnixTime,
     ttl: Ttl,
@@ -103,23 +105,12 @@ pub(crate) enum ListError {
 
 impl Issuer {
     pub(crate) fn new(issuer: &str) -> Self {
-        let publisher = issuer.to_owned();
-        let issuer = issuer.to_owned();
-        Self { issuer, home: None, publisher, published: RwLock::default() }
-    }
-
-    /// Creates the issuer of a region that stands in for another one. Returns `None` if it has
-    /// another form than `https://region/for/other`.
-    pub(crate) fn standing_in(issuer: &str) -> Option<Self> {
-        let (publisher, home) = issuer.rsplit_once(STAND_IN_PATH)?;
-        let publisher = publisher.to_owned();
-        let home = Some(home.to_owned());
-        Some(Self { home, publisher, ..Self::new(issuer) })
+        Self { issuer: issuer.to_owned(), published: RwLock::default() }
     }
 
     /// Returns the address of one of its status lists.
     pub(crate) fn list_uri(&self, list: ListId) -> String {
-        uri(&self.publisher, list)
+        uri(&self.issuer, list)
     }
 
     /// Returns whether the keys may be used. They may not after the clock was set back.
@@ -163,6 +154,14 @@ impl Issuer {
         let keys = JwkSet::parse(text)?;
         let list_keys = JwkSet::parse(list_text)?;
         let mut published = self.write();
+        // Lists end with their key. Otherwise a stand-in could sign one with a key of its own that
+        // outlasts the failover.
+        let is_signed = |_: &ListId, list: &mut Arc<StatusList>| {
+            let (kid, key) = &list.key;
+            list_keys.select(Some(kid)).is_some_and(|jwk| jwk.key == *key)
+        };
+        published.lists.retain(is_signed);
+        published.dated.retain(is_signed);
         published.keys = keys;
         published.list_keys = list_keys;
         published.keys_fetched = now;
@@ -185,15 +184,15 @@ impl Issuer {
         // One key signs many lists. Without these checks, a validly signed list could be
         // substituted for the one in which a token is revoked.
         let is_this = jws.short_typ().as_deref() == Some(TYP_STATUS_LIST)
-            && claim("iss") == Some(self.publisher.as_str())
+            && claim("iss") == Some(self.issuer.as_str())
             && claim("sub") == Some(self.list_uri(list).as_str());
         if !is_this {
             return Err(ListError::Other);
         }
-        let (key, algorithm) =
-            jws.kid().and_then(|kid| self.list_key(kid)).ok_or(ListError::KeyUnknown)?;
+        let kid = jws.kid().ok_or(ListError::KeyUnknown)?;
+        let (key, algorithm) = self.list_key(kid).ok_or(ListError::KeyUnknown)?;
         jws.verify(&key, algorithm)?;
-        let new = Arc::new(StatusList::read(jws.payload(), now)?);
+        let new = Arc::new(StatusList::read(jws.payload(), (kid.to_owned(), key), now)?);
         if new.expires <= now {
             return Err(ListError::Expired);
         }
@@ -208,7 +207,21 @@ impl Issuer {
             published.dated.insert(list, Arc::clone(&new));
         }
         published.lists.insert(list, new);
+        published.gone.remove(&list);
         Ok(())
+    }
+
+    /// Records that the address of a list has answered 410, as it does while a stand-in serves.
+    pub(crate) fn take_gone(&self, list: ListId, now: UnixTime) {
+        let mut published = self.write();
+        published.gone.retain(|_, answered| now < answered.plus(GONE));
+        published.gone.insert(list, now);
+    }
+
+    /// Returns whether the address of a list has answered 410 a moment ago.
+    pub(crate) fn is_gone(&self, list: ListId, now: UnixTime) -> bool {
+        let answered = self.read().gone.get(&list).copied();
+        answered.is_some_and(|answered| answered <= now && now < answered.plus(GONE))
     }
 
     /// Acts on an event of the feed. Ignores events that it does not know.
@@ -226,7 +239,7 @@ impl Issuer {
                 let claim = json!({
                     "status_list": { "uri": data.get("list"), "idx": data.get("index") },
                 });
-                let Some(token) = StatusReference::from_claim(&claim, &self.publisher) else {
+                let Some(token) = StatusReference::from_claim(&claim, &self.issuer) else {
                     return;
                 };
                 let (marks, last) = published.revoked.entry(token.list).or_default();
@@ -310,7 +323,11 @@ fn select(keys: &JwkSet, kid: &str) -> Option<(PublicKey, VerifiableAlgorithm)> 
 }
 
 impl StatusList {
-    fn read(claims: &Map<String, Value>, now: UnixTime) -> Result<Self, ListError> {
+    fn read(
+        claims: &Map<String, Value>,
+        key: (String, PublicKey),
+        now: UnixTime,
+    ) -> Result<Self, ListError> {
         let time = |name: &str| claims.get(name).and_then(numeric_date);
         let seconds = claims.get("ttl").and_then(Value::as_u64);
         let ttl = seconds.and_then(|seconds| u32::try_from(seconds).ok());
@@ -318,6 +335,7 @@ impl StatusList {
         let bits = statuses.get("bits").and_then(Value::as_u64).ok_or(ListError::Malformed)?;
         let lst = statuses.get("lst").and_then(Value::as_str).ok_or(ListError::Malformed)?;
         Ok(Self {
+            key,
             fetched: now,
             expires: time("exp").ok_or(ListError::Malformed)?,
             ttl: Ttl::from_seconds(ttl.ok_or(ListError::Malformed)?),

@@ -27,11 +27,12 @@
 
 mod access;
 mod fetch;
-mod in_service;
 mod issuer;
 mod layer;
 mod refusal;
 mod service;
+#[doc(hidden)]
+pub mod simulation;
 pub mod testing;
 mod used_proofs;
 #[cfg(test)]
@@ -58,9 +59,9 @@ pub struct Config {
     pub issuer: String,
     /// The `id` of the service's `[[resource]]`.
     pub audience: String,
-    /// Further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted
-    /// while the region is out of service.
-    pub stand_ins: Vec<String>,
+    /// Accepts only the keys of the region itself, and so no token of a stand-in. The service is
+    /// then unavailable in a failover.
+    pub home_keys_only: bool,
     /// A client that `introspect_as` of the resource names. With it, the service learns of a
     /// revocation within milliseconds.
     pub feed: Option<Credentials>,
@@ -70,7 +71,8 @@ pub struct Config {
     /// is the host of the audience.
     pub base_url: Option<String>,
     /// The time for which revocations may be unknown. By default, twice the `ttl` of the region's
-    /// status lists and 30 s.
+    /// status lists and 30 s. A stand-in's token is in no list, and is accepted for this time from
+    /// its `iat`: by default for 150 s.
     pub max_staleness: Option<Duration>,
     /// Accepts tokens also after that time. [`Access::since`] then returns since when.
     pub accept_unknown: bool,
@@ -106,12 +108,6 @@ pub enum ConfigError {
         /// The issuer without that end.
         plain: String,
     },
-    /// A stand-in has another form than `https://region/for/other`.
-    #[error("`{issuer}` is not the issuer of a stand-in: it has no `/for/`")]
-    StandIn {
-        /// The issuer.
-        issuer: String,
-    },
     /// The TLS library rejects its default settings.
     #[error("cannot set up TLS: {0}")]
     Tls(String),
@@ -124,7 +120,7 @@ impl Config {
         Self {
             issuer: issuer.to_owned(),
             audience: audience.to_owned(),
-            stand_ins: Vec::new(),
+            home_keys_only: false,
             feed: None,
             typ: "at+jwt".to_owned(),
             base_url: None,
@@ -135,7 +131,7 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        self.stand_ins.iter().chain([&self.issuer]).try_for_each(|issuer| check_issuer(issuer))
+        check_issuer(&self.issuer)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use exequatur_verify::jose::ProofError;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-use crate::service::DueDocument;
+use crate::service::Document;
 
 /// The time after which a client may try again if revocations are not known. The feed reports its
 /// age as often.
@@ -24,8 +24,6 @@ pub enum Reason {
     Certificate,
     /// The token has expired.
     Expired,
-    /// The token is from a stand-in, but the home region serves its users.
-    HomeServes,
     /// The token is from an issuer that is not configured.
     Issuer,
     /// The issuer does not publish the token's key.
@@ -50,8 +48,9 @@ pub enum Reason {
     Scope,
     /// The signature is invalid.
     Signature,
-    /// The token cannot be verified because the home region is lost, and a stand-in serves.
-    StandInServes,
+    /// Revocations of this token are unknown for too long, and only a new token helps: it is in no
+    /// status list, or the address of its list answers 410.
+    Stale,
     /// The issuer's keys or its status list are not available.
     Unavailable,
     /// Revocations are not known up to now.
@@ -68,12 +67,7 @@ pub struct Refusal {
     detail: &'static str,
     scopes: Vec<String>,
     since: Option<u64>,
-    due: Option<DueDocument>,
-    /// Documents to fetch while the request waits for `due`, or for later requests.
-    background: Vec<DueDocument>,
-    /// Whether the token is of the home region, and only the lack of its documents prevents an
-    /// answer.
-    lacks_home: bool,
+    due: Option<Document>,
     scheme: Scheme,
 }
 
@@ -86,12 +80,11 @@ pub(crate) enum Scheme {
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 20] = [
         Self::Audience,
         Self::Binding,
         Self::Certificate,
         Self::Expired,
-        Self::HomeServes,
         Self::Issuer,
         Self::KeyUnknown,
         Self::Malformed,
@@ -104,7 +97,7 @@ impl Reason {
         Self::Revoked,
         Self::Scope,
         Self::Signature,
-        Self::StandInServes,
+        Self::Stale,
         Self::Unavailable,
         Self::Unknown,
         Self::WrongType,
@@ -123,9 +116,6 @@ impl Reason {
             Self::Binding => ("binding", "the token's `cnf` does not fit the request"),
             Self::Certificate => ("certificate", "the token is bound to another certificate"),
             Self::Expired => ("expired", "the token has expired"),
-            Self::HomeServes => {
-                ("home_serves", "the token is from a stand-in, but the home region serves")
-            }
             Self::Issuer => ("issuer", "the token is from another issuer"),
             Self::KeyUnknown => ("key_unknown", "the issuer does not publish the token's key"),
             Self::Malformed => ("malformed", "the token is malformed"),
@@ -140,10 +130,9 @@ impl Reason {
             Self::Revoked => ("revoked", "the token is revoked"),
             Self::Scope => ("scope", "the token lacks a scope"),
             Self::Signature => ("signature", "the signature is invalid"),
-            Self::StandInServes => (
-                "stand_in_serves",
-                "the home region is out of service: get a token from its stand-in",
-            ),
+            Self::Stale => {
+                ("stale", "the token's status can no longer be checked: get a new token")
+            }
             Self::Unavailable => {
                 ("unavailable", "the issuer's keys or its status list are not available")
             }
@@ -167,7 +156,6 @@ impl Reason {
             | Self::Binding
             | Self::Certificate
             | Self::Expired
-            | Self::HomeServes
             | Self::Issuer
             | Self::KeyUnknown
             | Self::Malformed
@@ -175,7 +163,7 @@ impl Reason {
             | Self::Opaque
             | Self::Revoked
             | Self::Signature
-            | Self::StandInServes
+            | Self::Stale
             | Self::WrongType => (StatusCode::UNAUTHORIZED, Some("invalid_token")),
         }
     }
@@ -195,8 +183,6 @@ impl From<Reason> for Refusal {
             scopes: Vec::new(),
             since: None,
             due: None,
-            background: Vec::new(),
-            lacks_home: false,
             scheme: Scheme::Bearer,
         }
     }
@@ -221,21 +207,8 @@ impl Refusal {
     }
 
     /// Adds a document that could change the answer.
-    pub(crate) fn until(self, due: Option<DueDocument>) -> Self {
+    pub(crate) fn until(self, due: Option<Document>) -> Self {
         Self { due, ..self }
-    }
-
-    pub(crate) fn with_background(self, background: Vec<DueDocument>) -> Self {
-        Self { background, ..self }
-    }
-
-    pub(crate) fn lacking_home(self, lacks_home: bool) -> Self {
-        Self { lacks_home, ..self }
-    }
-
-    /// Replaces the reason, and keeps only the scheme of the request.
-    pub(crate) fn replaced_by(&self, reason: Reason) -> Self {
-        Self::from(reason).with_scheme(self.scheme)
     }
 
     pub(crate) fn with_since(self, since: Option<u64>) -> Self {
@@ -246,16 +219,8 @@ impl Refusal {
         Self { scheme, ..self }
     }
 
-    pub(crate) const fn due(&self) -> Option<DueDocument> {
+    pub(crate) const fn due(&self) -> Option<Document> {
         self.due
-    }
-
-    pub(crate) fn background(&self) -> &[DueDocument] {
-        &self.background
-    }
-
-    pub(crate) const fn lacks_home(&self) -> bool {
-        self.lacks_home
     }
 
     /// Returns the reason.

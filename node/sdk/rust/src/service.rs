@@ -14,9 +14,8 @@ use lru::LruCache;
 use serde_json::{Map, Value};
 
 use crate::{
-    Config, ConfigError,
+    Config,
     access::Access,
-    in_service::InServiceAnswers,
     issuer::{Issuer, Status},
     refusal::{Reason, Refusal, Scheme},
     used_proofs::{ProofUse, UsedProofs},
@@ -29,10 +28,9 @@ const OPAQUE: &str = "exq_";
 /// The limit for the encoded header of a token or a proof, as in the other libraries. A region has
 /// none, because providers put certificates there.
 const HEADER_BYTES_MAX: usize = 2_048;
-/// The position of the home region among the issuers.
-const HOME: usize = 0;
-/// The home region's answer at `/in-service`, as a document to fetch.
-const IN_SERVICE: DueDocument = DueDocument { issuer: HOME, document: Document::InService };
+/// The default `max_staleness` in seconds for a token without `status`, which has no list whose `ttl`
+/// could give one. It equals that of a list with the default `ttl`.
+const UNLISTED_STALENESS_SECONDS: u64 = 150;
 
 /// The credentials of a request, and the parts of it that a proof of possession covers.
 #[derive(Clone, Copy, Default)]
@@ -45,25 +43,16 @@ pub(crate) struct PresentedCredentials<'a> {
     pub(crate) certificate: Option<&'a [u8]>,
 }
 
-/// A document that should be fetched.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct DueDocument {
-    /// The position of the issuer.
-    pub(crate) issuer: usize,
-    pub(crate) document: Document,
-}
-
-/// What an issuer publishes.
+/// A document of the issuer that can be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Document {
-    InService,
     Keys,
     List(ListId),
 }
 
-/// What a service accepts, and what it knows of its issuers.
+/// What a service accepts, and what it knows of its issuer.
 pub(crate) struct Service {
-    pub(crate) issuers: Vec<Issuer>,
+    pub(crate) issuer: Issuer,
     audience: String,
     typ: String,
     base_url: String,
@@ -71,34 +60,46 @@ pub(crate) struct Service {
     accept_unknown: bool,
     tokens: Mutex<LruCache<[u8; 32], Arc<Token>>>,
     proofs: Mutex<UsedProofs>,
-    /// In the order of `issuers`.
-    answers: Mutex<Vec<InServiceAnswers>>,
 }
 
 /// A token whose signature, issuer and audience are verified.
 struct Token {
     access: Access,
-    issuer: usize,
     kid: String,
     key: PublicKey,
     begins: UnixTime,
-    status: StatusReference,
+    check: StatusCheck,
+}
+
+/// What tells whether a token is revoked.
+#[derive(Clone, Copy)]
+enum StatusCheck {
+    /// Its entry in a status list.
+    Listed(StatusReference),
+    /// Only that it was not revoked when it was issued, at this time. A stand-in publishes no lists,
+    /// so its tokens have no `status`.
+    Issued(UnixTime),
+}
+
+impl StatusCheck {
+    /// Reads the claims of a token. Returns `None` if `status` is present but names no list of the
+    /// issuer, or if neither `status` nor `iat` is there.
+    fn read(claims: &Map<String, Value>, issuer: &Issuer) -> Option<Self> {
+        match claims.get("status") {
+            Some(status) => StatusReference::from_claim(status, &issuer.issuer).map(Self::Listed),
+            None => claims.get("iat").and_then(numeric_date).map(Self::Issued),
+        }
+    }
 }
 
 impl Service {
-    pub(crate) fn new(config: &Config, proofs_kept: usize) -> Result<Self, ConfigError> {
-        let mut issuers = vec![Issuer::new(&config.issuer)];
-        for other in &config.stand_ins {
-            let issuer = Issuer::standing_in(other);
-            issuers.push(issuer.ok_or_else(|| ConfigError::StandIn { issuer: other.clone() })?);
-        }
+    pub(crate) fn new(config: &Config, proofs_kept: usize) -> Self {
         let base_url = config.base_url.clone().or_else(|| {
             let uri = config.audience.parse::<Uri>().ok()?;
             Some(format!("{}://{}", uri.scheme_str()?, uri.authority()?))
         });
-        let answers = Mutex::new(vec![InServiceAnswers::default(); issuers.len()]);
-        Ok(Self {
-            issuers,
+        Self {
+            issuer: Issuer::new(&config.issuer),
             audience: config.audience.clone(),
             typ: config.typ.to_ascii_lowercase(),
             base_url: base_url.unwrap_or_default().trim_end_matches('/').to_owned(),
@@ -106,14 +107,6 @@ impl Service {
             accept_unknown: config.accept_unknown,
             tokens: Mutex::new(LruCache::new(config.tokens_kept)),
             proofs: Mutex::new(UsedProofs::new(proofs_kept)),
-            answers,
-        })
-    }
-
-    /// Records whether the issuer at a position serves the home region's users.
-    pub(crate) fn take_answer(&self, issuer: usize, is_in_service: bool, now: UnixTime) {
-        if let Some(answers) = lock(&self.answers).get_mut(issuer) {
-            answers.take_answer(is_in_service, now);
         }
     }
 
@@ -127,8 +120,8 @@ impl Service {
         request: &PresentedCredentials<'_>,
         scopes: &[&str],
         now: UnixTime,
-        tried: &[DueDocument],
-    ) -> Result<(Access, Vec<DueDocument>), Refusal> {
+        tried: &[Document],
+    ) -> Result<(Access, Vec<Document>), Refusal> {
         let (scheme, text) = request.authorization.split_once(' ').ok_or(Reason::Missing)?;
         let scheme = if scheme.eq_ignore_ascii_case("Bearer") {
             Scheme::Bearer
@@ -157,66 +150,11 @@ impl Service {
         verified.map_err(|refused| refused.with_scheme(scheme))
     }
 
-    /// Turns the 503 for a token of the home region into 401 if that is out of service and a
-    /// stand-in serves.
-    ///
-    /// Clients replace a token only after 401. The answers of `/in-service` count as of `began`,
-    /// the arrival of the request, because they would be too old after its wait for a silent
-    /// region.
-    pub(crate) fn refer_to_stand_in(
-        &self,
-        refused: Refusal,
-        began: UnixTime,
-        now: UnixTime,
-        tried: &[DueDocument],
-    ) -> Refusal {
-        if !refused.lacks_home() {
-            return refused;
-        }
-        let answers = lock(&self.answers).clone();
-        let Some((home, stand_ins)) = answers.split_first() else { return refused };
-        let recent = |issuer: &InServiceAnswers| issuer.recent(began, now);
-        if stand_ins.is_empty() || recent(home) == Some(true) {
-            return refused;
-        }
-        let document = refused.due().filter(|due| !tried.contains(due));
-        // An evacuated region still publishes, so a request that has begun to fetch from it
-        // continues.
-        let is_fetching = tried.iter().any(|due| due.document != Document::InService);
-        if recent(home) == Some(false) && stand_ins.iter().any(|other| recent(other) == Some(true))
-        {
-            let referred = refused.replaced_by(Reason::StandInServes);
-            return if is_fetching {
-                referred.until(document)
-            } else {
-                referred.with_background(document.into_iter().collect())
-            };
-        }
-        let questions = answers
-            .iter()
-            .enumerate()
-            .filter(|(_, issuer)| recent(issuer).is_none())
-            .map(|(issuer, _)| DueDocument { issuer, document: Document::InService })
-            .filter(|due| !tried.contains(due));
-        let was_lost =
-            home.last == Some(false) && stand_ins.iter().any(|other| other.last == Some(true));
-        let mut wanted: Vec<DueDocument> = if was_lost && !is_fetching {
-            questions.chain(document).collect()
-        } else {
-            document.into_iter().chain(questions).collect()
-        };
-        let first = (!wanted.is_empty()).then(|| wanted.remove(0));
-        refused.until(first).with_background(wanted)
-    }
-
     /// Returns a verified token. One that was seen before is not verified again.
     fn token(&self, text: &str, digest: [u8; 32], now: UnixTime) -> Result<Arc<Token>, Refusal> {
         let known = lock(&self.tokens).get(&digest).cloned();
         // A key that is no longer published ends its tokens.
-        let is_current = |token: &Arc<Token>| {
-            let issuer = self.issuers.get(token.issuer);
-            issuer.is_some_and(|issuer| issuer.publishes(&token.kid, &token.key))
-        };
+        let is_current = |token: &Arc<Token>| self.issuer.publishes(&token.kid, &token.key);
         if let Some(token) = known.filter(is_current) {
             return Ok(token);
         }
@@ -247,20 +185,15 @@ impl Service {
         if jws.short_typ().as_deref() != Some(self.typ.as_str()) {
             return Err(Reason::WrongType.into());
         }
-        let home = jws.payload().get("exq_home").map(|home| home.as_str().unwrap_or_default());
-        let mut issuers = self.issuers.iter().enumerate();
-        let is_issuer = |issuer: &Issuer| {
-            jws.issuer() == Some(issuer.issuer.as_str()) && home == issuer.home.as_deref()
-        };
-        let (position, issuer) =
-            issuers.find(|(_, issuer)| is_issuer(issuer)).ok_or(Reason::Issuer)?;
+        let issuer = &self.issuer;
+        if jws.issuer() != Some(issuer.issuer.as_str()) {
+            return Err(Reason::Issuer.into());
+        }
         let kid = jws.kid().unwrap_or_default().to_owned();
         let (key, algorithm) = issuer.key(&kid).ok_or_else(|| {
             let is_known = issuer.has_current_keys(now);
             let reason = if is_known { Reason::KeyUnknown } else { Reason::Unavailable };
-            Refusal::from(reason)
-                .until(Some(DueDocument { issuer: position, document: Document::Keys }))
-                .lacking_home(!is_known && position == HOME)
+            Refusal::from(reason).until(Some(Document::Keys))
         })?;
         jws.verify(&key, algorithm).map_err(|_| Reason::Signature)?;
         if !jws.payload().get("aud").is_some_and(|aud| self.is_named_in(aud)) {
@@ -273,10 +206,10 @@ impl Service {
                 Some(time) => numeric_date(time)?,
                 None => begins,
             };
-            let status = StatusReference::from_claim(payload.get("status")?, &issuer.issuer)?;
+            let check = StatusCheck::read(&payload, issuer)?;
             let access = Access::read(payload)?;
             let begins = begins.max(not_before);
-            Some(Token { access, issuer: position, kid, key, begins, status })
+            Some(Token { access, kid, key, begins, check })
         };
         read().ok_or_else(|| Reason::Malformed.into())
     }
@@ -346,21 +279,16 @@ impl Service {
         &self,
         token: &Token,
         now: UnixTime,
-        tried: &[DueDocument],
-    ) -> Result<(Access, Vec<DueDocument>), Refusal> {
-        let (status, due) = self.token_status(token.issuer, token.begins, token.status, now)?;
+        tried: &[Document],
+    ) -> Result<(Access, Vec<Document>), Refusal> {
+        let (status, due) = self.token_status(token.check, now)?;
         let access = match status {
             Status::Valid => token.access.clone(),
             Status::Revoked => return Err(Reason::Revoked.into()),
             Status::Unknown { since } => {
-                let list = DueDocument {
-                    issuer: token.issuer,
-                    document: Document::List(token.status.list),
-                };
-                let needed = due.contains(&list).then_some(list);
+                let needed = due.iter().copied().find(|document| *document != Document::Keys);
                 if !self.accept_unknown || needed.is_some_and(|list| !tried.contains(&list)) {
-                    let refused = Refusal::from(Reason::Unknown).with_since(since).until(needed);
-                    return Err(refused.lacking_home(!self.accept_unknown && token.issuer == HOME));
+                    return Err(Refusal::from(Reason::Unknown).with_since(since).until(needed));
                 }
                 token.access.clone().with_since(since.unwrap_or_default())
             }
@@ -374,65 +302,71 @@ impl Service {
         &self,
         claims: &Map<String, Value>,
         now: UnixTime,
-    ) -> Result<(Status, Vec<DueDocument>), Refusal> {
-        let named = claims.get("iss").and_then(Value::as_str);
-        let mut issuers = self.issuers.iter().enumerate();
-        let issuer = issuers.find(|(_, issuer)| named == Some(issuer.issuer.as_str()));
-        let (position, issuer) = issuer.ok_or(Reason::Issuer)?;
-        let status = claims.get("status");
-        let status = status.and_then(|status| StatusReference::from_claim(status, &issuer.issuer));
-        let begins = claims.get("iat").map_or(Some(now), numeric_date).ok_or(Reason::Malformed)?;
-        self.token_status(position, begins, status.ok_or(Reason::Malformed)?, now)
+    ) -> Result<(Status, Vec<Document>), Refusal> {
+        if claims.get("iss").and_then(Value::as_str) != Some(self.issuer.issuer.as_str()) {
+            return Err(Reason::Issuer.into());
+        }
+        self.token_status(StatusCheck::read(claims, &self.issuer).ok_or(Reason::Malformed)?, now)
     }
 
     /// Checks what depends on the age of documents. The list is the first one that is due.
     fn token_status(
         &self,
-        position: usize,
-        begins: UnixTime,
-        token: StatusReference,
+        check: StatusCheck,
         now: UnixTime,
-    ) -> Result<(Status, Vec<DueDocument>), Refusal> {
-        let due = |document| Some(DueDocument { issuer: position, document });
-        let list = due(Document::List(token.list));
-        let keys = due(Document::Keys);
-        let lacking = |document| {
-            Refusal::from(Reason::Unavailable).until(document).lacking_home(position == HOME)
-        };
-        let issuer = self.issuers.get(position).ok_or(Reason::Issuer)?;
+    ) -> Result<(Status, Vec<Document>), Refusal> {
         // A revocation from the feed is enough to refuse, so it is checked before any document that
         // may be unavailable.
-        if issuer.has_reported(token) {
+        if matches!(check, StatusCheck::Listed(token) if self.issuer.has_reported(token)) {
             return Ok((Status::Revoked, Vec::new()));
         }
-        let keys = keys.filter(|_| issuer.has_old_keys(now));
-        if keys.is_some() && !issuer.has_current_keys(now) {
-            return Err(lacking(keys));
+        let keys = self.issuer.has_old_keys(now).then_some(Document::Keys);
+        if keys.is_some() && !self.issuer.has_current_keys(now) {
+            return Err(Refusal::from(Reason::Unavailable).until(keys));
         }
-        let home = if issuer.home.is_some() { self.check_stand_in(begins, now)? } else { None };
-        match issuer.status(token, self.max_staleness, now) {
-            Ok((Status::Revoked, _)) => Ok((Status::Revoked, Vec::new())),
-            Ok((status, is_old)) => {
-                Ok((status, [list.filter(|_| is_old), keys, home].into_iter().flatten().collect()))
+        let (status, list) = match check {
+            StatusCheck::Listed(token) => self.listed_status(token, now)?,
+            StatusCheck::Issued(issued) => (self.unlisted_status(issued, now)?, None),
+        };
+        if status == Status::Revoked {
+            return Ok((status, Vec::new()));
+        }
+        Ok((status, list.into_iter().chain(keys).collect()))
+    }
+
+    /// Returns the status of a token in its list, and the list if that should be renewed.
+    fn listed_status(
+        &self,
+        token: StatusReference,
+        now: UnixTime,
+    ) -> Result<(Status, Option<Document>), Refusal> {
+        let list = Some(Document::List(token.list));
+        let is_gone = self.issuer.is_gone(token.list, now);
+        // Clients replace a token only after 401. The list is still requested first, because the
+        // region may have returned since the last 410, and its new tokens name the same list.
+        let lacking = if is_gone { Reason::Stale } else { Reason::Unavailable };
+        match self.issuer.status(token, self.max_staleness, now) {
+            Ok((Status::Unknown { .. }, _)) if is_gone && !self.accept_unknown => {
+                Err(Refusal::from(lacking).until(list))
             }
-            Err(Reason::Unavailable) => Err(lacking(list)),
+            Ok((status, is_old)) => Ok((status, list.filter(|_| is_old && !is_gone))),
+            Err(Reason::Unavailable) => Err(Refusal::from(lacking).until(list)),
             Err(reason) => Err(reason.into()),
         }
     }
 
-    /// Refuses the token of a stand-in unless the home region was found out of service.
-    fn check_stand_in(
-        &self,
-        begins: UnixTime,
-        now: UnixTime,
-    ) -> Result<Option<DueDocument>, Refusal> {
-        let home = lock(&self.answers).first().copied().unwrap_or_default();
-        let due = home.is_old(now).then_some(IN_SERVICE);
-        if home.admits(begins, now) {
-            return Ok(due);
+    /// Returns the status of a token without `status`. The feed does not report such a token, so
+    /// its `as_of` says nothing here.
+    fn unlisted_status(&self, issued: UnixTime, now: UnixTime) -> Result<Status, Reason> {
+        // An `iat` far ahead would keep the token fresh for as long.
+        if issued > now.plus(CLOCKS_APART) {
+            return Err(Reason::NotYetValid);
         }
-        let reason = if due.is_some() { Reason::Unavailable } else { Reason::HomeServes };
-        Err(Refusal::from(reason).until(due))
+        if now.since(issued) <= self.max_staleness.unwrap_or(UNLISTED_STALENESS_SECONDS) {
+            return Ok(Status::Valid);
+        }
+        let unknown = Status::Unknown { since: Some(issued.seconds()) };
+        self.accept_unknown.then_some(unknown).ok_or(Reason::Stale)
     }
 }
 

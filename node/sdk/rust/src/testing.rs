@@ -100,6 +100,7 @@ impl TestRegion {
     }
 
     /// Returns an access token. The members of `claims` are added, or replace those of the token.
+    /// A member that is `null` is left out: a stand-in's token has no `status`.
     ///
     /// # Panics
     /// `claims` is not a JSON object.
@@ -127,6 +128,7 @@ impl TestRegion {
             "status": status.to_claim(issuer),
         }));
         payload.extend(members(claims));
+        payload.retain(|_, value| !value.is_null());
         self.documents.token_key.sign(&self.config.typ, &payload.into())
     }
 
@@ -185,12 +187,13 @@ impl Documents {
                 let metadata = json!({
                     "issuer": issuer,
                     "jwks_uri": at("jwks"),
+                    "home_jwks_uri": at("jwks/home"),
                     "status_list_jwks_uri": at("jwks/status-lists"),
                     "revocation_feed_endpoint": at("revocations"),
                 });
                 Some(metadata.to_string())
             }
-            "/jwks" => Some(self.token_key.jwk_set()),
+            "/jwks" | "/jwks/home" => Some(self.token_key.jwk_set()),
             "/jwks/status-lists" => Some(self.list_key.jwk_set()),
             _ => (url == uri(issuer, self.list)).then(|| self.status_list()),
         }

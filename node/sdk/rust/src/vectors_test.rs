@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     Access, Config, Reason, Refusal, Status,
     issuer::{Issuer, ListError},
-    service::{Document, DueDocument, PresentedCredentials, Service},
+    service::{Document, PresentedCredentials, Service},
     used_proofs::PROOFS_KEPT,
 };
 
@@ -37,9 +37,6 @@ fn config(vectors: &Value, changes: &Value) -> Config {
                 config.max_staleness = value.as_u64().map(Duration::from_secs);
             }
             "proofs_kept" => {}
-            "stand_ins" => {
-                config.stand_ins = value.as_array().unwrap().iter().filter_map(text).collect();
-            }
             "typ" => config.typ = text(value).unwrap(),
             other => panic!("the setting `{other}` is not known"),
         }
@@ -50,9 +47,7 @@ fn config(vectors: &Value, changes: &Value) -> Config {
 /// Gives the service a document or an event. Documents that are not acceptable change nothing,
 /// which the next request shows.
 fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
-    let named = step["issuer"].as_str().unwrap_or(vectors["config"]["issuer"].as_str().unwrap());
-    let position = service.issuers.iter().position(|issuer| issuer.issuer == named).unwrap();
-    let issuer = &service.issuers[position];
+    let issuer = &service.issuer;
     if let Some(name) = step["keys"].as_str() {
         let set = |name: &str| vectors["keys"][name].to_string().into_bytes();
         let list_keys = set(step["list_keys"].as_str().unwrap_or(name));
@@ -61,8 +56,8 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
         let list = &vectors["lists"][name];
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);
         issuer.take_list(id.unwrap(), list["text"].as_str().unwrap(), issuer.resets(), now).ok();
-    } else if let Some(is_in_service) = step["in_service"].as_bool() {
-        service.take_answer(position, is_in_service, now);
+    } else if let Some(uri) = step["gone"].as_str() {
+        issuer.take_gone(uri.rsplit('/').next().and_then(ListId::from_hex).unwrap(), now);
     } else {
         let name = step["event"].as_str().unwrap();
         issuer.take_event(name, step["data"].as_object().unwrap(), now);
@@ -70,16 +65,14 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
 }
 
 fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
-    let began = step["began"].as_u64().map_or(now, UnixTime::from_seconds);
-    let referred = |refused| service.refer_to_stand_in(refused, began, now, &[]);
     let mut given = match step["claims"].as_object() {
         Some(claims) => match service.status(claims, now) {
             Ok((status, due)) => describe_status(service, status, &due),
-            Err(refused) => describe_rejection(service, &referred(refused), false),
+            Err(refused) => describe_rejection(service, &refused, false),
         },
         None => match verify(service, step, now) {
             Ok((access, due)) => describe_access(service, &access, &due),
-            Err(refused) => describe_rejection(service, &referred(refused), true),
+            Err(refused) => describe_rejection(service, &refused, true),
         },
     };
     given.retain(|_, value| !value.is_null());
@@ -90,7 +83,7 @@ fn verify(
     service: &Service,
     step: &Value,
     now: UnixTime,
-) -> Result<(Access, Vec<DueDocument>), Refusal> {
+) -> Result<(Access, Vec<Document>), Refusal> {
     let request = &step["request"];
     let member = |name: &str| request[name].as_str().unwrap_or_default();
     let certificate = request["certificate"].as_str().map(|text| STANDARD.decode(text).unwrap());
@@ -106,14 +99,10 @@ fn verify(
     service.verify(&presented, &scopes, now, &[])
 }
 
-fn named(service: &Service, due: &[DueDocument]) -> Option<Vec<String>> {
-    let name = |due: &DueDocument| {
-        let issuer = &service.issuers[due.issuer];
-        match due.document {
-            Document::InService => format!("{}/in-service", issuer.issuer),
-            Document::Keys => issuer.issuer.clone(),
-            Document::List(list) => issuer.list_uri(list),
-        }
+fn named(service: &Service, due: &[Document]) -> Option<Vec<String>> {
+    let name = |due: &Document| match *due {
+        Document::Keys => service.issuer.issuer.clone(),
+        Document::List(list) => service.issuer.list_uri(list),
     };
     (!due.is_empty()).then(|| due.iter().map(name).collect())
 }
@@ -123,7 +112,7 @@ fn object(value: Value) -> Map<String, Value> {
     members
 }
 
-fn describe_status(service: &Service, status: Status, due: &[DueDocument]) -> Map<String, Value> {
+fn describe_status(service: &Service, status: Status, due: &[Document]) -> Map<String, Value> {
     let (answer, since) = match status {
         Status::Valid => ("valid", None),
         Status::Revoked => ("revoked", None),
@@ -137,11 +126,10 @@ fn describe_rejection(
     refused: &Refusal,
     is_request: bool,
 ) -> Map<String, Value> {
-    let due = [refused.due().as_slice(), refused.background()].concat();
     let mut given = object(json!({
         "answer": refused.reason().as_str(),
         "since": refused.since(),
-        "due": named(service, &due),
+        "due": named(service, refused.due().as_slice()),
     }));
     if is_request {
         given.insert("status".to_owned(), refused.status().as_u16().into());
@@ -160,7 +148,7 @@ fn describe_headers(headers: &HeaderMap) -> Value {
     json!({ *name: value.to_str().unwrap() })
 }
 
-fn describe_access(service: &Service, access: &Access, due: &[DueDocument]) -> Map<String, Value> {
+fn describe_access(service: &Service, access: &Access, due: &[Document]) -> Map<String, Value> {
     let scopes: BTreeSet<&str> = access.scopes().collect();
     object(json!({
         "answer": "valid",
@@ -168,7 +156,6 @@ fn describe_access(service: &Service, access: &Access, due: &[DueDocument]) -> M
         "client": access.client(),
         "scopes": scopes,
         "roles": access.roles().collect::<Vec<_>>(),
-        "home": access.home(),
         "since": access.since(),
         "due": named(service, due),
     }))
@@ -181,7 +168,7 @@ fn every_vector_gives_its_expected_result() {
     for case in vectors["cases"].as_array().unwrap() {
         let kept = case["config"]["proofs_kept"].as_u64();
         let kept = kept.map_or(PROOFS_KEPT, |kept| kept.try_into().unwrap());
-        let service = Service::new(&config(&vectors, &case["config"]), kept).unwrap();
+        let service = Service::new(&config(&vectors, &case["config"]), kept);
         for step in case["steps"].as_array().unwrap() {
             let now = step["at"].as_u64().or(vectors["now"].as_u64()).unwrap();
             let now = UnixTime::from_seconds(now);

@@ -13,7 +13,7 @@ use exequatur_verify::{
     jose::{JwkSetError, parse_object},
     status_list::ListId,
 };
-use http::{HeaderMap, HeaderName, Method, Uri, header};
+use http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header};
 use serde_json::{Map, Value};
 use tokio::{
     sync::watch,
@@ -25,7 +25,7 @@ use crate::{
     Access, Config, ConfigError, Credentials, Refusal, Status,
     fetch::{FetchError, Fetcher},
     issuer::{Issuer, ListError},
-    service::{Document, DueDocument, PresentedCredentials, Service},
+    service::{Document, PresentedCredentials, Service},
     testing::Documents,
     used_proofs::PROOFS_KEPT,
 };
@@ -38,9 +38,9 @@ const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 const LIST_BYTES_MAX: usize = 2_500_000;
 /// The longest time for which a request waits for documents.
 const WAIT: Duration = Duration::from_secs(2);
-/// The minimum time between two requests for an issuer's keys, however many tokens name an unknown
-/// key.
-const KEYS_PAUSE: Duration = Duration::from_secs(10);
+/// The minimum time between two requests for the keys, however many tokens name an unknown key. The
+/// first tokens of a stand-in may be refused for this long.
+const KEYS_PAUSE: Duration = Duration::from_secs(2);
 /// The time after which a document that could not be fetched is requested again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
 const FEED_PAUSE: Duration = Duration::from_secs(1);
@@ -71,6 +71,8 @@ pub struct Request<'a> {
 struct VerifierState {
     service: Service,
     fetcher: Fetcher,
+    /// The member of the metadata with the address of the keys of tokens.
+    token_keys: &'static str,
     feed: Option<Credentials>,
     following: Once,
 }
@@ -78,7 +80,7 @@ struct VerifierState {
 #[derive(Default)]
 struct Tasks {
     running: JoinSet<()>,
-    renewals: HashMap<DueDocument, Renewal>,
+    renewals: HashMap<Document, Renewal>,
 }
 
 /// The last attempt to fetch a document: the time from which it may be fetched again, or `None`
@@ -113,8 +115,9 @@ impl Verifier {
     ) -> Result<Self, ConfigError> {
         config.check()?;
         let known = VerifierState {
-            service: Service::new(config, PROOFS_KEPT)?,
+            service: Service::new(config, PROOFS_KEPT),
             fetcher: Fetcher::new(test)?,
+            token_keys: if config.home_keys_only { "home_jwks_uri" } else { "jwks_uri" },
             feed: config.feed.clone(),
             following: Once::new(),
         };
@@ -136,7 +139,7 @@ impl Verifier {
             certificate: request.certificate,
         };
         let service = &self.known.service;
-        let decide = |now, tried: &[DueDocument]| service.verify(&presented, scopes, now, tried);
+        let decide = |now, tried: &[Document]| service.verify(&presented, scopes, now, tried);
         let (access, due) = self.decide(decide).await?;
         for due in due {
             drop(self.renew(due));
@@ -147,7 +150,8 @@ impl Verifier {
     /// Returns the status of a token that another library has verified, given its claims.
     ///
     /// # Errors
-    /// The claims are not from a configured issuer, or no current status list is available.
+    /// The claims are not from the configured issuer, no current status list is available, or the
+    /// token is [stale](crate::Reason::Stale).
     pub async fn status(&self, claims: &Map<String, Value>) -> Result<Status, Refusal> {
         let service = &self.known.service;
         let (status, due) = self.decide(|now, _| service.status(claims, now)).await?;
@@ -163,34 +167,28 @@ impl Verifier {
     /// Returns the time up to which every revocation is known, in seconds since 1970.
     #[must_use]
     pub fn as_of(&self) -> Option<u64> {
-        self.known.service.issuers.first()?.as_of().map(UnixTime::seconds)
+        self.known.service.issuer.as_of().map(UnixTime::seconds)
     }
 
     /// Acts on an event, as if the feed had sent it.
     pub(crate) fn take_event(&self, name: &str, data: &Map<String, Value>) {
-        if let Some(issuer) = self.known.service.issuers.first() {
-            issuer.take_event(name, data, now());
-        }
+        self.known.service.issuer.take_event(name, data, now());
     }
 
     /// Runs `decide`. If a missing or old document could change a refusal, it waits for that
     /// document, and runs `decide` again.
     async fn decide<T>(
         &self,
-        decide: impl Fn(UnixTime, &[DueDocument]) -> Result<T, Refusal>,
+        decide: impl Fn(UnixTime, &[Document]) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.follow_feed();
         let deadline = Instant::now() + WAIT;
-        let began = now();
         let mut tried = Vec::new();
         loop {
             let refused = match decide(now(), &tried) {
                 Ok(decided) => return Ok(decided),
-                Err(refused) => self.known.service.refer_to_stand_in(refused, began, now(), &tried),
+                Err(refused) => refused,
             };
-            for &due in refused.background() {
-                drop(self.renew(due));
-            }
             // Each document is awaited once for a request, so the loop ends even if the issuer is
             // down.
             let Some(due) = refused.due().filter(|due| !tried.contains(due)) else {
@@ -202,7 +200,7 @@ impl Verifier {
     }
 
     /// Fetches a document in the background, unless that is in progress or was tried a moment ago.
-    fn renew(&self, due: DueDocument) -> Renewal {
+    fn renew(&self, due: Document) -> Renewal {
         let mut tasks = self.tasks();
         if let Some(last) = tasks.renewals.get(&due) {
             let next = *last.borrow();
@@ -240,25 +238,16 @@ impl Verifier {
 
 impl VerifierState {
     /// Fetches a document. Returns the time before which it should not be fetched again.
-    async fn renew(&self, due: DueDocument) -> Duration {
-        let Some(issuer) = self.service.issuers.get(due.issuer) else { return FAILURE_PAUSE };
-        let (renewed, pause) = match due.document {
-            Document::InService => (self.ask_in_service(due.issuer, issuer).await, Duration::ZERO),
+    async fn renew(&self, document: Document) -> Duration {
+        let issuer = &self.service.issuer;
+        let (renewed, pause) = match document {
             Document::Keys => (self.fetch_keys(issuer).await, KEYS_PAUSE),
             Document::List(list) => (self.fetch_list(issuer, list).await, Duration::ZERO),
         };
         let Err(error) = renewed else { return pause };
         let issuer = &issuer.issuer;
-        let document = due.document;
         tracing::warn!(issuer, ?document, %error, "cannot renew a document of an issuer");
         FAILURE_PAUSE
-    }
-
-    async fn ask_in_service(&self, position: usize, issuer: &Issuer) -> Result<(), RenewError> {
-        let url = format!("{}/in-service", issuer.issuer);
-        let is_in_service = self.fetcher.is_in_service(&url).await?;
-        self.service.take_answer(position, is_in_service, now());
-        Ok(())
     }
 
     /// Fetches the keys for tokens and those for lists.
@@ -267,7 +256,7 @@ impl VerifierState {
         // Keys are dated before they are fetched, so that a slow response cannot extend the time
         // for which a revoked key is accepted.
         let requested = now();
-        let url = address(issuer, &metadata, "jwks_uri")?;
+        let url = address(issuer, &metadata, self.token_keys)?;
         let keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
         let url = address(issuer, &metadata, LIST_KEYS)?;
         let list_keys = self.fetcher.get(url, DOCUMENT_BYTES_MAX).await?;
@@ -282,7 +271,13 @@ impl VerifierState {
         }
         loop {
             let resets = issuer.resets();
-            let body = self.fetcher.get(&issuer.list_uri(list), LIST_BYTES_MAX).await?;
+            let body = match self.fetcher.get(&issuer.list_uri(list), LIST_BYTES_MAX).await {
+                Err(FetchError::Status(StatusCode::GONE)) => {
+                    issuer.take_gone(list, now());
+                    return Ok(());
+                }
+                answer => answer?,
+            };
             let text = str::from_utf8(&body).map_err(|_| FetchError::Malformed)?;
             let taken = match issuer.take_list(list, text, resets, now()) {
                 // The issuer may have rotated its key for lists since the keys were fetched.
@@ -311,7 +306,7 @@ impl VerifierState {
         Ok(metadata)
     }
 
-    /// Follows the feed of the first issuer, and connects again whenever it ends.
+    /// Follows the feed, and connects again whenever it ends.
     async fn follow(&self) {
         let mut last = None;
         let mut pause = FEED_PAUSE;
@@ -326,9 +321,8 @@ impl VerifierState {
     }
 
     async fn follow_once(&self, last: &mut Option<String>) -> Result<(), RenewError> {
-        let (Some(issuer), Some(credentials)) = (self.service.issuers.first(), &self.feed) else {
-            return Ok(());
-        };
+        let Some(credentials) = &self.feed else { return Ok(()) };
+        let issuer = &self.service.issuer;
         let metadata = self.metadata(issuer).await?;
         let url = address(issuer, &metadata, "revocation_feed_endpoint")?;
         let mut events = self.fetcher.follow(url, credentials, last.as_deref()).await?;

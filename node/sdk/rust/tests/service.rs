@@ -13,9 +13,8 @@ use axum::body::{Body, to_bytes};
 use exequatur_sdk::{Config, Credentials, Reason, Request, Verifier, testing::TestRegion};
 use exequatur_verify::jose::base64url;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use region::{AUDIENCE, Region, revoked};
+use region::{AUDIENCE, LIST, Region, revoked};
 use serde_json::json;
-use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 const PAGE: &str = include_str!("../../../docs/resource-servers.md");
@@ -122,7 +121,7 @@ async fn any_number_of_unknown_key_ids_fetches_the_keys_once() {
         let stranger = format!("{}.{signed}", base64url(header.to_string().as_bytes()));
         assert_eq!(refused(&verifier, &stranger).await, Some(Reason::KeyUnknown));
     }
-    // A slow machine needs longer than the two seconds between a failed fetch and the next one.
+    // A slow machine needs longer than the two seconds between two fetches.
     let most = 1 + began.elapsed().as_secs() / 2;
     assert!((1..=most).contains(&u64::from(region.keys_asked())), "{}", region.keys_asked());
     assert_eq!(refused(&verifier, &token).await, None);
@@ -162,61 +161,57 @@ async fn without_its_region_a_service_answers_that_it_is_unavailable() {
 }
 
 #[tokio::test]
-async fn home_region_decides_about_stand_in_tokens() {
-    let home = Region::start().await;
-    let other = Region::start().await;
-    let (stand_in, token) = other.stand_in();
-    let verifier = |home: &str| {
-        let config = Config { stand_ins: vec![stand_in.clone()], ..Config::new(home, AUDIENCE) };
-        Verifier::new(&config).unwrap()
-    };
-    for (status, expected) in [
-        (204, Some(Reason::HomeServes)),
-        (429, Some(Reason::Unavailable)),
-        (404, Some(Reason::Unavailable)),
-        (503, None),
-    ] {
-        home.answer_in_service(status);
-        // On a machine that pauses, an answer may be too late.
-        let mut answers = Vec::new();
-        while answers.last() != Some(&expected) {
-            assert!(answers.len() < 10, "{status}: {answers:?}");
-            answers.push(current_refusal(&verifier(&home.issuer), &token).await);
-        }
+async fn a_service_learns_the_failover_key_after_failed_fetches() {
+    let region = Region::start().await;
+    let verifier = Verifier::new(&Config::new(&region.issuer, AUDIENCE)).unwrap();
+    assert_eq!(refused(&verifier, &region.token("")).await, None);
+    let token = region.fail_over().token_with(&json!({ "status": null }));
+    region.answer("/jwks", Err(StatusCode::SERVICE_UNAVAILABLE));
+    let asked = region.keys_asked();
+    while region.keys_asked() == asked {
+        assert_eq!(refused(&verifier, &token).await, Some(Reason::KeyUnknown));
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert_eq!(refused(&verifier("http://127.0.0.1:1"), &token).await, None);
-}
-
-#[tokio::test]
-async fn token_of_a_lost_region_gets_401_if_its_stand_in_serves() {
-    let home = Region::start().await;
-    let other = Region::start().await;
-    let token = home.token("");
-    let verifier = || {
-        let stand_ins = vec![other.stand_in().0];
-        Verifier::new(&Config { stand_ins, ..Config::new(&home.issuer, AUDIENCE) }).unwrap()
-    };
-    home.answer_in_service(503);
-    home.answer("/.well-known/openid-configuration", Err(StatusCode::BAD_GATEWAY));
-    assert_eq!(refused(&verifier(), &token).await, Some(Reason::StandInServes));
-    for status in [404, 503] {
-        other.answer_in_service(status);
-        assert_eq!(current_refusal(&verifier(), &token).await, Some(Reason::Unavailable));
+    region.fail_over();
+    while let Some(reason) = refused(&verifier, &token).await {
+        assert_eq!(reason, Reason::KeyUnknown);
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test]
-async fn token_of_a_silent_region_gets_401_if_its_stand_in_serves() {
-    // The kernel accepts connections, and nothing answers them.
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let issuer = format!("http://{}", silent.local_addr().unwrap());
-    let other = Region::start().await;
-    let config = Config { stand_ins: vec![other.stand_in().0], ..Config::new(&issuer, AUDIENCE) };
-    let token = TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap().token("");
-    // Each attempt is the first request of a verifier. On a machine that pauses, one may fail.
-    let mut answers = Vec::new();
-    while answers.last() != Some(&Some(Reason::StandInServes)) {
-        assert!(answers.len() < 10, "{answers:?}");
-        answers.push(current_refusal(&Verifier::new(&config).unwrap(), &token).await);
+async fn a_service_starts_while_a_stand_in_serves_and_follows_the_return() {
+    let region = Region::start().await;
+    let stand_in = region.fail_over();
+    let verifier = Verifier::new(&Config::new(&region.issuer, AUDIENCE)).unwrap();
+    assert_eq!(refused(&verifier, &stand_in.token_with(&json!({ "status": null }))).await, None);
+    let old = stand_in.token_with(&json!({ "status": null, "iat": 1 }));
+    assert_eq!(refused(&verifier, &old).await, Some(Reason::Stale));
+    assert_eq!(refused(&verifier, &region.token("")).await, Some(Reason::Stale));
+    region.bring_back();
+    assert_eq!(refused(&verifier, &region.token("")).await, None);
+}
+
+#[tokio::test]
+async fn only_410_for_a_list_makes_a_token_stale() {
+    let region = Region::start().await;
+    for status in [StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE] {
+        region.answer(LIST, Err(status));
+        let verifier = Verifier::new(&Config::new(&region.issuer, AUDIENCE)).unwrap();
+        assert_eq!(current_refusal(&verifier, &region.token("")).await, Some(Reason::Unavailable));
     }
+}
+
+#[tokio::test]
+async fn a_service_with_only_home_keys_refuses_the_failover_key() {
+    let region = Region::start().await;
+    let token = region.fail_over().token_with(&json!({ "status": null }));
+    let config = Config { home_keys_only: true, ..Config::new(&region.issuer, AUDIENCE) };
+    let verifier = || Verifier::new(&config).unwrap();
+    assert_eq!(current_refusal(&verifier(), &token).await, Some(Reason::Unavailable));
+    // After the return, `/jwks` has the failover key until its window ends.
+    region.answer("/jwks/home", Ok(region.document("/jwks/home").to_string()));
+    assert_eq!(refused(&verifier(), &token).await, Some(Reason::KeyUnknown));
+    let own = region.signer().token_with(&json!({ "status": null }));
+    assert_eq!(refused(&verifier(), &own).await, None);
 }

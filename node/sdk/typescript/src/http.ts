@@ -18,14 +18,6 @@ export function checkIssuer(issuer: string): void {
   }
 }
 
-/** Returns the status of an answer, past any cache on the way. Throws if there is none in time. */
-export async function fetchStatus(fetch: Fetch, url: string, timeoutMs: number): Promise<number> {
-  const headers = { 'cache-control': 'no-cache' };
-  const { status, body } = await fetch(url, { headers, redirect: 'manual', signal: AbortSignal.timeout(timeoutMs) });
-  void body?.cancel().catch(() => {});
-  return status;
-}
-
 /** Yields the parts of a body, until it ends or the signal is aborted. */
 export async function* readParts(body: ReadableStream<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   const reader = body.getReader();

@@ -2,86 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_admin_api::model::Overview;
-use exequatur_core::issuer::stand_in_issuer;
 use exequatur_policy::{
     config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
-use exequatur_server::admin::status::GetOverview;
 use serde_json::{Value, json};
-use toml_edit::{DocumentMut, Item};
 
-use crate::{CliError, Exit, Output, in_force::RulesArguments, operator::warn};
+use crate::{CliError, Output, in_force::RulesArguments, operator::warn};
 
 pub(super) fn write(arguments: &RulesArguments, output: &mut Output<'_>) -> Result<(), CliError> {
     let rules = arguments.load()?;
     if !rules.has_document {
-        check_without_document(&rules.configured.content.region)?;
-    }
-    let mut compiled = rules.configured.compiled;
-    remove_withdrawn_stand_ins(&mut compiled, arguments)?;
-    // The file is JSON in either format.
-    let file = federation(&compiled);
-    output.text(|out| writeln!(out, "{file:#}"))
-}
-
-/// Refuses a region file that names stand-ins, whose issuers only the federation document has. Clients
-/// would work with the result until the day on which they need one.
-pub(super) fn check_without_document(region_file: &str) -> Result<(), CliError> {
-    const WAY_OUT: &str =
-        "add --address, or --federation with the output of `exequatur config show --federation`";
-    let file: DocumentMut = region_file.parse()?;
-    let stand_ins = file.get("region").and_then(|region| region.get("stand_ins"));
-    if let Some((name, _)) =
-        stand_ins.and_then(Item::as_table_like).and_then(|all| all.iter().next())
-    {
-        let text = format_args!(
-            "nothing was exported: the region file names the stand-in `{name}`, whose issuer only the \
-             federation document has\n{WAY_OUT}"
+        warn(
+            "the result has only this region. If there are others, add --address, or --federation \
+             with the output of `exequatur config show --federation`",
         );
-        return Err(CliError::new(Exit::Local, text));
     }
-    warn(&format!("the result has only this region. If there are others, {WAY_OUT}"));
-    Ok(())
-}
-
-/// Removes the stand-ins that the document has only until every region has agreed to the next one. Clients
-/// must send them no tokens. The region's file shows its own, and a running node knows those of others.
-pub(super) fn remove_withdrawn_stand_ins(
-    compiled: &mut CompiledConfig,
-    arguments: &RulesArguments,
-) -> Result<(), CliError> {
-    let regions = &mut compiled.federation.regions;
-    if let Some(own) = regions.get_mut(&compiled.policy.region) {
-        own.roles.stand_ins.retain(|stand_in| compiled.policy.stand_ins.contains(stand_in));
-    }
-    let has_stand_ins = regions.values().any(|region| !region.roles.stand_ins.is_empty());
-    if has_stand_ins && arguments.federation.is_none() && !arguments.connection.is_stopped() {
-        let overview: Overview = arguments.connection.send(&GetOverview {})?;
-        for (name, region) in regions {
-            // A node that has just joined has no ledger yet.
-            let Some(known) = overview.region(name.as_str()) else { continue };
-            region
-                .roles
-                .stand_ins
-                .retain(|stand_in| known.stand_ins.contains(&stand_in.to_string()));
-        }
-    }
-    Ok(())
+    // The file is JSON in either format.
+    let file = federation(&rules.configured.compiled);
+    output.text(|out| writeln!(out, "{file:#}"))
 }
 
 /// Returns the content of the file for client libraries.
 fn federation(compiled: &CompiledConfig) -> Value {
     let issuers = &compiled.policy.region_issuers;
     let upstreams = &compiled.policy.upstreams;
-    let regions = issuers.iter().map(|(region, issuer)| {
-        let settings = compiled.federation.regions.get(region);
-        let stand_ins = settings.into_iter().flat_map(|settings| &settings.roles.stand_ins);
-        let stand_ins = stand_ins.filter_map(|id| Some(stand_in_issuer(issuers.get(id)?, region)));
-        let stand_ins: Vec<String> = stand_ins.collect();
-        (region.as_str(), json!({ "issuer": issuer, "stand_ins": stand_ins }))
-    });
+    let regions =
+        issuers.iter().map(|(region, issuer)| (region.as_str(), json!({ "issuer": issuer })));
     let regions: BTreeMap<&str, Value> = regions.collect();
     let homes = upstreams.iter().map(|(issuer, upstream)| (issuer.as_str(), home_region(upstream)));
     let homes: BTreeMap<&str, Value> = homes.collect();
@@ -152,7 +99,7 @@ mod tests {
     const GLOBAL: &str = "https://login.example.com/realms/global";
 
     #[test]
-    fn client_file_lists_only_regions_stand_ins_and_homes() {
+    fn client_file_lists_only_regions_and_homes() {
         let mut files = RegionFiles::example("us-east");
         let mut document: Value = serde_json::from_str(&files.federation).unwrap();
         document["regions"]["eu-central"]["roles"]["stand_ins"] = json!(["us-east"]);
@@ -160,17 +107,15 @@ mod tests {
             json!(true);
         files.federation = document.to_string();
         let compiled = files.compile();
-        let region = |name: &str, stand_ins: &[&str]| {
-            let issuer = format!("https://{name}.id.example");
-            json!({ "issuer": issuer, "stand_ins": stand_ins })
-        };
+        let region = |name: &str| json!({ "issuer": format!("https://{name}.id.example") });
         let staff = "https://login.microsoftonline.com/3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59/v2.0";
-        let map = json!({ "apac": "ap-southeast", "eu": "eu-central", "us": "us-east" });
+        let map = json!({ "apac": "ap-southeast", "eu": "eu-central", "eu-west": "eu-west", "us": "us-east" });
         let expected = json!({
             "regions": {
-                "ap-southeast": region("ap-southeast", &[]),
-                "eu-central": region("eu-central", &["https://us-east.id.example/for/eu-central"]),
-                "us-east": region("us-east", &[]),
+                "ap-southeast": region("ap-southeast"),
+                "eu-central": region("eu-central"),
+                "eu-west": region("eu-west"),
+                "us-east": region("us-east"),
             },
             "home_regions": {
                 GLOBAL: { "from": "/home_region", "map": map, "missing": "eu-central" },

@@ -1,7 +1,7 @@
 //! `exequatur config export`: writes files that follow from the configuration.
 
 mod clients;
-mod nginx;
+mod haproxy;
 mod resource;
 mod revision;
 mod service;
@@ -16,13 +16,13 @@ use crate::{CliError, Output, in_force::RulesArguments};
     args_conflicts_with_subcommands = true,
     after_help = "\
 Without a command, this prints the file with which client libraries find a person's home region. It
-is JSON, with the issuer and the stand-ins of each region, and for each provider the claim that names
-the home region. It contains no secret. Clients send global tokens where this file says, so protect
-it from changes like their code. Give clients a new file after a change of the regions, of
-`home_region` or of an `[[upstream]]`.
+is JSON, with the issuer of each region, and for each provider the claim that names the home region.
+It contains no secret. Clients send global tokens where this file says, so protect it from changes
+like their code. Give clients a new file after a change of the regions, of `home_region` or of an
+`[[upstream]]`.
 
-The command uses the revision in force. A region file alone knows no other region and no stand-in,
-so in a checkout add --address or --federation.
+The command uses the revision in force. A region file alone knows no other region, so in a checkout
+add --address or --federation.
 
 Examples:
   exequatur config export > regions.json
@@ -37,8 +37,8 @@ pub(crate) struct Export {
 
 #[derive(Debug, Subcommand)]
 enum OtherFile {
-    /// Write a file for nginx: one address that follows the region to its stand-in.
-    Nginx(nginx::FailoverProxy),
+    /// Write the configuration of the region's balancer, which also switches to a stand-in.
+    Haproxy(haproxy::Balancer),
     /// Write the metadata of a service, or compare it with what the service publishes.
     Resource(resource::Metadata),
     /// Replace this machine's region file, and the public files that it names, by a revision.
@@ -55,7 +55,7 @@ impl Export {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match &self.other {
             None => clients::write(&self.rules, output),
-            Some(OtherFile::Nginx(proxy)) => proxy.run(output),
+            Some(OtherFile::Haproxy(balancer)) => balancer.run(output),
             Some(OtherFile::Resource(metadata)) => metadata.run(output),
             Some(OtherFile::Revision(revision)) => revision.run(output),
             Some(OtherFile::Spring(spring)) => spring.run(output),

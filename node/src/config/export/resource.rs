@@ -145,7 +145,6 @@ fn metadata(policy: &RegionPolicy, resource: &region_policy::Resource) -> Map<St
     let mut members = Map::new();
     let mut put = |name: &str, value: Value| members.insert(name.to_owned(), value);
     put("resource", json!(resource.id));
-    // Stand-ins are not listed, because they refuse requests while the region is in service.
     put("authorization_servers", json!([policy.issuer]));
     put("bearer_methods_supported", json!(["header"]));
     if !resource.scopes.is_empty() {

@@ -108,6 +108,9 @@ fn each_cause_has_its_exit_code() {
     }
 }
 
+const EVACUATED: &str = "ap-south is evacuated, and us-east stands in for it\nnot checked: whether the \
+    balancer of ap-south sends it requests. `exequatur status` shows whether they arrive\n";
+
 #[test]
 fn evacuation_succeeds_only_when_the_stand_in_serves() {
     let service = Service::local();
@@ -126,7 +129,7 @@ fn evacuation_succeeds_only_when_the_stand_in_serves() {
     let stale = || evacuated(Some("us-east issues no tokens"));
 
     let said = evacuate(vec![waiting(), stale(), stale(), evacuated(None)]).done();
-    assert_eq!(said, "ap-south is evacuated, and us-east stands in for it\n");
+    assert_eq!(said, EVACUATED);
     assert_eq!(service.cluster.asked().len(), 1, "the request is sent once");
 
     let said = evacuate(vec![waiting(), stale()]);
@@ -156,7 +159,7 @@ fn evacuation_uses_a_stand_in_that_the_node_learns_of_meanwhile() {
     *service.cluster.progress.lock().unwrap() = [served].into();
 
     let said = service.region.run(&["region", "evacuate", "ap-south"]).done();
-    assert_eq!(said, "ap-south is evacuated, and us-east stands in for it\n");
+    assert_eq!(said, EVACUATED);
     let asked = service.cluster.asked();
     assert_eq!(asked.last().unwrap(), "set_region ap-south evacuated, stand-in us-east");
 }

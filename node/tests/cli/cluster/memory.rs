@@ -198,6 +198,7 @@ pub(super) fn status() -> ClusterStatus {
         state_digest: FixedBytes([3; 32]),
         policy: FixedBytes([4; 32]),
         policy_version: 3,
+        failover_keys: Vec::new(),
         audit_logs: vec![AuditLogStatus {
             region: "eu-central".to_owned(),
             log: u64::MAX,

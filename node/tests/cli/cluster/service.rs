@@ -195,6 +195,7 @@ fn status() -> ClusterStatus {
             .map(|region| RegionStatus { region: region.to_owned(), serves: true, stand_in: None })
             .to_vec(),
         drill: None,
+        failover_keys: Vec::new(),
         audit_logs: vec![AuditLogStatus {
             region: "eu-central".to_owned(),
             log: 1,

@@ -103,6 +103,7 @@ fn json_output_has_stable_names() {
     // One macro with all members would exceed the compiler's recursion limit.
     let rest = json!({
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
+        "balancer_proofs": {},
         "backup": null,
         "provider_subjects_until": {},
         "erasures": {

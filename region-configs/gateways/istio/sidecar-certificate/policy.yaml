@@ -27,7 +27,6 @@ spec:
   action: DENY
   rules:
   - when: [{ key: "request.headers[exequatur-authorization]", values: ["*"] }]
-  - when: [{ key: "request.headers[exequatur-region]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_authorization]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_subject]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_client]", values: ["*"] }]

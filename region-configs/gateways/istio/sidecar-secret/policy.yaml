@@ -37,7 +37,6 @@ spec:
     - operation:
         notHosts: [orders.example, "orders.example:443", "orders.shop.svc.cluster.local:8080"]
   - when: [{ key: "request.headers[exequatur-authorization]", values: ["*"] }]
-  - when: [{ key: "request.headers[exequatur-region]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_authorization]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_subject]", values: ["*"] }]
   - when: [{ key: "request.headers[exequatur_client]", values: ["*"] }]

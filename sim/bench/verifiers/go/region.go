@@ -70,8 +70,6 @@ func (r *region) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		w.Write(keySet(r.tokenKeys["ES256"], r.tokenKeys["RS256"]))
 	case "/jwks/status-lists":
 		w.Write(keySet(r.listKey))
-	case "/in-service":
-		w.WriteHeader(http.StatusNoContent)
 	case listPath:
 		w.Header().Set("Content-Type", "application/statuslist+jwt")
 		w.Write([]byte(r.statusList()))

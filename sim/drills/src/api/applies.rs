@@ -38,7 +38,7 @@ impl ApiStage {
         let evacuate = ["region", "evacuate", home, "--stand-in", self.lab.name(OTHER)];
         block_in_place(|| self.lab.node(HOME).run(&evacuate))?;
         self.wait_until_served_by(Side::StandIn).await?;
-        // The home region would go on accepting its own token. The stand-in's must outlast the applies.
+        // A token of the stand-in must outlast the applies.
         self.users.forget_token();
 
         self.begins(format!("{home} is evacuated, and gets {APPLIES} applies"));
@@ -108,9 +108,10 @@ impl ApiStage {
         Ok((change, is_confirmed))
     }
 
-    /// Returns the status with which the stand-in answers a client's request for its own token.
+    /// Returns the status with which the stand-in, through the balancer, answers a client's request for
+    /// its own token.
     async fn ask_stand_in(&self, client: &SecretClient) -> Option<StatusCode> {
-        self.users.try_client(Side::StandIn, client, client_credentials_body(RESOURCE)).await
+        self.users.try_client(client, client_credentials_body(RESOURCE)).await
     }
 
     /// Waits until the stand-in serves a client. Returns false if the time limit is reached.

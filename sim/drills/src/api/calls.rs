@@ -6,21 +6,32 @@ use std::{
     time::Duration,
 };
 
-/// The reason in [`Calls::failures`] for a call that has succeeded with its second token.
-pub(super) const TOKEN_REFUSED: &str = "the API refuses a token with 401";
+use exequatur_verify::jose::UnverifiedJws;
+use serde::Serialize;
 
 /// The kinds of users. Each alone would hide an outage: a region without its database still accepts
-/// the token of a returning user, and a new user never has a token that the stand-in refuses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// the token of a returning user, and a new user never shows the stand-in a token of the home region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     /// A user who has just logged in, and needs a token.
     New,
     /// One user who keeps a token for as long as the API accepts it.
     Returning,
+    /// A new user of one of the stock clients.
+    Of(StockClient),
 }
 
-/// The issuer of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A client of `stock_clients.mjs`, which has these names for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum StockClient {
+    Secret,
+    PrivateKeyJwt,
+    Dpop,
+}
+
+/// The region that has issued a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Home,
     StandIn,
@@ -32,8 +43,23 @@ pub(super) struct Served {
     pub(super) side: Side,
     /// The user's name at the service.
     pub(super) subject: String,
-    /// True if the API had first answered 401, so that the user needed another token.
-    pub(super) was_refused: bool,
+}
+
+impl Side {
+    /// Returns the side of a token. Both have one `iss`, and only the stand-in's have `exq_home`.
+    pub(super) fn of(token: &str) -> Result<Self, String> {
+        let jws = UnverifiedJws::parse(token).map_err(|_| "a token is no JWS")?;
+        Ok(if jws.payload().contains_key("exq_home") { Self::StandIn } else { Self::Home })
+    }
+}
+
+impl Served {
+    pub(super) fn new(subject: String, token: &str) -> Result<Self, String> {
+        if subject.is_empty() {
+            return Err("the service names no user".to_owned());
+        }
+        Ok(Self { side: Side::of(token)?, subject })
+    }
 }
 
 /// The end of a call.
@@ -86,7 +112,7 @@ impl Calls {
         ended.collect()
     }
 
-    /// Returns the time from a fault until the API answered again: until both kinds of users had an
+    /// Returns the time from a fault until the API answered again: until each kind of user had an
     /// answer to a call that was due after the last failed one.
     ///
     /// The result is `None` until a call has failed, and all calls of `lasting` have succeeded since.
@@ -96,7 +122,9 @@ impl Calls {
         let first_answer = |user: User| {
             successes.iter().filter(|call| call.user == user).map(|call| call.answer.at).min()
         };
-        Some(first_answer(User::New)?.max(first_answer(User::Returning)?) - fault)
+        let users: BTreeSet<User> = ended.iter().map(|call| call.user).collect();
+        let answers: Option<Vec<Duration>> = users.into_iter().map(first_answer).collect();
+        Some(answers?.into_iter().max()? - fault)
     }
 
     /// Checks that the latest calls, from `since` on, have succeeded for the time `lasting`, and that
@@ -109,7 +137,10 @@ impl Calls {
     ) -> Result<(), String> {
         let ended = self.ended(since);
         let successes = last_successes(&ended, lasting).unwrap_or_default();
-        match successes.iter().rfind(|call| call.user == User::New).map(|call| &call.answer.result)
+        match successes
+            .iter()
+            .rfind(|call| call.user != User::Returning)
+            .map(|call| &call.answer.result)
         {
             Some(Ok(served)) if served.side == side => Ok(()),
             Some(_) => Err("the other region issues the tokens".to_owned()),
@@ -123,16 +154,13 @@ impl Calls {
         ended.iter().position(|call| call.due >= period.end)
     }
 
-    /// Counts the calls of a period that failed, by reason. A 401 counts, also if a new token helped.
+    /// Counts the calls of a period that failed, by reason.
     pub(super) fn failures(&self, period: &Range<Duration>) -> BTreeMap<String, usize> {
         let mut failures = BTreeMap::new();
         for call in self.ended(period.start).iter().filter(|call| period.contains(&call.due)) {
-            let reason = match &call.answer.result {
-                Err(reason) => reason.as_str(),
-                Ok(served) if served.was_refused => TOKEN_REFUSED,
-                Ok(_) => continue,
-            };
-            *failures.entry(reason.to_owned()).or_default() += 1;
+            if let Err(reason) = &call.answer.result {
+                *failures.entry(reason.clone()).or_default() += 1;
+            }
         }
         failures
     }
@@ -166,15 +194,14 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Returns one call a second, of new users and the returning one in turn. Each takes half a
-    /// second. `+` succeeds, `x` fails, `r` succeeds after a 401, and `?` is in progress.
+    /// second. `+` succeeds, `x` fails, and `?` is in progress.
     fn calls(pattern: &str) -> Calls {
         let mut calls = Calls::default();
         let users = [User::New, User::Returning].into_iter().cycle();
         for ((sign, user), second) in pattern.chars().zip(users).zip(0_u32..) {
             let due = SECOND * second;
             let number = calls.begin(due, user);
-            let served =
-                Served { side: Side::StandIn, subject: "ada".to_owned(), was_refused: sign == 'r' };
+            let served = Served { side: Side::StandIn, subject: "ada".to_owned() };
             let result = if sign == 'x' { Err("503".to_owned()) } else { Ok(served) };
             if sign != '?' {
                 calls.end(number, Answer { at: due + SECOND / 2, result });
@@ -191,7 +218,6 @@ mod tests {
             ("x+x+x++++", Some(6.5)),
             // A first success does not end it.
             ("xx+++x++++", Some(7.5)),
-            ("xxxr+++", Some(4.5)),
             ("xxx+++", None),
             ("xxx+?+++++", None),
             // The fault had no effect.
@@ -203,9 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_token_counts_as_a_failure_and_an_open_call_delays_the_count() {
+    fn only_failures_of_the_period_count_and_an_open_call_delays_the_count() {
         let period = SECOND..SECOND * 5;
-        let ended = calls("x+rx+x");
+        let ended = calls("x+xx+x");
         assert_eq!(ended.count_ended(&period), Some(4));
         assert_eq!(ended.failures(&period).values().sum::<usize>(), 2);
         assert_eq!(calls("++?+++").count_ended(&period), None);

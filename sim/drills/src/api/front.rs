@@ -1,6 +1,11 @@
-//! What stands between users and regions: the documented HAProxy and nginx, and a service.
+//! What stands between users and regions: the exported HAProxy, the documented nginx, and a service.
 
-use std::{fs, net::SocketAddr, path::Path, process::Command};
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use axum::{Router, http::HeaderMap};
 use exequatur_dev::kit::{Authority, Process};
@@ -8,71 +13,117 @@ use exequatur_lab::{
     LabError,
     federation::{DrillLab, STAND_IN, certify, confined_command},
     network::Namespace,
-    recipe::{self, BALANCED_HOST, BALANCED_MACHINES, GatewayFiles, Issuer},
+    recipe::{Balancer, BalancerSetup, GatewayFiles, Issuer, Machine, Route},
     services::{RESOURCE, SCOPE},
 };
 use exequatur_platform::net::loopback::free_port;
+use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, task::JoinSet};
 
-use super::{HOME, MACHINES, OTHER};
+use super::{HOME, MACHINES, tap::Tap};
 
 /// The proxies. They run in the network of the home region, until this value is dropped.
 pub(super) struct Front {
-    /// The address of nginx.
-    pub(super) api: SocketAddr,
-    /// HAProxy.
-    pub(super) home: Issuer,
-    /// The stand-in, a round trip away.
-    pub(super) stand_in: Issuer,
-    proxies: [Process; 2],
+    /// The issuer of the home region, at which HAProxy answers.
+    pub(super) issuer: String,
+    /// The PEM file with the authority of all certificates.
+    pub(super) authority: PathBuf,
+    /// The URL of the service at an nginx that takes regional tokens.
+    pub(super) api: String,
+    /// Its URL at an nginx with `swap=true`, which takes global tokens.
+    pub(super) swapping_api: String,
+    /// What HAProxy sends to the stand-in.
+    pub(super) tap: Tap,
+    balancer: Balancer,
+    gateways: [Process; 2],
+}
+
+/// The answer of the service behind nginx: what the gateway has told it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Admission {
+    pub(super) subject: String,
+    /// The regional token.
+    pub(super) token: String,
+}
+
+/// Returns the issuer of a region whose balancer listens at this address. Other people's programs must
+/// find it without a DNS, and without a setting that they would not have in production.
+pub(super) fn issuer_at(balancer: SocketAddr) -> String {
+    format!("https://localhost:{}", balancer.port())
 }
 
 impl Front {
-    /// Starts the proxies, and the service as one of `tasks`.
+    /// Starts the proxies, and the service as one of `tasks`. HAProxy listens at `listen`.
     pub(super) async fn start(
         lab: &DrillLab,
+        listen: SocketAddr,
         authority: &Authority,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, LabError> {
         let directory = lab.directory().join("front");
         fs::create_dir(&directory)?;
-        let home = Issuer { address: free_port()?, host: lab.host(HOME).to_owned() };
-        certify(authority, &home.host, &directory)?;
+        certify(authority, lab.host(HOME), &directory)?;
         let authority_file = directory.join("ca.pem");
         fs::write(&authority_file, &authority.pem)?;
 
-        // The machines share an address, so each has its own port for the health check.
-        let server = |machine: usize| {
-            let file = &lab.node(machine).file;
-            format!("{} port {}", file.public, file.operations.port())
-        };
-        let servers = BALANCED_MACHINES.into_iter().zip(MACHINES.map(server));
-        let own: Vec<_> = servers.chain([(BALANCED_HOST, home.host.clone())]).collect();
-        let haproxy = recipe::balancer(&directory, home.address, &own)?;
-        let haproxy = start(&haproxy, &directory.join("haproxy.log"), home.address)?;
-
+        let tap = Tap::start(lab, directory.join("tap"))?;
         let across =
-            lab.network()?.lead_across(STAND_IN, &Namespace::default(), lab.public(OTHER))?;
-        let stand_in = Issuer { address: across, host: lab.host(OTHER).to_owned() };
-        let files = GatewayFiles {
-            directory: directory.clone(),
-            home: lab.name(HOME),
-            region: home.clone(),
-            stand_in: Some(stand_in.clone()),
-            authority: authority_file.display().to_string(),
-            plain_http: false,
-            service: start_service(tasks).await?,
-            credentials: lab.parties.client.authorization().replacen("Basic ", "", 1),
-            query: Some(format!("resource={RESOURCE}&scope={SCOPE}")),
+            lab.network()?.lead_across(STAND_IN, &Namespace::default(), tap.address.into())?;
+        let setup = BalancerSetup {
+            machines: MACHINES.map(|machine| Machine::of(lab.node(machine))).into(),
+            routes: vec![Route { address: across, ..Route::to(lab.node(STAND_IN.1)) }],
+            certificates: Some(directory.clone()),
+            ..BalancerSetup::new(directory.join("haproxy"), listen)
         };
-        let api = free_port()?;
-        let nginx = start(&files.nginx(api, "")?, &directory.join("nginx.log"), api)?;
-        Ok(Self { api, home, stand_in, proxies: [haproxy, nginx] })
+        let balancer = setup.start(lab.node(HOME))?;
+
+        let service = start_service(tasks).await?;
+        let gateway = |name: &str, further_query: &str| -> Result<_, LabError> {
+            let files = GatewayFiles {
+                directory: directory.join(name),
+                region: Issuer { address: listen, host: lab.host(HOME).to_owned() },
+                authority: authority_file.display().to_string(),
+                plain_http: false,
+                service,
+                credentials: lab.parties.client.authorization().replacen("Basic ", "", 1),
+                query: Some(format!("resource={RESOURCE}&scope={SCOPE}{further_query}")),
+            };
+            fs::create_dir(&files.directory)?;
+            let address = free_port()?;
+            let log = files.directory.join("nginx.log");
+            Ok((
+                format!("http://{address}/orders"),
+                start(&files.nginx(address, "")?, &log, address)?,
+            ))
+        };
+        let (api, plain) = gateway("nginx", "")?;
+        let (swapping_api, swapping) = gateway("nginx-swap", "&swap=true")?;
+        Ok(Self {
+            issuer: issuer_at(listen),
+            authority: authority_file,
+            api,
+            swapping_api,
+            tap,
+            balancer,
+            gateways: [plain, swapping],
+        })
     }
 
-    /// Checks that both proxies still run.
+    /// Checks that all proxies still run.
     pub(super) fn check_running(&mut self) -> Result<(), LabError> {
-        Ok(self.proxies.iter_mut().try_for_each(Process::check_running)?)
+        self.balancer.check_running()?;
+        self.tap.check_running()?;
+        Ok(self.gateways.iter_mut().try_for_each(Process::check_running)?)
+    }
+
+    /// Returns the names of the proxies' logs in the evidence, and their texts.
+    pub(super) fn logs(&self) -> [(String, String); 3] {
+        let [plain, swapping] = &self.gateways;
+        [
+            ("haproxy.log".to_owned(), self.balancer.log()),
+            ("nginx.log".to_owned(), plain.log()),
+            ("nginx-swap.log".to_owned(), swapping.log()),
+        ]
     }
 }
 
@@ -84,12 +135,16 @@ pub(super) fn start(proxy: &Command, log: &Path, address: SocketAddr) -> Result<
     Ok(process)
 }
 
-/// Starts a service that knows nothing of tokens. It answers with the user whom the gateway names.
+/// Starts a service that checks no token. It answers with an [`Admission`].
 async fn start_service(tasks: &mut JoinSet<()>) -> Result<SocketAddr, LabError> {
     let listener = TcpListener::bind(free_port()?).await?;
     let address = listener.local_addr()?;
     let service = Router::new().fallback(|headers: HeaderMap| async move {
-        headers.get("exequatur-subject").map(|name| name.as_bytes().to_vec()).unwrap_or_default()
+        let text =
+            |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let subject = text("exequatur-subject").to_owned();
+        let token = text("authorization").trim_start_matches("Bearer ").to_owned();
+        serde_json::to_string(&Admission { subject, token }).unwrap_or_default()
     });
     tasks.spawn(async move {
         // The server repeats a failed `accept`, so it never ends by itself.

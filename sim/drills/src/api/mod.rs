@@ -7,17 +7,20 @@
 //! ```text
 //! users ── nginx ── service
 //!   │        │
-//!   ├────────┼── HAProxy ── three machines ── PostgreSQL      the home region
-//!   └────────┴── 150 ms ─── one machine                       the stand-in
+//!   └────────┴── HAProxy ─┬─ three machines ── PostgreSQL      the home region
+//!                         └─ 150 ms ── tap ── one machine      the stand-in
 //! ```
 
 mod applies;
 mod calls;
 mod front;
 mod loss;
+mod programs;
 mod recovery;
+mod region_loss;
 mod routine;
 mod services;
+mod tap;
 mod users;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -25,6 +28,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use exequatur_core::time::UnixTime;
 use exequatur_dev::kit::Authority;
 use exequatur_drill::Criterion;
+use exequatur_platform::net::loopback::free_port;
 use serde::Deserialize;
 use tokio::{
     task::{JoinSet, block_in_place},
@@ -39,7 +43,7 @@ use exequatur_lab::{
     services::service_tables,
 };
 
-use self::{calls::Side, front::Front, users::Users};
+use self::{calls::Side, front::Front, recovery::claim, users::Users};
 use super::{
     DrillOptions, Name, Pace, database::Servers, report::DrillObservations, scripts::CALM,
     workload::ClientObservations,
@@ -98,7 +102,9 @@ impl ApiStage {
         let servers = Servers::start()?;
         let authority = Arc::new(Authority::new("a drill")?);
         let parties = Parties::new("drill")?;
+        let balancer = free_port()?;
         let mut setup = Setup {
+            issuer: Some(front::issuer_at(balancer)),
             regions: 3,
             links: how.links(),
             stand_in: true,
@@ -119,14 +125,17 @@ impl ApiStage {
             // A period is proven only by a later heartbeat.
             setup.heartbeat = Some("5s");
         }
+        if name == Name::RegionLoss {
+            setup.tables = Some(region_loss::tables(&parties));
+        }
         if name == Name::Services {
-            setup.tables.get_or_insert_default().push_str(&services::status_list_table());
+            setup.tables.get_or_insert_default().push_str(&services::further_tables());
         }
         let mut lab = DrillLab::form(&how.program()?, &setup, &parties)?;
         lab.start_all().await?;
         lab.add_machines().await?;
         let mut tasks = JoinSet::new();
-        let front = Front::start(&lab, &authority, &mut tasks).await?;
+        let front = Front::start(&lab, balancer, &authority, &mut tasks).await?;
         wait_until_healthy(&lab, &[HOME, OTHER, THIRD]).await?;
         let began = Instant::now();
         let users = Users::new(&lab, &front, &authority, began)?;
@@ -148,7 +157,7 @@ impl ApiStage {
         self.wait_until_served_by(Side::Home).await?;
         let pace: Pace = how.pace();
         if name == Name::RegionLoss {
-            self.region_loss(how.runs, how.seed).await?;
+            Box::pin(self.region_loss(how.runs, how.seed)).await?;
         } else if name == Name::EvacuatedApply {
             self.evacuated_apply(pace).await?;
         } else if name == Name::RegionRecovery {
@@ -165,6 +174,7 @@ impl ApiStage {
     pub(super) fn finish(mut self) -> (Vec<&'static str>, DrillObservations, ClientObservations) {
         self.load.stop();
         self.tasks.abort_all();
+        self.observed.evidence.extend(self.front.logs());
         let regions = (0..=HOME).map(|region| self.lab.name(region)).collect();
         (regions, self.observed, self.users.take_requests())
     }
@@ -221,6 +231,17 @@ impl ApiStage {
         let words = ["region", "return", self.lab.name(HOME)];
         let command = || self.lab.node(OTHER).run(&words).map_err(|error| error.to_string());
         until("the return of the home region", command).await.map(drop)
+    }
+
+    /// Blocks the user with this number, as an operator of the stand-in.
+    fn block_at_stand_in(&self, user: u64) -> Result<(), LabError> {
+        let subject = claim(&self.users.global_token(Some(user))?, "sub")?;
+        let stand_in = self.lab.node(OTHER);
+        stand_in.write("user.txt", subject.as_str().ok_or("`sub` is no text")?)?;
+        let whom = ["revoke", "subject", "--upstream", "global", "--from", "user.txt"];
+        let block = ["--home", self.lab.name(HOME), "--mode", "block", "--for", "30d"];
+        block_in_place(|| stand_in.run(&[whom, block].concat()))?;
+        Ok(())
     }
 
     /// Lets a machine of a node's region lead, and returns that machine.

@@ -93,6 +93,8 @@ impl ApiStage {
 
         // Without this, a federation that never evacuates would pass, and so would a wrong count.
         let run = self.lose_home(Way::Machines, "control").await?;
+        self.repair_home(Way::Machines).await?;
+        self.return_home().await?;
         let is_counted = count_evacuation_records(&self.audit_events()?, &run.period) > 0;
         let name = "a real loss causes an evacuation, and the audit logs show it";
         self.observed.controls.push(Control::new(name, run.has_moved && is_counted));

@@ -1,14 +1,11 @@
-//! The users of the API. Their application does what the documentation says:
+//! The users of the API. Their application knows one address, the home region's, and has no code for a
+//! failover.
 //!
-//! - It chooses between the region and its stand-in as the client libraries do (`GlobalToken` in
-//!   `node/sdk`), which exist only for Python and TypeScript.
-//! - It exchanges the global token again when the API answers 401 (`node/docs/gateways.md`).
-//!
-//! It repeats nothing else, not even after `Retry-After`, so that every failure is counted. Calls are
-//! due at fixed times, whether or not earlier ones were answered.
+//! It repeats no request, not even after 401 or `Retry-After`, so that every failure is counted. Calls
+//! are due at fixed times, whether or not earlier ones were answered.
 
 use std::{
-    pin::pin,
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -20,38 +17,31 @@ use exequatur_lab::{
     federation::{DrillLab, Parties},
     load::{
         open_loop,
-        request::{SecretClient, exchange_body},
+        request::{SecretClient, exchange_body, token_body},
     },
-    recipe::Issuer,
     services::RESOURCE,
 };
 use exequatur_platform::{error_chain::with_causes, sync::lock};
 use reqwest::{
-    Client, Method, RequestBuilder, StatusCode,
-    header::{AUTHORIZATION, CONTENT_TYPE, HOST},
+    Client, RequestBuilder, StatusCode,
+    header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use serde::Deserialize;
-use tokio::time::{Instant, timeout};
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::time::Instant;
 
 use super::{
     super::workload::{ClientObservations, Operation, Outcome, RETURNING_USER},
     HOME, OTHER,
     calls::{Answer, Calls, Served, Side, User},
-    front::Front,
+    front::{Admission, Front},
 };
 
 /// Interval between two calls. New users and the returning one take turns.
 const EVERY: Duration = Duration::from_millis(250);
 /// Maximum time to wait for an answer, as in the client libraries.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The time without an answer of the home region after which the libraries ask its stand-in.
-const SILENCE: Duration = Duration::from_secs(3);
-/// The time that the libraries give the home region to say whether it serves.
-const QUESTION_WITHIN: Duration = Duration::from_secs(2);
-/// The time after which they ask a home region again that was silent.
-const SILENT_PAUSE: Duration = Duration::from_secs(5);
-/// The refusals by which the region and its stand-in send a client to each other.
-const SENT_ON: [&str; 2] = ["region_out_of_service", "stand_in_not_asked"];
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The reason in [`Calls::failures`] for a call whose token the gateway calls invalid.
+pub(super) const TOKEN_REFUSED: &str = "the API answers 401 Unauthorized";
 
 /// The users, and what they have observed.
 #[derive(Clone)]
@@ -60,25 +50,18 @@ pub(super) struct Users(Arc<Parts>);
 struct Parts {
     http: Client,
     api: String,
-    home: Issuer,
-    stand_in: Issuer,
+    issuer: String,
     /// The name of the home region.
     region: &'static str,
     parties: Parties,
     began: Instant,
     /// The token of the returning user.
     kept: Mutex<Option<Token>>,
-    outage: Mutex<Outage>,
+    /// The last token that each side has issued to a new user.
+    newest: Mutex<BTreeMap<Side, Token>>,
     calls: Mutex<Calls>,
     /// The token requests, and the gateway's questions, by the region that issues the token.
     requests: Mutex<ClientObservations>,
-}
-
-/// What the application remembers of its home region.
-#[derive(Default)]
-struct Outage {
-    is_away: bool,
-    silent_until: Option<Instant>,
 }
 
 #[derive(Deserialize)]
@@ -86,22 +69,46 @@ struct Refusal {
     error_id: String,
 }
 
+/// A regional token.
 #[derive(Clone)]
-struct Token {
-    text: String,
-    side: Side,
+pub(super) struct Token {
+    pub(super) text: String,
+    pub(super) side: Side,
+    /// It is valid at least until this time.
+    until: Instant,
     /// Half of its lifetime, so that no 401 is due to its expiry.
     renew_at: Instant,
 }
 
 #[derive(Deserialize)]
-pub(super) struct TokenResponse {
-    pub(super) access_token: String,
-    pub(super) expires_in: u64,
+struct TokenResponse {
+    access_token: String,
+    expires_in: u64,
+}
+
+#[derive(Deserialize)]
+struct Introspection {
+    active: bool,
 }
 
 /// The status and the body of a response.
 pub(super) type Response = Result<(StatusCode, String), reqwest::Error>;
+
+impl Token {
+    /// Returns the token in the answer to a request that was sent at this time.
+    fn read(body: &str, sent: Instant) -> Option<Self> {
+        let TokenResponse { access_token: text, expires_in } = serde_json::from_str(body).ok()?;
+        // The lifetime counts from the beginning of a second.
+        let lifetime = Duration::from_secs(expires_in.saturating_sub(1));
+        let side = Side::of(&text).ok()?;
+        Some(Self { text, side, until: sent + lifetime, renew_at: sent + lifetime / 2 })
+    }
+
+    /// Returns whether the token is valid for this much longer.
+    pub(super) fn lasts(&self, time: Duration) -> bool {
+        Instant::now() + time < self.until
+    }
+}
 
 impl Users {
     pub(super) fn new(
@@ -112,17 +119,25 @@ impl Users {
     ) -> Result<Self, LabError> {
         Ok(Self(Arc::new(Parts {
             http: http_client(Some(&authority.pem))?,
-            api: format!("http://{}/orders", front.api),
-            home: front.home.clone(),
-            stand_in: front.stand_in.clone(),
+            api: front.api.clone(),
+            issuer: front.issuer.clone(),
             region: lab.name(HOME),
             parties: lab.parties.clone(),
             began,
             kept: Mutex::default(),
-            outage: Mutex::default(),
+            newest: Mutex::default(),
             calls: Mutex::default(),
             requests: Mutex::default(),
         })))
+    }
+
+    pub(super) fn http(&self) -> &Client {
+        &self.0.http
+    }
+
+    /// Returns a time as the time since the drill began.
+    pub(super) fn since_beginning(&self, at: Instant) -> Duration {
+        at - self.0.began
     }
 
     pub(super) fn calls(&self) -> MutexGuard<'_, Calls> {
@@ -136,6 +151,11 @@ impl Users {
     /// Lets the returning user exchange a token at the next call.
     pub(super) fn forget_token(&self) {
         *lock(&self.0.kept) = None;
+    }
+
+    /// Returns the last token that a side has issued to a new user. No drill revokes such a token.
+    pub(super) fn newest_token(&self, side: Side) -> Option<Token> {
+        lock(&self.0.newest).get(&side).cloned()
     }
 
     /// Calls the API until the future is dropped.
@@ -152,122 +172,84 @@ impl Users {
         open_loop(EVERY, turns).await;
     }
 
-    /// Sends a client's form to the token endpoint of a side, and returns the status. The request
-    /// is not part of the load.
+    /// Sends a client's form to the token endpoint, and returns the status. The request is not part of
+    /// the load.
     pub(super) async fn try_client(
         &self,
-        side: Side,
         client: &SecretClient,
         form: String,
     ) -> Option<StatusCode> {
-        let response = send(self.token_request(side, client, form)).await;
-        response.ok().map(|(status, _)| status)
+        self.post("/token", client, form).await.ok().map(|(status, _)| status)
     }
 
     async fn call(&self, user: User) -> Result<Served, String> {
         let kept = lock(&self.0.kept).clone();
         let kept = kept.filter(|token| user == User::Returning && Instant::now() < token.renew_at);
-        let mut token = match kept {
+        let token = match kept {
             Some(token) => token,
-            None => self.exchange(user).await?,
-        };
-        let mut response = self.ask_api(&token).await;
-        let was_refused = matches!(response, Ok((StatusCode::UNAUTHORIZED, _)));
-        if was_refused {
-            token = self.exchange(user).await?;
-            response = self.ask_api(&token).await;
-        }
-        let subject = body_of("the API", response)?;
-        if subject.is_empty() {
-            return Err("the gateway names no user".to_owned());
-        }
-        Ok(Served { side: token.side, subject, was_refused })
-    }
-
-    async fn ask_api(&self, token: &Token) -> Response {
-        let request = self.0.http.get(&self.0.api).bearer_auth(&token.text);
-        let sent = Instant::now();
-        let response = send(request).await;
-        self.count(token.side, Class::Introspect, sent, &response);
-        response
-    }
-
-    async fn exchange(&self, user: User) -> Result<Token, String> {
-        let number = (user == User::Returning).then_some(RETURNING_USER);
-        let form = log_in(&self.0.parties, self.0.region, number)?;
-        let sent = Instant::now();
-        let (mut side, mut response) = self.ask_who_serves(&form).await;
-        if is_sent_on(&response) {
-            lock(&self.0.outage).is_away = false;
-            (side, response) = self.ask_who_serves(&form).await;
-        }
-        self.count(side, Class::Issue, sent, &response);
-        let server = if side == Side::Home { "the home region" } else { "the stand-in" };
-        let body = body_of(server, response)?;
-        let issued: TokenResponse =
-            serde_json::from_str(&body).map_err(|_| "the answer has no token".to_owned())?;
-        let renew_at = Instant::now() + Duration::from_secs(issued.expires_in) / 2;
-        let token = Token { text: issued.access_token, side, renew_at };
-        if user == User::Returning {
-            *lock(&self.0.kept) = Some(token.clone());
-        }
-        Ok(token)
-    }
-
-    /// Sends a token request to the home region, or to its stand-in while only that serves.
-    async fn ask_who_serves(&self, form: &str) -> (Side, Response) {
-        let ask = |side| send(self.token_request(side, &self.0.parties.client, form.to_owned()));
-        let was_away = lock(&self.0.outage).is_away;
-        if !(was_away && self.is_stood_in_for().await) {
-            let mut asking = pin!(ask(Side::Home));
-            let early = timeout(SILENCE, &mut asking).await.ok();
-            if early.is_some() || !self.is_stood_in_for().await {
-                let response = match early {
-                    Some(response) => response,
-                    None => asking.await,
-                };
-                let status = response.as_ref().ok().map(|(status, _)| *status);
-                if status == Some(StatusCode::OK) {
-                    lock(&self.0.outage).is_away = false;
-                }
-                let is_outage = status.is_none_or(|status| status.is_server_error());
-                if !(is_outage && self.is_stood_in_for().await) {
-                    return (Side::Home, response);
-                }
+            None if user == User::Returning => {
+                let token = self.exchange(Some(RETURNING_USER), true).await?;
+                lock(&self.0.kept).insert(token).clone()
             }
-            lock(&self.0.outage).is_away = true;
-        }
-        (Side::StandIn, ask(Side::StandIn).await)
-    }
-
-    /// Returns whether the stand-in says that it serves, and the home region does not.
-    async fn is_stood_in_for(&self) -> bool {
-        let ask = |side| send(self.request(side, Method::GET, "/in-service"));
-        if !matches!(ask(Side::StandIn).await, Ok((StatusCode::NO_CONTENT, _))) {
-            return false;
-        }
-        let silent_until = lock(&self.0.outage).silent_until;
-        if silent_until.is_some_and(|until| Instant::now() < until) {
-            return true;
-        }
-        let Ok(response) = timeout(QUESTION_WITHIN, ask(Side::Home)).await else {
-            lock(&self.0.outage).silent_until = Some(Instant::now() + SILENT_PAUSE);
-            return true;
+            None => {
+                let token = self.exchange(None, true).await?;
+                lock(&self.0.newest).insert(token.side, token.clone());
+                token
+            }
         };
-        response.ok().is_none_or(|(status, _)| status.is_server_error())
+        let sent = Instant::now();
+        let response = self.ask_api(&self.0.api, &token.text).await;
+        self.count(token.side, Class::Introspect, sent, &response);
+        if user == User::Returning && matches!(response, Ok((StatusCode::UNAUTHORIZED, _))) {
+            self.forget_token();
+        }
+        admitted(response)
     }
 
-    fn token_request(&self, side: Side, client: &SecretClient, form: String) -> RequestBuilder {
-        with_form(self.request(side, Method::POST, "/token"), client, form)
+    /// Calls a service or its gateway with a token.
+    pub(super) async fn ask_api(&self, url: &str, token: &str) -> Response {
+        send(self.0.http.get(url).bearer_auth(token)).await
     }
 
-    /// Returns a request to a path below the issuer of a side.
-    fn request(&self, side: Side, method: Method, path: &str) -> RequestBuilder {
-        let (Issuer { address, host }, below) = match side {
-            Side::Home => (&self.0.home, String::new()),
-            Side::StandIn => (&self.0.stand_in, format!("/for/{}", self.0.region)),
-        };
-        self.0.http.request(method, format!("https://{address}{below}{path}")).header(HOST, host)
+    /// Returns the global token of the user with this number, or of a new user.
+    pub(super) fn global_token(&self, user: Option<u64>) -> Result<String, String> {
+        global_token(&self.0.parties, self.0.region, user)
+    }
+
+    /// Returns a token for a user who has just logged in, or for a new user. `is_counted` says whether
+    /// the request is part of the load.
+    pub(super) async fn exchange(
+        &self,
+        user: Option<u64>,
+        is_counted: bool,
+    ) -> Result<Token, String> {
+        let form = log_in(&self.0.parties, self.0.region, user)?;
+        let sent = Instant::now();
+        let response = self.post("/token", &self.0.parties.client, form).await;
+        let token = response.as_ref().ok().and_then(|(_, body)| Token::read(body, sent));
+        if is_counted {
+            // A client cannot tell which region has failed behind the balancer.
+            let side = token.as_ref().map_or(Side::Home, |token| token.side);
+            self.count(side, Class::Issue, sent, &response);
+        }
+        body_of("the region", response)?;
+        token.ok_or_else(|| "the answer has no token".to_owned())
+    }
+
+    /// Returns whether the region that serves calls a token active.
+    pub(super) async fn is_active(&self, token: &Token) -> Result<bool, String> {
+        let response =
+            self.post("/introspect", &self.0.parties.client, token_body(&token.text)).await;
+        json_of("the region", response).map(|Introspection { active }| active)
+    }
+
+    /// Returns a public document at a path below the issuer.
+    pub(super) async fn document<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        json_of("the region", send(self.0.http.get(format!("{}{path}", self.0.issuer))).await)
+    }
+
+    async fn post(&self, path: &str, client: &SecretClient, form: String) -> Response {
+        send(with_form(self.0.http.post(format!("{}{path}", self.0.issuer)), client, form)).await
     }
 
     /// Adds a request to those of the report.
@@ -285,19 +267,24 @@ impl Users {
     }
 }
 
-fn is_sent_on(response: &Response) -> bool {
-    let Ok((StatusCode::SERVICE_UNAVAILABLE, body)) = response else { return false };
-    serde_json::from_str(body).is_ok_and(|Refusal { error_id }| SENT_ON.contains(&&*error_id))
+/// Returns what the service behind nginx has learned of a call.
+pub(super) fn admitted(response: Response) -> Result<Served, String> {
+    let Admission { subject, token } = json_of("the API", response)?;
+    Served::new(subject, &token)
 }
 
-/// Logs in the user with this number, or a new user. Returns the form that exchanges the global token.
-pub(super) fn log_in(parties: &Parties, home: &str, user: Option<u64>) -> Result<String, String> {
+fn global_token(parties: &Parties, home: &str, user: Option<u64>) -> Result<String, String> {
     let provider = &parties.provider;
     let global = match user {
         Some(number) => provider.mint_for(number, home, provider.now()),
         None => provider.mint(home),
     };
-    Ok(exchange_body(RESOURCE, &global.map_err(|error| error.to_string())?))
+    global.map_err(|error| error.to_string())
+}
+
+/// Logs in the user with this number, or a new user. Returns the form that exchanges the global token.
+pub(super) fn log_in(parties: &Parties, home: &str, user: Option<u64>) -> Result<String, String> {
+    Ok(exchange_body(RESOURCE, &global_token(parties, home, user)?))
 }
 
 /// Adds a client's credentials and an encoded form to a request.
@@ -327,4 +314,10 @@ pub(super) fn body_of(server: &str, response: Response) -> Result<String, String
         }),
         Err(error) => Err(format!("{server} does not answer: {}", with_causes(&error))),
     }
+}
+
+/// Does the same as [`body_of`], and reads the body.
+pub(super) fn json_of<T: DeserializeOwned>(server: &str, response: Response) -> Result<T, String> {
+    let body = body_of(server, response)?;
+    serde_json::from_str(&body).map_err(|error| format!("the answer of {server}: {error}"))
 }

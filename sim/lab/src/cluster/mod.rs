@@ -11,6 +11,7 @@
 )]
 
 pub mod backup;
+pub mod balancer;
 pub mod canary;
 pub mod clients;
 pub mod http;
@@ -26,6 +27,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     fs,
+    net::SocketAddr,
     ops::{Deref, DerefMut},
     path::PathBuf,
     process::Command,
@@ -70,6 +72,8 @@ pub struct Plan {
     pub networks: bool,
     /// Whether nodes serve clients over TLS, with issuers that lead to them.
     pub tls: bool,
+    /// Whether the first region's issuer leads to [`TestLab::balancer_address`], where the test starts one.
+    pub balancer: bool,
     /// Whether the first region has its keys in SoftHSM.
     pub hsm: bool,
     /// A node whose directory is a small file system of its own, and its size.
@@ -85,12 +89,15 @@ impl Plan {
         regions: FOUNDERS,
         networks: false,
         tls: false,
+        balancer: false,
         hsm: false,
         small_disk: None,
         max_rtt_ms: None,
     };
     /// Three regions that serve their clients over TLS.
     pub const TLS: Self = Self { tls: true, ..Self::PRODUCT };
+    /// The same with a place for [a balancer](TestLab::start_balancer) in front of the first one.
+    pub const BALANCED: Self = Self { balancer: true, ..Self::TLS };
     /// Three regions whose nodes take proposals from the test.
     pub const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
     /// Three driven nodes with a [`Network`] between them.
@@ -250,6 +257,10 @@ impl TestLab {
             file.tls = true;
             file.issuer = format!("https://{}", file.public);
         }
+        if self.plan.balancer && region == 0 {
+            let scheme = if self.plan.tls { "https" } else { "http" };
+            file.issuer = format!("{scheme}://{}", self.balancer_address());
+        }
         let directory = self.directory().join(number.to_string());
         if self.plan.hsm && region == 0 {
             file.slot = Some(require(kit::Slot::create(&directory, REGIONS[region].name)));
@@ -261,6 +272,12 @@ impl TestLab {
         or_fail(self.laboratory.add(site));
         self.switchboard.add(u16::try_from(region + 1).unwrap());
         number
+    }
+
+    /// Returns the address of the first region's issuer with [`Plan::balancer`]. It has the host of the
+    /// first node, so that node's certificate fits.
+    pub fn balancer_address(&self) -> SocketAddr {
+        (files::loopback_host(0), 8440).into()
     }
 
     /// Changes the region file of a node.

@@ -106,6 +106,9 @@ pub struct Setup {
     /// The URL of an empty PostgreSQL database for the [main region](Self::main_region). That region
     /// then runs in the machine's network, like the database.
     pub database: Option<String>,
+    /// The issuer of the [main region](Self::main_region), if not `https://NAME.id.example`. Other people's
+    /// programs need one whose host they can resolve.
+    pub issuer: Option<String>,
     /// `true` if the only region can [get more machines](DrillLab::add_machines).
     pub grows: bool,
     /// The issuer of global tokens, in place of the provider of the [`Parties`].
@@ -149,6 +152,7 @@ impl Default for Setup {
             authority: None,
             signals: false,
             database: None,
+            issuer: None,
             grows: false,
             upstream: None,
             tables: None,
@@ -399,6 +403,9 @@ fn create_nodes(
         if let Some(url) = setup.database_of(number) {
             file.store.clone_from(url);
         }
+        if let Some(issuer) = setup.issuer.as_ref().filter(|_| number == setup.main_region()) {
+            file.issuer.clone_from(issuer);
+        }
         if regions.len() == 1 && !setup.grows {
             file.peer = None;
         }
@@ -425,9 +432,10 @@ fn create_nodes(
     Ok(nodes)
 }
 
-/// Writes `tls.pem` and `tls.key` for a host. They name the addresses of listeners and relays too,
+/// Writes `tls.pem` and `tls.key` for a host, which may have a port. They name the addresses of listeners and relays too,
 /// because no DNS has the host.
 pub fn certify(authority: &Authority, host: &str, directory: &Path) -> Result<(), LabError> {
+    let host = host.split_once(':').map_or(host, |(name, _)| name);
     Ok(authority.issue(&[host, "127.0.0.1", &RELAYS.to_string()])?.write(directory, "tls")?)
 }
 

@@ -21,7 +21,7 @@ pub const NO_ISSUER: &str = "http://127.0.0.1:1/realms/global";
 pub const AUDIENCE: &str = "https://exequatur.example";
 
 /// The ports of every node, because each has an address of its own.
-const PUBLIC_PORT: u16 = 8443;
+pub(crate) const PUBLIC_PORT: u16 = 8443;
 const PEER_PORT: u16 = 8445;
 
 thread_local! {

@@ -17,6 +17,7 @@ pub mod programs;
 pub mod proxy;
 pub mod region;
 pub mod repository;
+pub mod service;
 pub mod site;
 pub mod softhsm;
 pub mod tokens;

@@ -1,15 +1,16 @@
-//! The proxies of `node/docs/production.md` with the configuration on the page, and their clients.
+//! The proxies of `node/docs/production.md` in front of a region, and their clients.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
+use exequatur_dev::kit::Node;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::certificate::Authority;
 
 use super::{
     files::{CLIENT, SECRET},
-    process::{Process, require},
+    process::require,
 };
-use crate::recipe;
+use crate::recipe::{self, Balancer, BalancerSetup, Machine};
 
 /// The host of the issuer on the page.
 pub const HOST: &str = recipe::BALANCED_HOST;
@@ -23,14 +24,14 @@ pub fn certify(directory: &Path) -> String {
     path.display().to_string()
 }
 
-/// Starts HAProxy with the certificate in the directory. The other replacements are for the
-/// addresses of the nodes. Returns where clients reach it.
-pub fn haproxy(directory: &Path, nodes: &[(&str, String)]) -> (Process, SocketAddr) {
-    let listen = free_port().unwrap();
-    let mut haproxy = require(recipe::balancer(directory, listen, nodes));
-    let mut process = Process::start(&mut haproxy, &directory.join("haproxy.log"));
-    require(process.wait_until_listening(listen));
-    (process, listen)
+/// Starts the balancer that a node exports, with the certificate in the directory.
+pub fn haproxy(directory: &Path, home: &Node, machines: &[Machine]) -> Balancer {
+    let setup = BalancerSetup {
+        machines: machines.to_vec(),
+        certificates: Some(directory.to_owned()),
+        ..BalancerSetup::new(directory, free_port().unwrap())
+    };
+    require(setup.start(home))
 }
 
 /// Returns the page's configuration of a proxy with the addresses and files of a test.

@@ -243,8 +243,9 @@ fn append_subject(form: &mut Serializer<'static, String>, subject_token: &str) {
 
 /// Returns the same request in the form for the stand-in of the region `region`.
 pub fn in_place_of(region: &str, request: &[u8]) -> Vec<u8> {
-    let rest = request.strip_prefix(b"POST ").unwrap_or(request);
-    [format!("POST /for/{region}").as_bytes(), rest].concat()
+    let path_at = request.iter().position(|byte| *byte == b'/').unwrap_or_default();
+    let (method, rest) = request.split_at(path_at);
+    [method, format!("/for/{region}").as_bytes(), rest].concat()
 }
 
 /// Returns a provider's report of a logout (OpenID Connect Back-Channel Logout 1.0 section 2.5).

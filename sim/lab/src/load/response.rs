@@ -52,6 +52,8 @@ pub fn head(received: &[u8]) -> Result<Option<ResponseHeader>, ResponseError> {
         .split(|byte| *byte == b'\n')
         .find_map(content_length)
         .and_then(number)
+        // RFC 9110 section 8.6 forbids the header in this response.
+        .or((status == 204).then_some(0))
         .ok_or(ResponseError::ContentLength)?;
     if body_bytes > BODY_BYTES_MAX {
         return Err(ResponseError::TooLarge);

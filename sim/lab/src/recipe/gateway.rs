@@ -8,8 +8,9 @@ use std::{
 };
 
 use exequatur_dev::kit::{KitError, write_private};
+use exequatur_platform::net::loopback::free_port;
 
-use super::{nginx_including, replaced};
+use super::replaced;
 
 /// The recipes in the source tree from which this program was built.
 const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../region-configs/gateways");
@@ -19,15 +20,15 @@ pub const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 const QUERY: &str = "resource=orders&scope=orders:read";
 /// The address of the service in the recipes.
 const SERVICE: &str = "127.0.0.1:8080";
-/// The hosts of the region and of its stand-in in the recipes.
-const HOSTS: [&str; 2] = ["eu.id.example", "us.id.example"];
-/// The path of the stand-in's issuer in the recipes.
-const STAND_IN_PATH: &str = "/for/eu-central";
+/// The address at which nginx calls itself in its recipe.
+pub const NGINX_RELAY: &str = "127.0.0.1:8481";
+/// The host of the region in the recipes.
+const HOST: &str = "eu.id.example";
 
-/// A region or a stand-in, as a gateway reaches it.
+/// A region, as a gateway reaches it.
 #[derive(Clone, Debug)]
 pub struct Issuer {
-    /// The address of its node or its load balancer.
+    /// The address of its node or its balancer.
     pub address: SocketAddr,
     /// The `Host` of requests, which its certificate must name.
     pub host: String,
@@ -38,15 +39,11 @@ pub struct Issuer {
 pub struct GatewayFiles {
     /// The directory to which the files are written.
     pub directory: PathBuf,
-    /// The name of the region.
-    pub home: &'static str,
     /// The region.
     pub region: Issuer,
-    /// With a stand-in, the gateway gets the files that follow the region there.
-    pub stand_in: Option<Issuer>,
-    /// The PEM file with the authority of both issuers' certificates.
+    /// The PEM file with the authority of the region's certificate.
     pub authority: String,
-    /// Whether nginx asks both issuers without TLS.
+    /// Whether the gateway asks the region without TLS.
     pub plain_http: bool,
     /// The address of the service behind the gateway.
     pub service: SocketAddr,
@@ -57,28 +54,19 @@ pub struct GatewayFiles {
 }
 
 impl GatewayFiles {
-    /// Returns a file of a proxy's recipe, such as `verify.conf` of `nginx`. With a stand-in, a file
-    /// in the recipe's folder `stand-in` takes the place of the one with the same name.
+    /// Returns a file of a proxy's recipe, such as `verify.conf` of `nginx`.
     ///
     /// # Errors
     /// The source tree of this program no longer has the file.
     pub fn read(&self, proxy: &str, name: &str) -> Result<String, KitError> {
-        let folder = Path::new(RECIPES).join(proxy);
-        let following = folder.join("stand-in").join(name);
-        let follows = self.stand_in.is_some() && following.exists();
-        let path = if follows { following } else { folder.join(name) };
+        let path = Path::new(RECIPES).join(proxy).join(name);
         fs::read_to_string(&path).map_err(KitError::at(&path))
     }
 
     /// Returns the addresses in the recipes, each with the real one.
     #[must_use]
-    pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
-        let issuers = self.issuers().map(|(shown, real)| (format!("{shown}:443"), real.address));
-        issuers.chain([(SERVICE.to_owned(), self.service)]).collect()
-    }
-
-    fn issuers(&self) -> impl Iterator<Item = (&'static str, &Issuer)> {
-        HOSTS.into_iter().zip([&self.region].into_iter().chain(&self.stand_in))
+    pub fn addresses(&self) -> [(String, SocketAddr); 2] {
+        [(format!("{HOST}:443"), self.region.address), (SERVICE.to_owned(), self.service)]
     }
 
     /// Writes a file with the real names and addresses, and returns its path.
@@ -88,18 +76,16 @@ impl GatewayFiles {
     pub fn write(&self, name: &str, text: &str) -> Result<String, KitError> {
         let mut text = text
             .replace(QUERY, self.query.as_deref().unwrap_or(QUERY))
-            .replace(STAND_IN_PATH, &format!("/for/{}", self.home))
             .replace("Basic CREDENTIALS", &format!("Basic {}", self.credentials))
             .replace(SYSTEM_AUTHORITIES, &self.authority);
         for (shown, real) in self.addresses() {
             text = text.replace(&shown, &real.to_string());
         }
-        for (shown, real) in self.issuers() {
-            // No DNS has the name of the host.
-            text = text
-                .replace(&format!("https://{shown}"), &format!("https://{}", real.address))
-                .replace(shown, &real.host);
-        }
+        // No DNS has the name of the host.
+        let scheme = if self.plain_http { "http" } else { "https" };
+        text = text
+            .replace(&format!("https://{HOST}"), &format!("{scheme}://{}", self.region.address))
+            .replace(HOST, &self.region.host);
         if self.plain_http {
             text = text.replace("proxy_pass https://", "proxy_pass http://");
         }
@@ -115,7 +101,9 @@ impl GatewayFiles {
     /// A file cannot be read or written, or the recipe lacks a text that is replaced.
     pub fn nginx(&self, listen: SocketAddr, directives: &str) -> Result<Command, KitError> {
         let copy = |name: &str| self.write(name, &self.read("nginx", name)?);
-        let upstreams = copy("verify.conf")?;
+        let relay = [(NGINX_RELAY, free_port().map_err(KitError::Listen)?.to_string())];
+        let upstreams = replaced(&self.read("nginx", "verify.conf")?, &relay)?;
+        let upstreams = self.write("verify.conf", &upstreams)?;
         copy("verify.server")?;
         copy("verify.location")?;
         let own = [
@@ -127,4 +115,29 @@ impl GatewayFiles {
         let server = self.write("orders.conf", &server)?;
         nginx_including(&self.directory, &[upstreams.into(), server.into()])
     }
+}
+
+/// Writes `nginx.conf` to a directory, with these files in its `http` context. Returns the command
+/// that runs nginx in the foreground, with its log on standard error.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn nginx_including(directory: &Path, files: &[PathBuf]) -> Result<Command, KitError> {
+    let here = directory.display();
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary = temporary.map(|name| format!("{name}_temp_path {here}/{name};")).concat();
+    let includes: Vec<_> =
+        files.iter().map(|file| format!("include {};", file.display())).collect();
+    let includes = includes.join(" ");
+    // A worker would outlive a master that is killed.
+    let text = format!(
+        "daemon off; master_process off; pid {here}/nginx.pid; error_log stderr;\n\
+         events {{ worker_connections 4096; }}\n\
+         http {{ access_log off; {temporary} {includes} }}\n"
+    );
+    let file = directory.join("nginx.conf");
+    write_private(&file, &text)?;
+    let mut command = crate::installed::command("nginx");
+    command.arg("-c").arg(file);
+    Ok(command)
 }

@@ -3,7 +3,6 @@
 //! Tests and drills run what an operator would copy, so a recipe that no longer works fails them.
 
 mod balancer;
-mod failover_proxy;
 mod gateway;
 
 use std::{fs, path::Path};
@@ -11,9 +10,8 @@ use std::{fs, path::Path};
 use exequatur_dev::kit::KitError;
 
 pub use self::{
-    balancer::{BALANCED_HOST, BALANCED_MACHINES, balancer},
-    failover_proxy::{FailoverProxy, nginx_including},
-    gateway::{GatewayFiles, Issuer, SYSTEM_AUTHORITIES},
+    balancer::{BALANCED_HOST, Balancer, BalancerSetup, Machine, Route, Serving},
+    gateway::{GatewayFiles, Issuer, NGINX_RELAY, SYSTEM_AUTHORITIES, nginx_including},
 };
 
 /// The guides in the source tree from which this program was built.

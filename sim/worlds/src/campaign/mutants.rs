@@ -175,6 +175,16 @@ fn kind_for(mutant: &str) -> Kind {
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
         "issuance-not-checked" => Kind::NewRegion,
+        "in-service-unasked"
+        | "other-side-not-revoked"
+        | "other-side-refused"
+        | "return-without-overlap"
+        | "stand-in-forgets-values"
+        | "stand-in-not-ended"
+        | "stand-in-not-recorded"
+        | "stand-in-omits-home-keys"
+        | "window-ignored" => Kind::OneAddress,
+        "window-starts-no-rotation" => Kind::KeyAfterWindow,
         "copy-not-awaited" => Kind::CopyNotDelivered,
         "outage-not-reported" => Kind::StandInEvacuated,
         "return-not-advised" => Kind::ApplyWhileEvacuated,
@@ -229,7 +239,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 34);
+        assert_eq!(own.count(), 44);
     }
 
     /// How a world ends.

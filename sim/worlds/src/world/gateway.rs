@@ -7,13 +7,13 @@ mod stand_in;
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use exequatur_core::region::RegionNumber;
+use exequatur_core::{refusal::STAND_IN_NOT_ASKED, region::RegionNumber};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use turmoil::net::TcpStream;
 
-pub(super) use self::body::{error_in, subject_in};
+pub(super) use self::body::{error_in, expiry_of, member, subject_in};
 use exequatur_lab::{
     load::{
         request::{self, Target},
@@ -22,10 +22,7 @@ use exequatur_lab::{
     services::{BILLING, RESOURCE},
 };
 
-use self::{
-    body::{is_marked, member, place_in_list, token_in},
-    stand_in::to_issuer,
-};
+use self::body::{is_marked, place_in_list, token_in};
 use super::{
     WorldError, WorldState,
     failovers::Issuance,
@@ -135,8 +132,13 @@ impl Gateway {
                 }
                 _ => {
                     let token = draws.random_range(0..known);
-                    let own = self.shared.tokens.get(token);
-                    if let Some((text, _)) = own.filter(|(_, home)| *home == self.region) {
+                    let stood_in_for = self.shared.tokens.stood_in_for(token);
+                    let own = self.shared.tokens.get(token).filter(|(text, home)| {
+                        let is_own = *home == self.region || stood_in_for == Some(self.region);
+                        // The revocation of an expired token succeeds, and changes nothing.
+                        is_own && !(stood_in_for.is_some() && may_expire_soon(text))
+                    });
+                    if let Some((text, _)) = own {
                         self.revoke(token, &text).await;
                     }
                 }
@@ -317,18 +319,24 @@ impl Gateway {
     pub(super) async fn ask(&self, token: TokenIndex) -> Option<bool> {
         let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let Some((text, home)) = tokens.get(token) else { return Some(false) };
-        let elsewhere = self.region != home && tokens.is_from_border_grant(token);
-        if elsewhere || !may_judge(self.region, home, self.shared.regions) {
+        let stood_in_for = tokens.stood_in_for(token);
+        let elsewhere = self.region != home && tokens.is_of_foreign_user(token);
+        let is_for_others = elsewhere || !may_judge(self.region, home, self.shared.regions);
+        if is_for_others && stood_in_for != Some(self.region) {
             return Some(false);
         }
         let asked = elapsed();
         let is_sealed = self.shared.is_sealed_for(home, self.region, token);
-        let request = to_issuer(&text, client.introspect(&self.host(), &text));
+        let request = self.addressed(token, client.introspect(&self.host(), &text));
         let answer = self.send(&request).await;
         trace.count("introspection");
         let Ok(Answer { status: 200, body, machine }) = answer else {
             self.report_unserved("introspection", &answer);
             let error = answer.map(|Answer { body, .. }| error_in(&body)).unwrap_or_default();
+            // After its duty a stand-in accepts no token, and the user's home region answers for them.
+            if error == STAND_IN_NOT_ASKED.as_str() && stood_in_for.is_some() {
+                return Some(false);
+            }
             // The ledger may forget the keys of a lost key store, and no service accepts the token then.
             if error == keys_known::ERROR
                 && tokens.ending_loss(token).is_some_and(Loss::takes_key_store)
@@ -337,6 +345,8 @@ impl Gateway {
             }
             if let Some(seen) = keys_known::check(self.name(), token, &error)
                 && !self.may_skip_acknowledgement(home)
+                // A failover key signs while the home region is lost, so it cannot wait for that region.
+                && stood_in_for != Some(self.region)
             {
                 trace.violated(&keys_known::IS, elapsed(), seen);
             }
@@ -353,7 +363,10 @@ impl Gateway {
         // With a wrong clock, a token can seem expired or not yet valid, and become active again
         // later.
         let is_timely = clock.is_some_and(|clock| clock.is_correct_since(asked));
-        if active || is_sealed && is_timely && !self.shared.may_issue_expired(home) {
+        // Only a stand-in's tokens are shorter than a world.
+        let has_expired = stood_in_for.is_some() && expiry_of(&text) <= Some(elapsed());
+        if active || is_sealed && is_timely && !has_expired && !self.shared.may_issue_expired(home)
+        {
             tokens.judged(token, machine, active, asked, elapsed(), trace);
         }
         Some(active)
@@ -424,7 +437,7 @@ impl Gateway {
     async fn revoke(&self, token: TokenIndex, text: &str) {
         let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let concerned = tokens.families(&[token]);
-        let request = to_issuer(text, client.revoke(&self.host(), text));
+        let request = self.addressed(token, client.revoke(&self.host(), text));
         let asked = elapsed();
         tokens.asked(&[token], asked);
         let mut answer = self.send(&request).await;
@@ -498,6 +511,11 @@ impl Gateway {
     }
 }
 
+/// Returns whether a token may expire before a request and its repetition have arrived.
+fn may_expire_soon(token: &str) -> bool {
+    expiry_of(token).is_some_and(|end| end <= elapsed() + 2 * PATIENCE)
+}
+
 /// Returns what the answer to a revocation or a logout promises, and the machine that has given it.
 fn acknowledgement(answer: &io::Result<Answer>) -> Option<(RevocationExtent, usize)> {
     match answer.as_ref().ok()? {
@@ -525,8 +543,17 @@ pub(super) async fn send(
     machine: usize,
     request: &[u8],
 ) -> io::Result<Answer> {
+    send_to(shared, machine, PUBLIC_PORT, request).await
+}
+
+pub(super) async fn send_to(
+    shared: &WorldState,
+    machine: usize,
+    port: u16,
+    request: &[u8],
+) -> io::Result<Answer> {
     let exchange = async {
-        let mut stream = TcpStream::connect((shared.host(machine), PUBLIC_PORT)).await?;
+        let mut stream = TcpStream::connect((shared.host(machine), port)).await?;
         stream.write_all(request).await?;
         let mut received = Vec::new();
         let mut piece = vec![0; BODY_BYTES_MAX];

@@ -54,6 +54,9 @@ pub(crate) struct Device {
     records: Mutex<BTreeMap<String, Vec<u8>>>,
 }
 
+/// The keys that a key store had at some time.
+pub(crate) struct KeyStoreCopy(Vec<CreatedKey>);
+
 /// A key that was created.
 #[derive(Clone, Copy, Debug)]
 struct CreatedKey {
@@ -69,7 +72,7 @@ struct CreatedKey {
 fn initial_keys() -> impl Iterator<Item = (Purpose, usize)> {
     let purposes = Purpose::ALL
         .into_iter()
-        .filter(|of| !Purpose::OF_SERVICES.contains(of) && *of != Purpose::AccessTokenDelegated);
+        .filter(|of| !of.is_optional() && *of != Purpose::AccessTokenDelegated);
     purposes.flat_map(|purpose| {
         (0..=usize::from(purpose.has_spare())).map(move |number| (purpose, number))
     })
@@ -158,6 +161,40 @@ impl Keys {
         lock(&self.device.records).clear();
         self.device.is_lost.store(false, Ordering::Relaxed);
         self.store_secrets(None);
+    }
+
+    pub(crate) fn copy(&self) -> KeyStoreCopy {
+        KeyStoreCopy(self.device.created_keys().clone())
+    }
+
+    /// Replaces all keys by those of a copy. Returns the ids of those that had been destroyed.
+    pub(crate) fn restore(&self, copy: &KeyStoreCopy) -> Vec<String> {
+        let mut returned = Vec::new();
+        for (place, made) in self.device.created_keys().iter_mut().enumerate() {
+            let is_in_copy = copy.0.get(place).is_some_and(|then| !then.destroyed);
+            if is_in_copy && made.destroyed {
+                returned
+                    .extend(self.signer(made).map(|signer| signer.key_id().as_str().to_owned()));
+            }
+            made.destroyed = !is_in_copy;
+        }
+        returned
+    }
+
+    /// Returns every key of a purpose that the store has created, as someone who has copied them all would have.
+    pub(crate) fn ever_made(&self, purpose: Purpose) -> Vec<Arc<dyn Signer>> {
+        let all = self.device.created_keys();
+        all.iter()
+            .filter(|made| made.purpose == purpose)
+            .filter_map(|made| self.signer(made).ok())
+            .collect()
+    }
+
+    /// Returns the purpose and the time of creation of a key, if this store has ever had it.
+    pub(crate) fn origin_of(&self, kid: &str) -> Option<(Purpose, UnixTime)> {
+        let is_named =
+            |made: &&CreatedKey| self.signer(made).is_ok_and(|key| key.key_id().as_str() == kid);
+        self.device.created_keys().iter().find(is_named).map(|made| (made.purpose, made.at))
     }
 
     /// Creates those of the [`initial_keys`] that the device lacks.

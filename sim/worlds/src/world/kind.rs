@@ -6,6 +6,7 @@ use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
 
 use super::{
+    LONG_TICK, TICK,
     faults::{self, Fault, PlannedFault},
     operations::Incident,
     region::Layout,
@@ -60,6 +61,12 @@ pub(crate) enum Kind {
     /// The same, and a region loses its database, its key store or its machines permanently. Operators make
     /// backups, and recover it.
     Losses,
+    /// Clients and services know only the address of a region with two balancers and two stand-ins, through
+    /// several failovers and until their windows have ended.
+    OneAddress,
+    /// The same with one failover. The world then waits for 21 minutes or more, until the region signs with a key
+    /// from after each window.
+    KeyAfterWindow,
     /// An operator applies changes in a region that is evacuated.
     ApplyWhileEvacuated,
     /// The first of two regions is lost, if `status` says that its stand-in is ready.
@@ -110,6 +117,17 @@ pub(super) struct Traits {
     pub(super) rejects_changes: bool,
     /// `true` if a region loses something permanently, and operators stop nodes to recover it.
     pub(super) recovers: bool,
+    /// `true` if clients use the first region's balancers, and one operator causes all faults.
+    pub(super) has_balancers: bool,
+    /// `true` if the world lasts until keys have been rotated after each failover.
+    pub(super) awaits_rotation: bool,
+}
+
+impl Traits {
+    /// Returns the duration of one step of the simulation.
+    pub(super) const fn tick(self) -> Duration {
+        if self.has_balancers { LONG_TICK } else { TICK }
+    }
 }
 
 impl Kind {
@@ -155,6 +173,8 @@ impl Kind {
             rejects_changes: matches!(self, Self::ChangeRejected),
             fails_over: matches!(self, Self::DatabaseFailovers | Self::LateMachine),
             recovers: matches!(self, Self::Losses),
+            has_balancers: matches!(self, Self::OneAddress | Self::KeyAfterWindow),
+            awaits_rotation: matches!(self, Self::KeyAfterWindow),
         }
     }
 
@@ -220,6 +240,21 @@ impl Kind {
                 // A new node needs a quorum without its region.
                 Layout { has_tiebreaker: layout.regions == 2, standbys: true, ..layout }
             }
+            Self::OneAddress | Self::KeyAfterWindow => {
+                let mut draw_machines = || if draws.random_ratio(1, 5) { 3 } else { 1 };
+                let machines = draw_machines();
+                // A long world is costly enough without further machines of the stand-in.
+                let stand_in_machines = if self == Self::OneAddress { draw_machines() } else { 1 };
+                Layout {
+                    machines,
+                    stand_in_machines,
+                    stand_ins: true,
+                    fails_over: true,
+                    standbys: true,
+                    has_balancers: true,
+                    ..Layout::new(3, 3)
+                }
+            }
             Self::DeciderLost => with_operators(2),
             Self::ApplyWhileEvacuated
             | Self::LogoutInGap
@@ -265,8 +300,10 @@ impl Kind {
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),
             Self::Operators => faults::losses(seed, layout, until),
             Self::Losses => faults::around_recovery(seed, layout, until),
-            // The survivors and the incidents have faults of their own, and drills need none.
+            // These worlds cause their faults while they run, and drills need none.
             Self::MajorityLost
+            | Self::OneAddress
+            | Self::KeyAfterWindow
             | Self::ChangeRejected
             | Self::ApplyWhileEvacuated
             | Self::DeciderLost

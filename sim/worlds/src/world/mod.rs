@@ -4,6 +4,7 @@
 //! A process runs only one world, because libraries keep state in the process that would change a
 //! second world.
 
+mod address;
 mod admin;
 mod approvals;
 mod console;
@@ -60,6 +61,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use turmoil::Sim;
 
 use self::{
+    address::OneAddress,
     console::Console,
     failovers::Failovers,
     faults::{Order, PlannedFault},
@@ -74,7 +76,7 @@ use self::{
     provider::Provider,
     region::{OnStale, Region},
     replacement::Replacement,
-    setup::{directory, put_nodes, simulation},
+    setup::{directory, put_nodes, simulation, simulation_with_tick},
     steps::Steps,
     survivors::Survivors,
     time::{ClockOffsets, SeededEntropy},
@@ -101,7 +103,9 @@ compile_error!(
 
 /// Duration of one step of the simulation.
 const TICK: Duration = Duration::from_millis(2);
-/// Interval between two checks of every node.
+/// The same in a world that lasts for many minutes. Most of a world's cost is that of its steps.
+const LONG_TICK: Duration = Duration::from_millis(20);
+/// Interval between two checks of every node. It grows with the duration of a step.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time from the end of the last fault until everything must work again. A region that never served
 /// needs three decisions for its key, and pauses for ten seconds after each refusal.
@@ -298,6 +302,18 @@ impl WorldState {
         machines.get(turn % machines.len().max(1)).copied().unwrap_or(region)
     }
 
+    /// Returns the machines of a region whose node runs.
+    fn running_in(&self, region: usize) -> Vec<usize> {
+        let is_there = |place: &usize| self.homes.get(*place) == Some(&region);
+        self.running().nodes.keys().copied().filter(is_there).collect()
+    }
+
+    /// Returns the time up to which the view of a machine's node is complete.
+    fn known_until(&self, place: usize) -> Option<Duration> {
+        let known_until = self.running().known_until.get(&place).cloned();
+        known_until.and_then(|until| until())
+    }
+
     /// Records that the node of a machine serves.
     fn serves(&self, region: usize, node: &Node<SimulatedHost>) {
         let facts = node.view_facts();
@@ -363,7 +379,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let shared =
         Arc::new(WorldState { tokens, failovers, traits, joins_at, faults, operations, ..shared });
     let mut world = World {
-        simulation: simulation(plan.seed),
+        simulation: simulation_with_tick(plan.seed, traits.tick()),
         lost: Vec::new(),
         regions,
         shared,
@@ -413,6 +429,11 @@ impl World {
             });
             return;
         }
+        if self.shared.traits.has_balancers {
+            let world = OneAddress::new(Arc::clone(&self.shared), self.regions.clone(), self.until);
+            self.simulation.client("address", async move { Ok(Box::pin(world.run(seed)).await?) });
+            return;
+        }
         if let Some(state) = self.shared.operations.clone() {
             let shared = Arc::clone(&self.shared);
             let machines = self.regions.clone();
@@ -436,17 +457,19 @@ impl World {
 
     /// Runs the simulation until every client has finished.
     fn live(mut self) -> Result<Outcome, WorldError> {
+        let tick = self.shared.traits.tick();
+        let look_every = LOOK_EVERY.mul_f64(tick.div_duration_f64(TICK));
         let mut look = Duration::ZERO;
         loop {
             let now = self.simulation.elapsed();
             self.turn(now)?;
             self.supervise(now);
-            if now >= BACKUP_AT && now < BACKUP_AT + TICK {
+            if now >= BACKUP_AT && now < BACKUP_AT + tick {
                 self.back_up()?;
             }
             if now >= look {
                 self.poll(now);
-                look = now + LOOK_EVERY;
+                look = now + look_every;
             }
             let done = self.simulation.step();
             if done.map_err(|error| WorldError::Simulation(error.to_string()))? {

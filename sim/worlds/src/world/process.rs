@@ -41,7 +41,7 @@ pub(super) async fn node(
         Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
     }
     let mut prepared = Ok(());
-    if shared.traits.recovers {
+    if shared.traits.recovers || shared.traits.has_balancers {
         prepared = Box::pin(console::prepare_start(&region, &shared, place, !seed)).await;
     }
     let ended = match prepared.and_then(|()| region.configured()) {
@@ -102,8 +102,8 @@ async fn serve(
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),
-        // A world with operators has its own.
-        Err(error) = operator.run(), if shared.operations.is_none() => Err(error),
+        // A world with operators or balancers has its own.
+        Err(error) = operator.run(), if shared.operations.is_none() && !shared.traits.has_balancers => Err(error),
         never = observe(shared, place, &consensus) => match never {},
         never = approvals::operate(shared, region), if shared.operations.is_none() => match never {},
     }
@@ -156,6 +156,7 @@ pub(super) async fn clients(gateway: Gateway, mut deadline: Duration) -> Result<
         served = gateway.is_served().await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
+    let unanswered = gateway.check_revoked_tokens(deadline).await;
     if shared.traits.has_stand_ins {
         let mut served_elsewhere = gateway.is_served_elsewhere().await;
         while served_elsewhere && time::elapsed() < deadline {
@@ -166,7 +167,6 @@ pub(super) async fn clients(gateway: Gateway, mut deadline: Duration) -> Result<
             shared.trace.violated(&returned::IS, time::elapsed(), seen);
         }
     }
-    let unanswered = gateway.check_revoked_tokens(deadline).await;
     for seen in recovery::check(region, served, unanswered) {
         shared.trace.violated(&recovery::IS, time::elapsed(), seen);
     }

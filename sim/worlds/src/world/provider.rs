@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::time::Ttl;
 use exequatur_dev::kit::{
     AUDIENCE,
     key::{Es256Key, KeyError},
@@ -25,19 +25,24 @@ pub(crate) const UPSTREAM: &str = "global";
 /// The number of users of each region. It is small, so that each user returns.
 pub(crate) const PEOPLE: u64 = 4;
 
+/// A client that signs assertions, and the path below the issuer at which the provider publishes its keys.
+pub(crate) const SIGNING_CLIENT: &str = "signer";
+pub(crate) const SIGNING_CLIENT_KEYS: &str = "/clients/signer/jwks";
+
 /// The paths of the discovery document and of the keys, below the issuer.
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 const KEYS: &str = "/protocol/openid-connect/certs";
 /// The lifetime of the provider's tokens, as long as the longest world.
 const LIFETIME: Ttl = Ttl::from_seconds(3_600);
-/// The lifetime of its logout tokens.
-const LOGOUT_LIFETIME: Ttl = Ttl::from_seconds(120);
+/// The lifetime of its logout tokens, and of the assertions of a client.
+const SHORT_LIFETIME: Ttl = Ttl::from_seconds(120);
 /// Round-trip time between a region and the provider.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// The simulated global identity provider.
 pub(crate) struct Provider {
     key: Es256Key,
+    client_key: Es256Key,
     minted: AtomicU64,
     down: AtomicBool,
 }
@@ -69,7 +74,7 @@ impl Provider {
     pub(crate) fn new() -> Result<Self, KeyError> {
         let minted = AtomicU64::new(0);
         let down = AtomicBool::new(false);
-        Ok(Self { key: Es256Key::generate()?, minted, down })
+        Ok(Self { key: Es256Key::generate()?, client_key: Es256Key::generate()?, minted, down })
     }
 
     /// Makes the provider unavailable, or available again.
@@ -81,7 +86,7 @@ impl Provider {
     /// the form of Keycloak's tokens.
     pub(crate) fn mint(&self, site: &Site, person: u64) -> Result<Login, KeyError> {
         let number = self.minted.fetch_add(1, Ordering::Relaxed);
-        let now = UnixTime::from_seconds((time::EPOCH + time::elapsed()).as_secs());
+        let now = time::now();
         let [subject, name, mail] = markers(site, person);
         let session = format!("session-{number:08}");
         let claims = json!({
@@ -110,17 +115,32 @@ impl Provider {
     /// Creates a logout token for a login (OpenID Connect Back-Channel Logout 1.0 section 2.4).
     pub(crate) fn log_out(&self, login: &Login) -> Result<String, KeyError> {
         let number = self.minted.fetch_add(1, Ordering::Relaxed);
-        let now = UnixTime::from_seconds((time::EPOCH + time::elapsed()).as_secs());
+        let now = time::now();
         let claims = json!({
             "iss": ISSUER,
             "aud": LOGOUT_AUDIENCE,
             "iat": now,
-            "exp": now.plus(LOGOUT_LIFETIME),
+            "exp": now.plus(SHORT_LIFETIME),
             "jti": format!("logout:{number:08}"),
             "events": { "http://schemas.openid.net/event/backchannel-logout": {} },
             "sid": login.session,
         });
         self.key.sign("logout+jwt", &claims)
+    }
+
+    /// Creates an assertion of [`SIGNING_CLIENT`] for the region at `site` (RFC 7523 section 2.2).
+    pub(crate) fn assertion(&self, site: &Site) -> Result<String, KeyError> {
+        let number = self.minted.fetch_add(1, Ordering::Relaxed);
+        let now = time::now();
+        let claims = json!({
+            "iss": SIGNING_CLIENT,
+            "sub": SIGNING_CLIENT,
+            "aud": site.issuer(),
+            "iat": now,
+            "exp": now.plus(SHORT_LIFETIME),
+            "jti": format!("assertion:{number:012}"),
+        });
+        self.client_key.sign("client-authentication+jwt", &claims)
     }
 
     fn document(&self, url: &str) -> Option<serde_json::Value> {
@@ -131,6 +151,7 @@ impl Provider {
                 "id_token_signing_alg_values_supported": ["ES256"],
             })),
             KEYS => Some(self.key.to_jwk_set()),
+            SIGNING_CLIENT_KEYS => Some(self.client_key.to_jwk_set()),
             _ => None,
         }
     }

@@ -16,7 +16,9 @@ use exequatur_core::region::RegionNumber;
 use exequatur_dev::kit::AUDIENCE;
 use exequatur_lab::{
     load::request::SecretClient,
-    services::{Borders, LOGOUT_AUDIENCE, reader_table, service_tables, stand_in_table},
+    services::{
+        Borders, ClientTable, LOGOUT_AUDIENCE, reader_table, service_tables, stand_in_table,
+    },
 };
 use exequatur_membership::LoadedConfig;
 use rand::rngs::SmallRng;
@@ -28,7 +30,7 @@ use super::{
     keys::Keys,
     lock,
     operations::Rules,
-    provider::ISSUER,
+    provider::{ISSUER, SIGNING_CLIENT, SIGNING_CLIENT_KEYS},
     sites::{SITES, Site, may_judge, neighbour},
     time::ClockOffsets,
 };
@@ -38,6 +40,8 @@ const MAX_RTT_MS: u32 = 350;
 /// The port of a node for clients. `PEER_PORT` is the port for other nodes.
 pub(crate) const PUBLIC_PORT: u16 = 8_443;
 const PEER_PORT: u16 = 8_445;
+/// The default port of `listen.operations`.
+pub(crate) const OPERATIONS_PORT: u16 = 9_090;
 /// The value of `failover.after`: the least one that is not warned of.
 const FAILOVER_AFTER: Duration = Duration::from_secs(10);
 /// The time after which regions confirm a loss if `failover` is not set.
@@ -67,6 +71,8 @@ pub(crate) struct Layout {
     pub(crate) updated: bool,
     /// `true` if each region can serve the users of the one before it.
     pub(crate) stand_ins: bool,
+    /// `true` if the last region stands in for the first one too, which then has a client with assertions.
+    pub(crate) has_balancers: bool,
     /// `true` if the world begins only when every node issues tokens. A world that only revokes needs
     /// no active keys, and their acknowledgements grow with the square of the regions.
     pub(crate) waits_for_keys: bool,
@@ -129,6 +135,7 @@ impl Layout {
             hsms: false,
             updated: false,
             stand_ins: false,
+            has_balancers: false,
             waits_for_keys: true,
             spares: false,
             standbys: false,
@@ -316,10 +323,17 @@ pub(super) fn region_file(
         from: named((home + count - 1) % count),
         to: named(neighbour(home, count)),
     });
-    let stand_in = SITES.get(neighbour(home, count)).filter(|_| layout.stand_ins);
-    let stand_in = stand_in
-        .map(|site| format!("stand_ins    = {{ {} = \"{}\" }}\n", site.name, site.jurisdiction))
-        .unwrap_or_default();
+    let is_balanced = layout.has_balancers && home == 0;
+    let stand_ins = [neighbour(home, count)].into_iter().chain(is_balanced.then_some(count - 1));
+    let stand_ins: Vec<String> = stand_ins
+        .filter_map(|place| SITES.get(place))
+        .map(|site| format!("{} = \"{}\"", site.name, site.jurisdiction))
+        .collect();
+    let stand_in = if layout.stand_ins {
+        format!("stand_ins    = {{ {} }}\n", stand_ins.join(", "))
+    } else {
+        String::new()
+    };
     let failover = if layout.fails_over {
         format!("failover     = {{ after = \"{}s\" }}\n", FAILOVER_AFTER.as_secs())
     } else {
@@ -382,6 +396,12 @@ lifetime_max = "1h"
     let before = (home + count - 1) % count;
     if layout.stand_ins {
         file += &stand_in_table(named(before));
+    }
+    if is_balanced {
+        file += &ClientTable::with_keys(SIGNING_CLIENT, &format!("{ISSUER}{SIGNING_CLIENT_KEYS}"))
+            .to_string();
+    } else if layout.has_balancers && home + 1 == count {
+        file += &stand_in_table(named(0));
     }
     // The region before this one has a table already.
     let is_read = |other: &usize| ![home, before].contains(other) && may_judge(home, *other, count);

@@ -29,6 +29,16 @@ pub(crate) fn elapsed() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
+/// Returns the time of a correct clock.
+pub(crate) fn now() -> UnixTime {
+    UnixTime::from_seconds((EPOCH + elapsed()).as_secs())
+}
+
+/// Returns the time since the world began at a time in seconds since 1970, or zero for an earlier one.
+pub(crate) const fn since_epoch(seconds: u64) -> Duration {
+    Duration::from_secs(seconds).saturating_sub(EPOCH)
+}
+
 /// Returns the time since the world began at a moment of a machine's clocks.
 pub(crate) const fn since_beginning(moment: Moment) -> Duration {
     moment.boottime.saturating_sub(UPTIME)

@@ -8,8 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::issuer::STAND_IN_PATH;
-use exequatur_verify::jose::{UnverifiedJws, from_base64url};
+use exequatur_verify::jose::from_base64url;
 use serde_json::Value;
 
 use super::{
@@ -30,8 +29,10 @@ pub(crate) type Person = (usize, u64);
 #[derive(Debug)]
 pub(super) struct Token {
     text: String,
-    /// The region that issued the token.
+    /// The region that issued the token, which owns its key.
     pub(super) home: usize,
+    /// `true` if that region has issued it as a stand-in, under the issuer of the user's region.
+    is_of_stand_in: bool,
     /// The user that the token was issued for. After a border crossing, the user's home is another
     /// region than the token's.
     person: Person,
@@ -129,7 +130,7 @@ impl Tokens {
         loss: Loss,
         at: Duration,
     ) -> Vec<TokenIndex> {
-        let is_abroad = |token: &Token| token.person.0 == region && !is_of_stand_in(&token.text);
+        let is_abroad = |token: &Token| token.person.0 == region && !token.is_of_stand_in;
         self.asked(&self.matching(|token| token.home == region || is_abroad(token)), at);
         let own = self.matching(|token| token.home == region);
         lock(&self.recovered).extend(own.iter().map(|index| (*index, loss)));
@@ -184,6 +185,7 @@ impl Tokens {
             tokens.push(Token {
                 text,
                 home,
+                is_of_stand_in: false,
                 person,
                 session,
                 parent: None,
@@ -196,6 +198,27 @@ impl Tokens {
             });
             tokens.len() - 1
         })
+    }
+
+    /// Adds a token that the region `stand_in` issued in place of the user's region.
+    pub(crate) fn issued_in_place(
+        &self,
+        stand_in: usize,
+        person: Person,
+        session: String,
+        text: String,
+        machines: usize,
+    ) -> TokenIndex {
+        let index = self.issued(stand_in, person, session, text, machines);
+        self.with(|tokens| {
+            tokens.iter_mut().skip(index).for_each(|token| token.is_of_stand_in = true);
+        });
+        index
+    }
+
+    /// Returns the region in whose place a stand-in has issued a token.
+    pub(crate) fn stood_in_for(&self, index: TokenIndex) -> Option<usize> {
+        self.with(|tokens| Some(tokens.get(index).filter(|token| token.is_of_stand_in)?.person.0))
     }
 
     /// Records that a token was issued in exchange for another one, which may have been revoked in
@@ -251,9 +274,9 @@ impl Tokens {
         self.with(|tokens| tokens.get(index).map(|token| (token.text.clone(), token.home)))
     }
 
-    /// Returns whether a token was issued for a border grant. Only the region that issued it can
+    /// Returns whether a token was issued for a border grant or by a stand-in. No third region can
     /// introspect it.
-    pub(crate) fn is_from_border_grant(&self, index: TokenIndex) -> bool {
+    pub(crate) fn is_of_foreign_user(&self, index: TokenIndex) -> bool {
         self.with(|tokens| tokens.get(index).is_some_and(|token| token.person.0 != token.home))
     }
 
@@ -465,19 +488,14 @@ impl Tokens {
         });
     }
 
-    /// Returns the revoked tokens of a region that no status list has marked yet.
+    /// Returns the revoked tokens of a region that no status list has marked yet. A stand-in's tokens are in
+    /// no list.
     pub(crate) fn unlisted(&self, home: usize) -> Vec<TokenIndex> {
         self.matching(|token| {
             let dead = token.dead_at_home.or(token.dead_everywhere);
-            token.home == home && dead.is_some() && token.listed.is_none()
+            token.home == home && !token.is_of_stand_in && dead.is_some() && token.listed.is_none()
         })
     }
-}
-
-/// Returns whether a stand-in has issued a token.
-fn is_of_stand_in(token: &str) -> bool {
-    UnverifiedJws::parse(token)
-        .is_ok_and(|jws| jws.issuer().is_some_and(|issuer| issuer.contains(STAND_IN_PATH)))
 }
 
 /// Returns the id of the key that signed a token.

@@ -10,13 +10,14 @@ use exequatur_consensus::consensus::Consensus;
 use turmoil::Sim;
 
 use super::{
-    RESTART, TICK, World, WorldError,
+    RESTART, World, WorldError, WorldState,
     disk::{Image, OriginalImage},
-    faults::Fault,
+    faults::{Fault, PlannedFault},
     lock,
     region::Region,
     sites::one_way_ms,
     steps::{self, PowerFailure, Steps},
+    time::elapsed,
 };
 
 /// Interval at which a flapping link breaks or recovers, in milliseconds.
@@ -25,28 +26,50 @@ const FLAP_MS: u128 = 200;
 /// Number of new log entries after which a copy of a disk is certainly too old.
 const OLD_ENTRIES: u64 = 20;
 
+impl WorldState {
+    /// Adds a fault that begins after `delay`, and lasts for `length`.
+    pub(super) fn plan_fault(&self, fault: Fault, delay: Duration, length: Duration) {
+        let from = elapsed() + self.traits.tick() + delay;
+        lock(&self.faults).push(PlannedFault { fault, from, until: from.saturating_add(length) });
+    }
+
+    /// Begins a fault that lasts until it is ended.
+    pub(super) fn begin_fault(&self, fault: Fault) {
+        self.plan_fault(fault, Duration::ZERO, Duration::MAX);
+    }
+
+    /// Ends the faults that `ends` selects.
+    pub(super) fn end_faults(&self, ends: impl Fn(&PlannedFault) -> bool) {
+        let now = elapsed() + self.traits.tick();
+        for planned in lock(&self.faults).iter_mut().filter(|planned| ends(planned)) {
+            planned.until = planned.until.min(now.max(planned.from));
+        }
+    }
+}
+
 impl World {
     /// Begins and ends the faults that are due.
     pub(super) fn turn(&mut self, now: Duration) -> Result<(), WorldError> {
+        let tick = self.shared.traits.tick();
         let faults = lock(&self.shared.faults).clone();
         for planned in faults {
-            if planned.from <= now && now < planned.from + TICK {
+            if planned.from <= now && now < planned.from + tick {
                 self.trace(format_args!("BEGINS {:?}", planned.fault));
                 self.shared.trace.count_fault(planned.fault.name());
                 self.begin(planned.fault)?;
             }
             if let Fault::Flapping { a, b } = planned.fault
-                && planned.from + TICK <= now
+                && planned.from + tick <= now
                 && now < planned.until
             {
                 let turn = |at: Duration| (at - planned.from).as_millis() / FLAP_MS;
-                if turn(now) != turn(now - TICK) {
+                if turn(now) != turn(now - tick) {
                     let cut = turn(now).is_multiple_of(2);
                     let change = if cut { Sim::partition } else { Sim::repair };
                     change(&self.simulation, self.name(a), self.name(b));
                 }
             }
-            if planned.until <= now && now < planned.until + TICK {
+            if planned.until <= now && now < planned.until + tick {
                 self.trace(format_args!("ENDS {:?}", planned.fault));
                 self.end(planned.fault)?;
             }

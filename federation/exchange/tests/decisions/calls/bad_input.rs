@@ -200,9 +200,6 @@ const ROWS: &[Row] = &[
     ("32 a token of another region", "subject_token_elsewhere", |r| {
         issued_by(r, US_ISSUER, &json!({ "iss": US_ISSUER }))
     }),
-    ("32 a token of a stand-in", "subject_token_elsewhere", |r| {
-        issued_by(r, US_ISSUER, &json!({ "iss": format!("{US_ISSUER}/for/eu-central") }))
-    }),
     ("33 a token of a stolen key", "subject_token_not_kept", |r| {
         issued_by(r, ISSUER, &json!({"jti": "AAAAAAAAAAAAAAAAAAAAAA"}))
     }),

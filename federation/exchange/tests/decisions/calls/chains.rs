@@ -1,10 +1,11 @@
 //! Tests what the tokens of a chain contain, and that one revocation ends all of them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
     decision::GrantInput,
+    grants::RegionalSubject,
     introspection::introspect,
     record::authorization_record,
     rehearsal::{RehearsalFacts, rehearse},
@@ -190,6 +191,30 @@ fn services_at_a_stand_in_exchange_its_tokens() {
     regions.eu.world.policy = policy.served_by(&regions.us.world.policy);
     let token = read(&regions.chain(&[("orders-api", BILLING)]).unwrap());
     assert_eq!(token["exq_home"], "eu-central");
+}
+
+/// The test's two sides share one database, so only the owner of the key tells them apart.
+#[test]
+fn a_chain_does_not_continue_at_the_other_side_of_a_failover() {
+    let mut regions = Regions::new();
+    let first = regions.first();
+    let of_home = Arc::new(regions.eu.find(&first).unwrap());
+    let policy = regions.eu.world.policy.clone();
+    regions.eu.world.policy = policy.served_by(&regions.us.world.policy);
+    let refusal = regions.eu.refusal("orders-api", &first, |ask| {
+        ask.received = Some(RegionalSubject::Own(Some(of_home)));
+    });
+    assert_eq!(refusal, "subject_token_elsewhere");
+}
+
+#[test]
+fn a_call_to_another_region_waits_for_the_home_region() {
+    let mut regions = Regions::new();
+    let policy = regions.eu.world.policy.clone();
+    regions.eu.world.policy = policy.served_by(&regions.us.world.policy);
+    let token = regions.chain(&[("orders-api", BILLING)]).unwrap();
+    let refused = regions.eu.call("billing-api", &token, &regions.us.world.policy.issuer);
+    assert_eq!(refused, Err("home_region_needed"));
 }
 
 #[test]

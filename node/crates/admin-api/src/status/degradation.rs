@@ -205,6 +205,7 @@ pub(super) mod tests {
             regions: regions(3),
             tables: Vec::new(),
             drill: None,
+            failover_keys: Vec::new(),
             audit_logs: Vec::new(),
             nodes: (1..=3).map(|n| in_region(&n.to_string(), voter(n, Some(0)))).collect(),
             survives_any_region: true,

@@ -247,7 +247,8 @@ impl Advisor<'_> {
             Outlook::NotServed { .. } => self.older_copy(home),
             Outlook::WouldBeServed { .. }
             | Outlook::WouldNotBeServed { .. }
-            | Outlook::Served { .. } => None,
+            | Outlook::Served { .. }
+            | Outlook::NotReached { .. } => None,
         }
     }
 
@@ -461,6 +462,7 @@ impl Advisor<'_> {
                 }
                 StandInFault::NoQuorum
                 | StandInFault::CannotIssue
+                | StandInFault::NoFailoverKey
                 | StandInFault::NoProvider
                 | StandInFault::SomeClientsFail
                 | StandInFault::VotersDown

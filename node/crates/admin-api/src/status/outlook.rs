@@ -7,7 +7,7 @@ use exequatur_policy::stand_in::{StandInFault, would_help};
 use serde::Serialize;
 
 use super::text::{explain_missing_quorum, format_duration, printable};
-use crate::model::{CopyOverview, CopyState, Overview, RegionOverview};
+use crate::model::{Arrivals, CopyOverview, CopyState, Overview, RegionOverview};
 
 /// Who serves the users of a region when the region itself does not. Regions are given by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -25,12 +25,24 @@ pub enum Outlook {
         /// The faults of each stand-in. It is empty if the region has none.
         faults: BTreeMap<String, BTreeSet<StandInFault>>,
     },
-    /// The region is out of service, and its stand-in serves.
+    /// The region is out of service, its stand-in serves, and requests arrive there.
     Served {
         /// The stand-in.
         by: String,
         /// The copy by which it serves, if an operator has accepted one that is out of date.
         older_copy: Option<CopyOverview>,
+        /// What has reached it.
+        arrivals: Arrivals,
+    },
+    /// The region is out of service, and its stand-in would answer, but gets no requests. Either no client
+    /// asks, or the region's balancer does not forward them.
+    NotReached {
+        /// The stand-in.
+        by: String,
+        /// The copy by which it would serve, if an operator has accepted one that is out of date.
+        older_copy: Option<CopyOverview>,
+        /// What has reached it.
+        arrivals: Arrivals,
     },
     /// The region is out of service, and some or all of its users get no tokens.
     NotServed {
@@ -62,7 +74,13 @@ impl Outlook {
                 return Self::WouldBeServed { by: other.clone(), automatic_after_seconds };
             } else if found.is_empty() {
                 let older_copy = overview.copy(other, &home.region, CopyState::OlderAccepted);
-                return Self::Served { by: other.clone(), older_copy };
+                let arrivals = overview.arrivals(other, &home.region);
+                let by = other.clone();
+                return if arrivals.has_requests() {
+                    Self::Served { by, older_copy, arrivals }
+                } else {
+                    Self::NotReached { by, older_copy, arrivals }
+                };
             }
             faults.insert(other.clone(), found);
         }
@@ -93,7 +111,7 @@ impl Outlook {
         let name = &home.region;
         match self {
             Self::WouldBeServed { by, automatic_after_seconds: Some(after) } => {
-                format!("{by} serves its users, automatically after {}", format_duration(*after))
+                format!("{by} takes over, automatically after {}", format_duration(*after))
             }
             Self::WouldBeServed { by, automatic_after_seconds: None } => {
                 let why = if home.failover_after_seconds.is_some() {
@@ -101,11 +119,18 @@ impl Outlook {
                 } else {
                     ""
                 };
-                format!("{by} serves its users after `exequatur region evacuate {name}`{why}")
+                format!("{by} takes over after `exequatur region evacuate {name}`{why}")
             }
-            Self::Served { by, older_copy: None } => format!("{by} serves its users"),
-            Self::Served { by, older_copy: Some(copy) } => {
-                format!("{by} serves its users by an OLDER COPY: {copy}")
+            Self::Served { by, older_copy, arrivals } => {
+                let age = format_duration(arrivals.request_age_seconds.unwrap_or_default());
+                let how = older_copy.map(|copy| format!(" by an OLDER COPY: {copy}"));
+                let how = how.unwrap_or_default();
+                format!("{by} serves its users (the last request arrived {age} ago){how}")
+            }
+            Self::NotReached { by, older_copy, arrivals } => {
+                let how =
+                    older_copy.map(|copy| format!(". It would serve by an OLDER COPY: {copy}"));
+                explain_missing_requests(name, by, *arrivals, overview) + &how.unwrap_or_default()
             }
             Self::WouldNotBeServed { faults } if faults.is_empty() => {
                 "no region serves its users, because it has no stand-in".to_owned()
@@ -132,6 +157,34 @@ impl Outlook {
             }
         }
     }
+}
+
+/// Says what is known of a stand-in that should serve and gets no requests, with the next step.
+fn explain_missing_requests(
+    home: &str,
+    stand_in: &str,
+    arrivals: Arrivals,
+    overview: &Overview,
+) -> String {
+    let since = arrivals.request_age_seconds.map(|age| format!(" for {}", format_duration(age)));
+    let is_complete =
+        overview.region(stand_in).is_some_and(|other| other.nodes.values().all(Option::is_some));
+    let place = if is_complete { "there" } else { "at its machines that answer" };
+    let step = if arrivals.has_checks() {
+        format!(
+            "Checks do arrive, so ask for a token at the address of {home} to see whether the \
+             balancer forwards it"
+        )
+    } else {
+        format!(
+            "No check of a balancer arrives either: start a balancer of {home}, with the file of \
+             `exequatur config export haproxy`"
+        )
+    };
+    format!(
+        "{stand_in} is ready, but NO REQUEST has arrived {place}{}. {step}",
+        since.unwrap_or_default()
+    )
 }
 
 /// Returns the reason and the remedy of a fault, with the age of a copy that is out of date.

@@ -14,8 +14,8 @@ use super::{
     Degradation, Outlook, Verdict,
     drawing::Drawing,
     text::{
-        describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
-        format_duration, format_seconds, quorum, role, warnings, write_open,
+        describe_balancer, describe_compared, describe_drill, describe_erasures, describe_node,
+        describe_region, format_duration, format_seconds, quorum, role, warnings, write_open,
     },
 };
 use crate::model::{OpenAgreement, Overview, RegionOverview};
@@ -77,7 +77,7 @@ impl Observation {
                     Outlook::WouldBeServed { .. } => "good",
                     Outlook::WouldNotBeServed { ref faults } if faults.is_empty() => "",
                     Outlook::WouldNotBeServed { .. } | Outlook::Served { .. } => "warn",
-                    Outlook::NotServed { .. } => "bad",
+                    Outlook::NotReached { .. } | Outlook::NotServed { .. } => "bad",
                 };
                 json!({ "tone": tone, "text": outlook.describe(home, overview) })
             }).collect::<Value>(),
@@ -94,6 +94,7 @@ impl Observation {
             "transmitters": overview.transmitters,
             "logout_clients": overview.logout_clients,
             "erasures": describe_erasures(&overview.erasures),
+            "balancer": describe_balancer(&status.region, overview, *at),
             "last_drill": last_drill,
             "last_drill_on": last_drill.map(|drill| names.label(&drill.node)),
         });
@@ -120,7 +121,7 @@ impl Observation {
         let unserved = Outlook::of_all(overview).filter(|(_, outlook)| match outlook {
             Outlook::WouldBeServed { .. } => false,
             Outlook::WouldNotBeServed { faults } => !faults.is_empty(),
-            Outlook::Served { .. } | Outlook::NotServed { .. } => true,
+            Outlook::Served { .. } | Outlook::NotReached { .. } | Outlook::NotServed { .. } => true,
         });
         let voters =
             overview.lacks_voters(status).then(|| "start the voters that do not run".to_owned());
@@ -180,7 +181,10 @@ impl Observation {
         let ages = region.nodes.values().flatten().map(|node| node.view_age_ms);
         let stand_in = |other: &String| {
             let state = match self.overview.is_ready_to_stand_in(other, &region.region) {
-                Some(true) if region.served_by.as_ref() == Some(other) => "serves them now",
+                Some(true) if region.served_by.as_ref() == Some(other) => {
+                    let is_reached = self.overview.arrivals(other, &region.region).has_requests();
+                    if is_reached { "serves them now" } else { "gets no requests" }
+                }
                 Some(true) => "ready",
                 Some(false) => "not ready",
                 None => "does not answer",

@@ -8,7 +8,7 @@ use exequatur_exchange::comparison::Comparison;
 use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
-    agreement::{Awaited, Keeping, Proposal},
+    agreement::{Awaited, Keeping, Proposal, StandIns},
     machine::{Absence, FigureGap, MachineName},
     revision::Fingerprint,
     stand_in::StandInFault,
@@ -18,12 +18,12 @@ use super::{
     Action, Degradation, NextStep, Observation, Outlook, Place, Verdict,
     degradation::tests::{healthy_status, voter},
     due_evacuation,
-    text::{describe_node, describe_region, warnings, write_open},
+    text::{describe_balancer, describe_node, describe_region, warnings, write_open},
 };
 use crate::model::{
-    BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview, NodeSummary,
-    OpenAgreement, Overview, RegionLoss, RegionOverview, Subject, TrialOverview, TrialPart,
-    WaitingRequest,
+    Arrivals, BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview,
+    NodeSummary, OpenAgreement, Overview, RegionLoss, RegionOverview, Subject, TrialOverview,
+    TrialPart, WaitingRequest,
 };
 
 const NOW: UnixTime = UnixTime::from_seconds(1_000);
@@ -136,6 +136,16 @@ impl Scene {
     fn evacuate(&mut self, stand_in: Option<&str>) {
         self.region("eu").serves = false;
         self.region("eu").served_by = stand_in.map(str::to_owned);
+    }
+
+    /// Lets a request and a check for `eu` have reached a machine so many seconds ago.
+    fn arrive(&mut self, machine: &str, request: Option<u64>, check: Option<u64>) {
+        let arrivals = Arrivals {
+            requests: request.map_or(0, |_| 7),
+            request_age_seconds: request,
+            check_age_seconds: check,
+        };
+        self.summary(machine).arrivals.insert("eu".to_owned(), arrivals);
     }
 
     /// Lets `eu` be silent while its stand-in is out of service.
@@ -437,6 +447,7 @@ const CASES: &[Case] = &[
                 fault: None,
                 ends_service_of: BTreeSet::new(),
                 awaits_only_keeping: false,
+                awaited_stand_ins: BTreeSet::new(),
             };
             scene.overview.agreements.extend((scene.status.region == "eu").then_some(open));
         },
@@ -503,6 +514,7 @@ const CASES: &[Case] = &[
                 fault: None,
                 ends_service_of: BTreeSet::new(),
                 awaits_only_keeping: false,
+                awaited_stand_ins: BTreeSet::new(),
             });
         },
         steps: &[("us-1", "recover FILE --shares A B --invite INVITE  (in eu")],
@@ -671,6 +683,7 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
             outgoing: None,
             incoming: None,
             keeping: None,
+            stand_ins: StandIns::new(),
             is_approved,
             is_rejected: false,
             words: Vec::new(),
@@ -685,6 +698,7 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
             fault: None,
             ends_service_of: ends_service.then(|| eu.clone()).into_iter().collect(),
             awaits_only_keeping: false,
+            awaited_stand_ins: BTreeSet::new(),
         };
         let mut line = Vec::new();
         write_open(&open, &mut line).unwrap();
@@ -711,12 +725,14 @@ fn terms_for_records_are_not_called_a_border() {
             fault: None,
             ends_service_of: BTreeSet::new(),
             awaits_only_keeping: true,
+            awaited_stand_ins: BTreeSet::new(),
         };
         let proposal = Proposal {
             id: Fingerprint([0; 32]),
             outgoing: None,
             incoming: None,
             keeping: Some(Keeping::BASIC),
+            stand_ins: StandIns::new(),
             is_approved: false,
             is_rejected,
             words: Vec::new(),
@@ -864,11 +880,8 @@ fn the_line_of_a_region_says_who_serves_its_users() {
             "if eu is lost: NONE of its users are served, because the ledger has no quorum without eu: a \
              third region is admitted, and gets its vote once its node has joined",
         ),
-        (|_| {}, "if eu is lost: us serves its users after `exequatur region evacuate eu`"),
-        (
-            |scene| scene.automate(15),
-            "if eu is lost: us serves its users, automatically after 15 s",
-        ),
+        (|_| {}, "if eu is lost: us takes over after `exequatur region evacuate eu`"),
+        (|scene| scene.automate(15), "if eu is lost: us takes over, automatically after 15 s"),
         (
             |scene| scene.region("eu").stand_ins.clear(),
             "if eu is lost: no region serves its users, because it has no stand-in",
@@ -882,16 +895,18 @@ fn the_line_of_a_region_says_who_serves_its_users() {
             |scene| {
                 scene.evacuate(Some("us"));
                 scene.region("eu").is_evacuated_automatically = true;
+                scene.arrive("us-1", Some(2), Some(0));
             },
-            "eu was evacuated automatically: us serves its users",
+            "eu was evacuated automatically: us serves its users (the last request arrived 2 s ago)",
         ),
         (
             |scene| {
                 scene.evacuate(Some("us"));
                 scene.copy(CopyState::OlderAccepted);
+                scene.arrive("us-1", Some(2), Some(0));
             },
-            "eu is out of service: us serves its users by an OLDER COPY: the copy of revision 4, which was \
-             applied 2 h ago and has what revisions up to 5 have withdrawn",
+            "eu is out of service: us serves its users (the last request arrived 2 s ago) by an OLDER COPY: \
+             the copy of revision 4, which was applied 2 h ago and has what revisions up to 5 have withdrawn",
         ),
         (|scene| scene.evacuate(None), "eu is out of service: no region serves its users"),
         (
@@ -907,6 +922,63 @@ fn the_line_of_a_region_says_who_serves_its_users() {
         let (home, outlook) = Outlook::of_all(&overview).next().unwrap();
         assert_eq!(outlook.describe(home, &overview), expected);
     }
+}
+
+#[test]
+fn a_stand_in_is_said_to_serve_only_while_requests_arrive() {
+    for (request, check, says) in [
+        (None, None, "NO REQUEST has arrived there. No check of a balancer arrives either"),
+        (None, Some(1), "NO REQUEST has arrived there. Checks do arrive"),
+        (Some(121), Some(61), "NO REQUEST has arrived there for 2 min. No check"),
+    ] {
+        let mut scene = Scene::seen_by("ap-1", |scene| scene.evacuate(Some("us")));
+        scene.arrive("us-1", request, check);
+        let Scene { status, overview } = scene;
+        let (home, outlook) = Outlook::of_all(&overview).next().unwrap();
+        assert!(matches!(outlook, Outlook::NotReached { .. }), "{outlook:?}");
+        let page = Observation { at: NOW, status, overview: overview.clone() };
+        for text in [outlook.describe(home, &overview), page.to_html(NOW, false).unwrap()] {
+            assert!(text.contains(says), "{text}");
+            assert!(!text.contains("us serves its") && !text.contains("serves them"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_arrivals_of_all_machines_of_a_stand_in_count() {
+    let mut scene = Scene::seen_by("ap-1", |scene| scene.evacuate(Some("us")));
+    let line = |scene: &Scene| {
+        let (home, outlook) = Outlook::of_all(&scene.overview).next().unwrap();
+        outlook.describe(home, &scene.overview)
+    };
+    scene.arrive("us-1", Some(3), None);
+    let busy = scene.answer("us-1").clone();
+    scene.arrive("us-1", Some(500), Some(1));
+    scene.region("us").nodes.insert("second".to_owned(), busy);
+    assert!(line(&scene).ends_with("(the last request arrived 3 s ago)"), "{}", line(&scene));
+    assert_eq!(scene.overview.arrivals("us", "eu").requests, 14);
+    scene.region("us").nodes.insert("second".to_owned(), None);
+    assert!(line(&scene).contains("at its machines that answer"), "{}", line(&scene));
+}
+
+#[test]
+fn home_says_when_a_drill_last_proved_its_balancer() {
+    let mut scene = Scene::seen_by("eu-1", |_| {});
+    let line = |scene: &Scene| describe_balancer("eu", &scene.overview, NOW).concat();
+    let never = line(&scene);
+    for part in ["no drill has proved", "config export haproxy", "drill start region-loss"] {
+        assert!(never.contains(part), "{never}");
+    }
+    scene.overview.balancer_proofs.insert("us".to_owned(), UnixTime::from_seconds(400));
+    assert!(line(&scene).contains("but no check of a balancer arrives"), "{}", line(&scene));
+    scene.arrive("us-1", None, Some(0));
+    let proof =
+        "a drill last proved that the balancer reaches us at 1970-01-01T00:06:40Z (10 min ago)";
+    assert_eq!(line(&scene), proof);
+    assert_eq!(describe_balancer("us", &scene.overview, NOW), [""; 0]);
+    let Scene { status, overview } = scene;
+    let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
+    assert!(page.contains(proof), "{page}");
 }
 
 #[test]
@@ -950,8 +1022,7 @@ fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
     let found = warnings(&overview, NOW);
     assert!(found.len() == 2 && found[0] == request && found[1].contains(border), "{found:?}");
     let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
-    for text in ["Something needs attention", request, border, "if eu is lost: us serves its users"]
-    {
+    for text in ["Something needs attention", request, border, "if eu is lost: us takes over"] {
         assert!(page.contains(text), "{text} is missing in {page}");
     }
 }

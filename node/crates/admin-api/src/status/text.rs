@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
-use exequatur_platform::text::count_with_noun;
+use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
     machine::MachineNames,
@@ -41,6 +41,9 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     let state = match region.serves {
         false => Some(match Outlook::of(region, overview) {
             Outlook::Served { by, .. } => format!("out of service, {by} stands in"),
+            Outlook::NotReached { by, .. } => {
+                format!("out of service, {by} stands in and gets NO REQUESTS")
+            }
             Outlook::NotServed { .. }
             | Outlook::WouldBeServed { .. }
             | Outlook::WouldNotBeServed { .. } => "out of service".to_owned(),
@@ -115,6 +118,39 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
         migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
     );
     found.iter().map(|warning| printable(warning)).collect()
+}
+
+/// Says for each stand-in of the region `own` when a drill last proved that the balancer reaches it. No node
+/// sees the balancer, so a ready stand-in alone does not show that a failover works. Other regions do not
+/// know of these drills' results.
+#[must_use]
+pub fn describe_balancer(own: &str, overview: &Overview, now: UnixTime) -> Vec<String> {
+    let describe = |stand_in: &String| {
+        let proof = overview.balancer_proofs.get(stand_in).map(|at| {
+            let age = format_duration(now.since(*at));
+            let at = rfc3339(*at);
+            format!("a drill last proved that the balancer reaches {stand_in} at {at} ({age} ago)")
+        });
+        let is_unchecked = overview.is_ready_to_stand_in(stand_in, own) == Some(true)
+            && !overview.arrivals(stand_in, own).has_checks();
+        let export = "install the file of `exequatur config export haproxy`";
+        let drill =
+            format!("run `exequatur drill start region-loss --stand-in {stand_in}` with `--probe`");
+        let none = format!("no drill has proved that the balancer reaches {stand_in}");
+        printable(&match (proof, is_unchecked) {
+            (Some(proof), false) => proof,
+            (Some(proof), true) => {
+                format!(
+                    "{proof}, but no check of a balancer arrives there now: start it, or {export}"
+                )
+            }
+            (None, false) => format!("{none}: {drill}"),
+            (None, true) => {
+                format!("{none}, and no check of a balancer arrives there: {export}, and {drill}")
+            }
+        })
+    };
+    overview.region(own).into_iter().flat_map(|home| &home.stand_ins).map(describe).collect()
 }
 
 /// Returns a line for each kind of erasure that is not complete, with the next step.
@@ -335,19 +371,41 @@ const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
     }
 }
 
+/// Names what a proposal about a border or a stand-in with `region` is for.
+fn name_proposal(region: &RegionId, proposal: Option<&Proposal>) -> String {
+    match proposal.filter(|found| found.incoming.is_none() && found.outgoing.is_none()) {
+        Some(Proposal { stand_ins, .. }) if !stand_ins.is_empty() => {
+            let names = Vec::from_iter(stand_ins.keys().map(RegionId::as_str)).join(", ");
+            format!("the stand-in {names} of {region} as a term of the border to {region}")
+        }
+        Some(Proposal { keeping: Some(_), .. }) => format!(
+            "a proposal of wider terms for the records that {region} has of this region's users"
+        ),
+        Some(_) | None => format!("a border or a stand-in with {region}"),
+    }
+}
+
+/// Says that the sender of a border has not approved this region's stand-ins, with the next step.
+fn describe_awaited_stand_ins(open: &OpenAgreement) -> String {
+    let sender = &open.region;
+    let names = Vec::from_iter(open.awaited_stand_ins.iter().map(RegionId::as_str)).join(", ");
+    if open.awaited == Some(Awaited::Rejected) {
+        return format!(
+            "{sender} has rejected the stand-in {names} for its border to here: remove either the stand-in \
+             or the `[[import]]` of {sender}, and run `exequatur apply`"
+        );
+    }
+    format!(
+        "the stand-in {names} waits for {sender}, whose border to here would reach it in a failover: run \
+         `exequatur approve` there"
+    )
+}
+
 /// Writes who has to do what, in a line each.
 pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
     let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
-    let proposes_only_keeping = open.unapproved().is_some_and(|proposal| {
-        proposal.keeping.is_some() && proposal.incoming.is_none() && proposal.outgoing.is_none()
-    });
     let what = match subject {
-        Subject::Border if proposes_only_keeping => {
-            format!(
-                "a proposal of wider terms for the records that {region} has of this region's users"
-            )
-        }
-        Subject::Border => format!("a border or a stand-in with {region}"),
+        Subject::Border => name_proposal(region, open.unapproved()),
         Subject::Document => format!("a change of {region} in the federation document"),
         Subject::Invite => {
             return writeln!(
@@ -395,6 +453,9 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
             writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
         }
         None => {}
+    }
+    if !open.awaited_stand_ins.is_empty() {
+        return writeln!(out, "{}{fault}", describe_awaited_stand_ins(open));
     }
     let others = waits_for.iter().map(RegionId::as_str).collect::<Vec<_>>().join(", ");
     let what = if open.awaits_only_keeping {

@@ -65,6 +65,8 @@ pub struct ClusterStatus {
     pub audit_logs: Vec<AuditLogStatus>,
     /// The keys of every region.
     pub keys: Vec<KeyStatus>,
+    /// The keys with which stand-ins sign under other regions' issuers.
+    pub failover_keys: Vec<FailoverKeyStatus>,
     /// All regions.
     pub regions: Vec<RegionStatus>,
     /// The tables of the ledger that have a limit.
@@ -145,6 +147,22 @@ pub struct KeyStatus {
     #[serde(with = "identity_text")]
     #[schemars(schema_with = "identity_text::schema")]
     pub public_key: Option<IdentityKey>,
+}
+
+/// A key with which a stand-in signs access tokens under another region's issuer, in one failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailoverKeyStatus {
+    /// The stand-in, which has the private key.
+    pub region: String,
+    /// The region under whose issuer the key signs.
+    pub home: String,
+    /// The algorithm of its signatures, such as `ES256`.
+    pub algorithm: String,
+    /// The thumbprint of the key.
+    pub kid: KeyThumbprint,
+    /// The state of the key: `published` while it waits and verifies nothing, `active` during the
+    /// stand-in's duty, and then `retired` with the end of its window.
+    pub state: KeyState,
 }
 
 /// The usage of a table of the ledger.

@@ -19,8 +19,8 @@ use exequatur_core::{
 };
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Bearer, Command, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome, Proposal, RegionState,
-    Rejection, Revoke, RevokeKey, RevokeRegion, SetRegionState, StateDigest,
+    Bearer, Command, FailoverKeyState, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome,
+    Proposal, RegionState, Rejection, Revoke, RevokeKey, RevokeRegion, SetRegionState, StateDigest,
     membership::{NodeId, RaftTiming},
 };
 use exequatur_platform::clock::{Clock, within};
@@ -268,9 +268,10 @@ impl Consensus {
         if ended || region == self.own.region { Ok(()) } else { Err(ControlError::Pending) }
     }
 
-    /// Lets no region serve the users of one that is out of service. For another region, this takes effect
-    /// once two other regions have requested it.
+    /// Lets no region serve the users of one that is out of service, and closes the window of its failover
+    /// keys. For another region, this takes effect once two other regions have requested it.
     pub async fn end_stand_in(&self, region: RegionNumber) -> Result<(), ControlError> {
+        exequatur_platform::failpoint!("stand-in-not-ended", Ok(()));
         let has_stand_in =
             || self.ledger().region(region).is_some_and(|row| row.stand_in.is_some());
         if has_stand_in() {
@@ -278,28 +279,48 @@ impl Consensus {
             self.decide(Command::SetRegionState(change)).await?;
         }
         // A repeated request of the same region still waits for another region.
-        if has_stand_in() { Err(ControlError::Pending) } else { Ok(()) }
+        if has_stand_in() {
+            return Err(ControlError::Pending);
+        }
+        // The ledger has closed the windows of a region that is out of service. A region that has
+        // just returned closes them itself.
+        let listed: Vec<RevokeKey> = {
+            let ledger = self.ledger();
+            let keys = ledger.failover_keys_of(region).filter(|_| region == self.own.region);
+            let listed = keys.filter(|key| key.is_listed(self.clock.now()));
+            listed.map(|key| RevokeKey { region: key.stand_in, kid: key.kid }).collect()
+        };
+        for key in listed {
+            self.decide(Command::RevokeKey(key)).await?;
+        }
+        Ok(())
     }
 
     /// Revokes a key, and with it everything that it signed. For a key of another region, this
-    /// takes effect once two other regions have requested it.
+    /// takes effect once two other regions have requested it. A failover key belongs to the stand-in,
+    /// but the region that it signs for may revoke it alone too.
     pub async fn revoke_key(
         &self,
         region: RegionNumber,
         kid: KeyThumbprint,
     ) -> Result<(), ControlError> {
+        // `None` stands for a key that the ledger lacks.
+        let is_revoked = || {
+            let ledger = self.ledger();
+            let own = ledger.key(region, kid).map(|row| matches!(row.state, KeyState::Revoked(_)));
+            own.or_else(|| {
+                let state = ledger.failover_key(region, kid)?.state;
+                Some(matches!(state, FailoverKeyState::Revoked(_)))
+            })
+        };
         if region == self.own.region {
             // The region signs with a new key a moment before the ledger has it.
             let mut applied = self.shared.applied();
-            let has_key = async {
-                applied.wait_for(|_| self.ledger().key(region, kid).is_some()).await.is_ok()
-            };
+            let has_key = async { applied.wait_for(|_| is_revoked().is_some()).await.is_ok() };
             let _ = within(KEY_PUBLISHED_MAX, has_key).await;
         }
         self.decide(Command::RevokeKey(RevokeKey { region, kid })).await?;
-        let ledger = self.ledger();
-        let ended =
-            ledger.key(region, kid).is_some_and(|row| matches!(row.state, KeyState::Revoked(_)));
+        let ended = is_revoked() == Some(true);
         if ended || region == self.own.region { Ok(()) } else { Err(ControlError::Pending) }
     }
 

@@ -8,9 +8,9 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    AnnounceConfig, BATCH_BYTES_MAX, Command, ConfigScope, Header, IdentityKey, KeyPurpose,
-    LedgerKey, Mode, PolicyVersion, PublishKey, RegionEntry, Revoke, StatusTarget, Target,
-    membership::NodeId,
+    AnnounceConfig, BATCH_BYTES_MAX, Command, ConfigScope, Header, IdentityKey, KeyAlgorithm,
+    KeyPurpose, LedgerKey, Mode, PolicyVersion, PublishKey, RegionEntry, Revoke, StatusTarget,
+    Target, membership::NodeId,
 };
 use exequatur_verify::status_list::ListId;
 use tokio::sync::Semaphore;
@@ -234,7 +234,12 @@ async fn the_largest_commands_fit_an_entry() {
         Proposal { header: revocation(0).header, command, signature: Some(FixedBytes([0; 64])) };
     assert!(Batch::from_proposal(&fits).is_some(), "the largest announcement fits an entry");
     let key = LedgerKey::Rsa3072(Box::new(FixedBytes([0xff; 384])));
-    let publish = PublishKey { purpose: KeyPurpose::AccessToken, key, kid: FixedBytes([0; 32]) };
+    let publish = PublishKey {
+        purpose: KeyPurpose::AccessToken,
+        algorithm: KeyAlgorithm::Rs256,
+        key,
+        kid: FixedBytes([0; 32]),
+    };
     let fits = Proposal {
         header: revocation(0).header,
         command: Command::PublishKey(publish),

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{
-    Drift, KeyRow, KeyState, KeyThumbprint, Ledger, LogName, LogRow, TableUsage,
+    Drift, FailoverKey, FailoverKeyState, KeyRow, KeyState, KeyThumbprint, Ledger, LogName, LogRow,
+    TableUsage,
     membership::{NodeId, voters},
 };
 use exequatur_platform::sync::lock;
@@ -17,8 +18,8 @@ use openraft::{
 use super::{
     Consensus, RaftId, RaftMember, TypeConfig,
     control::{
-        AuditLogStatus, ClusterStatus, KeyStatus, NodeState, NodeStatus, RegionStatus, TableStatus,
-        VoterCheck,
+        AuditLogStatus, ClusterStatus, FailoverKeyStatus, KeyStatus, NodeState, NodeStatus,
+        RegionStatus, TableStatus, VoterCheck,
     },
 };
 
@@ -82,6 +83,7 @@ impl Consensus {
             nodes: self.nodes(&metrics, ledger, &voters),
             audit_logs: self.audit_logs(ledger),
             keys: self.keys(ledger),
+            failover_keys: self.failover_keys(ledger),
             tables: self.tables(ledger),
             regions: self.region_rows(ledger),
             drill: None,
@@ -156,6 +158,22 @@ impl Consensus {
             }
         };
         ledger.keys().map(known).collect()
+    }
+
+    fn failover_keys(&self, ledger: &Ledger) -> Vec<FailoverKeyStatus> {
+        let known = |key: FailoverKey<'_>| FailoverKeyStatus {
+            region: self.region_name(key.stand_in),
+            home: self.region_name(key.home),
+            algorithm: key.algorithm.as_str().to_owned(),
+            kid: key.kid,
+            state: match key.state {
+                FailoverKeyState::Waiting => KeyState::Published,
+                FailoverKeyState::Open => KeyState::Active,
+                FailoverKeyState::Closing { until, .. } => KeyState::Retired(until),
+                FailoverKeyState::Revoked(at) => KeyState::Revoked(at),
+            },
+        };
+        ledger.failover_keys().map(known).collect()
     }
 
     fn audit_logs(&self, ledger: &Ledger) -> Vec<AuditLogStatus> {

@@ -47,8 +47,8 @@ pub fn open_borders(
         compiled.policy.clone()
     });
     for other in Terms::receivers(&compiled.policy) {
-        let sends =
-            approved(compiled, approvals, other).map(|(approved, _)| approved.sends.clone());
+        let sends = approved(compiled, approvals, other)
+            .map(|(approved, _)| approved.open_borders(compiled, other));
         sends.unwrap_or_default().restrict(&mut policy, other);
     }
     for home in compiled.policy.imports.keys() {
@@ -86,7 +86,7 @@ pub fn served_copies(
     approvals: &Approvals,
     seal: &SealKeys,
 ) -> (Vec<(ServedCopy, ServedKeys, HomeCopy)>, Vec<String>) {
-    let mut copies = Vec::<(ServedCopy, _, _)>::new();
+    let mut copies = Vec::new();
     let mut faults = Vec::new();
     for home in compiled.homes.keys() {
         // The region was removed, or has not joined yet. No approval is possible in either case.
@@ -113,8 +113,7 @@ pub fn served_copies(
             let (package, (pairwise, digest)) = package
                 .and_then(|package| Some((package, package.keys(latest)?)))
                 .ok_or("its copy has not arrived")?;
-            let earlier: Vec<_> = copies.iter().map(|(copy, ..)| &copy.policy).collect();
-            let mut copy = compiled.serve_copy(home, &package.copy, terms, &earlier)?;
+            let mut copy = compiled.serve_copy(home, &package.copy, terms)?;
             copy.policy.own_digest = package.configuration.0;
             let identity = HomeCopy {
                 home: copy.policy.region_number,
@@ -123,7 +122,11 @@ pub fn served_copies(
                 accepted_minimum: held
                     .and_then(|(held, _)| Some(held.acceptance?.minimum_revision)),
             };
-            Ok::<_, String>((copy, (pairwise, SealKeys { digest, ..seal.clone() }), identity))
+            Ok::<_, String>((
+                copy,
+                (pairwise, SealKeys { home: identity.home, digest, ..seal.clone() }),
+                identity,
+            ))
         };
         match serve() {
             Ok(copy) => copies.push(copy),

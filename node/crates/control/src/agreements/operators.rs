@@ -46,6 +46,7 @@ impl AgreementKeeper {
             fault: None,
             ends_service_of: BTreeSet::new(),
             awaits_only_keeping: false,
+            awaited_stand_ins: BTreeSet::new(),
         };
         let document = &view.configured.compiled.federation;
         let change = |OpenChange { region, mut proposal, waits_for, rejected_by, fault }| {
@@ -80,6 +81,7 @@ impl AgreementKeeper {
                 fault,
                 ends_service_of,
                 awaits_only_keeping: false,
+                awaited_stand_ins: BTreeSet::new(),
             }
         };
         let facts = view.facts();
@@ -103,8 +105,12 @@ impl AgreementKeeper {
                 self.confirmation(region, link).is_none() || !is_served(&approvals, region, link)
             };
             let awaited = link.and_then(|link| {
-                link.awaited().or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
+                let approval =
+                    link.awaited().or_else(|| link.awaited_for_stand_ins(compiled, region));
+                approval.or_else(|| is_on_its_way(link).then_some(Awaited::Delivery))
             });
+            let stand_ins = link.filter(|link| link.awaited().is_none());
+            let stand_ins = stand_ins.map(|link| link.awaited_stand_ins(compiled, region));
             let untold =
                 lock(&self.contacts).get(region).and_then(|contact| contact.outcome.clone().err());
             let fault = lock(&self.fault).clone().or(untold);
@@ -118,6 +124,7 @@ impl AgreementKeeper {
                 fault,
                 ends_service_of: BTreeSet::new(),
                 awaits_only_keeping: link.is_some_and(Link::awaits_only_keeping),
+                awaited_stand_ins: stand_ins.unwrap_or_default().into_keys().collect(),
             })
         };
         compiled.federation.regions.keys().filter_map(open).collect()
@@ -322,11 +329,11 @@ impl AgreementKeeper {
         region: &RegionId,
         terms: &Terms,
     ) -> Result<(), AdminError> {
-        let policy = &self.configured().compiled.policy;
+        let words = terms.describe_offer(&self.configured().compiled, region);
         let offered =
             self.change(|agreements, facts| agreements.offer(facts, region, terms.clone()));
         let target = format!("offer {} to {region}", terms.id());
-        describe(action, target, &terms.describe(&policy.region, region, policy)).await?;
+        describe(action, target, &words).await?;
         offered.await
     }
 }

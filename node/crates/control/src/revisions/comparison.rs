@@ -282,6 +282,7 @@ impl PlanFacts {
             warnings.push(change.warning());
             warnings.extend(self.young_key_warning(change));
         }
+        warnings.extend(new.stand_in_steps(&change.old.compiled));
         warnings.extend(new.awaited_approvals(&self.hosted));
         if self.are_agreements_unread {
             let text = "this node has not read the agreements, so the plan does not say which settings of \

@@ -11,7 +11,7 @@ use std::{
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::signals::Contacts;
-use exequatur_issuance::drills::DrillOutcome;
+use exequatur_issuance::drills::{BalancerProofs, DrillOutcome};
 use exequatur_policy::{
     machine::{MachineName, MachineNames},
     revision::{Fingerprint, MachineSettings},
@@ -72,6 +72,7 @@ pub(super) struct MachineNote {
     /// What the region has heard from providers.
     pub(super) contacts: Contacts,
     pub(super) last_drill: Option<DrillOutcome>,
+    pub(super) balancer_proofs: BalancerProofs,
 }
 
 impl Note for MachineNote {
@@ -207,6 +208,11 @@ impl Machines {
         self.notes.values().filter_map(|known| known.note.last_drill.clone())
     }
 
+    /// Returns the proofs of the balancer that each machine knows.
+    pub(super) fn balancer_proofs(&self) -> impl Iterator<Item = (String, UnixTime)> {
+        self.notes.values().flat_map(|known| known.note.balancer_proofs.clone())
+    }
+
     /// Returns the revision of this machine's last note if `note` is due in its place. Without other
     /// machines, only what must outlast a restart is worth a note.
     pub(super) fn revision_to_replace(&self, note: &MachineNote, is_shared: bool) -> Option<u64> {
@@ -219,6 +225,7 @@ impl Machines {
             || is_old && before.contacts != note.contacts
             || note.contacts.has_news_since(&before.contacts)
             || before.last_drill != note.last_drill
+            || before.balancer_proofs != note.balancer_proofs
             || is_shared && before.state != note.state;
         is_due.then(|| last.map_or(0, |last| last.revision))
     }

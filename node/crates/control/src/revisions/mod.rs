@@ -626,6 +626,7 @@ impl Revisions {
         let store = &self.parts.sealed.store;
         let at = self.parts.seams.clock.now();
         drills.note_outcomes(self.machines.drills());
+        drills.note_balancer_proofs(self.machines.balancer_proofs());
         for heard in self.machines.contacts() {
             lock(contacts).merge(heard, at);
         }
@@ -637,6 +638,7 @@ impl Revisions {
             secret_uses: secret_uses.all(),
             contacts: lock(contacts).clone(),
             last_drill: drills.last_outcome(),
+            balancer_proofs: drills.balancer_proofs(),
         };
         let Some(before) = self.machines.revision_to_replace(&note, store.is_shared()) else {
             return;

@@ -331,7 +331,7 @@ async fn a_refusal_for_another_algorithm_names_the_services_and_the_order() {
             "is missing",
             "the tokens for https://api.example/mail get keys for RS256",
             "`exequatur init` on every machine, with the new file",
-            "Before you apply, the operators of us-east add `algorithms = [\"RS256\"]`",
+            "us-east cannot serve these resources until `exequatur approve` has run there",
         ] {
             assert!(error.message.contains(part), "{part}: {error}");
         }

@@ -151,7 +151,7 @@ fn gateways(figures: &Figures) -> Criterion {
         gateway.refused_at_home.max(gateway.allowed + gateway.denied + gateway.undecided)
     });
     let requirement = format!(
-        "Every gateway that asks the region follows it to the stand-in within {} s.",
+        "The questions of every gateway reach the stand-in within {} s.",
         figures.switch_delay() + SWITCH_WITHIN.as_secs_f64()
     );
     none("gateway_requests_lost", &requirement, lost, asked.sum(), "requests were lost")
@@ -169,13 +169,14 @@ fn probe(figures: Option<&ProbeFigures>, delay: f64) -> Vec<Criterion> {
     let Some(probe) = figures else { return vec![outage(0.0).tested_if(false)] };
     let served = probe.served_by_stand_in;
     let accepts = Criterion::number("api_calls_by_stand_in", served as f64, 1.0, served > 0);
-    let late =
-        format!("From {switch} s after the beginning until the end, no call of the service fails.");
+    let late = format!(
+        "From {switch} s after the beginning until after the return, no call of the service fails."
+    );
     let back = "After the drill, the service accepts a new token of the region";
     vec![
         outage(probe.outage_s),
         accepts.worded(
-            "The service accepts tokens of the stand-in.",
+            "The region's address gives tokens of the failover key, and the service accepts them.",
             format!("{served} of {} calls succeeded with one", probe.calls),
         ),
         none(

@@ -24,11 +24,12 @@ pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
     let has_stand_in = figures.stand_in.is_some();
     if figures.probe.is_some() {
         found.push("Other services and gateways than the one that was called.".to_owned());
+        found.push("Other balancers than the one that the operator's command reached.".to_owned());
     } else {
         found.push("Whether any service stayed available: the drill called none.".to_owned());
     }
     if has_stand_in && figures.gateways.is_empty() {
-        found.push("Gateways: none asked about a token of the stand-in.".to_owned());
+        found.push("Gateways: none asked at `/verify` during the drill.".to_owned());
     }
     let idle = name_clients(figures.clients.iter().filter(|client| !client.has_asked()));
     if let Some(idle) = idle.filter(|_| has_stand_in) {

@@ -27,17 +27,23 @@ const LEADER_LOSS: &str = "leader-loss";
 pub const PROMISES: [(&str, &str); 3] = [
     (EVACUATION, "An evacuated region introspects and revokes tokens, and issues none."),
     (LEADER_LOSS, "Another node becomes leader in time, and no acknowledged revocation is lost."),
-    ("region-loss", "The stand-in serves clients of a lost region, and they return by themselves."),
+    (
+        "region-loss",
+        "The stand-in serves a lost region's clients at its address, until it returns.",
+    ),
 ];
 
 /// The maximum time from the end of the drill until the region serves again.
 pub(crate) const BACK_WITHIN: Duration = Duration::from_secs(30);
-/// The time that gateways get to follow a region to its stand-in, or back.
+/// The time that the balancer gets for the switch, and services for fetching the failover key.
 pub(crate) const SWITCH_WITHIN: Duration = Duration::from_secs(10);
 /// Names of reasons for which a drill ends as planned.
 const PLANNED: [&str; 2] = ["over", "stopped"];
 /// The reason for the end of a drill whose node stopped before it had recorded any figures.
 pub const NODE_LOST: &str = "node_lost";
+/// The reason why the loss of a region cannot pass without a probe.
+const NO_PROBE: &str = "the drill called no service, so it proves neither the balancer nor that a \
+                        service accepts the failover key: repeat it with `--probe`";
 
 /// What the nodes know of a drill. The node that ran it writes them to the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -89,7 +95,7 @@ pub struct Figures {
     /// For each period, the answered and the served token requests of the region, and those of the
     /// stand-in.
     pub issued: Vec<[u64; 4]>,
-    /// The gateways that asked about tokens that only the stand-in could judge.
+    /// The gateways that asked the stand-in, or that the region refused.
     pub gateways: Vec<GatewayFigures>,
     /// The calls of the operator's service, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -201,7 +207,7 @@ pub struct GatewayFigures {
     pub lost: u64,
 }
 
-/// The calls of the operator's service through its gateway, each with a new token.
+/// The calls of the operator's service, each with a new token from the region's address.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProbeFigures {
     /// The address, without its query.
@@ -212,9 +218,9 @@ pub struct ProbeFigures {
     pub calls: u64,
     /// The number of calls without a token, or without a status 2xx.
     pub failed: u64,
-    /// The number of calls that succeeded with a token of the stand-in.
+    /// The number of calls that succeeded with a token of the stand-in's failover key.
     pub served_by_stand_in: u64,
-    /// The number of calls from 10 s after the beginning until the end of the drill.
+    /// The number of calls from 10 s after the beginning until after the return.
     pub calls_after_switch: u64,
     /// The number of those that failed.
     pub failed_after_switch: u64,
@@ -456,7 +462,12 @@ impl Figures {
         let controls = self.controls();
         let failed = controls.iter().filter(|control| !control.ok);
         let reason = |of: &Control| format!("the drill had no effect; expected: {}", of.name);
-        let invalid_because: Vec<String> = failed.map(reason).collect();
+        let mut invalid_because: Vec<String> = failed.map(reason).collect();
+        // A criterion that is not met is a finding even without a probe, and keeps its verdict.
+        let are_met = criteria.iter().all(|criterion| criterion.ok);
+        if are_met && self.stand_in.is_some() && self.probe.is_none() {
+            invalid_because.push(NO_PROBE.to_owned());
+        }
         let promise = PROMISES.iter().find(|(drill, _)| *drill == self.drill);
         let answered: u64 = self.requests.iter().map(|requests| requests.answered).sum();
         let stand_in = self.stand_in.iter().cloned();

@@ -206,6 +206,20 @@ fn a_drill_without_effect_proves_nothing() {
 }
 
 #[test]
+fn the_loss_of_a_region_does_not_pass_without_a_service() {
+    let report = Figures { probe: None, ..figures() }.report("acme", None);
+    assert_eq!(
+        (report.verdict, report.invalid_because),
+        (Verdict::Invalid, vec![NO_PROBE.to_owned()])
+    );
+    let late = failing(|figures| {
+        figures.probe = None;
+        figures.back_after_s = None;
+    });
+    assert_eq!(late, (Verdict::Fail, vec!["back_s"]));
+}
+
+#[test]
 fn client_observations_are_added_and_labelled() {
     let mut figures = figures();
     let seen = |at: f64, served| Observation {
@@ -264,7 +278,10 @@ fn what_was_not_called_is_not_tested() {
         .filter(|criterion| !criterion.tested)
         .map(|criterion| criterion.name);
     let expected = ["acknowledged_revocations_lost", "gateway_requests_lost", "api_outage_s"];
-    assert_eq!((report.verdict, untested.collect::<Vec<_>>()), (Verdict::Pass, expected.to_vec()));
+    assert_eq!(
+        (report.verdict, untested.collect::<Vec<_>>()),
+        (Verdict::Invalid, expected.to_vec())
+    );
     assert!(report.availability.iter().all(|share| share.class != class));
     let text = report.markdown();
     for part in [

@@ -1,8 +1,7 @@
-//! Finds out whether gateways follow a region to its stand-in.
+//! Finds gateways whose questions do not reach the stand-in.
 //!
-//! The region refuses a question about a token that it does not know. A gateway that follows asks the
-//! stand-in then, or instead. So refusals that exceed the stand-in's answers stand for requests that
-//! reached no service.
+//! After the switch, the balancer sends no question to the region. So one that the region still refuses
+//! comes from a gateway that names a machine in place of the balancer, and its request reached no service.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -17,7 +16,7 @@ pub(super) const GATEWAYS_MAX: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
     answers: BTreeMap<String, Answers>,
-    /// The time until the region was evacuated, before which no gateway can follow it.
+    /// The time until the region was evacuated, before which no balancer switches.
     pub(super) delay: Duration,
 }
 
@@ -71,8 +70,7 @@ impl Gateways {
             let lost = if allowed == 0 {
                 refused_at_home.max(answered)
             } else {
-                let left_behind = (refused_at_home - tolerated.0).saturating_sub(answered);
-                left_behind.saturating_add(undecided - tolerated.1)
+                (refused_at_home - tolerated.0).saturating_add(undecided - tolerated.1)
             };
             GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost }
         });
@@ -91,11 +89,11 @@ mod tests {
     fn requests_are_lost_unless_the_stand_in_decides_them() {
         // Refusals at home, and the stand-in's three kinds of answers: after 5 s, and after 60 s.
         for (case, early, late, lost) in [
-            ("asks the region first", [5, 4, 0, 0], [60, 57, 2, 0], 0),
+            ("some tokens are invalid", [0, 4, 0, 0], [0, 57, 2, 0], 0),
             ("switches after a second", [1, 4, 0, 1], [1, 59, 0, 1], 0),
             ("stays with the region", [5, 0, 0, 0], [60, 0, 0, 0], 60),
-            ("one of two machines stays", [10, 5, 0, 0], [120, 60, 0, 0], 50),
-            ("its clients keep their old tokens", [0, 0, 5, 0], [0, 0, 60, 0], 60),
+            ("one of two machines stays", [5, 5, 0, 0], [60, 60, 0, 0], 55),
+            ("the stand-in denies every token", [0, 0, 5, 0], [0, 0, 60, 0], 60),
             ("the stand-in fails at times", [0, 5, 0, 0], [0, 57, 0, 3], 3),
         ] {
             let mut gateways = Gateways::default();

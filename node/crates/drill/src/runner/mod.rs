@@ -22,7 +22,7 @@ use exequatur_core::{
 };
 use exequatur_issuance::{
     audit::AuditLog,
-    drills::{DrillOutcome, Drills, RunningDrill},
+    drills::{DrillOutcome, Drills, ReceivedCall, RunningDrill},
 };
 use exequatur_ledger::{
     DrillKind, RegionState, ReturnDelay,
@@ -38,9 +38,10 @@ pub use self::machines::{CountersAnswer, DrilledMachines, MachineCounters};
 use self::{
     machines::RegionTally,
     observations::{DrillObservations, interrupted_features, limited},
+    probe::SigningKey,
     silence::SeenSilence,
 };
-use crate::{FailureFigures, Figures, MachineFigures, live::BACK_WITHIN, rounded};
+use crate::{FailureFigures, Figures, MachineFigures, Verdict, live::BACK_WITHIN, rounded};
 
 /// The interval at which the node checks that a drill may continue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -268,13 +269,14 @@ impl DrillRunner {
 
     /// Adds what has happened since the last call. Returns the state of the stand-in.
     async fn observe(&self, drill: &mut ActiveDrill) -> StandInState {
-        // A gateway asks the stand-in after the region, so the region's counters are read first.
         let at = self.count(drill).await;
         drill.seen.note_refused(&drill.tally.refused_clients(at), at);
         let state = self.ask(drill).await;
         drill.seen.count(drill.tally.counts(), at);
-        for (at, call) in self.drills.take_probe_calls() {
-            drill.seen.probe.add(at.saturating_sub(drill.began), &call);
+        for ReceivedCall { at, call, key_owner } in self.drills.take_probe_calls() {
+            let key =
+                SigningKey::from_owner(key_owner, self.consensus.own().region, drill.stand_in);
+            drill.seen.probe.add(at.saturating_sub(drill.began), &call, key);
         }
         state
     }
@@ -405,7 +407,10 @@ impl DrillRunner {
     /// Adds the lost revocations to the figures, and writes them to the audit log.
     async fn record(&self, drill: Drill, why: &'static str, mut figures: Figures) {
         figures.revocations_lost = self.lost_since(figures.began_at).await;
-        let verdict = figures.report("", None).verdict.word();
+        let verdict = figures.report("", None).verdict;
+        // The loss of a region passes only with a call that proves the balancer.
+        let proved_for = figures.stand_in.clone().filter(|_| verdict == Verdict::Pass);
+        let verdict = verdict.word();
         self.drills.note_outcomes([DrillOutcome {
             ended_at: self.clock.now(),
             drill: figures.drill.clone(),
@@ -419,6 +424,7 @@ impl DrillRunner {
         if self.audit.record_only(&record).await.is_err() {
             tracing::error!("cannot record the end of the drill in the audit log");
         } else {
+            self.drills.note_balancer_proofs(proved_for.map(|region| (region, self.clock.now())));
             self.drills.set_verdict(verdict);
         }
     }

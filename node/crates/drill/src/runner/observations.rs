@@ -356,7 +356,10 @@ mod tests {
     use exequatur_policy::calls::{Call, Callee};
 
     use super::*;
-    use crate::{GatewayFigures, runner::gateways::GATEWAYS_MAX};
+    use crate::{
+        GatewayFigures,
+        runner::{gateways::GATEWAYS_MAX, probe::SigningKey},
+    };
 
     fn policy() -> RegionPolicy {
         RegionFiles::example("us-east").policy()
@@ -435,13 +438,9 @@ mod tests {
         };
         let mut probe = ProbeCalls::default();
         let text = "\"".repeat(4_096);
-        let call = ProbeCall {
-            url: text.clone(),
-            client: text.clone(),
-            is_by_stand_in: true,
-            fault: Some(text),
-        };
-        (0..15_000).for_each(|number| probe.add(at(number / 10), &call));
+        let call =
+            ProbeCall { url: text.clone(), client: text.clone(), kid: None, fault: Some(text) };
+        (0..15_000).for_each(|number| probe.add(at(number / 10), &call, SigningKey::Failover));
         let interrupted = InterruptedFeature {
             what: "w".repeat(64),
             affected: vec![id; AFFECTED_MAX + 1],

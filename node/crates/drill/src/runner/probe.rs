@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_core::remote_text::sanitise;
+use exequatur_core::{region::RegionNumber, remote_text::sanitise};
 use exequatur_ledger::drill::ProbeCall;
 
 use super::{observations::period_at, seconds};
@@ -21,14 +21,39 @@ pub(super) struct ProbeCalls {
 #[derive(Clone, Copy, Debug)]
 struct Call {
     at: Duration,
-    is_by_stand_in: bool,
+    key: SigningKey,
     is_served: bool,
 }
 
+/// The key that a call's token names. Both regions have one issuer, so only the key tells them apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SigningKey {
+    /// One of the region's own keys.
+    Home,
+    /// A failover key of the drill's stand-in.
+    Failover,
+    /// Any other key, or the call had no token. It proves neither the switch nor the return.
+    Other,
+}
+
+impl SigningKey {
+    pub(super) fn from_owner(
+        owner: Option<RegionNumber>,
+        home: RegionNumber,
+        stand_in: Option<RegionNumber>,
+    ) -> Self {
+        match owner {
+            Some(owner) if owner == home => Self::Home,
+            Some(_) if owner == stand_in => Self::Failover,
+            Some(_) | None => Self::Other,
+        }
+    }
+}
+
 impl ProbeCalls {
-    pub(super) fn add(&mut self, at: Duration, call: &ProbeCall) {
-        let ProbeCall { url, client, is_by_stand_in, fault } = call;
-        self.calls.push(Call { at, is_by_stand_in: *is_by_stand_in, is_served: fault.is_none() });
+    pub(super) fn add(&mut self, at: Duration, call: &ProbeCall, key: SigningKey) {
+        let ProbeCall { url, client, fault, .. } = call;
+        self.calls.push(Call { at, key, is_served: fault.is_none() });
         self.texts.url = sanitise(url);
         self.texts.client = sanitise(client);
         self.texts.last_fault = fault.as_deref().map(sanitise).or(self.texts.last_fault.take());
@@ -42,7 +67,7 @@ impl ProbeCalls {
 
     fn returned(&self, end: Duration) -> Option<Duration> {
         let mut later = self.calls.iter().filter(|call| call.at >= end);
-        later.find(|call| call.is_served && !call.is_by_stand_in).map(|call| call.at)
+        later.find(|call| call.is_served && call.key == SigningKey::Home).map(|call| call.at)
     }
 
     /// Returns the figures of a drill that ended at `end` and was observed until `observed`, or `None`
@@ -56,7 +81,8 @@ impl ProbeCalls {
         self.calls.first()?;
         let count =
             |is: &dyn Fn(&Call) -> bool| self.calls.iter().filter(|call| is(call)).count() as u64;
-        let is_late = |call: &Call| (self.delay + SWITCH_WITHIN..end).contains(&call.at);
+        // The stand-in goes on serving for some seconds after the return, so that excuses no failure.
+        let is_late = |call: &Call| call.at >= self.delay + SWITCH_WITHIN;
         // Time without calls counts too, so that a command that was ended hides no failure.
         let served = self.calls.iter().filter(|call| call.is_served).map(|call| call.at);
         let times: Vec<Duration> =
@@ -72,7 +98,7 @@ impl ProbeCalls {
         Some(ProbeFigures {
             calls: count(&|_| true),
             failed: count(&|call| !call.is_served),
-            served_by_stand_in: count(&|call| call.is_served && call.is_by_stand_in),
+            served_by_stand_in: count(&|call| call.is_served && call.key == SigningKey::Failover),
             calls_after_switch: count(&is_late),
             failed_after_switch: count(&|call| is_late(call) && !call.is_served),
             outage_s: seconds(gaps.max().unwrap_or_default()),
@@ -88,15 +114,24 @@ mod tests {
     use super::*;
 
     /// Returns the figures of a drill of 14 s with a letter for each second: `h` and `s` for a call that
-    /// is served with a token of the home region or of the stand-in, `x` for a failure, `.` for no call.
+    /// is served with a token of the home region or of the stand-in, `o` for one with another key, `x`
+    /// for a failure, `.` for no call.
     fn figures(letters: &str) -> Option<ProbeFigures> {
         let mut calls = ProbeCalls::default();
         for (second, letter) in (0..).zip(letters.chars()).filter(|(_, letter)| *letter != '.') {
             let url = "https://api.example/\u{1b}".to_owned();
             let client = "probe".to_owned();
             let fault = (letter == 'x').then(|| "status 401".to_owned());
-            let call = ProbeCall { url, client, is_by_stand_in: letter != 'h', fault };
-            calls.add(Duration::from_secs(second), &call);
+            let key = match letter {
+                'h' => SigningKey::Home,
+                'o' => SigningKey::Other,
+                _ => SigningKey::Failover,
+            };
+            calls.add(
+                Duration::from_secs(second),
+                &ProbeCall { url, client, kid: None, fault },
+                key,
+            );
         }
         calls.figures(Duration::from_secs(14), Duration::from_secs(letters.len() as u64), 10)
     }
@@ -105,8 +140,10 @@ mod tests {
     fn failures_and_missing_calls_are_an_outage() {
         assert_eq!(figures("................"), None);
         for (letters, expected) in [
-            ("xxssssssssssssxh", (2.0, 0, 12, Some(1.0))),
-            ("xxxxxxxxxxxxxxxh", (15.0, 4, 0, Some(1.0))),
+            ("xxssssssssssssxh", (2.0, 1, 12, Some(1.0))),
+            ("xxxxxxxxxxxxxxxh", (15.0, 5, 0, Some(1.0))),
+            ("xxsssssssssssssh", (2.0, 0, 13, Some(1.0))),
+            ("oooooooooooooooo", (1.0, 0, 0, None)),
             ("sxsxsxsxsxsxsxhh", (2.0, 2, 7, Some(0.0))),
             ("sss.............", (14.0, 0, 3, None)),
             ("hsssssssssssssss", (1.0, 0, 15, None)),
@@ -120,6 +157,16 @@ mod tests {
             );
             assert_eq!(found, expected, "{letters}");
         }
+    }
+
+    #[test]
+    fn only_a_key_of_the_stand_in_of_the_drill_is_its_failover_key() {
+        let [home, stand_in, third] = [1, 2, 3].map(|number| RegionNumber::new(number).unwrap());
+        let found = [Some(home), Some(stand_in), Some(third), None]
+            .map(|owner| SigningKey::from_owner(owner, home, Some(stand_in)));
+        let other = SigningKey::Other;
+        assert_eq!(found, [SigningKey::Home, SigningKey::Failover, other, other]);
+        assert_eq!(SigningKey::from_owner(None, home, None), other);
     }
 
     #[test]

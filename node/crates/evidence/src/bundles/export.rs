@@ -11,7 +11,7 @@ use std::{
 
 use exequatur_archive::{
     Completeness, Fault, Findings, Keys, LogFindings, LogPath, Obstacle, PERIOD, PeriodCheck,
-    PeriodVerdict, README, Verifier, VerifyError,
+    PeriodVerdict, README, Verifier, VerifyError, WindowRow,
 };
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::{clock::rfc3339, error_chain::with_causes, text::count_with_noun};
@@ -24,6 +24,7 @@ use super::{
     files::BundleFiles,
     plan::Plan,
     selection::{OPEN_END, Selection, SelectionError},
+    wording::describe_window,
 };
 use crate::auditing::{AuditError, Failure, LogSelection, Moment, Progress, Trusted, period};
 
@@ -102,6 +103,8 @@ struct Export<'a> {
     trusted: Trusted,
     /// The keys as a verifier reads them. They can name logs that a period needs.
     keys: Option<Keys>,
+    /// The text of the file for people.
+    readme: String,
 }
 
 /// A bundle whose logs match their checkpoints. It lacks only the file of its period.
@@ -166,9 +169,15 @@ impl BundleExport<'_> {
         let region = self.logs.source.region()?;
         let trusted = self.logs.source.trusted();
         let known = trusted.keys.as_ref().ok();
-        let keys = known.map(|keys| Keys::from_lists(&[keys.list(&[])])).transpose()?;
+        let lists = Vec::from_iter(known.map(|keys| keys.list(&[])));
+        let keys = known.map(|_| Keys::from_lists(&lists)).transpose()?;
+        let mut readme = README_TEXT.to_owned();
+        let windows = WindowRow::from_lists(&lists, Some(&period));
+        for window in windows.iter().filter(|window| window.region == region) {
+            readme.extend(["\n", &describe_window(window), "\n"]);
+        }
         let mut plan = Plan::new(self.logs, &trusted, self.quorum, &period)?;
-        let export = Export { path, file, region, period, trusted, keys };
+        let export = Export { path, file, region, period, trusted, keys, readme };
         let mut draft = None;
         // Each failure takes a log out of the plan.
         while draft.is_none() && !plan.logs.is_empty() {
@@ -336,7 +345,7 @@ impl BundleExport<'_> {
         export: &Export<'a>,
         plan: &Plan,
     ) -> Result<Draft<'a>, SelectionError> {
-        let mut bundle = BundleWriter::begin(export.path, export.file, self.logs.progress)?;
+        let mut bundle = BundleWriter::begin(export, self.logs.progress)?;
         // Nearly all files are the records and the leaves of the period's tiles.
         let tiles: u64 = plan.logs.values().map(|log| log.tiles).sum();
         bundle.progress.inc_length(if self.hashes_only { tiles } else { 2 * tiles });
@@ -460,13 +469,14 @@ fn find_unexplained(findings: &Findings, runs: &BTreeMap<LogPath, Range<u64>>) -
 
 impl<'a> BundleWriter<'a> {
     /// Empties the file, and adds the README.
-    fn begin(path: &'a Path, mut file: &'a File, progress: Progress) -> Result<Self, AuditError> {
+    fn begin(export: &Export<'a>, progress: Progress) -> Result<Self, AuditError> {
+        let Export { path, mut file, .. } = *export;
         file.set_len(0)
             .and_then(|()| file.rewind())
             .map_err(|error| AuditError::unwritten(path, &error))?;
         let tar = tar::Builder::new(BufWriter::new(file));
         let mut bundle = Self { path, tar, progress: progress.bar("writing") };
-        bundle.add(README, README_TEXT.as_bytes())?;
+        bundle.add(README, export.readme.as_bytes())?;
         Ok(bundle)
     }
 

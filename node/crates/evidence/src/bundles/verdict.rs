@@ -1,13 +1,14 @@
 //! Says what a bundle proves, what it lacks, and what no bundle can show.
 
-use exequatur_archive::{Completeness, Findings};
+use exequatur_archive::{Completeness, Findings, WindowRow};
 use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use serde::Serialize;
 
 use super::{
     completeness::{self, NOT_CHECKED, RESTORE},
     wording::{
-        COMMAND, describe_checkpoint, describe_records, name_logs, name_ranges, name_records,
+        COMMAND, describe_checkpoint, describe_records, describe_window, name_logs, name_ranges,
+        name_records,
     },
 };
 use crate::auditing::{AuditError, Failure};
@@ -40,6 +41,10 @@ pub struct Verdict {
     pub proven: Vec<String>,
     /// The records and logs that the bundle lacks.
     pub not_in_the_file: Vec<String>,
+    /// The times in which a stand-in could sign under the issuer of a region of the bundle, according
+    /// to the keys. With a period, these are the ones that overlap it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failover_windows: Vec<WindowRow>,
     /// What no verification of these files can show.
     pub unprovable: Vec<&'static str>,
     /// The logs of the bundle that `--log` or `--region` has left out.
@@ -161,11 +166,20 @@ impl Verdict {
             conclusion,
             proven,
             not_in_the_file: lacking,
+            failover_windows: Vec::new(),
             unprovable,
             not_checked: Vec::new(),
             key_differences: Vec::new(),
             unconfirmed_keys: None,
         }
+    }
+
+    /// Adds those of the windows that concern a region with a verified log.
+    pub(crate) fn name_windows(&mut self, mut windows: Vec<WindowRow>) {
+        let logs = &self.findings.logs;
+        windows.retain(|window| logs.iter().any(|log| log.path.region == window.region));
+        self.conclusion.extend(windows.iter().map(describe_window));
+        self.failover_windows = windows;
     }
 
     /// Returns a line for each refused log, with the reason.

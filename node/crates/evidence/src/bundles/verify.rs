@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use exequatur_archive::{
     CarriedKeys, ClaimedPeriod, Fault, KeyList, Keys, PeriodCheck, PeriodFileError, ProvenRecord,
-    Repository, Scope, Verifier, VerifyError, archive_regions, claimed_period,
+    Repository, Scope, Verifier, VerifyError, WindowRow, archive_regions, claimed_period,
 };
 use exequatur_platform::error_chain::with_causes;
 use exequatur_store::LogId;
@@ -126,6 +126,7 @@ impl BundleCheck {
                     )
                 };
                 let mut verdict = Verdict::new(findings, completeness);
+                verdict.name_windows(WindowRow::from_lists(self.lists(&carried), period.as_ref()));
                 verdict.not_in_the_file.retain(|lacking| !not_checked.contains(lacking));
                 verdict.conclusion.extend(foreign.iter().map(|log| {
                     format!("The log {log} is set aside. Nothing shows who has written its files.")
@@ -182,9 +183,13 @@ impl BundleCheck {
         })
     }
 
-    /// Returns the auditor's keys, or without any those of the archive. The two are never mixed.
+    /// Returns the auditor's lists, or without any those of the archive. The two are never mixed.
+    fn lists<'a>(&'a self, carried: &'a CarriedKeys) -> &'a [KeyList] {
+        if self.has_keys() { &self.keys } else { &carried.lists }
+    }
+
     fn choose_keys(&self, carried: &CarriedKeys) -> Result<Keys, AuditError> {
-        let lists = if self.has_keys() { &self.keys } else { &carried.lists };
+        let lists = self.lists(carried);
         if lists.is_empty() {
             let text = format_args!(
                 "a bundle needs public keys: add `--keys FILE` with the output of {COMMAND} in another \

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use exequatur_archive::LogFindings;
+use exequatur_archive::{LogFindings, WindowRow};
 use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 
 /// The command that prints the keys.
@@ -10,6 +10,20 @@ pub(super) const COMMAND: &str = "`exequatur audit export keys --output json`";
 
 pub(super) fn name_logs(region: &str) -> String {
     format!("the logs of {region}")
+}
+
+pub(super) fn describe_window(WindowRow { region, since, stand_in, until }: &WindowRow) -> String {
+    let end = until.map_or_else(
+        || "on, with no end in the keys".to_owned(),
+        |until| format!("to {}", rfc3339(until)),
+    );
+    // The name may come from an archive, and goes to a terminal.
+    let stand_in = stand_in.escape_debug();
+    format!(
+        "{stand_in} could sign under the issuer of {region} from {} {end}. Those tokens are only in the logs \
+         of {stand_in}.",
+        rfc3339(*since)
+    )
 }
 
 pub(super) fn describe_checkpoint(log: &LogFindings) -> String {

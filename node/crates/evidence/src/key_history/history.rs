@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_archive::{KeyList, KeyRow};
+use exequatur_archive::{KeyList, KeyRow, WindowRow};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     IdentityKey, KeyPurpose, KeyState, KeyThumbprint, Ledger, LogName, TreeHead, VerifierKey,
@@ -39,6 +39,21 @@ pub(super) struct RegionKeyHistory {
     pub(super) starts: BTreeMap<String, LogStart>,
     /// The keys by their public key: `ed25519:` or `p256:`, and the key in base64url.
     pub(super) keys: BTreeMap<String, EvidenceKey>,
+    /// The windows of failover keys for the region's issuer. The ledger keeps only the last ones.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) windows: BTreeSet<SeenWindow>,
+}
+
+/// A time in which a stand-in could sign under a region's issuer.
+// The order of the fields puts the sightings of one window side by side, the latest end last.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub(super) struct SeenWindow {
+    /// The first second.
+    pub(super) since: UnixTime,
+    /// The name of the stand-in.
+    pub(super) stand_in: String,
+    /// The last second, if the window was seen with an end.
+    pub(super) until: Option<UnixTime>,
 }
 
 /// Two replicated times between which a log was first anchored.
@@ -157,6 +172,14 @@ impl KeyHistory {
                 rows.push(row(None, witness_verifier_key(&region.cluster, region.number, &public)));
             }
         }
+        for region in &self.regions {
+            list.failover_windows.extend(region.windows.iter().map(|window| WindowRow {
+                region: region.last_seen.name.clone(),
+                since: window.since,
+                stand_in: window.stand_in.clone(),
+                until: window.until,
+            }));
+        }
         list
     }
 
@@ -223,6 +246,11 @@ impl KeyHistory {
                 };
                 Some((row.key.to_identity()?.to_string(), key))
             });
+            let windows = ledger.failover_windows(number).iter().filter_map(|window| {
+                let stand_in = names.get(&window.stand_in)?.clone();
+                let until = window.end.map(|end| end.until);
+                Some(SeenWindow { since: window.since, stand_in, until })
+            });
             Some(RegionKeyHistory {
                 cluster: id.cluster,
                 number,
@@ -237,6 +265,7 @@ impl KeyHistory {
                 logs: logs.map(|(log, _)| FixedBytes(log.log.to_be_bytes())).collect(),
                 starts: starts.collect(),
                 keys: keys.collect(),
+                windows: latest_sightings(windows.collect()),
             })
         });
         Self { regions: regions.collect() }
@@ -312,6 +341,7 @@ impl KeyHistory {
             logs: BTreeSet::from([FixedBytes(log.log.to_be_bytes())]),
             starts: BTreeMap::new(),
             keys: BTreeMap::from([(public.to_string(), key)]),
+            windows: BTreeSet::new(),
         };
         self.add(&Self { regions: vec![region] });
     }
@@ -395,8 +425,19 @@ impl RegionKeyHistory {
                 is_changed = true;
             }
         }
+        if !other.windows.is_subset(&self.windows) {
+            let windows = latest_sightings(&self.windows | &other.windows);
+            is_changed |= windows != self.windows;
+            self.windows = windows;
+        }
         is_changed
     }
+}
+
+/// Returns each window once, with its latest end.
+fn latest_sightings(windows: BTreeSet<SeenWindow>) -> BTreeSet<SeenWindow> {
+    let by_start = windows.into_iter().map(|seen| ((seen.since, seen.stand_in.clone()), seen));
+    by_start.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 pub(super) fn thumbprint(key: &IdentityKey) -> Option<KeyThumbprint> {

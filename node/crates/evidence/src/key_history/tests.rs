@@ -1,4 +1,4 @@
-use exequatur_archive::{KeyList, KeyRow, Keys};
+use exequatur_archive::{KeyList, KeyRow, Keys, WindowRow};
 use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_issuance::audit::faulty::FaultyStore;
 use exequatur_ledger::{IdentityKey, KeyPurpose, membership::ClusterId};
@@ -6,7 +6,7 @@ use exequatur_store::Versioned;
 use exequatur_verify::jose::sha256;
 
 use super::{
-    history::{EvidenceKey, LogStart, RegionKeyHistory, RegionSighting, thumbprint},
+    history::{EvidenceKey, LogStart, RegionKeyHistory, RegionSighting, SeenWindow, thumbprint},
     *,
 };
 
@@ -39,7 +39,34 @@ fn region(number: u16, version: u64) -> RegionKeyHistory {
             (public(number + 3).to_string(), key(KeyPurpose::Witness)),
         ]
         .into(),
+        windows: BTreeSet::new(),
     }
+}
+
+#[test]
+fn a_window_outlasts_the_ledgers_memory_and_keeps_its_latest_end() {
+    let at = UnixTime::from_seconds;
+    let seen = |since, until: Option<u64>| {
+        let window =
+            SeenWindow { since: at(since), stand_in: "us".to_owned(), until: until.map(at) };
+        RegionKeyHistory { windows: [window].into(), ..region(1, 1) }
+    };
+    let sightings =
+        [seen(10, None), seen(10, Some(200)), seen(10, Some(50)), seen(300, None), region(1, 2)];
+    let lists = [
+        joined(&sightings).key_list(&CLUSTER, &[]),
+        joined(&sightings[..1]).key_list(&CLUSTER, &[]),
+    ];
+    let named = |start, end| {
+        let rows = WindowRow::from_lists(&lists, Some(&(at(start)..at(end))));
+        assert!(rows.iter().all(|row| row.region == "eu" && row.stand_in == "us"));
+        rows.iter()
+            .map(|row| (row.since.seconds(), row.until.map(UnixTime::seconds)))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(lists[0].failover_windows.len(), 2);
+    assert_eq!(named(200, 301), [(10, Some(200)), (300, None)]);
+    assert_eq!(named(201, 300), []);
 }
 
 fn with_revoked_keys(mut region: RegionKeyHistory) -> RegionKeyHistory {

@@ -85,8 +85,7 @@ impl KmsKeyStore {
         let mut known = lock(&self.known);
         if let Some(lost) = gone.iter().find(|alias| known.contains_key(*alias)) {
             self.note_finding();
-            // Nodes destroy the last key of a purpose only when no service requires its algorithm.
-            if reading.held.is_empty() && !Purpose::OF_SERVICES.contains(&purpose) {
+            if reading.held.is_empty() && !purpose.is_optional() {
                 reading.fault.get_or_insert_with(|| self.absent(&lost.name));
             } else {
                 known.retain(|alias, _| !gone.contains(alias));

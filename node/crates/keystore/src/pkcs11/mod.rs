@@ -188,12 +188,12 @@ impl Pkcs11KeyStore {
         Err(DeviceError::KeyAbsent.into_key_store_error(&key.label, self.slot.label()))
     }
 
-    /// Returns whether the last key of a family was destroyed on purpose. Nodes do that only when no
-    /// service requires its algorithm, and the slot then still shows the region's other keys.
+    /// Returns whether the last key of a family was destroyed on purpose. Nodes do that only for an
+    /// [optional](Purpose::is_optional) purpose, and the slot then still shows the region's other keys.
     fn has_ended(&self, session: &EnteredSession<'_>, family: &str) -> Result<bool, KeyStoreError> {
         let prefix = format!("{family} ");
         let is_optional =
-            Purpose::OF_SERVICES.iter().any(|purpose| self.family(*purpose) == family);
+            Purpose::ALL.into_iter().any(|of| of.is_optional() && self.family(of) == family);
         if !is_optional
             || !lock(&self.signers).iter().any(|known| known.key().label.starts_with(&prefix))
         {

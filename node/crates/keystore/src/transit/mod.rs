@@ -211,8 +211,7 @@ impl TransitKeyStore {
             found.push(name.text);
         }
         let mut known = lock(&self.known);
-        // Nodes destroy the last key of a purpose only when no service requires its algorithm.
-        if found.is_empty() && !Purpose::OF_SERVICES.contains(&purpose) {
+        if found.is_empty() && !purpose.is_optional() {
             let lost = known.iter().find(|(_, (of, _))| *of == purpose);
             reading.fault = reading.fault.or(lost.map(|(name, _)| {
                 let is_soft = lock(&self.soft_deleted).contains(name);

@@ -7,11 +7,17 @@ use exequatur_admin_api::{
 };
 use exequatur_audit::Action;
 use exequatur_consensus::consensus::{Consensus, StandInQuestion, control::ControlError};
-use exequatur_core::{fixed::Digest, region::RegionId};
+use exequatur_core::{
+    fixed::Digest,
+    region::{RegionId, RegionNumber},
+};
 use exequatur_drill::DrillRecordsError;
 use exequatur_evidence::reading::AuditLogs;
-use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_ledger::drill::{Drill, DrillPlan, ProbeCall};
+use exequatur_issuance::{audit::AuditLog, drills::Drills, keyring::thumbprint};
+use exequatur_ledger::{
+    Ledger,
+    drill::{Drill, DrillPlan, ProbeCall},
+};
 use exequatur_policy::operator::Permission;
 use exequatur_store::ProofError;
 use schemars::JsonSchema;
@@ -22,7 +28,9 @@ use super::{disclosures::check_not_halted, node_view::NodeView, parts::AdminPart
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| Arc::clone(&parts.view)).read(plan_drill).record(begin_drill);
-    api.with(|parts| Arc::clone(&parts.drills)).record(end_drill).read(report_probe_call);
+    api.with(|parts| Arc::clone(&parts.drills)).record(end_drill);
+    api.with(|parts| (Arc::clone(&parts.consensus), Arc::clone(&parts.drills)))
+        .read(report_probe_call);
     api.with(|parts| (Arc::clone(&parts.consensus), parts.audit.clone())).record(attest_report);
     api.with(|parts| Arc::clone(&parts.logs)).read(get_drill_records);
 }
@@ -171,17 +179,32 @@ impl AdminRequest for ReportProbeCall {
 pub struct ProbeReceipt {
     /// False once the drill has been recorded.
     pub is_counted: bool,
+    /// The region whose key `kid` names: this region, or the stand-in with that failover key. It is `null`
+    /// if the ledger has no such key for this region's issuer.
+    pub key_owner: Option<String>,
     /// The drill's verdict from then on: `pass`, `fail`, `invalid` or `aborted`. It is `null` if the node
     /// has recorded none, as after its restart.
     pub verdict: Option<String>,
 }
 
 async fn report_probe_call(
-    drills: Arc<Drills>,
+    (consensus, drills): (Arc<Consensus>, Arc<Drills>),
     request: Authorized<ReportProbeCall>,
 ) -> Result<ProbeReceipt, AdminError> {
-    let is_counted = drills.add_probe_call(request.into_inner().0);
-    Ok(ProbeReceipt { is_counted, verdict: drills.verdict() })
+    let ReportProbeCall(call) = request.into_inner();
+    let home = consensus.own().region;
+    let owner = call.kid.as_deref().and_then(|kid| key_owner(&consensus.ledger(), home, kid));
+    let is_counted = drills.add_probe_call(call, owner);
+    let key_owner = owner.map(|region| consensus.region_name(region));
+    Ok(ProbeReceipt { is_counted, key_owner, verdict: drills.verdict() })
+}
+
+/// Returns the region that has this key for the tokens of `home`. A failover key counts in any state:
+/// a region that is silent in a drill does not learn that the key's window has begun.
+fn key_owner(ledger: &Ledger, home: RegionNumber, kid: &str) -> Option<RegionNumber> {
+    let kid = thumbprint(kid)?;
+    let failover_key = ledger.failover_keys_of(home).find(|key| key.kid == kid);
+    failover_key.map(|key| key.stand_in).or_else(|| ledger.key(home, kid).map(|_| home))
 }
 
 /// Returns what this node's audit log has of the drills of the last seven days, and no other records. The

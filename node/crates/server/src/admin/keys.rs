@@ -18,7 +18,7 @@ use exequatur_issuance::{
     secrets::{DIGEST, TRAILER, next_version},
 };
 use exequatur_keystore::{KeyStore, KeyStoreExt as _, Purpose, Secret32};
-use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
+use exequatur_ledger::{FailoverKeyState, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_membership::{LoadedConfig, StoredSecrets};
 use exequatur_platform::{clock::rfc3339, entropy::Entropy, seams::Seams};
 use exequatur_policy::{config::NodeSettings, operator::Permission, region_policy::TokenForm};
@@ -102,7 +102,8 @@ impl AdminRequest for GetKeyAdvice {
 /// What services may lack, and how to make them fetch the JWK set.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyAdvice {
-    /// The ids of the revoked keys that were in the region's JWK set.
+    /// The ids of the revoked keys that were in the region's JWK set, and of the failover keys of the
+    /// region and its stand-ins that were revoked in the last hour.
     pub revoked_keys: Vec<String>,
     /// The keys that sign access tokens although services may not have fetched them yet.
     pub young_keys: Vec<YoungKey>,
@@ -124,7 +125,7 @@ pub struct YoungKey {
 /// A token that no key has signed. A service refuses it, and may fetch the JWK set to decide that.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RefetchToken {
-    /// Its `iss`: the region's issuer, or one under which the region stands in for another.
+    /// Its `iss`: the region's issuer, or that of a region that it stands in for.
     pub issuer: String,
     /// The ids of the resources that it suits.
     pub resources: Vec<String>,
@@ -165,7 +166,12 @@ async fn get_key_advice(
     let revoked = ledger.keys().filter(|(of, _, row)| {
         *of == region && matches!(row.state, KeyState::Revoked(_)) && !row.purpose.signs_heads()
     });
-    let revoked_keys = revoked.map(|(_, kid, _)| base64url(kid.bytes())).collect();
+    let failover = ledger.failover_keys().filter(|key| {
+        [key.home, key.stand_in].contains(&region)
+            && matches!(key.state, FailoverKeyState::Revoked(_))
+    });
+    let revoked = revoked.map(|(_, kid, _)| kid).chain(failover.map(|key| key.kid));
+    let revoked_keys = revoked.map(|kid| base64url(kid.bytes())).collect();
     let young_keys = young.collect();
     Ok(KeyAdvice { revoked_keys, young_keys, refetch_tokens })
 }

@@ -175,10 +175,9 @@ impl<'f> Call<'f> {
         let is_of_others = id.concerns_presented_token() || self.endpoint == Endpoint::Verify;
         // A blocked service continues to ask about each request that it gets.
         let is_blocked = id == refusal::CLIENT_BLOCKED && self.endpoint != Endpoint::Token;
-        // A service behind a failover proxy also asks about each request while a stand-in serves.
-        let is_sent_on =
-            id == refusal::REGION_OUT_OF_SERVICE && self.endpoint == Endpoint::Introspect;
-        let is_counted = is_of_others || is_blocked || is_sent_on || id == refusal::OVERLOADED;
+        // Clients repeat such a request for as long as a failover lasts.
+        let is_deferred = id == refusal::HOME_REGION_NEEDED;
+        let is_counted = is_of_others || is_blocked || is_deferred || id == refusal::OVERLOADED;
         let kind = is_counted.then(|| self.counted_refusal(client, id));
         let parent = self.parent.get().map(Arc::as_ref);
         let record = refusal_record(self.now, &self.request_id, name, endpoint, id, parent);

@@ -1,9 +1,15 @@
-//! Finds the tokens of this region, and what the region has stored about them.
+//! Finds the tokens of an issuer, and what this region has stored about them.
+//!
+//! A JWT may be signed by the issuer's region or by a stand-in, whichever of them runs this code.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use exequatur_core::{oauth::TYPS_ACCESS_TOKEN, refusal};
+use exequatur_core::{oauth::TYPS_ACCESS_TOKEN, refusal, region::RegionNumber};
 use exequatur_exchange::{
+    failover::may_be_ahead_of_view,
     forgery::Forgery,
     seal::UnsealError,
     stored_login::StoredLogin,
@@ -11,10 +17,18 @@ use exequatur_exchange::{
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
+use exequatur_ledger::{NoTokenKey, freshness::ViewCompleteness};
+use exequatur_platform::clock::within;
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
 use serde_json::{Map, Value};
+use tokio::time::sleep;
 
 use super::{message::refused::RequestRefusal, state::Facade};
+
+/// The maximum time that a request waits for the ledger. The node probes its view every 2 s at least.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// The interval at which a waiting request looks at the ledger.
+const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
 
 /// The forged token that a request has presented. A lookup does not find such a token, and sets this value.
 /// The owner of the request reports it.
@@ -26,7 +40,7 @@ impl From<StoredTokenError> for RequestRefusal {
     }
 }
 
-/// Finds a token of this region that a client has sent. A signed token must have been signed by this node, or its
+/// Finds a token of this issuer that a client has sent. A signed token must have been signed by this node, or its
 /// signature must verify or have been verified before; its key must still be valid. An opaque token
 /// must have been issued in this region.
 pub(super) async fn find(
@@ -65,13 +79,16 @@ pub(super) async fn find_opaque(
     Ok(Some(token))
 }
 
-/// Adds the stored claims to a token. If they were deleted, the token is no longer active.
+/// Adds the stored claims to a token. If they were deleted, the token is no longer active. A token
+/// of the other side of a failover stays as it is.
 pub(super) async fn add_stored_claims(
     facade: &Facade,
     text: &str,
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    let Some(id) = token.stored_id() else { return Ok(Some(token)) };
+    // The other side chooses its `jti`, and could name that of any token in this database.
+    let id = token.stored_id().filter(|_| token.signer() == Some(facade.seal.region));
+    let Some(id) = id else { return Ok(Some(token)) };
     // Take the generation before the query, so that claims which are erased meanwhile are not
     // cached.
     let generation = facade.tokens.generation();
@@ -146,10 +163,53 @@ pub(super) fn find_parsed(
 
 /// Returns a token that was verified before, unless its key is no longer valid.
 fn with_valid_key(facade: &Facade, known: Arc<RegionalToken>) -> Option<Arc<RegionalToken>> {
-    facade.issuer.keys().verifying_token(known.key()?).map(|_| known)
+    (key_owner(facade, known.key()?).ok() == known.signer()).then_some(known)
 }
 
-/// Verifies a signed token with this region's own keys, and caches it.
+/// Returns the region that owns a valid key for this issuer's access tokens.
+pub(super) fn key_owner(facade: &Facade, kid: &str) -> Result<RegionNumber, NoTokenKey> {
+    facade.issuer.keys().token_key_owner(facade.policy.region_number, kid)
+}
+
+/// Waits for the ledger if a token may be newer than this node's view, as in the first moments of a
+/// failover. Returns true if the key of the token has become valid.
+///
+/// # Errors
+/// The view is not confirmed in time. The token may be valid, so it must not be reported as inactive.
+pub(super) async fn catch_up_with_key(
+    facade: &Facade,
+    jws: &UnverifiedJws,
+) -> Result<bool, RequestRefusal> {
+    let shared = &facade.shared;
+    let kid = jws.kid().unwrap_or_default();
+    let may_come =
+        || matches!(key_owner(facade, kid), Err(NoTokenKey::Unknown | NoTokenKey::Waiting));
+    if !may_be_ahead_of_view(&facade.policy, jws, shared.clock.now()) {
+        return Ok(false);
+    }
+    let asked = shared.view_age.now();
+    let is_confirmed = || match shared.view_age.facts().as_of {
+        ViewCompleteness::Alone => true,
+        ViewCompleteness::Probe(sent) => sent.boottime >= asked.boottime,
+        ViewCompleteness::Never | ViewCompleteness::Unheld => false,
+    };
+    if may_come() {
+        let behind = || {
+            refusal::REGION_KEY_UNKNOWN.because("the node cannot confirm its view of the ledger")
+        };
+        let busy = |_| refusal::REGION_KEY_UNKNOWN.because("too many requests wait for the ledger");
+        let _turn = facade.memory.key_waits.0.try_acquire().map_err(busy)?;
+        let caught_up = async {
+            while may_come() && !is_confirmed() {
+                sleep(CATCH_UP_LOOK).await;
+            }
+        };
+        within(CATCH_UP_MAX, caught_up).await.map_err(|_| behind())?;
+    }
+    Ok(key_owner(facade, kid).is_ok())
+}
+
+/// Verifies a signed token with the keys of this issuer, and caches it.
 fn verify(
     facade: &Facade,
     jws: &UnverifiedJws,
@@ -158,9 +218,9 @@ fn verify(
 ) -> Option<Arc<RegionalToken>> {
     // The key is looked up even for a token that this node remembers, because it may have been
     // revoked since the signature.
-    let key = facade.issuer.keys().verifying_token(jws.kid()?)?;
+    let key = facade.issuer.keys().token_key(facade.policy.region_number, jws.kid()?).ok()?;
     // The set costs a thumbprint, which a remembered token does not need.
-    let keys = || JwkSet::from_keys([key.clone()]);
+    let keys = || JwkSet::from_keys([(key.algorithm, key.key.clone())]);
     let issuer = &facade.policy.issuer;
     // A token that this node has signed recently needs no signature verification.
     let token = match facade.issuer.recognise(jws) {
@@ -168,38 +228,39 @@ fn verify(
         None => RegionalToken::verify(jws, &keys(), issuer),
     };
     let Some(token) = token else {
-        note_if_incomplete(facade, jws, &keys(), &TYPS_ACCESS_TOKEN, forgery);
+        note_if_incomplete(facade, jws, (key.owner, &keys()), &TYPS_ACCESS_TOKEN, forgery);
         return None;
     };
-    let token = open_signed(facade, token, forgery)?;
+    let token = open_signed(facade, token, key.owner, forgery)?;
     facade.tokens.keep(digest, &token);
     Some(token)
 }
 
-/// Opens the trailer of a token whose signature is valid. Returns `None` if the token is forged, so that no
-/// caller can use or cache it.
+/// Opens the trailer of a token that a key of `signer` has signed. Returns `None` if the token is forged,
+/// so that no caller can use or cache it.
 pub(super) fn open_signed(
     facade: &Facade,
     token: RegionalToken,
+    signer: RegionNumber,
     forgery: &SeenForgery,
 ) -> Option<Arc<RegionalToken>> {
-    let token = token.open(&facade.seal);
-    let Some(found) = Forgery::find(&token, facade.seal.region) else {
+    let token = token.open_signed_by(signer, &facade.seal);
+    let Some(found) = Forgery::find(&token) else {
         return Some(Arc::new(token));
     };
     forgery.get_or_init(|| found);
     None
 }
 
-/// Notes a forgery if one of the region's `keys` has signed a token that lacks claims.
+/// Notes a forgery if one of the `keys` of `owner` has signed a token that lacks claims.
 pub(super) fn note_if_incomplete(
     facade: &Facade,
     jws: &UnverifiedJws,
-    keys: &JwkSet,
+    (owner, keys): (RegionNumber, &JwkSet),
     typs: &[&str],
     forgery: &SeenForgery,
 ) {
-    let signer = (facade.seal.region, facade.policy.issuer.as_str());
+    let signer = (owner, facade.policy.issuer.as_str());
     if let Some(found) = Forgery::find_incomplete(jws, keys, typs, signer) {
         forgery.get_or_init(|| found);
     }

@@ -27,6 +27,7 @@ mod state;
 pub(crate) mod tests;
 mod token;
 
+pub(crate) use exequatur_ledger::KeySet;
 pub use message::{
     certificates::{AuthorityError, ClientAuthorities},
     error_response::ErrorBody,
@@ -41,6 +42,4 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{
-    ServedRegion, SharedState, documents::KeySet, forgetting::forget_personal_data,
-};
+pub(crate) use state::{ServedRegion, SharedState, forgetting::forget_personal_data};

@@ -169,6 +169,7 @@ impl<'f> Call<'f> {
         }
         let client = self.admit(parts, &form).await.map_err(counted)?;
         spans::note_authenticated();
+        self.facade.count_arrival();
         // The rate is checked after the authentication, so that a party that knows only a client's
         // id cannot use up its rate.
         if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {

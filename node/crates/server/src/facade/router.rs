@@ -1,5 +1,8 @@
 //! The routes of a region's public listener. All endpoints are below the issuer's path. Both
 //! well-known URLs serve the same metadata.
+//!
+//! The endpoints for a region that this one stands in for are below `/for/HOME`. They are closed until
+//! the ledger gives this region the duty.
 
 use std::sync::Arc;
 
@@ -12,8 +15,12 @@ use axum::{
     response::Response,
     routing::{any, get, post},
 };
-use exequatur_core::{fixed::Digest, refusal};
+use exequatur_core::{
+    fixed::Digest,
+    refusal::{self, RefusalId},
+};
 use exequatur_issuance::audit::CounterKey;
+use exequatur_ledger::KeySet;
 use exequatur_platform::{
     entropy::EntropyError,
     net::authority,
@@ -31,12 +38,15 @@ use super::{
     message::{error_response::render, refused::internal_fault, request_id::RequestId},
     pipeline,
     public::{
-        authorize, challenge, error_text, in_service, in_service_redirect, jwk_set, metadata,
-        refuse, status_list,
+        authorize, challenge, error_text, in_service, jwk_set, metadata, refuse, status_list,
     },
     stack::{Routes, StackRefusal, readable_from_any_origin},
-    state::{Facade, documents::KeySet, refusal_log::RefusedRequest},
+    state::{Facade, refusal_log::RefusedRequest},
 };
+
+/// The paths at which a stand-in answers at all times. A provider does not know of a failover, and
+/// `/in-service` is the question whether there is one.
+const ALWAYS_OPEN: [&str; 4] = ["/logout", "/events", "/global-token-revocation", "/in-service"];
 
 /// The state of the revision in force, with its routes. All clones share it.
 #[derive(Clone)]
@@ -87,6 +97,7 @@ impl ActiveFacade {
         };
         Router::new()
             .route("/jwks", get(keys(KeySet::Tokens)))
+            .route("/jwks/home", get(keys(KeySet::Home)))
             .route("/jwks/status-lists", get(keys(KeySet::StatusLists)))
             .route("/jwks/border-grants", get(keys(KeySet::BorderGrants)))
             .with_state(self.clone())
@@ -110,10 +121,12 @@ pub fn router(facade: Arc<Facade>) -> Router {
     let stand_ins = facade.stand_ins.iter().map(endpoints);
     let mut routes = stand_ins
         .fold(endpoints(&facade), Router::merge)
-        .merge(ext_authz::route(&facade))
         .fallback(unknown_address)
         .method_not_allowed_fallback(wrong_method)
         .route_layer(MapRequestLayer::new(note_route::<Body>));
+    if !facade.stand_ins.is_empty() {
+        routes = routes.layer(from_fn_with_state(Arc::clone(&facade), check_duty));
+    }
     if !foreign.is_empty() {
         routes = routes.layer(from_fn_with_state((Arc::clone(&facade), foreign), check_host));
     }
@@ -121,18 +134,13 @@ pub fn router(facade: Arc<Facade>) -> Router {
 }
 
 fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
-    let base = facade.documents.issuer_path.clone();
+    let base = facade.documents.base_path.clone();
     let at = |path: &str| format!("{base}{path}");
     let keys =
         |set: KeySet| move |State(facade): State<Arc<Facade>>| async move { jwk_set(&facade, set) };
     let documents = Router::new()
         .route(&at("/jwks"), get(keys(KeySet::Tokens)))
-        .route(&at("/jwks/status-lists"), get(keys(KeySet::StatusLists)))
-        .route(&at("/jwks/border-grants"), get(keys(KeySet::BorderGrants)))
-        .route(&at("/statuslists/{id}"), get(status_list::answer))
-        .route(&facade.documents.oauth_metadata_path(), get(metadata))
-        .route(&facade.documents.openid_metadata_path(), get(metadata))
-        .route_layer(from_fn_with_state(Arc::clone(facade), check_silence));
+        .route(&at("/jwks/status-lists"), get(keys(KeySet::StatusLists)));
     // These endpoints authenticate their callers.
     let serve = |endpoint: Endpoint| {
         move |State(facade): State<Arc<Facade>>, request: Request| async move {
@@ -140,9 +148,24 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
         }
     };
     let verify = serve(Endpoint::Verify);
-    let lists = serve(Endpoint::StatusLists);
-    let revocations = serve(Endpoint::RevocationFeed);
-    Router::new()
+    let (documents, for_verifiers) = if facade.policy.home_elsewhere().is_none() {
+        let documents = documents
+            .route(&at("/jwks/home"), get(keys(KeySet::Home)))
+            .route(&at("/jwks/border-grants"), get(keys(KeySet::BorderGrants)))
+            .route(&at("/statuslists/{id}"), get(status_list::answer))
+            .route(&facade.documents.oauth_metadata_path(), get(metadata))
+            .route(&facade.documents.openid_metadata_path(), get(metadata));
+        let lists = serve(Endpoint::StatusLists);
+        let revocations = serve(Endpoint::RevocationFeed);
+        let for_verifiers = Router::new()
+            .route(&at("/statuslists"), get(lists).post(lists))
+            .route(&at("/revocations"), get(revocations).post(revocations));
+        (documents, for_verifiers)
+    } else {
+        (documents.merge(documents_of_home(&base)), Router::new())
+    };
+    let documents = documents.route_layer(from_fn_with_state(Arc::clone(facade), check_silence));
+    for_verifiers
         .route(&at("/authorize"), get(authorize).post(authorize))
         .route(&at("/token"), post(serve(Endpoint::Token)))
         .route(&at("/introspect"), post(serve(Endpoint::Introspect)))
@@ -154,12 +177,52 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
         .route(&at("/global-token-revocation"), post(serve(Endpoint::GlobalRevocation)))
         .route(&at("/challenge"), post(challenge))
         .route(&at("/in-service"), get(in_service))
-        .route(&at("/in-service/redirect"), get(in_service_redirect))
-        .route(&at("/statuslists"), get(lists).post(lists))
-        .route(&at("/revocations"), get(revocations).post(revocations))
         .route(&at("/errors/{id}"), get(error_text))
         .merge(readable_from_any_origin(documents))
+        .merge(ext_authz::route(facade))
         .with_state(Arc::clone(facade))
+}
+
+/// Returns a stand-in's refusals for what only the home region can publish.
+fn documents_of_home(base: &str) -> Router<Arc<Facade>> {
+    // Only the home region's database maps a person to indexes, so a list from here would be wrong.
+    // Verifiers read metadata once, so that of a stand-in would outlast the return.
+    let refusals: [(&str, RefusalId); 7] = [
+        ("/statuslists", refusal::STATUS_LIST_GONE),
+        ("/statuslists/{id}", refusal::STATUS_LIST_GONE),
+        ("/revocations", refusal::HOME_REGION_NEEDED),
+        ("/jwks/home", refusal::HOME_REGION_NEEDED),
+        ("/jwks/border-grants", refusal::HOME_REGION_NEEDED),
+        ("/.well-known/openid-configuration", refusal::HOME_REGION_NEEDED),
+        ("/.well-known/oauth-authorization-server", refusal::HOME_REGION_NEEDED),
+    ];
+    refusals.into_iter().fold(Router::new(), |routes, (path, id)| {
+        let answer = move |State(facade): State<Arc<Facade>>, request: Request| async move {
+            refuse(&facade, &request, id)
+        };
+        routes.route(&format!("{base}{path}"), any(answer))
+    })
+}
+
+/// Refuses a request for the users of another region unless this one serves them. It comes before the
+/// body and the credentials are read, so that an idle stand-in processes no token and no secret.
+async fn check_duty(State(facade): State<Arc<Facade>>, request: Request, next: Next) -> Response {
+    let is_closed = |home: &&Arc<Facade>| {
+        let below = request.uri().path().strip_prefix(home.documents.base_path.as_str());
+        below.is_some_and(|below| {
+            (below.is_empty() || below.starts_with('/')) && !ALWAYS_OPEN.contains(&below)
+        })
+    };
+    let home = facade.stand_ins.iter().find(is_closed).map(Arc::clone);
+    if let Some(home) = home {
+        // The duty may have begun or ended during a pause of the machine.
+        home.shared.view_age.catch_up().await;
+        let home = home.memory.latest().unwrap_or(home);
+        if let Some(id) = home.issuance_gate.not_serving_refusal() {
+            return refuse(&home, &request, id);
+        }
+    }
+    next.run(request).await
 }
 
 /// Creates the response for a request that reached no handler.
@@ -189,7 +252,7 @@ pub fn stack_refusal_response(
 
 /// Answers a gateway's question in the path. It has any method, because Envoy keeps that of its caller.
 async fn verify_by_path(State(facade): State<Arc<Facade>>, request: Request) -> Response {
-    let request = read_path(&facade.documents.issuer_path, request);
+    let request = read_path(&facade.documents.base_path, request);
     pipeline::serve(&facade, Endpoint::Verify, request).await
 }
 
@@ -198,7 +261,7 @@ async fn unknown_address(State(facade): State<Arc<Facade>>, request: Request) ->
     // tries that path first, and needs the same line in the log as for any other.
     let asked = request.uri().path().strip_suffix("/verify/");
     let mut issuers = std::iter::once(&facade).chain(facade.stand_ins());
-    let issuer = issuers.find(|issuer| asked == Some(issuer.documents.issuer_path.as_str()));
+    let issuer = issuers.find(|issuer| asked == Some(issuer.documents.base_path.as_str()));
     if let Some(issuer) = issuer {
         return Box::pin(verify_by_path(State(Arc::clone(issuer)), request)).await;
     }

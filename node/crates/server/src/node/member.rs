@@ -80,6 +80,15 @@ impl Member {
             audit: state.audit.clone(),
         };
         parts.spawn(required_proposals.run());
+        // The ledger of a rehearsal lacks the keys of the real region, whose key store it may use.
+        if !active.is_rehearsal() {
+            let rotator = Arc::clone(key_rotator);
+            let consensus = Arc::clone(consensus);
+            let age = Arc::clone(&state.view_age);
+            parts.forever(async move {
+                rotator.keep_failover_keys(&consensus, &|| age.facts().age()).await
+            });
+        }
         parts.spawn(self.issuance_gate.report(health.add_check("issuance")));
         parts.spawn(Arc::clone(&active.documents).run(Arc::clone(store)));
         parts.forever(Arc::clone(active).follow(health.add_check("federation_document")));

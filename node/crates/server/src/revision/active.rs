@@ -89,6 +89,7 @@ impl ActiveRevision {
         builder: Arc<RevisionBuilder>,
         documents: Arc<DocumentFollower>,
     ) -> Self {
+        parts.signers.ring().set_failover_needs(revision.failover_needs.clone());
         let facade = ActiveFacade::new(parts.assemble(&revision, None, None));
         let installed = Mutex::new(Installed { revision, trial: None });
         Self { facade, settings, builder, documents, parts, installed }
@@ -190,6 +191,7 @@ impl ActiveRevision {
                 Some((document.policy.digest, self.parts.assemble(&prepared, None, Some(&facade))));
         }
         let next_digest = next.as_ref().map(|(digest, _)| *digest);
+        self.parts.signers.ring().set_failover_needs(revision.failover_needs.clone());
         self.facade.store(facade, next);
         for replaced in earlier.stand_ins() {
             replaced.issuance_gate().let_requests_finish();

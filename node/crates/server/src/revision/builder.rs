@@ -18,7 +18,7 @@ use exequatur_issuance::{
     secrets::seal_keys,
 };
 use exequatur_keystore::{KeyStore, Secrets};
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{FailoverNeeds, KeyPurpose};
 use exequatur_membership::{LoadedConfig, SharedFolder, resolve};
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::{
@@ -91,6 +91,8 @@ pub(crate) struct PreparedRevision {
     pub(crate) stand_ins: Vec<ServedRegion>,
     /// The copies that these parts were made from, by their home regions.
     pub(crate) copies: BTreeMap<RegionId, HomeCopy>,
+    /// The failover keys that those parts sign with.
+    pub(crate) failover_needs: FailoverNeeds,
     pub(crate) held: HeldKeys,
     pub(crate) secrets: Arc<RegionSecrets>,
     /// The approvals with which it was prepared.
@@ -210,6 +212,8 @@ impl RevisionBuilder {
             .iter()
             .map(|(copy, _, identity)| (copy.policy.region.clone(), *identity))
             .collect();
+        let failover_needs =
+            copies.iter().map(|(copy, _, identity)| (identity.home, copy.algorithms())).collect();
         let policy = open_borders(compiled, &approvals, &secrets, &mut seal);
         let client_keys =
             Arc::new(preparation.client_keys(copies.iter().map(|(copy, ..)| &copy.policy))?);
@@ -232,13 +236,22 @@ impl RevisionBuilder {
                 files,
                 faults: left_out,
                 keyless_providers,
+                certificates,
+                ..
             } = copy;
             let home = policy.region.clone();
             let theirs = Providers { fetches, files };
             // What another region has sent must not prevent a revision of this one.
             match preparation.served_region(policy, &theirs, secrets, &client_keys) {
                 Ok(served) => {
-                    stand_ins.push(ServedRegion { faults: left_out, keyless_providers, ..served });
+                    // Services must get the same key set from both sides.
+                    let documents = Documents { certificates, ..served.documents.clone() };
+                    stand_ins.push(ServedRegion {
+                        faults: left_out,
+                        keyless_providers,
+                        documents,
+                        ..served
+                    });
                 }
                 Err(error) => {
                     faults.push(format!("`{home}`: {}", with_causes(&error).escape_debug()));
@@ -253,6 +266,7 @@ impl RevisionBuilder {
             own,
             stand_ins,
             copies: home_copies,
+            failover_needs,
             held,
             secrets,
             approvals,

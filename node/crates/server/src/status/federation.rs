@@ -10,7 +10,9 @@ use std::{
     time::Duration,
 };
 
-use exequatur_admin_api::model::{ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview};
+use exequatur_admin_api::model::{
+    Arrivals, ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview,
+};
 use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, outage, waiting_requests};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
@@ -146,6 +148,13 @@ impl FederationWatch {
             let after = other.policy().failover_after;
             summary.failover_after.extend(after.map(|after| (home.clone(), after.seconds())));
             summary.copies.extend(other.copy_overview().map(|copy| (home.clone(), copy)));
+            let here = other.arrivals();
+            let arrivals = Arrivals {
+                requests: here.requests,
+                request_age_seconds: here.last_request.map(|age| age.as_secs()),
+                check_age_seconds: here.last_check.map(|age| age.as_secs()),
+            };
+            summary.arrivals.insert(home.clone(), arrivals);
             summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
         summary
@@ -309,6 +318,7 @@ impl FederationWatch {
                 served_by: row.stand_in.filter(|_| !row.serves()).map(name),
                 stand_ins: ledger.stand_ins(region).map(name).collect(),
                 stand_in_faults: readiness.faults(region, name),
+                open_windows: open_windows(&ledger, region, self.clock.now()).map(name).collect(),
                 revision: ledger.config(region).and_then(|row| row.own).map(|own| own.version),
                 silent_seconds: self.silence(&ledger, region).filter(|_| !has_answered),
                 loss: self.loss(&ledger, region).filter(|_| !can_issue),
@@ -379,6 +389,17 @@ impl DrilledMachines for FederationWatch {
 
 fn nodes(ledger: &Ledger, region: RegionNumber) -> Vec<NodeId> {
     ledger.members().filter(|(_, row)| row.region == region).map(|(node, _)| node).collect()
+}
+
+/// Returns the stand-ins whose failover keys count for `home` at `now`.
+fn open_windows(
+    ledger: &Ledger,
+    home: RegionNumber,
+    now: UnixTime,
+) -> impl Iterator<Item = RegionNumber> {
+    let windows = ledger.failover_windows(home).iter();
+    let open = windows.filter(move |window| window.end.is_none_or(|end| now <= end.until));
+    open.map(|window| window.stand_in)
 }
 
 /// Returns the time after which operators see a loss: the `usual` one, or that of the region's failover if

@@ -84,6 +84,9 @@ fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
     let mut ready = Vec::new();
     let mut needed = Vec::new();
     let mut older = Vec::new();
+    let mut requests = Vec::new();
+    let mut checks = Vec::new();
+    let mut windows = Vec::new();
     for home in &overview.regions {
         let due = due_evacuation(home, overview);
         for stand_in in &home.stand_ins {
@@ -93,8 +96,17 @@ fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
             older.push(series(
                 overview.copy(stand_in, &home.region, CopyState::OlderAccepted).is_some(),
             ));
+            let arrivals = overview.arrivals(stand_in, &home.region);
+            requests.push(series(arrivals.has_requests()));
+            checks.push(series(arrivals.has_checks()));
         }
+        // A window can outlast the role of its stand-in.
+        let open = home.open_windows.iter();
+        windows.extend(open.map(|stand_in| ([home.region.clone(), stand_in.clone()], 1)));
     }
+    meters.gets_requests.show(requests);
+    meters.gets_checks.show(checks);
+    meters.window_open.show(windows);
     meters.stand_in_ready.show(ready);
     meters.evacuation_needed.show(needed);
     meters.older_copy.show(older);

@@ -51,6 +51,7 @@ impl Reporter {
                 .collect(),
             signing_keys: signing_keys(&served, &state.revocations.ledger().load().ledger),
             last_drill: federation.drills.last_outcome(),
+            balancer_proofs: federation.drills.balancer_proofs(),
             backup: backups.overview(),
             archives: self.archives(),
             erasures: eraser.overview(),

@@ -15,8 +15,8 @@ import (
 // ErrTooLarge is the cause of the error of [Client.Do] if a body exceeds its limit.
 var ErrTooLarge = errors.New("the answer is too large")
 
-// CheckIssuer returns an error unless a region or a stand-in can have this issuer. Issuers are compared as text, so
-// another spelling would match no token.
+// CheckIssuer returns an error unless a region can have this issuer. Issuers are compared as text, so another
+// spelling would match no token.
 func CheckIssuer(issuer string) error {
 	if err := requireSecure(issuer); err != nil {
 		return err

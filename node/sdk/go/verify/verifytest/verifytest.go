@@ -92,7 +92,7 @@ type Token struct {
 	Lifetime time.Duration
 	// Type is the typ of the header, "at+jwt" by default.
 	Type string
-	// Claims are added, or replace those of the token.
+	// Claims are added, or replace those of the token. One that is nil is left out: a stand-in's token has no status.
 	Claims map[string]any
 }
 
@@ -117,6 +117,7 @@ func (r *Region) Issue(token Token) string {
 		"status":    map[string]any{"status_list": map[string]any{"idx": index, "uri": r.list}},
 	}
 	maps.Copy(claims, token.Claims)
+	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
 	text := sign(r.tokenKey, cmp.Or(token.Type, "at+jwt"), claims)
 	r.indexes[text] = index
 	return text
@@ -166,14 +167,13 @@ func (t transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		answer.Write(marshal(map[string]string{
 			"issuer":               r.issuer,
 			"jwks_uri":             r.issuer + "/jwks",
+			"home_jwks_uri":        r.issuer + "/jwks/home",
 			"status_list_jwks_uri": r.issuer + "/jwks/status-lists",
 		}))
-	case r.issuer + "/jwks":
+	case r.issuer + "/jwks", r.issuer + "/jwks/home":
 		answer.Write(marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{r.tokenKey.Public()}}))
 	case r.issuer + "/jwks/status-lists":
 		answer.Write(marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{r.listKey.Public()}}))
-	case r.issuer + "/in-service":
-		answer.WriteHeader(http.StatusNoContent)
 	case r.list:
 		answer.WriteString(r.statusList())
 	default:

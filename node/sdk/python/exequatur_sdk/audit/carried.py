@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from hashlib import sha256
 
 from .files import FILE_BYTES_MAX, Bundle
+from .keys import failover_windows
 from .records import is_number
 
 _LIST = re.compile(r"([^/]*)/keys/(0|[1-9][0-9]{0,19})-.*\.json")
@@ -37,6 +38,7 @@ class KeyNames:
         for name, content in lists:
             try:
                 usable, revoked = _names(content)
+                failover_windows([(name, content)])
             except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
                 self.malformed.append(name)
                 continue

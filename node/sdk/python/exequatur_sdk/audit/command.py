@@ -10,7 +10,7 @@ from typing import NoReturn
 
 from .carried import KeyNames
 from .files import LOG, Bundle, Refused, read_file
-from .keys import Checkpoint, parse_keys
+from .keys import Checkpoint, failover_windows, parse_keys
 from .records import Json
 from .times import Period
 from .verifier import verify
@@ -79,6 +79,16 @@ def _set_aside(bundle: Bundle, logs: Sequence[str], lists: Sequence[tuple[str, b
     return [folder for log in sorted(set(logs)) for folder in bundle.set_aside(log)]
 
 
+def _concerns(window: Json, report: Json) -> bool:
+    """Returns whether a window is of a region with a verified log, and overlaps the period if there is one."""
+    if not any(log["region"] == window["region"] for log in report["logs"]):
+        return False
+    if not report["completeness"]:
+        return True
+    period = report["completeness"]["period"]
+    return bool(window["since"] < period["end"] and (window["until"] is None or period["start"] <= window["until"]))
+
+
 def _verify(options: argparse.Namespace) -> tuple[Json, bool]:
     lists = [(path, read_file(path)) for path in options.keys]
     bundle = Bundle(options.bundle)
@@ -94,10 +104,13 @@ def _verify(options: argparse.Namespace) -> tuple[Json, bool]:
         raise ValueError("a bundle needs public keys: add `--keys FILE` with the keys from another region")
     # The auditor's keys and those of the archive are never mixed.
     keys = parse_keys(lists or carried.lists)
+    windows = failover_windows(lists or carried.lists)
     earlier = [Checkpoint(read_file(path), path) for path in options.checkpoint]
     start = options.first.start if options.first else None
     end = options.last.end if options.last else None
     report, falls_short = verify(bundle, keys, earlier, options.quorum, start, end, options.region)
+    if windows := [window for window in windows if _concerns(window, report)]:
+        report["failover_windows"] = windows
     if foreign:
         report["set_aside"] = foreign
     if not lists:
@@ -120,6 +133,12 @@ def _sentences(report: Json) -> Iterator[str]:
         yield f"{log['region']}/{log['log']}: not verified, for too few cosignatures. The period does not need it"
     for region in (*report.get("missing_regions", ()), *report.get("expired_regions", ())):
         yield f"{region}: there is no log that can be verified"
+    for window in report.get("failover_windows", ()):
+        end = "on, with no end in the keys" if window["until"] is None else f"to {_time(window['until'])}"
+        yield (
+            f"{window['stand_in']} could sign under the issuer of {window['region']} from {_time(window['since'])} "
+            f"{end}. Those tokens are only in the logs of {window['stand_in']}"
+        )
     if not (completeness := report["completeness"]):
         yield "Completeness was not checked, so records may be missing. To check a period, give `--from` and `--to`."
         return

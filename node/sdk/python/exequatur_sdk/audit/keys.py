@@ -124,6 +124,24 @@ def parse_keys(lists: Iterable[tuple[str, bytes]]) -> list[Key]:
     return keys
 
 
+def failover_windows(lists: Iterable[tuple[str, bytes]]) -> list[Json]:
+    """Returns the windows of several lists in order, each once and with its latest known end. Raises ValueError."""
+    ends: dict[tuple[str, int, str], int | None] = {}
+    for name, content in lists:
+        try:
+            for row in json.loads(content.decode()).get("failover_windows", ()):
+                window = region, since, stand_in = row["region"], row["since"], row["stand_in"]
+                until = row.get("until")
+                has_names = isinstance(region, str) and isinstance(stand_in, str)
+                if not (has_names and is_number(since) and (until is None or is_number(until))):
+                    raise ValueError("not two regions and two times")
+                ends[window] = max((end for end in (until, ends.get(window)) if end is not None), default=None)
+        except (AttributeError, KeyError, RecursionError, TypeError, ValueError) as error:
+            raise ValueError(f"{name} is not a list of keys") from error
+    names = ("region", "since", "stand_in", "until")
+    return [dict(zip(names, (*window, ends[window]), strict=True)) for window in sorted(ends)]
+
+
 def read_keys(paths: Sequence[str]) -> list[Key]:
     """Reads several lists of keys as one, without revoked keys. Raises ValueError for any other file."""
     return parse_keys((path, read_file(path)) for path in paths)

@@ -40,10 +40,8 @@ class Client:
     - `credentials`: for each region the client's id there, and its secret or a private JWK with `alg` and `kid`.
     - `services`: the regions of services that people of other regions use.
     - `key`: a private JWK with `alg`. All tokens are bound to it (DPoP).
-    - `observe`: receives the outcome of each attempt that a stand-in can serve, for the report of a drill: the client's
+    - `observe`: receives the outcome of each exchange in the home region, for the report of a drill: the client's
       id, the time in seconds since 1970, and whether it was served.
-    - `secret_to_stand_ins`: a stand-in may receive the client's secret, and could use it in the home region. Without
-      this, only a client with a key uses stand-ins.
     """
 
     def __init__(
@@ -53,8 +51,6 @@ class Client:
         services: Mapping[str, str] | None = None,
         key: Mapping[str, Any] | None = None,
         observe: Callable[[dict[str, Any]], None] | None = None,
-        *,
-        secret_to_stand_ins: bool = False,
     ) -> None:
         self._homes, self._services = HomeRegions(federation["home_regions"]), dict(services or {})
         self._observe = observe
@@ -63,12 +59,7 @@ class Client:
         if unknown:
             raise ValueError(f"{sorted(unknown)} are not regions of the federation, which has {sorted(known)}")
         proved = Key(key) if key else None
-        self._regions: dict[str, Region] = {}
-        for name, own in credentials.items():
-            self._regions[name] = Region(name, known[name]["issuer"], own, proved)
-            self._regions[name].stand_ins = [
-                Region(name, url, own, proved, secret_to_stand_ins) for url in known[name]["stand_ins"]
-            ]
+        self._regions = {name: Region(name, known[name]["issuer"], own, proved) for name, own in credentials.items()}
         self._lock = threading.Lock()
         self._entries: dict[tuple[bytes, str, str | None, str | None], Entry] = {}
 

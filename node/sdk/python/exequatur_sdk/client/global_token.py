@@ -11,22 +11,17 @@ import json
 import threading
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from .._jose import unverified_claims
-from .region import ExequaturError, Region, Token, Unavailable
+from .region import ExequaturError, Region, Token
 
 TOKEN_EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange"
 TOKEN_TYPE = "urn:ietf:params:oauth:token-type:"
-SILENCE_SECONDS = 3
-"""The seconds without an answer of the home region after which its stand-ins are asked."""
 WRONG_SUBJECTS = 3
 """The number of subjects in a row for which an entry of the file must name the wrong region before it is paused."""
 WRONG_PAUSE_SECONDS = 60
 """The time for which such an entry is not used."""
-SENT_ON = ("region_out_of_service", "stand_in_not_asked")
-"""The refusals by which a region and its stand-in send a client to each other."""
 _ABSENT = object()
 
 
@@ -99,7 +94,7 @@ def _home_values(claims: Mapping[str, Any], pointer: str) -> Any:
 
 
 class GlobalToken:
-    """A global token, which only the home region receives, or a region that stands in for it."""
+    """A global token, which only the home region receives. In a failover, its balancer passes it to a stand-in."""
 
     def __init__(
         self,
@@ -120,37 +115,7 @@ class GlobalToken:
 
     def exchange_for_service(self, resource: str, scope: str | None) -> Token:
         """Returns a token for a service of the home region."""
-        form = {"resource": resource, "scope": scope, **self.__form}
-        try:
-            return self._ask_who_serves(form)
-        except Unavailable as error:
-            if error.id not in SENT_ON or not self.home.stand_ins:
-                raise
-        # The region may have returned between two requests, so that each side has named the other.
-        self.home.is_away = False
-        return self._ask_who_serves(form)
-
-    def _ask_who_serves(self, form: Mapping[str, str | None]) -> Token:
-        # During an outage, the home region gets the question whether it serves, and no token.
-        stand_in = self.home.serving_stand_in() if self.home.is_away else None
-        if stand_in is None:
-            executor = ThreadPoolExecutor(1)
-            answer = executor.submit(self._ask_home, form)
-            executor.shutdown(wait=False)
-            wait([answer], SILENCE_SECONDS)
-            try:
-                # Without a stand-in that serves, a slow region has the rest of its time.
-                stand_in = None if answer.done() else self.home.serving_stand_in()
-                if stand_in is None:
-                    token = answer.result()
-                    self.home.is_away = False
-                    return token
-            except Unavailable as error:
-                stand_in = self.home.serving_stand_in() if error.is_outage else None
-                if stand_in is None:
-                    raise
-            self.home.is_away = True
-        return stand_in.request(form)
+        return self._ask_home({"resource": resource, "scope": scope, **self.__form})
 
     def exchange_for_grant(self, issuer: str, scope: str | None, purpose: str | None) -> str:
         """Returns a border grant for another region. Stand-ins issue none."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 import uuid
 from collections.abc import Mapping
@@ -21,10 +20,6 @@ ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 ASSERTION_SECONDS = 60
 TIMEOUT = (3, 10)
 """The seconds that a region has to accept a connection, and to answer."""
-QUESTION_SECONDS = 2
-"""The time that a home region has to say whether it serves."""
-SILENT_PAUSE_SECONDS = 5
-"""The time after which a home region that was silent is asked again."""
 
 
 class ExequaturError(Exception):
@@ -46,8 +41,6 @@ class Unavailable(ExequaturError):
     """The region cannot answer now. Try again after `retry_after` seconds, if it is set."""
 
     retry_after: int | None = None
-    is_outage = True
-    """False if the region only limits this client's requests (status 429)."""
 
 
 class Key:
@@ -94,19 +87,14 @@ class Token(AuthBase):
 
 
 class Region:
-    """A region or a stand-in, with the client's credentials there."""
+    """A region, with the client's credentials there."""
 
-    def __init__(
-        self, name: str, issuer: str, credentials: tuple[str, Any], key: Key | None, gets_secret: bool = True
-    ) -> None:
+    def __init__(self, name: str, issuer: str, credentials: tuple[str, Any], key: Key | None) -> None:
         check_issuer(issuer)
         self.name, self.issuer, self._key = name, issuer, key
         self.client_id, secret = credentials
         self._secret = secret if isinstance(secret, str) else Key(secret)
         self._nonce: str | None = None
-        self.stand_ins: list[Region] = []
-        self.is_away = False
-        self._gets_secret, self._silent_until = gets_secret, float("-inf")
 
     def request(self, form: Mapping[str, str | None]) -> Token:
         """Sends a token request to this region. A redirect is an error, because it could lead to another region."""
@@ -114,11 +102,6 @@ class Region:
         if isinstance(self._secret, Key):
             data["client_assertion_type"] = ASSERTION_TYPE
             data["client_assertion"] = self._secret.assertion(self.client_id, self.issuer)
-        elif not self._gets_secret:
-            raise Unavailable(
-                f"the region `{self.name}` is out of service, and its stand-in {self.issuer} is not used, because the "
-                "client's secret is valid at home too: authenticate with a key, or set `secret_to_stand_ins`"
-            )
         else:
             authorization = basic_authorization(self.client_id, self._secret)
         try:
@@ -149,33 +132,6 @@ class Region:
             answer = None
         return response.status_code, response.headers, answer if isinstance(answer, dict) else {}
 
-    def serving_stand_in(self) -> Region | None:
-        """Returns the stand-in that serves this region's people, unless the region itself does.
-
-        The questions contain nothing of a person.
-        """
-        for stand_in in self.stand_ins:
-            with contextlib.suppress(requests.RequestException):
-                if stand_in._ask_in_service(TIMEOUT) == 204:
-                    return stand_in if self._is_out_of_service() else None
-        return None
-
-    def _is_out_of_service(self) -> bool:
-        """Returns whether the region answers `/in-service` with a server error, or not at all."""
-        if time.monotonic() < self._silent_until:
-            return True
-        try:
-            return self._ask_in_service(QUESTION_SECONDS) >= 500
-        except requests.Timeout:
-            self._silent_until = time.monotonic() + SILENT_PAUSE_SECONDS
-            return True
-        except requests.RequestException:
-            return True
-
-    def _ask_in_service(self, timeout: float | tuple[float, float]) -> int:
-        url = f"{self.issuer}/in-service"
-        return requests.get(url, auth=_no_netrc, timeout=timeout, allow_redirects=False).status_code
-
 
 def _no_netrc(request: requests.PreparedRequest) -> requests.PreparedRequest:
     """Adds nothing. Without `auth`, `requests` would send credentials of ~/.netrc."""
@@ -190,7 +146,6 @@ def refusal(region: Region, status: int, headers: Mapping[str, str], answer: Map
     if status == 429 or status >= 500:
         unavailable, wait = Unavailable(message, id), headers.get("Retry-After", "")
         unavailable.retry_after = int(wait) if wait.isdecimal() else None
-        unavailable.is_outage = status != 429
         return unavailable
     ended = ("subject_token_expired", "refresh_token_unacceptable", "refresh_token_reused")
     if answer.get("error") == "insufficient_user_authentication" or id in ended:

@@ -27,8 +27,7 @@ _REFUSALS = {
     "proof_replayed": (401, "invalid_dpop_proof", "the proof was used before"),
     "scope": (403, "insufficient_scope", "the token lacks a scope"),
     "revoked": (401, "invalid_token", "the token is revoked"),
-    "home_serves": (401, "invalid_token", "the token is from a stand-in, but the home region serves"),
-    "stand_in_serves": (401, "invalid_token", "the home region is out of service: get a token from its stand-in"),
+    "stale": (401, "invalid_token", "the token's status can no longer be checked: get a new token"),
     "unknown": (503, None, "revocations are not known up to now"),
     "unavailable": (503, None, "the issuer's keys or its status list are not available"),
 }
@@ -48,14 +47,9 @@ class Refusal(Exception):
         detail: str = "",
         scopes: tuple[str, ...] = (),
         since: int | None = None,
-        due: Any = None,
-        issuer: Any = None,
+        due: str | None = None,
     ):
         self.reason, self.since, self.due = reason, since, due
-        # The token's issuer, if only the lack of its documents prevents an answer.
-        self.issuer = issuer
-        # Documents that should be fetched while the request waits for `due`, or for later requests.
-        self.background: tuple[Any, ...] = ()
         self.status, self.error, description = _REFUSALS[reason]
         self.description = description.format(detail)
         self.scheme = "Bearer"
@@ -87,8 +81,6 @@ class Access(NamedTuple):
     roles: tuple[str, ...]
     expires: int
     payload: bytes
-    home: str | None = None
-    """The region of a person whom another region serves meanwhile."""
     since: int | None = None
     """If `accept_unknown` accepts the token: the time since which revocations are not known."""
 

@@ -21,6 +21,8 @@ ARRAY_BYTES_MAX = 1_250_000
 LIST_SIZE = 1 << 20
 # A token lives for an hour at most. By then the list contains its revocation.
 EVENTS_KEPT_SECONDS = 2 * 3600
+# The answer 410 to a list counts for this long. The region serves the same list again after its return.
+GONE_SECONDS = 5
 # Keys are fetched again at the first age, and not used from the second. A revoked key thus ends within five minutes.
 KEYS_RENEWED_SECONDS = 120
 KEYS_MAX_SECONDS = 300
@@ -65,8 +67,8 @@ def _usable_keys(text: bytes, previous: dict[str, PublishedKey], signed: str) ->
 class StatusList:
     """One version of a status list."""
 
-    def __init__(self, claims: dict[str, Any], now: int):
-        self.fetched = now
+    def __init__(self, claims: dict[str, Any], key: PublishedKey, now: int):
+        self.key, self.fetched = key, now
         self.expires, self.ttl = seconds(claims["exp"]), seconds(claims["ttl"])
         self.as_of = seconds(claims["as_of"]) if "as_of" in claims else None
         self._bits = claims["status_list"]["bits"]
@@ -93,15 +95,8 @@ class StatusList:
 class Issuer:
     """What an issuer has published, as far as it is known."""
 
-    def __init__(self, issuer: str, stands_in: bool = False):
-        self.issuer = self.publisher = issuer
-        self.home: str | None = None
-        if stands_in:
-            # `https://us.example/for/eu`: the lists are those of `https://us.example`.
-            self.publisher, separator, self.home = issuer.rpartition("/for/")
-            if not separator:
-                raise ValueError(f"`{issuer}` is not the issuer of a stand-in: it has no `/for/`")
-        self.in_service = InServiceAnswers()
+    def __init__(self, issuer: str):
+        self.issuer = issuer
         self.keys: dict[str, PublishedKey] = {}
         # Only these verify lists, so that the thief of a key for access tokens cannot undo revocations.
         self.list_keys: dict[str, PublishedKey] = {}
@@ -109,6 +104,8 @@ class Issuer:
         self.lists: dict[str, StatusList] = {}
         # The last version of each list that had `as_of`. A node that has just started omits it.
         self.dated: dict[str, StatusList] = {}
+        # The lists whose address has answered 410, and the time of that answer.
+        self._gone: dict[str, int] = {}
         self.as_of: int | None = None
         # A list that was requested before the last reset is too old.
         self.resets = 0
@@ -117,9 +114,9 @@ class Issuer:
 
     def publishes(self, uri: Any) -> bool:
         """Returns whether the text is the address of a status list of this issuer."""
-        if not isinstance(uri, str) or not uri.startswith(self.publisher):
+        if not isinstance(uri, str) or not uri.startswith(self.issuer):
             return False
-        return _LIST_PATH.fullmatch(uri, len(self.publisher)) is not None
+        return _LIST_PATH.fullmatch(uri, len(self.issuer)) is not None
 
     def has_current_keys(self, now: int) -> bool:
         """Returns whether the keys may be used. They may not after the clock was set back."""
@@ -136,7 +133,15 @@ class Issuer:
         """
         keys = _usable_keys(text, self.keys, "a token")
         list_keys = _usable_keys(list_text, self.list_keys, "a status list")
-        self.keys, self.list_keys, self.keys_fetched = keys, list_keys, now
+
+        def still_signed(lists: dict[str, StatusList]) -> dict[str, StatusList]:
+            return {uri: old for uri, old in lists.items() if list_keys.get(old.key.kid) is old.key}
+
+        with self._lock:
+            # Lists end with their key. Otherwise a stand-in could sign one with a key of its own
+            # that outlasts the failover.
+            self.lists, self.dated = still_signed(self.lists), still_signed(self.dated)
+            self.keys, self.list_keys, self.keys_fetched = keys, list_keys, now
 
     def take_list(self, uri: str, text: str, resets: int, now: int) -> bool:
         """Replaces a status list. Raises ValueError if the new version is not acceptable.
@@ -146,7 +151,7 @@ class Issuer:
         """
         signed = Jws(text, LIST_BYTES_MAX)
         claims = signed.claims
-        if signed.typ != "statuslist+jwt" or claims.get("iss") != self.publisher or claims.get("sub") != uri:
+        if signed.typ != "statuslist+jwt" or claims.get("iss") != self.issuer or claims.get("sub") != uri:
             raise ValueError("not the status list of this address")
         known = self.list_keys.get(signed.parameter("kid"))
         if known is None:
@@ -154,7 +159,7 @@ class Issuer:
         if modern(signed.parameter("alg")) != known.algorithm or not signed.is_signed_with(known.key):
             raise ValueError("the signature of the status list is invalid")
         try:
-            new = StatusList(claims, now)
+            new = StatusList(claims, known, now)
         except (KeyError, TypeError, zlib.error) as error:
             raise ValueError("the status list is malformed") from error
         if new.expires <= now:
@@ -165,7 +170,18 @@ class Issuer:
             self.lists = {uri: old for uri, old in self.lists.items() if old.expires > now} | {uri: new}
             dated = {uri: old for uri, old in self.dated.items() if old.expires > now}
             self.dated = dated if new.as_of is None else dated | {uri: new}
+            self._gone.pop(uri, None)
         return True
+
+    def take_gone(self, uri: str, now: int) -> None:
+        """Records that the address of a list has answered 410, as it does while a stand-in serves."""
+        with self._lock:
+            self._gone = {uri: at for uri, at in self._gone.items() if now < at + GONE_SECONDS} | {uri: now}
+
+    def is_gone(self, uri: str, now: int) -> bool:
+        """Returns whether the address of a list has answered 410 a moment ago."""
+        answered = self._gone.get(uri)
+        return answered is not None and 0 <= now - answered < GONE_SECONDS
 
     def take_event(self, name: str, data: dict[str, Any], now: int) -> None:
         """Acts on an event of the feed. Ignores unknown names."""
@@ -189,41 +205,3 @@ class Issuer:
         """Returns whether the feed has reported the revocation of this token."""
         marks = self.revoked.get(uri)
         return marks is not None and marks[0][index // 8] >> index % 8 & 1 == 1
-
-
-class InServiceAnswers:
-    """What an issuer has answered at `/in-service`. The home region's answers admit the tokens of stand-ins."""
-
-    # An answer is used for this long.
-    ANSWER_SECONDS = 2
-    # A token may be issued this long after the region was last found out of service.
-    ISSUED_SECONDS = 5
-    # Such a token is accepted for this long, also if the region has returned: the default lifetime of a token.
-    RETURN_SECONDS = 300
-
-    def __init__(self):
-        self._answered: int | None = None
-        self._away: int | None = None
-        self.last: bool | None = None
-
-    def take_answer(self, is_in_service: bool, now: int) -> None:
-        if not is_in_service:
-            self._away = now
-        self.last = is_in_service
-        self._answered = now
-
-    def is_old(self, now: int) -> bool:
-        """Returns whether the region should be asked again."""
-        return self._answered is None or abs(now - self._answered) >= self.ANSWER_SECONDS
-
-    def recent(self, began: int, now: int) -> bool | None:
-        """Returns the last answer, unless it was already old when a request began."""
-        if self._answered is None or not began - self.ANSWER_SECONDS < self._answered < now + self.ANSWER_SECONDS:
-            return None
-        return self.last
-
-    def admits(self, begins: int, now: int) -> bool:
-        """Returns whether the region was out of service when a token began, and that is not long ago."""
-        if self._away is None:
-            return False
-        return min(begins, now) <= self._away + self.ISSUED_SECONDS and abs(now - self._away) < self.RETURN_SECONDS

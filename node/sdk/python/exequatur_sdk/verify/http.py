@@ -7,15 +7,13 @@ import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from http.client import HTTPException
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from .._http import basic_authorization
 
 DOCUMENT_BYTES_MAX = 256 * 1024
 TIMEOUT_SECONDS = 5
-# A request waits for this answer, and then for a status list.
-IN_SERVICE_TIMEOUT_SECONDS = 1
 # The feed sends something every 5 s.
 SILENCE_SECONDS = 15
 LINE_BYTES_MAX = 4096
@@ -25,6 +23,10 @@ class Event(NamedTuple):
     name: str
     id: str
     data: dict[str, Any]
+
+
+class Gone(OSError):
+    """The answer has the status 410."""
 
 
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
@@ -41,28 +43,19 @@ class Http:
         self._opener = urllib.request.build_opener(_NoRedirect, urllib.request.HTTPSHandler(context=tls))
 
     def get(self, url: str, bytes_max: int = DOCUMENT_BYTES_MAX) -> bytes:
-        """Returns a document, past any cache on the way."""
+        """Returns a document, past any cache on the way. Raises Gone for the status 410."""
         request = urllib.request.Request(url, headers={"Cache-Control": "no-cache"})
-        with self._opener.open(request, timeout=TIMEOUT_SECONDS) as response:
-            body = response.read(bytes_max + 1)
+        try:
+            with self._opener.open(request, timeout=TIMEOUT_SECONDS) as response:
+                body = response.read(bytes_max + 1)
+        except urllib.error.HTTPError as error:
+            error.close()
+            if error.code == HTTPStatus.GONE:
+                raise Gone(str(error)) from None
+            raise
         if len(body) > bytes_max:
             raise ValueError(f"the document has more than {bytes_max} bytes")
         return body
-
-    def is_in_service(self, url: str) -> bool:
-        """Returns True for the status 204, and False for a server error or no answer. Other statuses tell nothing."""
-        request = urllib.request.Request(url, headers={"Cache-Control": "no-cache"})
-        try:
-            with self._opener.open(request, timeout=IN_SERVICE_TIMEOUT_SECONDS) as response:
-                status = response.status
-        except urllib.error.HTTPError as error:
-            with error:
-                status = error.code
-        except (OSError, HTTPException):
-            return False
-        if status != 204 and status < 500:
-            raise ValueError(f"the answer has the status {status}, not 204 or 503: let the proxy pass this path")
-        return status == 204
 
     def events(self, url: str, client: str, secret: str, last_id: str | None) -> Iterator[Event]:
         """Yields the events of a feed until it ends."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 import threading
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
@@ -16,6 +16,8 @@ from .proof import CLOCKS_APART_SECONDS, PROOFS_KEPT, Proof, UsedProofs, check_p
 from .signed import Jws, is_index, modern, seconds, string
 
 TOKEN_BYTES_MAX = 16 * 1024
+# The default `max_staleness` for a token without `status`. It equals that of a list with the default `ttl`.
+UNLISTED_STALENESS_SECONDS = 150
 # RFC 3986 section 3.2, without a user.
 _AUTHORITY = r"[\w.~%:\[\]-]*"
 _TARGET = re.compile(rf"(?:https?://{_AUTHORITY})?(/[^?#]*)(?:\?[^#]*)?", re.IGNORECASE | re.ASCII)
@@ -34,31 +36,26 @@ class Request(NamedTuple):
     """The certificate of the client's TLS connection, in DER."""
 
 
-class Due(NamedTuple):
-    """A document that should be fetched: the status list or `/in-service` at `url`, or else the keys of the issuer."""
+Due = str
+"""A document that should be fetched: the address of a status list, or the issuer for its keys."""
 
-    issuer: Issuer
-    url: str | None = None
 
-    @classmethod
-    def in_service(cls, issuer: Issuer) -> Due:
-        return cls(issuer, f"{issuer.issuer}/in-service")
+class Listed(NamedTuple):
+    """The entry of a token in a status list."""
 
-    @property
-    def is_question(self) -> bool:
-        return self == self.in_service(self.issuer)
+    uri: str
+    index: int
 
 
 class Token(NamedTuple):
     """A token whose signature, issuer and audience are verified."""
 
     access: Access
-    issuer: Issuer
     key: PublishedKey
     begins: int
     bound_to: Any
-    list: str
-    index: int
+    check: Listed | int
+    """What tells whether it is revoked: its entry in a list, or without `status` only its `iat`."""
 
 
 class Status(NamedTuple):
@@ -73,14 +70,13 @@ _REVOKED = Status("revoked"), ()
 
 
 class Service:
-    """What a service accepts, and what it knows of its issuers."""
+    """What a service accepts, and what it knows of its issuer."""
 
     def __init__(
         self,
         issuer: str,
         audience: str,
         *,
-        stand_ins: Iterable[str] = (),
         typ: str = "at+jwt",
         base_url: str | None = None,
         max_staleness: int | None = None,
@@ -88,8 +84,7 @@ class Service:
         tokens_kept: int = 4096,
         proofs_kept: int = PROOFS_KEPT,
     ):
-        self.issuers = {issuer: Issuer(issuer)} | {other: Issuer(other, True) for other in stand_ins}
-        self._home = self.issuers[issuer]
+        self.issuer = Issuer(issuer)
         self._audience, self._typ = audience, typ.lower()
         self._base_url = (base_url or "{0.scheme}://{0.netloc}".format(urlsplit(audience))).rstrip("/")
         self._max_staleness, self._accept_unknown = max_staleness, accept_unknown
@@ -113,7 +108,7 @@ class Service:
             digest = hashlib.sha256(text.encode(errors="replace")).digest()
             token = self._tokens.get(digest)
             # A key that is no longer published ends its tokens.
-            if token is None or token.issuer.keys.get(token.key.kid) is not token.key:
+            if token is None or self.issuer.keys.get(token.key.kid) is not token.key:
                 token = self._read(text, now)
                 self._keep(digest, token)
             access = token.access
@@ -126,13 +121,11 @@ class Service:
                 proof = self._check_binding(token.bound_to, request, scheme, digest, now)
             if not access.scopes.issuperset(scopes):
                 raise Refusal("scope", scopes=scopes)
-            (answer, since), due = self._status(token.issuer, token.begins, token.list, token.index, now)
+            (answer, since), due = self._status(token.check, now)
             if answer != "valid":
-                listed = Due(token.issuer, token.list)
-                needed = listed if listed in due else None
+                needed = next((document for document in due if document != self.issuer.issuer), None)
                 if answer == "revoked" or not self._accept_unknown or (needed and needed not in tried):
-                    is_lacking = answer == "unknown" and not self._accept_unknown
-                    raise Refusal(answer, since=since, due=needed, issuer=token.issuer if is_lacking else None)
+                    raise Refusal(answer, since=since, due=needed)
                 access = access._replace(since=since or 0)
             if proof is not None:
                 self._proofs.use(proof, now)
@@ -140,36 +133,6 @@ class Service:
             refused.scheme = scheme
             raise
         return access, due
-
-    def refer_to_stand_in(self, refused: Refusal, began: int, now: int, tried: Collection[Due] = ()) -> Refusal:
-        """Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
-
-        Clients replace a token only after 401. The answers of `/in-service` count as of `began`, the arrival of the
-        request, because they would be too old after its wait for a silent region.
-        """
-        stand_ins = [issuer for issuer in self.issuers.values() if issuer is not self._home]
-        home = self._home.in_service
-        if refused.issuer is not self._home or not stand_ins or home.recent(began, now):
-            return refused
-        documents = [refused.due] if refused.due else []
-        # An evacuated region still publishes, so a request that has begun to fetch from it continues.
-        is_fetching = any(not due.is_question for due in tried)
-        if home.recent(began, now) is False and any(other.in_service.recent(began, now) for other in stand_ins):
-            scheme = refused.scheme
-            refused = Refusal("stand_in_serves")
-            refused.scheme = scheme
-            wanted = documents
-            may_wait = is_fetching
-        else:
-            unasked = [issuer for issuer in (self._home, *stand_ins) if issuer.in_service.recent(began, now) is None]
-            questions = [Due.in_service(issuer) for issuer in unasked]
-            was_lost = home.last is False and any(other.in_service.last for other in stand_ins)
-            wanted = questions + documents if was_lost and not is_fetching else documents + questions
-            may_wait = True
-        wanted = [due for due in wanted if due not in tried]
-        refused.due = wanted.pop(0) if wanted and may_wait else None
-        refused.background = tuple(wanted)
-        return refused
 
     def _keep(self, digest: bytes, token: Token) -> None:
         with self._lock:
@@ -187,15 +150,12 @@ class Service:
             raise Refusal("malformed") from None
         if signed.typ != self._typ:
             raise Refusal("wrong_type")
-        claims = signed.claims
-        issuer = self.issuers.get(str(claims.get("iss")))
-        if issuer is None or claims.get("exq_home") != issuer.home:
+        claims, issuer = signed.claims, self.issuer
+        if claims.get("iss") != issuer.issuer:
             raise Refusal("issuer")
         key = issuer.keys.get(signed.parameter("kid"))
         if key is None:
-            if issuer.has_current_keys(now):
-                raise Refusal("key_unknown", due=Due(issuer))
-            raise Refusal("unavailable", due=Due(issuer), issuer=issuer)
+            raise Refusal("key_unknown" if issuer.has_current_keys(now) else "unavailable", due=issuer.issuer)
         if modern(signed.parameter("alg")) != key.algorithm or not signed.is_signed_with(key.key):
             raise Refusal("signature")
         audience = claims.get("aud")
@@ -226,29 +186,33 @@ class Service:
 
     def status(self, claims: Mapping[str, Any], now: int) -> tuple[Status, tuple[Due, ...]]:
         """Returns the status of a token that another library has verified. Raises Refusal."""
-        issuer = self.issuers.get(str(claims.get("iss")))
-        if issuer is None:
+        if claims.get("iss") != self.issuer.issuer:
             raise Refusal("issuer")
         try:
-            begins, reference = seconds(claims.get("iat", now)), _reference(claims, issuer)
+            check = _check(claims, self.issuer)
         except (KeyError, OverflowError, TypeError, ValueError):
             raise Refusal("malformed") from None
-        return self._status(issuer, begins, *reference, now)
+        return self._status(check, now)
 
-    def _status(self, issuer: Issuer, begins: int, uri: str, index: int, now: int) -> tuple[Status, tuple[Due, ...]]:
-        """Checks what depends on the age of documents."""
-        if issuer.revoked and issuer.has_reported(uri, index):
+    def _status(self, check: Listed | int, now: int) -> tuple[Status, tuple[Due, ...]]:
+        """Checks what depends on the age of documents. The list is the first one that is due."""
+        issuer = self.issuer
+        if issuer.revoked and isinstance(check, Listed) and issuer.has_reported(*check):
             return _REVOKED
         due: tuple[Due, ...] = ()
         if issuer.has_old_keys(now):
             if not issuer.has_current_keys(now):
-                raise Refusal("unavailable", due=Due(issuer), issuer=issuer)
-            due = (Due(issuer),)
-        if issuer.home is not None:
-            due += self._check_stand_in(begins, now)
+                raise Refusal("unavailable", due=issuer.issuer)
+            due = (issuer.issuer,)
+        if not isinstance(check, Listed):
+            return self._unlisted_status(check, now), due
+        uri, index = check
         known = issuer.lists.get(uri)
+        # After 410 a token gets 401, because clients replace it only then. The list is still requested first: the
+        # region may have returned, and its new tokens name the same list.
+        is_gone = issuer.is_gone(uri, now)
         if known is None or known.expires <= now:
-            raise Refusal("unavailable", due=Due(issuer, uri), issuer=issuer)
+            raise Refusal("stale" if is_gone else "unavailable", due=uri)
         status = known.status(index)
         if status is None:
             raise Refusal("malformed")
@@ -259,19 +223,24 @@ class Service:
         # A list that does not change is signed once in a `ttl`, and then used for another one.
         max_staleness = 2 * known.ttl + 30 if self._max_staleness is None else self._max_staleness
         is_known = since is not None and now <= since + max_staleness
+        if is_gone and not is_known and not self._accept_unknown:
+            raise Refusal("stale", due=uri)
         # The region may have a better list at any moment.
         is_poor = not is_known or known.as_of is None
-        if known.is_old(now) or (is_poor and known.fetched != now):
-            due = (Due(issuer, uri), *due)
+        if not is_gone and (known.is_old(now) or (is_poor and known.fetched != now)):
+            due = (uri, *due)
         return _VALID if is_known else Status("unknown", since), due
 
-    def _check_stand_in(self, begins: int, now: int) -> tuple[Due, ...]:
-        """Refuses the token of a stand-in unless the home region was found out of service."""
-        question = Due.in_service(self._home)
-        is_old = self._home.in_service.is_old(now)
-        if self._home.in_service.admits(begins, now):
-            return (question,) if is_old else ()
-        raise Refusal("unavailable", due=question) if is_old else Refusal("home_serves")
+    def _unlisted_status(self, issued: int, now: int) -> Status:
+        """Returns the status of a token without `status`, such as a stand-in's. The feed does not report it."""
+        # An `iat` far ahead would keep the token fresh for as long.
+        if issued > now + CLOCKS_APART_SECONDS:
+            raise Refusal("not_yet_valid")
+        if now - issued <= (UNLISTED_STALENESS_SECONDS if self._max_staleness is None else self._max_staleness):
+            return _VALID
+        if not self._accept_unknown:
+            raise Refusal("stale")
+        return Status("unknown", issued)
 
 
 def _path(request: Any) -> str:
@@ -316,17 +285,20 @@ def _token(signed: Jws, issuer: Issuer, key: PublishedKey) -> Token:
     subject, client = string(claims["sub"]), string(claims["client_id"])
     scopes = frozenset(filter(None, scope.split(" ")) if isinstance(scope, str) else ())
     roles = tuple([role for role in roles if isinstance(role, str)]) if isinstance(roles, list) else ()
-    access = Access(subject, client, scopes, roles, seconds(claims["exp"]), signed.payload, issuer.home)
+    access = Access(subject, client, scopes, roles, seconds(claims["exp"]), signed.payload)
     begins = seconds(claims["iat"])
     if "nbf" in claims:
         begins = max(begins, seconds(claims["nbf"]))
     bound_to = claims["cnf"] or {} if "cnf" in claims else None
-    return Token(access, issuer, key, begins, bound_to, *_reference(claims, issuer))
+    return Token(access, key, begins, bound_to, _check(claims, issuer))
 
 
-def _reference(claims: Mapping[str, Any], issuer: Issuer) -> tuple[str, int]:
+def _check(claims: Mapping[str, Any], issuer: Issuer) -> Listed | int:
+    """Reads `Token.check`. A `status` that is malformed does not count as an absent one."""
+    if "status" not in claims:
+        return seconds(claims["iat"])
     reference = claims["status"]["status_list"]
     uri, index = reference["uri"], reference["idx"]
     if not issuer.publishes(uri) or not is_index(index, LIST_SIZE):
         raise ValueError("the status is not in a list of the issuer")
-    return uri, index
+    return Listed(uri, index)

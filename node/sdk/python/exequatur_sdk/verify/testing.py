@@ -55,7 +55,10 @@ class TestRegion:
         return verifier
 
     def token(self, scope: str = "", *, subject: str = "alice", seconds: int = 300, **claims: Any) -> str:
-        """Returns an access token. `claims` are added, or replace those of the token."""
+        """Returns an access token. `claims` are added, or replace those of the token.
+
+        A claim that is None is left out: a stand-in's token has no `status`.
+        """
         self._issued += 1
         identity = hashlib.sha256(self._seed + self._issued.to_bytes(8, "big")).digest()
         now = int(time.time())
@@ -71,7 +74,7 @@ class TestRegion:
             "scope": scope,
             "status": {"status_list": {"idx": index, "uri": self._list}},
         }
-        return self._key.sign("at+jwt", made | claims)
+        return self._key.sign("at+jwt", {name: value for name, value in (made | claims).items() if value is not None})
 
     def revoke(self, token: str) -> None:
         """Revokes a token. The verifiers of this region learn it at once."""
@@ -97,19 +100,17 @@ class TestRegion:
             f"{self.issuer}/.well-known/openid-configuration": {
                 "issuer": self.issuer,
                 "jwks_uri": f"{self.issuer}/jwks",
+                "home_jwks_uri": f"{self.issuer}/jwks/home",
                 "status_list_jwks_uri": f"{self.issuer}/jwks/status-lists",
                 "revocation_feed_endpoint": f"{self.issuer}/revocations",
             },
             f"{self.issuer}/jwks": {"keys": [self._key.jwk]},
+            f"{self.issuer}/jwks/home": {"keys": [self._key.jwk]},
             f"{self.issuer}/jwks/status-lists": {"keys": [self._list_key.jwk]},
         }
         if url not in documents:
             raise OSError(f"{url} does not exist")
         return json.dumps(documents[url]).encode()
-
-    def is_in_service(self, url: str) -> bool:
-        """Returns True for this region, and False for its stand-ins."""
-        return url == f"{self.issuer}/in-service"
 
     def events(self, url: str, client: str, secret: str, last_id: str | None) -> Iterator[Event]:
         """Returns no events: `revoke` reaches the verifiers directly."""
@@ -117,7 +118,7 @@ class TestRegion:
 
     def _tell(self, name: str, data: dict[str, Any]) -> None:
         for verifier in self._verifiers:
-            verifier._home.take_event(name, data, int(time.time()))
+            verifier._issuer.take_event(name, data, int(time.time()))
 
     def _status_list(self) -> str:
         now = int(time.time())

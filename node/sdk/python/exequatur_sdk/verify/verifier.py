@@ -6,18 +6,19 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
 from .._http import check_issuer
 from .answers import Access, Refusal
-from .documents import LIST_BYTES_MAX, Issuer, KeyUnknown
-from .http import Http
+from .documents import LIST_BYTES_MAX, KeyUnknown
+from .http import Gone, Http
 from .service import Due, Service, Status
 
-# However many tokens name an unknown key, the keys are fetched once in this time.
-KEYS_PAUSE_SECONDS = 10
+# However many tokens name an unknown key, the keys are fetched once in this time. The first tokens of a stand-in
+# may be refused for as long.
+KEYS_PAUSE_SECONDS = 2
 FAILURE_PAUSE_SECONDS = 2
 # An attempt may hang, or its thread may be lost in a fork.
 ATTEMPT_SECONDS = 30
@@ -43,13 +44,14 @@ class Verifier:
     - `audience`: the `id` of the service's `[[resource]]`.
     - `feed`: id and secret of a client that `introspect_as` of the resource names. With it, the service learns of a
       revocation within milliseconds.
-    - `stand_ins`: further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted while
-      the region is out of service.
+    - `home_keys_only`: accept only the keys of the region itself, and so no token of a stand-in. The service is then
+      unavailable in a failover.
     - `typ`: `JWT` if the `[[resource]]` says so.
     - `base_url`: the address of the service's `/`, as clients use it. Proofs (DPoP) name it. By default, it is the
       host of `audience`.
     - `max_staleness`: for how many seconds revocations may be unknown. By default, twice the `ttl` of the region's
-      status lists and 30 s.
+      status lists and 30 s. A stand-in's token is in no list, and is accepted for this time from its `iat`: by default
+      for 150 s.
     - `accept_unknown`: accept tokens also after that time. `Access.since` then tells since when.
     """
 
@@ -59,7 +61,7 @@ class Verifier:
         audience: str,
         *,
         feed: tuple[str, str] | None = None,
-        stand_ins: Iterable[str] = (),
+        home_keys_only: bool = False,
         typ: str = "at+jwt",
         base_url: str | None = None,
         max_staleness: int | None = None,
@@ -67,23 +69,21 @@ class Verifier:
         tokens_kept: int = 4096,
         http: Http | None = None,
     ):
-        stand_ins = tuple(stand_ins)
-        for url in (issuer, *stand_ins):
-            check_issuer(url)
+        check_issuer(issuer)
         self._service = Service(
             issuer,
             audience,
-            stand_ins=stand_ins,
             typ=typ,
             base_url=base_url,
             max_staleness=max_staleness,
             accept_unknown=accept_unknown,
             tokens_kept=tokens_kept,
         )
-        self._home = self._service.issuers[issuer]
+        self._issuer = self._service.issuer
+        self._token_keys = "home_jwks_uri" if home_keys_only else "jwks_uri"
         self._http = http or Http()
         self._lock = threading.Lock()
-        self._renewals: dict[tuple[str, str | None], _Renewal] = {}
+        self._renewals: dict[Due, _Renewal] = {}
         self._feed = feed
         self._follower: threading.Thread | None = None
 
@@ -98,7 +98,7 @@ class Verifier:
         return access
 
     def status(self, claims: Mapping[str, Any]) -> Status:
-        """Returns the status of a token that another library has verified, given its claims."""
+        """Returns the status of a token that another library has verified, given its claims. Raises Refusal."""
         status, due = self._decide(lambda now, _: self._service.status(claims, now))
         renewals = [self._renewal(document) for document in due]
         # The list is the first document.
@@ -109,8 +109,8 @@ class Verifier:
     @property
     def as_of(self) -> int | None:
         """The time up to which every revocation is known, in seconds since 1970."""
-        lists = [known.as_of or 0 for known in self._home.lists.values()]
-        return max(self._home.as_of or 0, min(lists, default=0)) or None
+        lists = [known.as_of or 0 for known in self._issuer.lists.values()]
+        return max(self._issuer.as_of or 0, min(lists, default=0)) or None
 
     def _decide(self, decide: Callable[[int, Collection[Due]], Any]) -> Any:
         """Decides. Waits for a document if that could change the answer, and decides again."""
@@ -118,74 +118,69 @@ class Verifier:
             self._follow_feed(*self._feed)
         tried: list[Due] = []
         deadline = 0.0
-        began = int(time.time())
         while True:
-            now = int(time.time())
             try:
-                return decide(now, tried)
-            except Refusal as first:
-                refused = self._service.refer_to_stand_in(first, began, now, tried)
-            for document in refused.background:
-                self._renewal(document)
-            if refused.due is None or refused.due in tried:
-                raise refused
-            tried.append(refused.due)
+                return decide(int(time.time()), tried)
+            except Refusal as refused:
+                if refused.due is None or refused.due in tried:
+                    raise
+                tried.append(refused.due)
             deadline = deadline or time.monotonic() + WAIT_SECONDS
             self._renewal(tried[-1]).done.wait(deadline - time.monotonic())
 
     def _renewal(self, due: Due) -> _Renewal:
         """Fetches a document in the background, unless that is in progress or was tried a moment ago."""
-        name = (due.issuer.issuer, due.url)
         with self._lock:
-            last = self._renewals.get(name)
+            last = self._renewals.get(due)
             if last is None or last.next <= time.monotonic():
-                last = self._renewals[name] = _Renewal()
+                last = self._renewals[due] = _Renewal()
                 threading.Thread(target=self._fetch, args=(due, last), daemon=True).start()
         return last
 
     def _fetch(self, due: Due, renewal: _Renewal) -> None:
-        pause = FAILURE_PAUSE_SECONDS
+        pause, is_list = FAILURE_PAUSE_SECONDS, due != self._issuer.issuer
         try:
-            if due.url is None:
-                self._fetch_keys(due.issuer)
-                pause = KEYS_PAUSE_SECONDS
-            elif due.is_question:
-                is_in_service = self._http.is_in_service(due.url)
-                due.issuer.in_service.take_answer(is_in_service, int(time.time()))
+            if is_list:
+                self._fetch_list(due)
                 pause = 0
             else:
-                self._fetch_list(due.issuer, due.url)
-                pause = 0
+                self._fetch_keys()
+                pause = KEYS_PAUSE_SECONDS
         except Exception as error:  # whatever a server answers must not end the service
-            _log.warning("cannot renew %s of %s: %s", due.url or "the keys", due.issuer.issuer, error)
+            _log.warning("cannot renew %s: %s", due if is_list else f"the keys of {due}", error)
         renewal.next = time.monotonic() + pause
         renewal.done.set()
 
-    def _fetch_keys(self, issuer: Issuer) -> None:
+    def _fetch_keys(self) -> None:
         """Fetches the keys for tokens and those for lists."""
-        metadata, requested = self._metadata(issuer), int(time.time())
-        keys = self._http.get(_address(metadata, "jwks_uri"))
+        metadata, requested = self._metadata(), int(time.time())
+        keys = self._http.get(_address(metadata, self._token_keys))
         list_keys = self._http.get(_address(metadata, "status_list_jwks_uri"))
-        issuer.take_keys(keys, list_keys, requested)
+        self._issuer.take_keys(keys, list_keys, requested)
 
-    def _fetch_list(self, issuer: Issuer, uri: str) -> None:
+    def _fetch_list(self, uri: str) -> None:
+        issuer = self._issuer
         known = issuer.lists.get(uri)
         if known is not None and known.fetched == int(time.time()):
             return  # it was renewed after the request that needs it had begun
         is_taken = False
         while not is_taken:  # after a reset, the version that was on its way is too old
             resets = issuer.resets
-            text = self._http.get(uri, LIST_BYTES_MAX).decode()
+            try:
+                text = self._http.get(uri, LIST_BYTES_MAX).decode()
+            except Gone:
+                issuer.take_gone(uri, int(time.time()))
+                return
             try:
                 is_taken = issuer.take_list(uri, text, resets, int(time.time()))
             except KeyUnknown:
-                self._renewal(Due(issuer)).done.wait()
+                self._renewal(issuer.issuer).done.wait()
                 is_taken = issuer.take_list(uri, text, resets, int(time.time()))
 
-    def _metadata(self, issuer: Issuer) -> dict[str, Any]:
-        """Fetches the metadata of an issuer (RFC 8414)."""
-        metadata = json.loads(self._http.get(f"{issuer.issuer}/.well-known/openid-configuration"))
-        if metadata["issuer"] != issuer.issuer:
+    def _metadata(self) -> dict[str, Any]:
+        """Fetches the metadata of the issuer (RFC 8414)."""
+        metadata = json.loads(self._http.get(f"{self._issuer.issuer}/.well-known/openid-configuration"))
+        if metadata["issuer"] != self._issuer.issuer:
             raise ValueError("its metadata names another issuer: configure the issuer exactly as it names itself")
         return metadata
 
@@ -202,12 +197,12 @@ class Verifier:
         last_id, pause = None, 1
         while True:
             try:
-                url = _address(self._metadata(self._home), "revocation_feed_endpoint")
+                url = _address(self._metadata(), "revocation_feed_endpoint")
                 for event in self._http.events(url, client, secret, last_id):
-                    self._home.take_event(event.name, event.data, int(time.time()))
+                    self._issuer.take_event(event.name, event.data, int(time.time()))
                     last_id, pause = event.id, 1
             except Exception as error:  # whatever a server answers must not end the service
-                _log.warning("the feed of %s is interrupted: %s", self._home.issuer, error)
+                _log.warning("the feed of %s is interrupted: %s", self._issuer.issuer, error)
             time.sleep(pause)
             pause = min(2 * pause, FEED_PAUSE_MAX_SECONDS)
 

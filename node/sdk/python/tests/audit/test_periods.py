@@ -53,6 +53,29 @@ class Choice(Case):
         self.assertIsNone(self.check(0, scene)["completeness"])
 
 
+class Windows(Case):
+    def scene(self, *windows):
+        scene = of(beat(3000, A))
+        for region, since, until in windows:
+            row = {"region": region, "stand_in": "us", "since": since, "until": until}
+            scene.more_lists.append({"keys": [], "failover_windows": [row]})
+        return scene
+
+    def test_a_verdict_names_the_failover_windows_of_its_regions_that_overlap_the_period(self):
+        outside = (("eu", 10, None), ("eu", 10, 999), ("eu", 2000, None), ("ap", 1500, 1600))
+        scene = self.scene(*outside, ("eu", 1999, None), ("eu", 900, 1000), ("eu", 900, 950))
+        says = "us could sign under the issuer of eu from 1970-01-01T00:15:00Z to 1970-01-01T00:16:40Z"
+        report = self.check(0, scene, *period_options(1000, 2000), says=says)
+        times = [(row["since"], row["until"]) for row in report["failover_windows"]]
+        self.assertEqual(times, [(900, 1000), (1999, None)])
+        self.assertEqual(len(self.check(0, scene)["failover_windows"]), 4)
+        self.assertNotIn("failover_windows", self.check(0, self.scene(*outside), *period_options(1000, 2000)))
+
+    def test_a_list_with_a_malformed_window_is_not_used(self):
+        for window in (("eu", -1, None), ("eu", 1, "2"), (None, 1, 2)):
+            self.check(1, self.scene(window), says="is not a list of keys")
+
+
 class Completeness(Case):
     def test_a_period_needs_a_heartbeat_from_the_margin_after_it(self):
         self.assertEqual(self.reasons(of(token(1500), beat(2020, A))), [])

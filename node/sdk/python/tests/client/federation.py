@@ -10,24 +10,20 @@ GRANT = {"access_token": "a grant", "token_type": "N_A"}
 
 
 class Federation:
-    """The regions `eu`, `us` and `ap`. `us` stands in for `eu` at `/for/eu`."""
+    """The regions `eu`, `us` and `ap`."""
 
     def __init__(self, home_regions):
-        self.requests, self.answers, self.issued, self.standing_in = [], {}, {}, False
-        self.home_says = None
-        self.lock, self.stopped = threading.Lock(), threading.Event()
+        self.requests, self.answers, self.issued = [], {}, {}
+        self.lock = threading.Lock()
         self.servers = {name: self._start(name) for name in ("eu", "us", "ap")}
-        regions = {name: {"issuer": self.url(name), "stand_ins": []} for name in self.servers}
-        regions["eu"]["stand_ins"] = [self.url("us/for/eu")]
-        regions["sa"] = {"issuer": "http://127.0.0.1:1", "stand_ins": []}
+        regions = {name: {"issuer": self.url(name)} for name in self.servers}
+        regions["sa"] = {"issuer": "http://127.0.0.1:1"}
         self.file = {"regions": regions, "home_regions": home_regions}
 
-    def url(self, issuer):
-        region, _, path = issuer.partition("/")
-        return f"http://127.0.0.1:{self.servers[region].server_port}" + (f"/{path}" if path else "")
+    def url(self, region):
+        return f"http://127.0.0.1:{self.servers[region].server_port}"
 
     def stop(self):
-        self.stopped.set()
         for server in self.servers.values():
             server.shutdown()
             server.server_close()
@@ -50,16 +46,13 @@ class Federation:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         return server
 
-    def answer(self, handler, region, form):
-        path, _, endpoint = handler.path.rpartition("/")
-        issuer = region + path
+    def answer(self, handler, issuer, form):
+        endpoint = handler.path.rpartition("/")[2]
         with self.lock:
             headers = dict(handler.headers)
             self.requests.append({"issuer": issuer, "headers": headers, "form": form, "kind": kind(endpoint, form)})
             answers = self.answers.get(issuer, [])
-            given = answers.pop(0) if answers and form else self._usual(issuer, endpoint, form)
-        if given.get("silent"):
-            self.stopped.wait(60)
+            given = answers.pop(0) if answers and form else self._usual(issuer, form)
         if given.get("hang_up"):
             handler.close_connection = True
             return
@@ -71,16 +64,11 @@ class Federation:
             if name in given:
                 handler.send_header(name.replace("_", "-"), given[name])
         handler.send_header("Content-Type", "application/json")
-        handler.send_header("Content-Length", str(0 if given["status"] == 204 else len(body)))
+        handler.send_header("Content-Length", str(len(body)))
         handler.end_headers()
-        if given["status"] != 204:
-            handler.wfile.write(body.encode())
+        handler.wfile.write(body.encode())
 
-    def _usual(self, issuer, endpoint, form):
-        if endpoint == "in-service" and issuer == "eu":
-            return self.home_says or {"status": 503 if self.standing_in else 204}
-        if endpoint == "in-service":
-            return {"status": 204 if self.standing_in else 503}
+    def _usual(self, issuer, form):
         if "audience" in form:
             return {"status": 200, "body": GRANT}
         number = self.issued[issuer] = self.issued.get(issuer, 0) + 1

@@ -36,14 +36,10 @@ class ClientTest(unittest.TestCase):
         )
         for module in "client", "global_token", "region":
             self.enterContext(mock.patch(f"exequatur_sdk.client.{module}.time", clock))
-        # A region does not count as silent because the machine pauses.
-        self.enterContext(mock.patch("exequatur_sdk.client.global_token.SILENCE_SECONDS", 60))
-        self.enterContext(mock.patch("exequatur_sdk.client.region.QUESTION_SECONDS", 60))
 
-    def client(self, secret="a secret", key=None, observe=None, secret_to_stand_ins=True):
+    def client(self, secret="a secret", key=None, observe=None):
         credentials = {name: ("shop", secret) for name in ("eu", "us", "ap")}
-        options = {"secret_to_stand_ins": True} if secret_to_stand_ins else {}
-        return Client(self.federation.file, credentials, CASES["services"], key, observe, **options)
+        return Client(self.federation.file, credentials, CASES["services"], key, observe)
 
     def received(self):
         """Returns the new requests."""
@@ -61,16 +57,14 @@ class Cases(ClientTest):
     def run_case(self, case):
         home = {"address": {"home/region": case["home"]}} if "home" in case else {}
         other = {"address": {"home/region": case["with_claims"]}} if isinstance(case.get("with_claims"), str) else {}
-        client, last = self.client(secret_to_stand_ins=case.get("secret_to_stand_ins", True)), None
+        client, last = self.client(), None
         for call in case["calls"]:
             claims = {"iss": case.get("issuer", "https://login.example"), **home, **call.get("claims", {})}
             token = "opaque" if case.get("opaque") else global_token(claims)
             known = {**claims, **other} if "with_claims" in case else None
             current = None if case.get("logged_out") else token
-            self.federation.home_says = {"status": call["home_says"]} if "home_says" in call else None
             self.now += call.get("after", 0)
             self.federation.answers = copy.deepcopy(call.get("answers", {}))
-            self.federation.standing_in = call.get("standing_in", False)
             issued = error = None
             try:
                 refused = last if call.get("refused") else None
@@ -96,46 +90,12 @@ class Details(ClientTest):
     def test_whatever_the_regions_answer_no_other_region_gets_the_global_token(self):
         token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}})
         services, faults = CASES["services"], CASES["faults"]
-        for service, is_lost, *answers in itertools.product(services, [False, True], faults, faults):
-            everywhere = ("eu", "us", "ap", "us/for/eu")
-            self.federation.answers = {issuer: list(answers) for issuer in everywhere}
-            self.federation.standing_in = is_lost
+        for service, *answers in itertools.product(services, faults, faults):
+            self.federation.answers = {region: list(answers) for region in ("eu", "us", "ap")}
             with contextlib.suppress(ExequaturError):
                 self.client().token_for(service, token)
             got = {request["issuer"] for request in self.received() if token in str(request)}
-            self.assertLessEqual({"eu"}, got)
-            self.assertLessEqual(got, {"eu", "us/for/eu"} if is_lost else {"eu"}, answers)
-
-    def test_a_region_that_accepts_connections_and_does_not_answer_is_replaced_by_its_stand_in(self):
-        self.federation.answers, self.federation.standing_in = {"eu": [{"silent": True, "status": 400}]}, True
-        token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}})
-        self.enterContext(mock.patch("exequatur_sdk.client.region.TIMEOUT", (3, 600)))
-        self.enterContext(mock.patch("exequatur_sdk.client.global_token.SILENCE_SECONDS", 0))
-        self.assertEqual(self.client().token_for("https://eu.example", token).text, "us/for/eu 1")
-
-    def test_a_silent_home_region_is_asked_every_five_seconds(self):
-        self.federation.answers, self.federation.standing_in = {"eu": [{"hang_up": True}]}, True
-        client, get, asked = self.client(), requests.get, []
-
-        def silent_at_home(url, **options):
-            if url != self.federation.url("eu/in-service"):
-                return get(url, **options)
-            asked.append(self.now)
-            raise requests.ReadTimeout
-
-        with mock.patch("requests.get", silent_at_home):
-            for self.now in 1000, 1004, 1005:
-                token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}, "n": self.now})
-                self.assertIn("us/for/eu", client.token_for("https://eu.example", token).text)
-        self.assertEqual(asked, [1000, 1005])
-
-    def test_a_client_with_a_key_needs_no_permission_for_a_stand_in(self):
-        jwk = ECKey.generate_key("P-256").as_dict(private=True) | {"alg": "ES256", "kid": "k"}
-        self.federation.answers, self.federation.standing_in = {"eu": [{"hang_up": True}]}, True
-        token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}})
-        self.client(jwk, secret_to_stand_ins=False).token_for("https://eu.example", token)
-        assertion = self.verified(self.received()[-1]["form"]["client_assertion"], jwk)
-        self.assertEqual(assertion["aud"], self.federation.url("us/for/eu"))
+            self.assertEqual(got, {"eu"}, answers)
 
     def test_simultaneous_calls_send_one_request(self):
         client, token = self.client(), global_token({"iss": "https://staff.example"})
@@ -225,7 +185,7 @@ class Details(ClientTest):
                 Client(self.federation.file, credentials, services)
 
     def test_a_region_without_tls_is_refused_at_once(self):
-        file = {"regions": {"uk": {"issuer": "http://127.0.0.1.uk.example", "stand_ins": []}}, "home_regions": {}}
+        file = {"regions": {"uk": {"issuer": "http://127.0.0.1.uk.example"}}, "home_regions": {}}
         with self.assertRaisesRegex(ValueError, "is not an HTTPS URL"):
             Client(file, {"uk": ("shop", "s")})
 

@@ -4,10 +4,11 @@ PLAN is a JSON file: `federation` (by `exequatur config export`), `client` and `
 regions), `people` (their global tokens), `resources` to ask for, and `nodes`: where requests for a host go, if
 nothing resolves its name. Every token is bound to a key.
 
-Prints one JSON object: for each person and resource the issuer of the token, or the id of the error.
+Prints one JSON object: for each person and resource the issuer of the token, `stand-in` if a stand-in has issued it, or
+the id of the error.
 
 With `repeat` in the plan, the first person asks for a new token for the first resource until the program is killed.
-A line is printed whenever the issuer or the error changes. The person's global token is read again each time.
+A line is printed whenever that outcome changes. The person's global token is read again each time.
 """
 
 import base64
@@ -40,14 +41,14 @@ def read_plan():
 
 
 def ask(client, global_token, resource, refused=None):
-    """Returns the issuer and the token, or the id of the error and no token."""
+    """Returns the outcome and the token, or the id of the error and no token."""
     try:
         token = client.token_for(resource, global_token, refused=refused)
     except ExequaturError as error:
         return error.id, None
     claims = json.loads(base64.urlsafe_b64decode(token.text.split(".")[1] + "=="))
     assert "jkt" in claims["cnf"], claims
-    return claims["iss"], token
+    return "stand-in" if "exq_home" in claims else claims["iss"], token
 
 
 def repeat(client, resource):
@@ -64,7 +65,7 @@ def main(plan):
     lead(plan.get("nodes", {}))
     credentials = {region: (plan["client"], plan["secret"]) for region in plan["federation"]["regions"]}
     key = ECKey.generate_key("P-256").as_dict(private=True) | {"alg": "ES256"}
-    client = Client(plan["federation"], credentials, plan["services"], key, secret_to_stand_ins=True)
+    client = Client(plan["federation"], credentials, plan["services"], key)
     if plan.get("repeat"):
         repeat(client, plan["resources"][0])
     people = plan["people"].items()

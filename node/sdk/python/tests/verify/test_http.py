@@ -2,13 +2,14 @@
 
 import base64
 import json
-import threading
 import time
 import unittest
+from types import SimpleNamespace
 from unittest import mock
 
-from exequatur_sdk.verify import Refusal, Request, Verifier
+from exequatur_sdk.verify import Refusal, Request, Verifier, verifier
 from exequatur_sdk.verify.http import Http, parse_events
+from exequatur_sdk.verify.testing import TestRegion
 
 from tests.verify.server import FEED, Server
 
@@ -59,77 +60,6 @@ class Connections(unittest.TestCase):
         self.assertEqual(first["Authorization"], "Basic b3JkZXJzLWFwaTpzK2VjcmV0")
         self.assertEqual((first["Last-Event-ID"], second["Last-Event-ID"]), (None, "a-2"))
 
-    def test_the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in(self):
-        for name in "verifier.WAIT_SECONDS", "http.IN_SERVICE_TIMEOUT_SECONDS":
-            self.enterContext(mock.patch(f"exequatur_sdk.verify.{name}", 60))
-        self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
-        self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
-        home, other = Server(self), Server(self)
-        stand_in = f"{other.url}/for/eu"
-        metadata = other.region.get(other.url + METADATA).replace(other.url.encode(), stand_in.encode())
-        other.answers["/for/eu/.well-known/openid-configuration"] = 200, {}, metadata
-        for path in "/jwks", LIST_KEYS:
-            other.answers[f"/for/eu{path}"] = 200, {}, other.region.get(other.url + path)
-        token = other.region.token(iss=stand_in, exq_home="eu")
-
-        def answer(issuer):
-            verifying = Verifier(issuer, other.region.audience, stand_ins=[stand_in])
-            try:
-                return verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {token}"})).home
-            except Refusal as refused:
-                return refused.reason
-
-        for status, expected in {204: "home_serves", 429: "unavailable", 404: "unavailable", 503: "eu"}.items():
-            home.answers["/in-service"] = status, {}, b""
-            self.assertEqual(answer(home.url), expected, status)
-        self.assertEqual(answer("http://127.0.0.1:1"), "eu")
-
-    def lose_home(self):
-        """Returns a region, its stand-in that serves, and a function that verifies a token of the region."""
-        for name in "verifier.WAIT_SECONDS", "http.IN_SERVICE_TIMEOUT_SECONDS", "http.TIMEOUT_SECONDS":
-            self.enterContext(mock.patch(f"exequatur_sdk.verify.{name}", 600))
-        self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
-        home, other = Server(self), Server(self)
-        home.answers["/in-service"] = 503, {}, b""
-        other.answers["/for/eu/in-service"] = 204, {}, b""
-
-        def answer(verifying=None):
-            verifying = verifying or Verifier(home.url, home.region.audience, stand_ins=[f"{other.url}/for/eu"])
-            try:
-                return verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {home.region.token()}"})).subject
-            except Refusal as refused:
-                return refused.reason
-
-        return home, other, answer
-
-    def test_a_token_of_a_lost_region_gets_401_if_its_stand_in_serves(self):
-        home, other, answer = self.lose_home()
-        self.assertEqual(answer(), "alice", "an evacuated region still publishes")
-        home.answers[METADATA] = 502, {}, b""
-        for status, expected in {204: "stand_in_serves", 503: "unavailable", 404: "unavailable"}.items():
-            other.answers["/for/eu/in-service"] = status, {}, b""
-            self.assertEqual(answer(), expected, status)
-        home.asked.clear()
-        self.assertEqual(answer(Verifier(home.url, home.region.audience)), "unavailable")
-        self.assertEqual([path for path, _ in home.asked], [METADATA])
-
-    def test_requests_do_not_wait_for_a_silent_region_while_its_stand_in_serves(self):
-        home, other, answer = self.lose_home()
-        clock = self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
-        http, ended = Http(), threading.Event()
-        self.addCleanup(ended.set)
-        verifying = Verifier(home.url, home.region.audience, stand_ins=[f"{other.url}/for/eu"], http=http)
-        http.get = lambda *_: ended.wait()
-        with mock.patch("exequatur_sdk.verify.verifier.WAIT_SECONDS", 0.01):
-            wait_until(lambda: answer(verifying) == "stand_in_serves")
-        for seconds, questions in (1, 0), (1, 1):
-            other.asked.clear()
-            clock.return_value += seconds
-            answers = []
-            threading.Thread(target=lambda into=answers: into.append(answer(verifying)), daemon=True).start()
-            wait_until(answers.__len__)
-            self.assertEqual((answers, len(other.asked)), (["stand_in_serves"], questions))
-
     def test_lists_are_never_verified_with_the_keys_of_tokens(self):
         self.enterContext(mock.patch("exequatur_sdk.verify.verifier.WAIT_SECONDS", 60))
         self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
@@ -176,3 +106,79 @@ class Connections(unittest.TestCase):
             b"data: {}\n",
         ]
         self.assertEqual(list(parse_events(iter(lines))), [("reset", "5", {})])
+
+
+class Failover(unittest.TestCase):
+    """The server answers as the region's balancer does."""
+
+    def setUp(self):
+        self.enterContext(mock.patch.object(verifier, "WAIT_SECONDS", 60))
+        self.enterContext(mock.patch.object(verifier, "_log"))
+        self.now = 1_782_000_000
+        clock = SimpleNamespace(time=lambda: self.now, monotonic=lambda: self.now)
+        for module in "verifier", "testing":
+            self.enterContext(mock.patch(f"exequatur_sdk.verify.{module}.time", clock))
+        self.server = Server(self)
+        self.home = self.server.region
+        self.stand_in = TestRegion(self.home.issuer, self.home.audience, seed=1)
+        self.list = self.home._list.removeprefix(self.home.issuer)
+
+    def fail_over(self):
+        keys = {"keys": [self.home._key.jwk, self.stand_in._key.jwk]}
+        self.server.answers = {
+            "/jwks": (200, {}, json.dumps(keys).encode()),
+            "/jwks/home": (503, {}, b""),
+            self.list: (410, {}, b""),
+        }
+
+    def verifier(self, **options):
+        return Verifier(self.home.issuer, self.home.audience, **options)
+
+    def answer(self, verifying, token):
+        try:
+            verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {token}"}))
+            return 200
+        except Refusal as refused:
+            return refused.status, refused.reason
+        finally:
+            for renewal in list(verifying._renewals.values()):
+                renewal.done.wait()
+
+    def test_a_running_service_follows_a_failover_and_the_return(self):
+        verifying, early = self.verifier(), self.home.token()
+        self.assertEqual(self.answer(verifying, early), 200)
+        self.server.answers = dict.fromkeys(("/jwks", LIST_KEYS, self.list), (503, {}, b""))
+        self.now += 151
+        self.assertEqual(self.answer(verifying, early), (503, "unknown"))
+        self.assertEqual(self.answer(verifying, self.stand_in.token(status=None)), (401, "key_unknown"))
+        self.fail_over()
+        self.now += verifier.FAILURE_PAUSE_SECONDS
+        self.assertEqual(self.answer(verifying, self.stand_in.token(status=None)), 200)
+        self.assertEqual(self.answer(verifying, early), (401, "stale"))
+        self.server.answers = {}
+        self.assertEqual(self.answer(verifying, self.home.token()), 200)
+        self.now += 300
+        self.assertEqual(self.answer(verifying, self.stand_in.token(status=None)), (401, "key_unknown"))
+
+    def test_a_service_starts_while_a_stand_in_serves(self):
+        self.fail_over()
+        verifying, token = self.verifier(), self.stand_in.token(status=None)
+        self.assertEqual(self.answer(verifying, token), 200)
+        self.assertEqual(self.answer(verifying, self.home.token()), (401, "stale"))
+        self.now += 151
+        self.assertEqual(self.answer(verifying, token), (401, "stale"))
+
+    def test_only_410_for_a_list_makes_a_token_stale(self):
+        for path, status in (self.list, 404), (self.list, 503), ("/jwks", 410):
+            self.server.answers = {path: (status, {}, b"")}
+            self.assertEqual(self.answer(self.verifier(), self.home.token()), (503, "unavailable"))
+
+    def test_a_service_with_only_home_keys_refuses_the_failover_key(self):
+        self.fail_over()
+        verifying, token = self.verifier(home_keys_only=True), self.stand_in.token(status=None)
+        self.assertEqual(self.answer(verifying, token), (503, "unavailable"))
+        # After the return, `/jwks` has the failover key until its window ends.
+        del self.server.answers["/jwks/home"], self.server.answers[self.list]
+        self.now += verifier.FAILURE_PAUSE_SECONDS
+        self.assertEqual(self.answer(verifying, token), (401, "key_unknown"))
+        self.assertEqual(self.answer(verifying, self.home.token()), 200)

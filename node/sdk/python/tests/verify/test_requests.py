@@ -19,7 +19,7 @@ ODD_VALUES = ["null", "true", "-1", "7.5", "1e999", "9" * 5000, '""', '"\\ud800"
 def verify(request):
     service = Service(**VECTORS["config"])
     for step in BOUND[:-1]:
-        take(service.issuers[VECTORS["config"]["issuer"]], step, VECTORS["now"])
+        take(service.issuer, step, VECTORS["now"])
     service.verify(request, (), VECTORS["now"])
 
 

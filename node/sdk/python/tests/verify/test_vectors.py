@@ -17,7 +17,7 @@ VECTORS = json.loads(FILE.read_text())
 
 
 def named(*documents):
-    return [due.url or due.issuer.issuer for due in documents if due] or None
+    return [due for due in documents if due] or None
 
 
 def answer(service, step, now):
@@ -31,9 +31,8 @@ def answer(service, step, now):
         certificate = base64.b64decode(given["certificate"]) if "certificate" in given else None
         request = Request(given["method"], given["path"], headers, certificate)
         access, due = service.verify(request, tuple(step.get("scopes", ())), now)
-    except Refusal as first:
-        refused = service.refer_to_stand_in(first, step.get("began", now), now)
-        made = {"answer": refused.reason, "since": refused.since, "due": named(refused.due, *refused.background)}
+    except Refusal as refused:
+        made = {"answer": refused.reason, "since": refused.since, "due": named(refused.due)}
         return made if "claims" in step else made | {"status": refused.status, "headers": refused.headers}
     return {
         "answer": "valid",
@@ -41,7 +40,6 @@ def answer(service, step, now):
         "client": access.client,
         "scopes": sorted(access.scopes),
         "roles": list(access.roles),
-        "home": access.home,
         "since": access.since,
         "due": named(*due),
     }
@@ -64,13 +62,13 @@ def check(case):
     service = Service(**VECTORS["config"] | case.get("config", {}))
     for step in case["steps"]:
         now = step.get("at", VECTORS["now"])
-        issuer = service.issuers[step.get("issuer", VECTORS["config"]["issuer"])]
+        issuer = service.issuer
         if "keys" in step or "list" in step:
             # The next request shows whether a document is used.
             with contextlib.suppress(ValueError):
                 take(issuer, step, now)
-        elif "in_service" in step:
-            issuer.in_service.take_answer(step["in_service"], now)
+        elif "gone" in step:
+            issuer.take_gone(step["gone"], now)
         elif "event" in step:
             issuer.take_event(step["event"], step["data"], now)
         else:

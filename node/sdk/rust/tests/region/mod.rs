@@ -5,7 +5,7 @@ use std::{
     convert::Infallible,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU16, AtomicU32, Ordering},
+        atomic::{AtomicU32, Ordering},
     },
 };
 
@@ -27,7 +27,8 @@ use tokio::{
 };
 
 pub(crate) const AUDIENCE: &str = "https://api.eu.example/orders";
-const STAND_IN: &str = "/for/eu";
+/// The path of the region's only status list.
+pub(crate) const LIST: &str = "/statuslists/0000000000000001";
 
 /// A running region. It ends when this value is dropped.
 pub(crate) struct Region {
@@ -41,7 +42,6 @@ struct RegionDouble {
     issuer: String,
     region: TestRegion,
     keys_asked: AtomicU32,
-    in_service: AtomicU16,
     /// What paths are answered with, instead of the documents of `region`.
     answers: Mutex<HashMap<&'static str, Result<String, StatusCode>>>,
     events: Mutex<Option<UnboundedReceiver<String>>>,
@@ -56,14 +56,11 @@ impl Region {
             issuer: issuer.clone(),
             region: TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap(),
             keys_asked: AtomicU32::new(0),
-            in_service: AtomicU16::new(204),
             answers: Mutex::default(),
             events: Mutex::new(Some(events)),
         });
         let routes = Router::new()
             .route("/revocations", get(revocations))
-            .route("/in-service", get(in_service))
-            .route("/for/eu/in-service", get(in_service))
             .fallback(document)
             .with_state(Arc::clone(&state));
         let mut server = JoinSet::new();
@@ -87,16 +84,26 @@ impl Region {
         self.state.answers.lock().unwrap().insert(path, answer);
     }
 
-    /// Sets the status of `/in-service`, also for the issuer that stands in for `eu`.
-    pub(crate) fn answer_in_service(&self, status: u16) {
-        self.state.in_service.store(status, Ordering::SeqCst);
+    /// Returns the region that signs the tokens and has the documents.
+    pub(crate) fn signer(&self) -> &TestRegion {
+        &self.state.region
     }
 
-    /// Returns the issuer with which this region stands in for `eu`, and a token of that issuer.
-    pub(crate) fn stand_in(&self) -> (String, String) {
-        let issuer = format!("{}{STAND_IN}", self.issuer);
-        let token = self.state.region.token_with(&json!({ "iss": issuer, "exq_home": "eu" }));
-        (issuer, token)
+    /// Answers as the balancer does after a failover, and returns the signer of the stand-in.
+    pub(crate) fn fail_over(&self) -> TestRegion {
+        let stand_in = TestRegion::new(&Config::new(&self.issuer, AUDIENCE), 8).unwrap();
+        let theirs = stand_in.document(&format!("{}/jwks", self.issuer)).unwrap();
+        let sets = [self.document("/jwks"), serde_json::from_str(&theirs).unwrap()];
+        let keys = sets.map(|set: Value| set.pointer("/keys/0").cloned().unwrap());
+        self.answer("/jwks", Ok(json!({ "keys": keys }).to_string()));
+        self.answer("/jwks/home", Err(StatusCode::SERVICE_UNAVAILABLE));
+        self.answer(LIST, Err(StatusCode::GONE));
+        stand_in
+    }
+
+    /// Lets the region answer at every path again.
+    pub(crate) fn bring_back(&self) {
+        self.state.answers.lock().unwrap().clear();
     }
 
     pub(crate) fn token(&self, scope: &str) -> String {
@@ -120,18 +127,7 @@ async fn document(State(state): State<Arc<RegionDouble>>, uri: Uri) -> Result<St
     if let Some(answer) = answer {
         return answer;
     }
-    let issuer = &state.issuer;
-    let below = uri.path().strip_prefix(STAND_IN);
-    let document = state.region.document(&format!("{issuer}{}", below.unwrap_or(uri.path())));
-    let document = document.ok_or(StatusCode::NOT_FOUND)?;
-    Ok(below.map_or_else(
-        || document.clone(),
-        |_| document.replace(issuer, &format!("{issuer}{STAND_IN}")),
-    ))
-}
-
-async fn in_service(State(state): State<Arc<RegionDouble>>) -> StatusCode {
-    StatusCode::from_u16(state.in_service.load(Ordering::SeqCst)).unwrap()
+    state.region.document(&format!("{}{}", state.issuer, uri.path())).ok_or(StatusCode::NOT_FOUND)
 }
 
 /// Sends what the test sends, to the first client. Others get an empty feed.

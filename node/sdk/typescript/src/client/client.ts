@@ -20,13 +20,8 @@ export interface ClientOptions {
   services?: Record<string, string>;
   /** Proves a key, to which all tokens are then bound: `oauth.DPoP(client, keyPair)`. */
   dpop?: DPoPHandle;
-  /** Receives the outcome of each attempt that a stand-in can serve, for the report of a drill. */
+  /** Receives the outcome of each exchange in the home region, for the report of a drill. */
   observe?: (seen: Observation) => void;
-  /**
-   * A stand-in may receive the client's secret, and could use it in the home region. Without this, only a client with a
-   * key uses stand-ins.
-   */
-  secretToStandIns?: boolean;
 }
 
 /** The outcome of an attempt to get a token: the client's id, and the time in seconds since 1970. */
@@ -76,11 +71,7 @@ export class Client {
       throw new TypeError(`${unknown} are not regions of the federation, which has ${[...known.keys()]}`);
     }
     for (const [name, own] of Object.entries(credentials)) {
-      const { issuer, stand_ins } = known.get(name)!;
-      const region = new Region(name, issuer, own, options.dpop);
-      const getsSecret = options.secretToStandIns ?? false;
-      region.standIns.push(...stand_ins.map((url) => new Region(name, url, own, options.dpop, getsSecret)));
-      this.#regions.set(name, region);
+      this.#regions.set(name, new Region(name, known.get(name)!.issuer, own, options.dpop));
     }
   }
 

@@ -6,22 +6,18 @@
  */
 
 import { type Claims, isObject, unverifiedClaims } from '../claims.js';
-import { ExequaturError, type Region, type Token, Unavailable } from './region.js';
+import { ExequaturError, type Region, type Token } from './region.js';
 
 const TOKEN_EXCHANGE = 'urn:ietf:params:oauth:grant-type:token-exchange';
 const TOKEN_TYPE = 'urn:ietf:params:oauth:token-type:';
-/** The time without an answer after which the home region's stand-ins are asked. */
-const SILENCE_MS = 3_000;
 /** The number of subjects in a row for which an entry of the file must name the wrong region before it is paused. */
 const WRONG_SUBJECTS = 3;
 /** The time for which such an entry is not used. */
 const WRONG_PAUSE_SECONDS = 60;
-/** The refusals by which a region and its stand-in send a client to each other. */
-const SENT_ON: unknown[] = ['region_out_of_service', 'stand_in_not_asked'];
 
 /** The content of the file that `exequatur config export` writes. */
 export interface Federation {
-  regions: Record<string, { issuer: string; stand_ins: string[] }>;
+  regions: Record<string, { issuer: string }>;
   /** For each provider, by its issuer, how its tokens name the home region. */
   home_regions: Record<string, HomeRule & { services?: { fixed: string; when: Condition } }>;
 }
@@ -115,7 +111,7 @@ function homeValues(claims: Claims, pointer: string): unknown[] {
   return isObject(found) && Object.values(found).every(isObject) ? Object.keys(found) : [found];
 }
 
-/** A global token, which only the home region receives, or a region that stands in for it. */
+/** A global token, which only the home region receives. In a failover, its balancer passes it to a stand-in. */
 export class GlobalToken {
   readonly home: Region;
   readonly #entry: string;
@@ -144,51 +140,8 @@ export class GlobalToken {
   }
 
   /** Returns a token for a service of the home region. */
-  async exchangeForService(resource: string, scope: string | undefined): Promise<Token> {
-    const parameters = { resource, scope, ...this.#parameters };
-    try {
-      return await this.#askWhoServes(parameters);
-    } catch (error) {
-      const isSentOn = error instanceof Unavailable && SENT_ON.includes(error.id);
-      if (!isSentOn || this.home.standIns.length === 0) throw error;
-    }
-    // The region may have returned between two requests, so that each side has named the other.
-    this.home.isAway = false;
-    return this.#askWhoServes(parameters);
-  }
-
-  async #askWhoServes(parameters: Record<string, string | undefined>): Promise<Token> {
-    // During an outage, the home region gets the question whether it serves, and no token.
-    let standIn = this.home.isAway ? await this.home.servingStandIn() : undefined;
-    if (!standIn) {
-      try {
-        const answer = await this.#askHomeOrStandIns(parameters);
-        if ('access_token' in answer) {
-          this.home.isAway = false;
-          return answer;
-        }
-        standIn = answer;
-      } catch (error) {
-        standIn = error instanceof Unavailable && error.isOutage ? await this.home.servingStandIn() : undefined;
-        if (!standIn) throw error;
-      }
-      this.home.isAway = true;
-    }
-    return standIn.request(TOKEN_EXCHANGE, parameters);
-  }
-
-  /** Returns the home region's token, or the stand-in that serves its people while the region is silent. */
-  async #askHomeOrStandIns(parameters: Record<string, string | undefined>): Promise<Token | Region> {
-    const token = this.#askHome(parameters);
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    const silence = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, SILENCE_MS);
-    });
-    const standIn = async (): Promise<Token | Region> => {
-      await silence;
-      return (await this.home.servingStandIn()) ?? token;
-    };
-    return Promise.race([token, standIn()]).finally(() => clearTimeout(timer));
+  exchangeForService(resource: string, scope: string | undefined): Promise<Token> {
+    return this.#askHome({ resource, scope, ...this.#parameters });
   }
 
   /** Returns a border grant for another region. Stand-ins issue none. */

@@ -1,14 +1,10 @@
 /** Requests to one region, and its errors. */
 
 import * as oauth from 'oauth4webapi';
-import { checkIssuer, fetchStatus, readParts } from '../http.js';
+import { checkIssuer, readParts } from '../http.js';
 
 /** The time that a region has to answer. */
 const TIMEOUT_MS = 10_000;
-/** The time that a home region has to say whether it serves. */
-const QUESTION_MS = 2_000;
-/** The time after which a home region that was silent is asked again. */
-const SILENT_PAUSE_MS = 5_000;
 /** A border grant is no access token, and has a type of its own (RFC 8693 section 2.2.1). */
 const GRANT_TYPE = { n_a: () => {} };
 
@@ -29,8 +25,6 @@ export class LoginNeeded extends ExequaturError {
 /** The region cannot answer now. Try again after `retryAfter` seconds, if it is set. */
 export class Unavailable extends ExequaturError {
   retryAfter?: number;
-  /** False if the region only limits this client's requests (status 429). */
-  isOutage = true;
 }
 
 /** An access token, as the region answers. */
@@ -52,18 +46,13 @@ interface Refusal {
   max_age?: number;
 }
 
-/** A region or a stand-in, with the client's credentials there. */
+/** A region, with the client's credentials there. */
 export class Region {
-  readonly standIns: Region[] = [];
-  isAway = false;
-  #silentUntil = -Infinity;
-
   constructor(
     readonly name: string,
     readonly issuer: string,
     readonly credentials: Credentials,
     readonly dpop: oauth.DPoPHandle | undefined,
-    readonly getsSecret = true,
   ) {
     checkIssuer(issuer);
   }
@@ -74,7 +63,7 @@ export class Region {
     const client = { client_id: this.credentials.id };
     const sent = Object.entries(parameters).filter((pair): pair is [string, string] => pair[1] !== undefined);
     const post = () => oauth.genericTokenEndpointRequest(
-      server, client, this.#authenticate, grantType, new URLSearchParams(sent), {
+      server, client, this.credentials.auth, grantType, new URLSearchParams(sent), {
         [oauth.customFetch]: (url, init) => this.#fetch(url, { ...init, redirect: 'manual' } as RequestInit),
         [oauth.allowInsecureRequests]: new URL(this.issuer).protocol === 'http:',
         ...(this.dpop && { DPoP: this.dpop }),
@@ -93,43 +82,6 @@ export class Region {
     return token.catch(() => {
       throw this.#error(response, {});
     });
-  }
-
-  /** Adds the client's credentials to a request. Throws if they contain a secret that this issuer may not get. */
-  readonly #authenticate: oauth.ClientAuth = async (server, client, body, headers) => {
-    await this.credentials.auth(server, client, body, headers);
-    if (this.getsSecret || !(body.has('client_secret') || headers.has('authorization'))) return;
-    throw new Unavailable(
-      `the region \`${this.name}\` is out of service, and its stand-in ${this.issuer} is not used, because the ` +
-        "client's secret is valid at home too: authenticate with a key, or set `secretToStandIns`",
-    );
-  };
-
-  /**
-   * Returns the stand-in that serves this region's people, unless the region itself does. The questions contain nothing
-   * of a person.
-   */
-  async servingStandIn(): Promise<Region | undefined> {
-    for (const standIn of this.standIns) {
-      const status = await standIn.#askInService(TIMEOUT_MS).catch(() => undefined);
-      if (status === 204) return (await this.#isOutOfService()) ? standIn : undefined;
-    }
-    return undefined;
-  }
-
-  /** Returns whether the region answers `/in-service` with a server error, or not at all. */
-  async #isOutOfService(): Promise<boolean> {
-    if (performance.now() < this.#silentUntil) return true;
-    try {
-      return (await this.#askInService(QUESTION_MS)) >= 500;
-    } catch (error) {
-      if ((error as Error).name === 'TimeoutError') this.#silentUntil = performance.now() + SILENT_PAUSE_MS;
-      return true;
-    }
-  }
-
-  #askInService(timeout: number): Promise<number> {
-    return fetchStatus(fetch, `${this.issuer}/in-service`, timeout);
   }
 
   /** Sends a request, and reads the whole answer in time. */
@@ -151,7 +103,7 @@ export class Region {
     if (status === 429 || status >= 500) {
       const wait = headers.get('retry-after') ?? '';
       const retry = /^\d+$/.test(wait) && { retryAfter: Number(wait) };
-      return Object.assign(new Unavailable(message, id), retry, { isOutage: status !== 429 });
+      return Object.assign(new Unavailable(message, id), retry);
     }
     const ended = ['subject_token_expired', 'refresh_token_unacceptable', 'refresh_token_reused'];
     if (refusal.error === 'insufficient_user_authentication' || ended.includes(id ?? '')) {

@@ -1,6 +1,5 @@
 // The answers to a request: who the caller is, or why it is refused, with the HTTP answer.
 
-import type { Issuer } from './documents.js';
 import type { Due } from './service.js';
 
 const RETRY_AFTER_SECONDS = 5;
@@ -25,8 +24,7 @@ const REFUSALS = {
   proof_replayed: [401, 'invalid_dpop_proof', 'the proof was used before'],
   scope: [403, 'insufficient_scope', 'the token lacks a scope'],
   revoked: [401, 'invalid_token', 'the token is revoked'],
-  home_serves: [401, 'invalid_token', 'the token is from a stand-in, but the home region serves'],
-  stand_in_serves: [401, 'invalid_token', 'the home region is out of service: get a token from its stand-in'],
+  stale: [401, 'invalid_token', "the token's status can no longer be checked: get a new token"],
   unknown: [503, '', 'revocations are not known up to now'],
   unavailable: [503, '', "the issuer's keys or its status list are not available"],
 } as const;
@@ -42,11 +40,7 @@ export class Refusal extends Error {
   /** For `unknown`: the time since which revocations are not known, in seconds since 1970. */
   readonly since?: number | undefined;
   /** @internal A document that could change the answer. */
-  due?: Due | undefined;
-  /** @internal Documents that should be fetched while the request waits for `due`, or for later requests. */
-  background: readonly Due[] = [];
-  /** @internal The token's issuer, if only the lack of its documents prevents an answer. */
-  readonly issuer?: Issuer | undefined;
+  readonly due?: Due | undefined;
   /** @internal */
   scheme: 'Bearer' | 'DPoP' = 'Bearer';
   readonly #error: string;
@@ -59,7 +53,6 @@ export class Refusal extends Error {
       scopes?: readonly string[];
       since?: number | undefined;
       due?: Due | undefined;
-      issuer?: Issuer | undefined;
     } = {},
   ) {
     const [status, error, description] = REFUSALS[reason];
@@ -68,7 +61,6 @@ export class Refusal extends Error {
     this.status = status;
     this.since = more.since;
     this.due = more.due;
-    this.issuer = more.issuer;
     this.#error = error;
     this.#scopes = more.scopes ?? [];
   }
@@ -93,8 +85,6 @@ export class Access {
   readonly roles: readonly string[];
   /** In seconds since 1970. */
   readonly expires: number;
-  /** The region of a person whom another region serves meanwhile. */
-  readonly home?: string | undefined;
   /** If `acceptUnknown` accepts the token: the time since which revocations are not known. */
   readonly since?: number | undefined;
   // Not an own property: what a service logs or sends must not contain all claims.
@@ -107,7 +97,6 @@ export class Access {
     this.scopes = said.scopes;
     this.roles = said.roles;
     this.expires = said.expires;
-    this.home = said.home;
     this.since = said.since;
     this.#payload = payload;
   }

@@ -16,12 +16,8 @@ const EVENTS_KEPT_SECONDS = 2 * 3600;
 // Keys are fetched again at the first age, and not used from the second. A revoked key thus ends within five minutes.
 const KEYS_RENEWED_SECONDS = 120;
 const KEYS_MAX_SECONDS = 300;
-// An answer of `/in-service` is used for this long.
-const ANSWER_SECONDS = 2;
-// A stand-in's token may be issued this long after the home region was last found out of service.
-const ISSUED_SECONDS = 5;
-// Such a token is accepted for this long, also if the region has returned: the default lifetime of a token.
-const RETURN_SECONDS = 300;
+// The answer 410 to a list counts for this long. The region serves the same list again after its return.
+const GONE_SECONDS = 5;
 const LIST_PATH = /^\/statuslists\/[0-9a-f]{16}$/;
 
 /** A list is signed with a key that is not known yet. */
@@ -60,6 +56,7 @@ async function readKey(jwk: unknown, previous: Keys): Promise<PublishedKey> {
 
 /** One version of a status list. */
 class StatusList {
+  readonly key: PublishedKey;
   readonly fetched: number;
   readonly expires: number;
   readonly ttl: number;
@@ -67,7 +64,8 @@ class StatusList {
   readonly #bits: number;
   readonly #array: Uint8Array;
 
-  constructor(claims: Claims, now: number) {
+  constructor(claims: Claims, key: PublishedKey, now: number) {
+    this.key = key;
     this.fetched = now;
     this.expires = seconds(claims.exp);
     this.ttl = seconds(claims.ttl);
@@ -106,10 +104,7 @@ function unpack(lst: string): Uint8Array {
 
 /** What an issuer has published, as far as it is known. */
 export class Issuer {
-  readonly inService = new InServiceAnswers();
   readonly issuer: string;
-  readonly publisher: string;
-  readonly home?: string | undefined;
   keys: Keys = new Map();
   // Only these verify lists, so that the thief of a key for access tokens cannot undo revocations.
   #listKeys: Keys = new Map();
@@ -121,21 +116,16 @@ export class Issuer {
   /** A list that was requested before the last reset is too old. */
   resets = 0;
   #revoked = new Map<string, { marks: Uint8Array; last: number }>();
+  /** The lists whose address has answered 410, and the time of that answer. */
+  readonly #gone = new Map<string, number>();
 
-  constructor(issuer: string, standsIn = false) {
-    // `https://us.example/for/eu`: the lists are those of `https://us.example`.
-    const [, publisher, home] = (standsIn && /^(.*)\/for\/([^/]+)$/.exec(issuer)) || [];
-    if (standsIn && !home) throw new TypeError(`\`${issuer}\` is not the issuer of a stand-in: it has no \`/for/\``);
+  constructor(issuer: string) {
     this.issuer = issuer;
-    this.publisher = publisher ?? issuer;
-    this.home = home;
   }
 
   /** Returns whether the text is the address of a status list of this issuer. */
   publishes(uri: unknown): uri is string {
-    return (
-      typeof uri === 'string' && uri.startsWith(this.publisher) && LIST_PATH.test(uri.slice(this.publisher.length))
-    );
+    return typeof uri === 'string' && uri.startsWith(this.issuer) && LIST_PATH.test(uri.slice(this.issuer.length));
   }
 
   /** Returns whether the keys may be used. They may not after the clock was set back. */
@@ -157,6 +147,10 @@ export class Issuer {
   async takeKeys(set: unknown, listSet: unknown, now: number): Promise<void> {
     const keys = await usableKeys(set, this.keys, 'a token');
     this.#listKeys = await usableKeys(listSet, this.#listKeys, 'a status list');
+    // Lists end with their key. Otherwise a stand-in could sign one with a key of its own that outlasts the failover.
+    for (const lists of [this.lists, this.dated]) {
+      for (const [uri, { key }] of lists) if (this.#listKeys.get(key.kid) !== key) lists.delete(uri);
+    }
     this.keys = keys;
     this.keysFetched = now;
   }
@@ -170,7 +164,7 @@ export class Issuer {
   async takeList(uri: string, text: string, resets: number, now: number): Promise<boolean> {
     const signed = new Jws(text, LIST_BYTES_MAX);
     const { iss, sub } = signed.claims;
-    if (signed.typ !== 'statuslist+jwt' || iss !== this.publisher || sub !== uri) {
+    if (signed.typ !== 'statuslist+jwt' || iss !== this.issuer || sub !== uri) {
       throw new Unreadable('not the status list of this address');
     }
     const key = this.#listKeys.get(signed.parameter('kid'));
@@ -178,7 +172,7 @@ export class Issuer {
     if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) {
       throw new Unreadable('the signature of the status list is invalid');
     }
-    const list = new StatusList(signed.claims, now);
+    const list = new StatusList(signed.claims, key, now);
     if (list.expires <= now) throw new Unreadable('the status list has expired');
     // This check follows the last `await`, because a reset can arrive during each of them.
     if (resets !== this.resets) return false;
@@ -187,7 +181,20 @@ export class Issuer {
     }
     this.lists.set(uri, list);
     if (list.asOf !== undefined) this.dated.set(uri, list);
+    this.#gone.delete(uri);
     return true;
+  }
+
+  /** Records that the address of a list has answered 410, as it does while a stand-in serves. */
+  takeGone(uri: string, now: number): void {
+    for (const [old, answered] of this.#gone) if (answered + GONE_SECONDS <= now) this.#gone.delete(old);
+    this.#gone.set(uri, now);
+  }
+
+  /** Returns whether the address of a list has answered 410 a moment ago. */
+  isGone(uri: string, now: number): boolean {
+    const answered = this.#gone.get(uri);
+    return answered !== undefined && answered <= now && now < answered + GONE_SECONDS;
   }
 
   /** Acts on an event of the feed. Ignores unknown names. */
@@ -211,33 +218,5 @@ export class Issuer {
   hasReported(uri: string, index: number): boolean {
     const marks = this.#revoked.get(uri)?.marks;
     return marks !== undefined && ((marks[index >> 3]! >> (index & 7)) & 1) === 1;
-  }
-}
-
-/** What an issuer has answered at `/in-service`. The home region's answers admit the tokens of stand-ins. */
-export class InServiceAnswers {
-  #answered = -Infinity;
-  #away = -Infinity;
-  last: boolean | undefined;
-
-  takeAnswer(isInService: boolean, now: number): void {
-    if (!isInService) this.#away = now;
-    this.last = isInService;
-    this.#answered = now;
-  }
-
-  /** Returns the last answer, unless it was already old when a request began. */
-  recent(began: number, now: number): boolean | undefined {
-    return began - ANSWER_SECONDS < this.#answered && this.#answered < now + ANSWER_SECONDS ? this.last : undefined;
-  }
-
-  /** Returns whether the region should be asked again. */
-  isOld(now: number): boolean {
-    return Math.abs(now - this.#answered) >= ANSWER_SECONDS;
-  }
-
-  /** Returns whether the region was out of service when a token began, and that is not long ago. */
-  admits(begins: number, now: number): boolean {
-    return Math.min(begins, now) <= this.#away + ISSUED_SECONDS && Math.abs(now - this.#away) < RETURN_SECONDS;
   }
 }

@@ -1,17 +1,18 @@
 // Requests to a region: bounded documents, and the stream of revocations.
 
 import type { Claims } from '../claims.js';
-import { type Fetch, fetchStatus, readParts } from '../http.js';
+import { type Fetch, readParts } from '../http.js';
 
 const DOCUMENT_BYTES_MAX = 256 * 1024;
 const TIMEOUT_MS = 5_000;
-// A request waits for this answer, and then for a status list.
-const IN_SERVICE_TIMEOUT_MS = 1_000;
 // The feed sends something every 5 s.
 const SILENCE_MS = 15_000;
 const EVENT_CHARACTERS_MAX = 4096;
 
-/** Returns a document, past any cache on the way. */
+/** The answer has the status 410. */
+export class Gone extends Error {}
+
+/** Returns a document, past any cache on the way. Throws Gone for the status 410. */
 export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_MAX): Promise<string> {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const parts: Uint8Array[] = [];
@@ -24,16 +25,6 @@ export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_M
   return Buffer.concat(parts).toString();
 }
 
-/** Returns true for the status 204, and false for a server error or no answer. Other statuses tell nothing. */
-export async function isInService(fetch: Fetch, url: string): Promise<boolean> {
-  const status = await fetchStatus(fetch, url, IN_SERVICE_TIMEOUT_MS).catch(() => undefined);
-  if (status === undefined) return false;
-  if (status !== 204 && status < 500) {
-    throw new Error(`the answer has the status ${status}, not 204 or 503: let the proxy pass this path`);
-  }
-  return status === 204;
-}
-
 /** Yields the parts of an answer, until it ends or a signal is aborted. */
 async function* receive(
   fetch: Fetch,
@@ -43,7 +34,10 @@ async function* receive(
 ): AsyncGenerator<Uint8Array> {
   // A redirect could lead to any host.
   const response = await fetch(url, { headers, redirect: 'error', signal });
-  if (response.status !== 200 || !response.body) throw new Error(`${url} answers with status ${response.status}`);
+  if (response.status !== 200 || !response.body) {
+    void response.body?.cancel().catch(() => {});
+    throw new (response.status === 410 ? Gone : Error)(`${url} answers with status ${response.status}`);
+  }
   yield* readParts(response.body, signal);
 }
 

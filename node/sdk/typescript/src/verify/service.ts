@@ -8,6 +8,8 @@ import { CLOCKS_APART_SECONDS, PROOFS_KEPT, type Proof, UsedProofs, checkProof }
 import { Jws, isIndex, seconds, string } from './signed.js';
 
 const TOKEN_BYTES_MAX = 16 * 1024;
+// The default `maxStaleness` for a token without `status`. It equals that of a list with the default `ttl`.
+const UNLISTED_STALENESS_SECONDS = 150;
 // RFC 3986 section 3.2, without a user.
 const AUTHORITY = /^[\w.~%:[\]-]*$/;
 const TARGET = /^(?:https?:\/\/([^/]*))?(\/[^?#]*)(?:\?[^#]*)?$/i;
@@ -17,11 +19,6 @@ const SCHEMES = new Map<string, 'Bearer' | 'DPoP'>([
 ]);
 
 export interface Options {
-  /**
-   * Further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted while the region is
-   * out of service.
-   */
-  standIns?: readonly string[];
   /** `JWT` if the `[[resource]]` says so. */
   typ?: string;
   /**
@@ -31,6 +28,7 @@ export interface Options {
   baseUrl?: string;
   /**
    * For how many seconds revocations may be unknown. By default, twice the `ttl` of the region's status lists and 30 s.
+   * A stand-in's token is in no list, and is accepted for this time from its `iat`: by default for 150 s.
    */
   maxStaleness?: number;
   /** Accept tokens also after that time. `Access.since` then tells since when. */
@@ -49,25 +47,11 @@ export interface Request {
   certificate?: Uint8Array;
 }
 
-/** A document that should be fetched: the status list or `/in-service` at `url`, or else the keys of the issuer. */
-export interface Due {
-  issuer: Issuer;
-  url?: string;
-}
+/** A document that should be fetched: the address of a status list, or the issuer for its keys. */
+export type Due = string;
 
-function question(issuer: Issuer): Due {
-  return { issuer, url: `${issuer.issuer}/in-service` };
-}
-
-/** Returns whether a document is the answer of `/in-service`. */
-export function isQuestion({ issuer, url }: Due): boolean {
-  return url === question(issuer).url;
-}
-
-/** Returns whether a document is one of these. */
-export function isAmong(due: Due, others: readonly Due[]): boolean {
-  return others.some(({ issuer, url }) => issuer === due.issuer && url === due.url);
-}
+/** What tells whether a token is revoked: its entry in a status list, or without `status` only its `iat`. */
+type Check = { uri: string; index: number } | { issued: number };
 
 /** `unknown`: not revoked as far as was known at `since`. */
 export interface Status {
@@ -78,19 +62,16 @@ export interface Status {
 /** A token whose signature, issuer and audience are verified. */
 interface Token {
   access: Access;
-  issuer: Issuer;
   key: PublishedKey;
   begins: number;
   isBound: boolean;
   boundTo: unknown;
-  list: string;
-  index: number;
+  check: Check;
 }
 
-/** What a service accepts, and what it knows of its issuers. */
+/** What a service accepts, and what it knows of its issuer. */
 export class Service {
-  readonly issuers = new Map<string, Issuer>();
-  readonly #home: Issuer;
+  readonly issuer: Issuer;
   readonly #audience: string;
   readonly #baseUrl: string;
   readonly #typ: string;
@@ -99,9 +80,7 @@ export class Service {
   readonly #proofs: UsedProofs;
 
   constructor(issuer: string, audience: string, options: Options = {}, proofsKept = PROOFS_KEPT) {
-    this.#home = new Issuer(issuer);
-    this.issuers.set(issuer, this.#home);
-    for (const other of options.standIns ?? []) this.issuers.set(other, new Issuer(other, true));
+    this.issuer = new Issuer(issuer);
     this.#audience = audience;
     this.#baseUrl = (options.baseUrl ?? (URL.canParse(audience) ? new URL(audience).origin : '')).replace(/\/$/, '');
     this.#typ = (options.typ ?? 'at+jwt').toLowerCase();
@@ -139,7 +118,7 @@ export class Service {
     const digest = hash('sha256', text, 'base64url');
     let token = this.#tokens.get(digest);
     // A key that is no longer published ends its tokens.
-    if (!token || token.issuer.keys.get(token.key.kid) !== token.key) {
+    if (!token || this.issuer.keys.get(token.key.kid) !== token.key) {
       token = await this.#read(text, now);
       this.#tokens.set(digest, token);
       if (this.#tokens.size > (this.#options.tokensKept ?? 4096)) deleteFirst(this.#tokens);
@@ -152,46 +131,15 @@ export class Service {
         ? await this.#checkBinding(token.boundTo, request, scheme, digest, now)
         : undefined;
     if (!scopes.every((scope) => access.scopes.has(scope))) throw new Refusal('scope', { scopes });
-    const [{ answer, since }, due] = this.#status(token.issuer, token.begins, token.list, token.index, now);
+    const [{ answer, since }, due] = this.#status(token.check, now);
     if (answer !== 'valid') {
-      const needed = due.find(({ url }) => url === token.list);
-      const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!needed || isAmong(needed, tried));
-      const issuer = answer === 'unknown' && !this.#options.acceptUnknown ? token.issuer : undefined;
-      if (!isAccepted) throw new Refusal(answer, { since, due: needed, issuer });
+      const needed = due.find((document) => document !== this.issuer.issuer);
+      const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!needed || tried.includes(needed));
+      if (!isAccepted) throw new Refusal(answer, { since, due: needed });
       access = access.withSince(since ?? 0);
     }
     if (proof) this.#proofs.use(proof, now);
     return [access, due];
-  }
-
-  /**
-   * Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in serves.
-   *
-   * Clients replace a token only after 401. The answers of `/in-service` count as of `began`, the arrival of the
-   * request, because they would be too old after its wait for a silent region.
-   */
-  referToStandIn(refused: Refusal, began: number, now: number, tried: readonly Due[] = []): Refusal {
-    const home = this.#home;
-    const standIns = [...this.issuers.values()].filter((issuer) => issuer !== home);
-    const recent = (issuer: Issuer) => issuer.inService.recent(began, now);
-    if (refused.issuer !== home || standIns.length === 0 || recent(home)) return refused;
-    const isUntried = (due: Due) => !isAmong(due, tried);
-    const documents = (refused.due ? [refused.due] : []).filter(isUntried);
-    // An evacuated region still publishes, so a request that has begun to fetch from it continues.
-    const isFetching = !tried.every(isQuestion);
-    if (recent(home) === false && standIns.some(recent)) {
-      const referred = new Refusal('stand_in_serves', { due: isFetching ? documents.shift() : undefined });
-      referred.scheme = refused.scheme;
-      referred.background = documents;
-      return referred;
-    }
-    const unasked = [home, ...standIns].filter((issuer) => recent(issuer) === undefined);
-    const questions = unasked.map(question).filter(isUntried);
-    const wasLost = home.inService.last === false && standIns.some((other) => other.inService.last);
-    const wanted = wasLost && !isFetching ? [...questions, ...documents] : [...documents, ...questions];
-    refused.due = wanted.shift();
-    refused.background = wanted;
-    return refused;
   }
 
   /** Checks what depends neither on the request nor on the times of the token. */
@@ -199,12 +147,11 @@ export class Service {
     if (text.startsWith('exq_')) throw new Refusal('opaque');
     const signed = orMalformed(() => new Jws(text, TOKEN_BYTES_MAX));
     if (signed.typ !== this.#typ) throw new Refusal('wrong_type');
-    const { iss, aud, exq_home } = signed.claims;
-    const issuer = this.issuers.get(iss);
-    if (!issuer || exq_home !== issuer.home) throw new Refusal('issuer');
+    const { iss, aud } = signed.claims;
+    const { issuer } = this;
+    if (iss !== issuer.issuer) throw new Refusal('issuer');
     const key = issuer.keys.get(signed.parameter('kid'));
-    if (!key && issuer.hasCurrentKeys(now)) throw new Refusal('key_unknown', { due: { issuer } });
-    if (!key) throw new Refusal('unavailable', { due: { issuer }, issuer });
+    if (!key) throw new Refusal(issuer.hasCurrentKeys(now) ? 'key_unknown' : 'unavailable', { due: issuer.issuer });
     if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) throw new Refusal('signature');
     if (aud !== this.#audience && !(Array.isArray(aud) && aud.includes(this.#audience))) throw new Refusal('audience');
     return orMalformed(() => readToken(signed, issuer, key));
@@ -238,21 +185,24 @@ export class Service {
 
   /** Returns the status of a token that another library has verified. Throws Refusal. */
   status(claims: Claims, now: number): [Status, Due[]] {
-    const issuer = this.issuers.get(claims.iss);
-    if (!issuer) throw new Refusal('issuer');
-    const [list, index] = orMalformed(() => readReference(claims, issuer));
-    const begins = orMalformed(() => seconds(claims.iat ?? now));
-    return this.#status(issuer, begins, list, index, now);
+    if (claims.iss !== this.issuer.issuer) throw new Refusal('issuer');
+    const check = orMalformed(() => readCheck(claims, this.issuer));
+    return this.#status(check, now);
   }
 
-  /** Checks what depends on the age of documents. */
-  #status(issuer: Issuer, begins: number, uri: string, index: number, now: number): [Status, Due[]] {
-    if (issuer.hasReported(uri, index)) return [{ answer: 'revoked' }, []];
-    if (!issuer.hasCurrentKeys(now)) throw new Refusal('unavailable', { due: { issuer }, issuer });
-    const due: Due[] = issuer.hasOldKeys(now) ? [{ issuer }] : [];
-    if (issuer.home !== undefined) due.push(...this.#checkStandIn(begins, now));
+  /** Checks what depends on the age of documents. The list is the first one that is due. */
+  #status(check: Check, now: number): [Status, Due[]] {
+    const { issuer } = this;
+    if ('uri' in check && issuer.hasReported(check.uri, check.index)) return [{ answer: 'revoked' }, []];
+    if (!issuer.hasCurrentKeys(now)) throw new Refusal('unavailable', { due: issuer.issuer });
+    const due: Due[] = issuer.hasOldKeys(now) ? [issuer.issuer] : [];
+    if ('issued' in check) return [this.#unlistedStatus(check.issued, now), due];
+    const { uri, index } = check;
     const known = issuer.lists.get(uri);
-    if (!known || known.expires <= now) throw new Refusal('unavailable', { due: { issuer, url: uri }, issuer });
+    // After 410 a token gets 401, because clients replace it only then. The list is still requested first: the region
+    // may have returned, and its new tokens name the same list.
+    const isGone = issuer.isGone(uri, now);
+    if (!known || known.expires <= now) throw new Refusal(isGone ? 'stale' : 'unavailable', { due: uri });
     const status = known.status(index);
     if (status === undefined) throw new Refusal('malformed');
     const dated = known.asOf === undefined ? (issuer.dated.get(uri) ?? known) : known;
@@ -261,17 +211,20 @@ export class Service {
     // A list that does not change is signed once in a `ttl`, and then used for another one.
     const maxStaleness = this.#options.maxStaleness ?? 2 * known.ttl + 30;
     const isKnown = since !== undefined && now <= since + maxStaleness;
+    if (isGone && !isKnown && !this.#options.acceptUnknown) throw new Refusal('stale', { due: uri });
     // The region may have a better list at any moment.
     const isPoor = !isKnown || known.asOf === undefined;
-    if (known.isOld(now) || (isPoor && known.fetched !== now)) due.unshift({ issuer, url: uri });
+    if (!isGone && (known.isOld(now) || (isPoor && known.fetched !== now))) due.unshift(uri);
     return [isKnown ? { answer: 'valid' } : { answer: 'unknown', since }, due];
   }
 
-  /** Refuses the token of a stand-in unless the home region was found out of service. */
-  #checkStandIn(begins: number, now: number): Due[] {
-    const isOld = this.#home.inService.isOld(now);
-    if (this.#home.inService.admits(begins, now)) return isOld ? [question(this.#home)] : [];
-    throw isOld ? new Refusal('unavailable', { due: question(this.#home) }) : new Refusal('home_serves');
+  /** Returns the status of a token without `status`, such as a stand-in's. The feed does not report it. */
+  #unlistedStatus(issued: number, now: number): Status {
+    // An `iat` far ahead would keep the token fresh for as long.
+    if (issued > now + CLOCKS_APART_SECONDS) throw new Refusal('not_yet_valid');
+    if (now - issued <= (this.#options.maxStaleness ?? UNLISTED_STALENESS_SECONDS)) return { answer: 'valid' };
+    if (!this.#options.acceptUnknown) throw new Refusal('stale');
+    return { answer: 'unknown', since: issued };
   }
 }
 
@@ -294,21 +247,22 @@ function readToken(signed: Jws, issuer: Issuer, key: PublishedKey): Token {
       scopes: new Set(typeof scope === 'string' ? scope.split(' ').filter(Boolean) : []),
       roles: Object.freeze(Array.isArray(roles) ? roles.filter((role) => typeof role === 'string') : []),
       expires: seconds(claims.exp),
-      home: issuer.home,
     },
     signed.payload,
   );
   const begins = Math.max(seconds(claims.iat), seconds(claims.nbf ?? 0));
-  const [list, index] = readReference(signed.withoutDecimals(), issuer);
-  return { access, issuer, key, begins, isBound: 'cnf' in claims, boundTo: claims.cnf, list, index };
+  const check = readCheck({ iat: claims.iat, status: signed.withoutDecimals().status }, issuer);
+  return { access, key, begins, isBound: 'cnf' in claims, boundTo: claims.cnf, check };
 }
 
-function readReference(claims: Claims, issuer: Issuer): [string, number] {
+/** A `status` that is malformed does not count as an absent one. */
+function readCheck(claims: Claims, issuer: Issuer): Check {
+  if (claims.status === undefined) return { issued: seconds(claims.iat) };
   const { uri, idx } = claims.status.status_list;
   if (!issuer.publishes(uri) || !isIndex(idx, LIST_SIZE)) {
     throw new TypeError('the status is not in a list of the issuer');
   }
-  return [uri, idx];
+  return { uri, index: idx };
 }
 
 /** A claim that is missing or of another type makes a token malformed. */

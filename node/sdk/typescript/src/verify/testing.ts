@@ -63,7 +63,10 @@ export class TestRegion {
     return verifier;
   }
 
-  /** Returns an access token. `claims` are added, or replace those of the token. */
+  /**
+   * Returns an access token. `claims` are added, or replace those of the token. A claim that is `undefined` is left
+   * out: a stand-in's token has no `status`.
+   */
   token(scope = '', claims: Claims = {}): string {
     this.#issued += 1;
     const identity = sha256(`${this.#seed.toString('hex')} ${this.#issued}`);
@@ -105,15 +108,16 @@ export class TestRegion {
   readonly fetch = async (input: string | URL | Request): Promise<Response> => {
     const url = input instanceof Request ? input.url : String(input);
     if (url === this.#list) return new Response(this.#statusList());
-    if (url === `${this.issuer}/in-service`) return new Response(null, { status: 204 });
     const documents: Record<string, Claims> = {
       [`${this.issuer}/.well-known/openid-configuration`]: {
         issuer: this.issuer,
         jwks_uri: `${this.issuer}/jwks`,
+        home_jwks_uri: `${this.issuer}/jwks/home`,
         status_list_jwks_uri: `${this.issuer}/jwks/status-lists`,
         revocation_feed_endpoint: `${this.issuer}/revocations`,
       },
       [`${this.issuer}/jwks`]: { keys: [this.#key.jwk] },
+      [`${this.issuer}/jwks/home`]: { keys: [this.#key.jwk] },
       [`${this.issuer}/jwks/status-lists`]: { keys: [this.#listKey.jwk] },
     };
     return documents[url] ? Response.json(documents[url]) : new Response(null, { status: 404 });

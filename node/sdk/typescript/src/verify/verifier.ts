@@ -4,11 +4,12 @@ import type { Claims } from '../claims.js';
 import { type Fetch, checkIssuer } from '../http.js';
 import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
-import { type Credentials, events, get, isInService } from './http.js';
-import { type Due, type Options, type Request, Service, type Status, isAmong, isQuestion } from './service.js';
+import { type Credentials, Gone, events, get } from './http.js';
+import { type Due, type Options, type Request, Service, type Status } from './service.js';
 
-// However many tokens name an unknown key, the keys are fetched once in this time.
-const KEYS_PAUSE_MS = 10_000;
+// However many tokens name an unknown key, the keys are fetched once in this time. The first tokens of a stand-in
+// may be refused for as long.
+const KEYS_PAUSE_MS = 2_000;
 const FAILURE_PAUSE_MS = 2_000;
 const WAIT_MS = 2_000;
 const FEED_PAUSE_MAX_MS = 30_000;
@@ -21,6 +22,11 @@ export interface VerifierOptions extends Options {
    * A client that `introspect_as` of the resource names. With it, the service learns of a revocation within milliseconds.
    */
   feed?: Credentials;
+  /**
+   * Accept only the keys of the region itself, and so no token of a stand-in. The service is then unavailable in a
+   * failover.
+   */
+  homeKeysOnly?: boolean;
   fetch?: Fetch;
   /** Receives the reasons why documents could not be fetched. By default, they are warnings of the process. */
   onFailure?: (failure: Error) => void;
@@ -39,18 +45,21 @@ interface Renewal {
  */
 export class Verifier {
   readonly #service: Service;
-  readonly #home: Issuer;
+  readonly #issuer: Issuer;
+  /** The member of the metadata with the address of the keys of tokens. */
+  readonly #tokenKeys: string;
   readonly #fetch: Fetch;
   readonly #feed?: Credentials | undefined;
   readonly #fail: (failure: Error) => void;
-  readonly #renewals = new Map<string, Renewal>();
+  readonly #renewals = new Map<Due, Renewal>();
   readonly #stop = new AbortController();
   #isFollowing = false;
 
   constructor(issuer: string, audience: string, options: VerifierOptions = {}) {
-    for (const url of [issuer, ...(options.standIns ?? [])]) checkIssuer(url);
+    checkIssuer(issuer);
     this.#service = new Service(issuer, audience, options);
-    this.#home = this.#service.issuers.get(issuer)!;
+    this.#issuer = this.#service.issuer;
+    this.#tokenKeys = options.homeKeysOnly ? 'home_jwks_uri' : 'jwks_uri';
     this.#fetch = options.fetch ?? globalThis.fetch;
     this.#feed = options.feed;
     this.#fail = options.onFailure ?? ((failure) => process.emitWarning(failure));
@@ -63,7 +72,7 @@ export class Verifier {
     return access;
   }
 
-  /** Returns the status of a token that another library has verified, given its claims. */
+  /** Returns the status of a token that another library has verified, given its claims. Throws Refusal. */
   async status(claims: Claims): Promise<Status> {
     const [status, due] = await this.#decide(async (now) => this.#service.status(claims, now));
     // The list is the first document.
@@ -75,13 +84,13 @@ export class Verifier {
 
   /** The time up to which every revocation is known, in seconds since 1970. */
   get asOf(): number | undefined {
-    const lists = [...this.#home.lists.values()].map((known) => known.asOf ?? 0);
-    return Math.max(this.#home.asOf ?? 0, lists.length > 0 ? Math.min(...lists) : 0) || undefined;
+    const lists = [...this.#issuer.lists.values()].map((known) => known.asOf ?? 0);
+    return Math.max(this.#issuer.asOf ?? 0, lists.length > 0 ? Math.min(...lists) : 0) || undefined;
   }
 
   /** @internal */
   [tell](name: string, data: Claims): void {
-    this.#home.takeEvent(name, data, now());
+    this.#issuer.takeEvent(name, data, now());
   }
 
   /** Ends the connection to the feed, which otherwise keeps the process alive. */
@@ -94,16 +103,12 @@ export class Verifier {
     if (this.#feed && !this.#isFollowing) void this.#follow(this.#feed);
     const tried: Due[] = [];
     let deadline = 0;
-    const began = now();
     for (;;) {
       try {
         return await decide(now(), tried);
       } catch (error) {
-        if (!(error instanceof Refusal)) throw error;
-        const refused = this.#service.referToStandIn(error, began, now(), tried);
-        for (const document of refused.background) this.#renew(document);
-        if (!refused.due || isAmong(refused.due, tried)) throw refused;
-        tried.push(refused.due);
+        if (!(error instanceof Refusal) || !error.due || tried.includes(error.due)) throw error;
+        tried.push(error.due);
       }
       deadline ||= performance.now() + WAIT_MS;
       await within(deadline - performance.now(), this.#renew(tried.at(-1)!).done);
@@ -112,61 +117,62 @@ export class Verifier {
 
   /** Fetches a document in the background, unless that is in progress or was tried a moment ago. */
   #renew(due: Due): Renewal {
-    const name = `${due.issuer.issuer} ${due.url ?? ''}`;
-    const last = this.#renewals.get(name);
+    const last = this.#renewals.get(due);
     if (last && last.next > performance.now()) return last;
     const renewal: Renewal = { next: Infinity, done: Promise.resolve() };
-    renewal.done = this.#fetchDue(due)
+    const isList = due !== this.#issuer.issuer;
+    renewal.done = (isList ? this.#fetchList(due) : this.#fetchKeys())
       .then(
-        () => (due.url ? 0 : KEYS_PAUSE_MS),
+        () => (isList ? 0 : KEYS_PAUSE_MS),
         (cause) => {
-          this.#fail(new Error(`cannot renew ${due.url ?? 'the keys'} of ${due.issuer.issuer}: ${cause}`, { cause }));
+          this.#fail(new Error(`cannot renew ${isList ? due : `the keys of ${due}`}: ${cause}`, { cause }));
           return FAILURE_PAUSE_MS;
         },
       )
       .then((pause) => {
         renewal.next = performance.now() + pause;
       });
-    this.#renewals.set(name, renewal);
+    this.#renewals.set(due, renewal);
     return renewal;
   }
 
-  async #fetchDue({ issuer, url }: Due): Promise<void> {
-    if (url === undefined) return this.#fetchKeys(issuer);
-    if (!isQuestion({ issuer, url })) return this.#fetchList(issuer, url);
-    issuer.inService.takeAnswer(await isInService(this.#fetch, url), now());
-  }
-
   /** Fetches the keys for tokens and those for lists. */
-  async #fetchKeys(issuer: Issuer): Promise<void> {
-    const metadata = await this.#metadata(issuer);
+  async #fetchKeys(): Promise<void> {
+    const metadata = await this.#metadata();
     const requested = now();
-    const keys = JSON.parse(await get(this.#fetch, address(metadata, 'jwks_uri')));
+    const keys = JSON.parse(await get(this.#fetch, address(metadata, this.#tokenKeys)));
     const listKeys = JSON.parse(await get(this.#fetch, address(metadata, 'status_list_jwks_uri')));
-    await issuer.takeKeys(keys, listKeys, requested);
+    await this.#issuer.takeKeys(keys, listKeys, requested);
   }
 
-  async #fetchList(issuer: Issuer, list: string): Promise<void> {
+  async #fetchList(list: string): Promise<void> {
+    const issuer = this.#issuer;
     // It may have been renewed after the request that needs it had begun.
     if (issuer.lists.get(list)?.fetched === now()) return;
     let isTaken = false;
     // After a reset, the version that was on its way is too old.
     while (!isTaken) {
       const resets = issuer.resets;
-      const text = await get(this.#fetch, list, LIST_BYTES_MAX);
+      let text: string;
+      try {
+        text = await get(this.#fetch, list, LIST_BYTES_MAX);
+      } catch (error) {
+        if (!(error instanceof Gone)) throw error;
+        return issuer.takeGone(list, now());
+      }
       isTaken = await issuer.takeList(list, text, resets, now()).catch(async (error) => {
         if (!(error instanceof KeyUnknown)) throw error;
-        await this.#renew({ issuer }).done;
+        await this.#renew(issuer.issuer).done;
         return issuer.takeList(list, text, resets, now());
       });
     }
   }
 
-  /** Fetches the metadata of an issuer (RFC 8414). */
-  async #metadata(issuer: Issuer): Promise<Claims> {
-    const text = await get(this.#fetch, `${issuer.issuer}/.well-known/openid-configuration`);
+  /** Fetches the metadata of the issuer (RFC 8414). */
+  async #metadata(): Promise<Claims> {
+    const text = await get(this.#fetch, `${this.#issuer.issuer}/.well-known/openid-configuration`);
     const metadata: Claims = JSON.parse(text);
-    if (metadata.issuer !== issuer.issuer) {
+    if (metadata.issuer !== this.#issuer.issuer) {
       throw new Error('its metadata names another issuer: configure the issuer exactly as it names itself');
     }
     return metadata;
@@ -179,15 +185,15 @@ export class Verifier {
     let pause = 1_000;
     while (!stop.aborted) {
       try {
-        const url = address(await this.#metadata(this.#home), 'revocation_feed_endpoint');
+        const url = address(await this.#metadata(), 'revocation_feed_endpoint');
         for await (const event of events(this.#fetch, url, feed, lastId, stop)) {
-          this.#home.takeEvent(event.name, event.data, now());
+          this.#issuer.takeEvent(event.name, event.data, now());
           lastId = event.id;
           pause = 1_000;
         }
       } catch (cause) {
         if (stop.aborted) return;
-        this.#fail(new Error(`the feed of ${this.#home.issuer} is interrupted: ${cause}`, { cause }));
+        this.#fail(new Error(`the feed of ${this.#issuer.issuer} is interrupted: ${cause}`, { cause }));
       }
       await new Promise((resolve) => setTimeout(resolve, pause).unref());
       pause = Math.min(2 * pause, FEED_PAUSE_MAX_MS);

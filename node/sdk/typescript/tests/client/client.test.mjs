@@ -26,10 +26,10 @@ afterEach(() => {
   federation.stop();
 });
 
-function client(auth = oauth.ClientSecretBasic('a secret'), dpop = undefined, observe = undefined, isAllowed = true) {
+function client(auth = oauth.ClientSecretBasic('a secret'), dpop = undefined, observe = undefined) {
   const credentials = Object.fromEntries(['eu', 'us', 'ap'].map((region) => [region, { id: 'shop', auth }]));
   const options = { services: CASES.services, ...(dpop && { dpop }), ...(observe && { observe }) };
-  return new Client(federation.file, credentials, { ...options, ...(isAllowed && { secretToStandIns: true }) });
+  return new Client(federation.file, credentials, options);
 }
 
 /** Returns the new requests. */
@@ -43,16 +43,14 @@ for (const row of CASES.cases) {
     context.mock.method(AbortSignal, 'timeout', () => new AbortController().signal);
     const address = row.home && { 'home/region': row.home };
     const other = typeof row.with_claims === 'string' && { address: { 'home/region': row.with_claims } };
-    const shop = client(undefined, undefined, undefined, row.secret_to_stand_ins);
+    const shop = client();
     let last;
     for (const call of row.calls) {
       const claims = { iss: row.issuer ?? 'https://login.example', ...(address && { address }), ...call.claims };
       const token = row.opaque ? 'opaque' : globalToken(claims);
       const known = row.with_claims && { ...claims, ...other };
-      federation.homeSays = call.home_says && { status: call.home_says };
       now += call.after ?? 0;
       federation.answers = structuredClone(call.answers ?? {});
-      federation.standingIn = call.standing_in ?? false;
       let issued;
       let error;
       try {
@@ -80,66 +78,14 @@ for (const row of CASES.cases) {
 
 test('whatever the regions answer, no other region gets the global token', async () => {
   const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' } });
-  const everywhere = ['eu', 'us', 'ap', 'us/for/eu'];
+  const everywhere = ['eu', 'us', 'ap'];
   for (const service of Object.keys(CASES.services)) {
-    for (const isLost of [false, true]) {
-      for (const answers of CASES.faults.flatMap((first) => CASES.faults.map((second) => [first, second]))) {
-        federation.answers = Object.fromEntries(everywhere.map((issuer) => [issuer, [...answers]]));
-        federation.standingIn = isLost;
-        await client().tokenFor(service, token).catch(() => {});
-        const personal = received().filter((request) => JSON.stringify(request).includes(token));
-        const got = new Set(personal.map(({ issuer }) => issuer));
-        assert.ok(got.delete('eu'));
-        if (isLost) got.delete('us/for/eu');
-        assert.deepEqual([...got], [], JSON.stringify(answers));
-      }
+    for (const answers of CASES.faults.flatMap((first) => CASES.faults.map((second) => [first, second]))) {
+      federation.answers = Object.fromEntries(everywhere.map((issuer) => [issuer, [...answers]]));
+      await client().tokenFor(service, token).catch(() => {});
+      const personal = received().filter((request) => JSON.stringify(request).includes(token));
+      assert.deepEqual([...new Set(personal.map(({ issuer }) => issuer))], ['eu'], JSON.stringify(answers));
     }
-  }
-});
-
-test('after three seconds without an answer, the stand-in is asked', async () => {
-  mock.timers.enable({ apis: ['setTimeout'] });
-  try {
-    federation.answers = { eu: [{ silent: true }] };
-    federation.standingIn = true;
-    const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' } });
-    const pending = client().tokenFor('https://eu.example', token);
-    while (federation.requests.length === 0) await new Promise((resolve) => setImmediate(resolve));
-    mock.timers.tick(3_000);
-    assert.equal((await pending).access_token, 'us/for/eu 1');
-  } finally {
-    mock.timers.reset();
-  }
-});
-
-test('a silent home region is asked every five seconds', async (context) => {
-  federation.answers = { eu: [{ hang_up: true }] };
-  federation.standingIn = true;
-  const [shop, connect, asked, start] = [client(), fetch, [], now];
-  context.mock.method(globalThis, 'fetch', async (url, init) => {
-    if (url !== federation.url('eu/in-service')) return connect(url, init);
-    asked.push(now - start);
-    throw new DOMException('too late', 'TimeoutError');
-  });
-  for (now of [start, start + 4, start + 5]) {
-    const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' }, now });
-    assert.match((await shop.tokenFor('https://eu.example', token)).access_token, /^us\/for\/eu/);
-  }
-  assert.deepEqual(asked, [0, 5]);
-});
-
-test('without permission, a stand-in gets assertions, and no secret in any form', async () => {
-  const { privateKey } = await oauth.generateKeyPair('ES256');
-  const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' } });
-  federation.standingIn = true;
-  for (const [auth, last] of [
-    [oauth.PrivateKeyJwt(privateKey), 'us/for/eu exchange'],
-    [oauth.ClientSecretPost('a secret'), 'eu in-service'],
-  ]) {
-    federation.answers = { eu: [{ hang_up: true }] };
-    await client(auth, undefined, undefined, false).tokenFor('https://eu.example', token).catch(() => {});
-    const { issuer, kind } = received().at(-1);
-    assert.equal(`${issuer} ${kind}`, last);
   }
 });
 
@@ -238,7 +184,7 @@ test('a name that is no region is refused at once', () => {
 });
 
 test('a region without TLS is refused at once', () => {
-  const file = { regions: { uk: { issuer: 'http://127.0.0.1.uk.example', stand_ins: [] } }, home_regions: {} };
+  const file = { regions: { uk: { issuer: 'http://127.0.0.1.uk.example' } }, home_regions: {} };
   assert.throws(() => new Client(file, { uk: { id: 'shop', auth: oauth.None() } }), /is not an HTTPS URL/);
 });
 

@@ -4,13 +4,11 @@ import { createServer } from 'node:http';
 
 const GRANT = { access_token: 'a grant', token_type: 'N_A' };
 
-/** The regions `eu`, `us` and `ap`. `us` stands in for `eu` at `/for/eu`. */
+/** The regions `eu`, `us` and `ap`. */
 export class Federation {
   requests = [];
   answers = {};
   issued = {};
-  standingIn = false;
-  homeSays;
   #servers = {};
 
   static async start(homeRegions) {
@@ -20,16 +18,14 @@ export class Federation {
       await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
       federation.#servers[region] = server;
     }
-    const regions = ['eu', 'us', 'ap'].map((name) => [name, { issuer: federation.url(name), stand_ins: [] }]);
+    const regions = ['eu', 'us', 'ap'].map((name) => [name, { issuer: federation.url(name) }]);
     federation.file = { regions: Object.fromEntries(regions), home_regions: homeRegions };
-    federation.file.regions.eu.stand_ins = [federation.url('us/for/eu')];
-    federation.file.regions.sa = { issuer: 'http://127.0.0.1:1', stand_ins: [] };
+    federation.file.regions.sa = { issuer: 'http://127.0.0.1:1' };
     return federation;
   }
 
-  url(issuer) {
-    const [region, ...path] = issuer.split('/');
-    return [`http://127.0.0.1:${this.#servers[region].address().port}`, ...path].join('/');
+  url(region) {
+    return `http://127.0.0.1:${this.#servers[region].address().port}`;
   }
 
   stop() {
@@ -39,27 +35,23 @@ export class Federation {
     }
   }
 
-  async #answer(region, request, response) {
+  async #answer(issuer, request, response) {
     let body = '';
     for await (const part of request) body += part;
     const form = Object.fromEntries(new URLSearchParams(body));
-    const at = request.url.lastIndexOf('/');
-    const [issuer, endpoint] = [region + request.url.slice(0, at), request.url.slice(at + 1)];
+    const endpoint = request.url.split('/').at(-1);
     this.requests.push({ issuer, headers: request.headers, form, kind: kind(endpoint, form) });
-    const given = (body && this.answers[issuer]?.shift()) || this.#usual(issuer, endpoint, form);
+    const given = (body && this.answers[issuer]?.shift()) || this.#usual(issuer, form);
     if (given.hang_up) return request.socket.destroy();
-    if (given.silent) return;
     response.statusCode = given.status;
     response.setHeader('content-type', 'application/json');
     if (given.location) response.setHeader('location', `${this.url(given.location)}/token`);
     if (given.retry_after) response.setHeader('retry-after', given.retry_after);
     if (given.dpop_nonce) response.setHeader('dpop-nonce', given.dpop_nonce);
-    response.end(given.status === 204 ? undefined : (given.text ?? JSON.stringify(given.body ?? {})));
+    response.end(given.text ?? JSON.stringify(given.body ?? {}));
   }
 
-  #usual(issuer, endpoint, form) {
-    if (endpoint === 'in-service' && issuer === 'eu') return this.homeSays ?? { status: this.standingIn ? 503 : 204 };
-    if (endpoint === 'in-service') return { status: this.standingIn ? 204 : 503 };
+  #usual(issuer, form) {
     if (form.audience) return { status: 200, body: GRANT };
     this.issued[issuer] = (this.issued[issuer] ?? 0) + 1;
     const token = `${issuer} ${this.issued[issuer]}`;

@@ -4,10 +4,11 @@
 // regions), `people` (their global tokens), `resources` to ask for, and `nodes`: where requests for a host go, if
 // nothing resolves its name. Every token is bound to a key.
 //
-// Prints one JSON object: for each person and resource the issuer of the token, or the id of the error.
+// Prints one JSON object: for each person and resource the issuer of the token, `stand-in` if a stand-in has issued it,
+// or the id of the error.
 //
 // With `repeat` in the plan, the first person asks for a new token for the first resource until the program is killed.
-// A line is printed whenever the issuer or the error changes. The person's global token is read again each time.
+// A line is printed whenever that outcome changes. The person's global token is read again each time.
 
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
@@ -24,13 +25,13 @@ globalThis.fetch = (address, options) => {
   return connect(plan.nodes?.[host] ? new URL(pathname, plan.nodes[host]) : address, options);
 };
 
-/** Returns the issuer and the token, or the id of the error and no token. */
+/** Returns the outcome and the token, or the id of the error and no token. */
 async function ask(globalToken, resource, refused) {
   try {
     const token = await client.tokenFor(resource, globalToken, { refused });
     const claims = JSON.parse(Buffer.from(token.access_token.split('.')[1], 'base64url'));
     assert.ok(claims.cnf.jkt);
-    return [claims.iss, token];
+    return [claims.exq_home ? 'stand-in' : claims.iss, token];
   } catch (error) {
     if (!(error instanceof ExequaturError)) throw error;
     return [error.id];
@@ -40,7 +41,7 @@ async function ask(globalToken, resource, refused) {
 const own = { id: plan.client, auth: oauth.ClientSecretBasic(plan.secret) };
 const credentials = Object.fromEntries(Object.keys(plan.federation.regions).map((region) => [region, own]));
 const dpop = oauth.DPoP({ client_id: plan.client }, await oauth.generateKeyPair('ES256'));
-const client = new Client(plan.federation, credentials, { services: plan.services, dpop, secretToStandIns: true });
+const client = new Client(plan.federation, credentials, { services: plan.services, dpop });
 
 for (let last = '', outcome, token; plan.repeat; last = outcome) {
   [outcome, token] = await ask(Object.values((await readPlan()).people)[0], plan.resources[0], token);

@@ -9,14 +9,13 @@ import { Service } from '../../dist/verify/service.js';
 const vectors = JSON.parse(await readFile(new URL('../../../vectors/verify.json', import.meta.url), 'utf8'));
 
 const OPTIONS = {
-  stand_ins: 'standIns',
   base_url: 'baseUrl',
   max_staleness: 'maxStaleness',
   accept_unknown: 'acceptUnknown',
   typ: 'typ',
 };
 function named(documents) {
-  const names = [documents ?? []].flat().map((due) => due.url ?? due.issuer.issuer);
+  const names = [documents ?? []].flat();
   return names.length > 0 ? names : undefined;
 }
 
@@ -32,32 +31,26 @@ async function answer(service, step, now) {
     const { authorization, proof, method, path: url, certificate, host } = step.request;
     const request = { method, url, headers: { authorization, dpop: proof, host } };
     if (certificate) request.certificate = Buffer.from(certificate, 'base64');
-    const [{ subject, client, scopes, roles, home, since }, due] = await service.verify(
-      request,
-      step.scopes ?? [],
-      now,
-    );
+    const [{ subject, client, scopes, roles, since }, due] = await service.verify(request, step.scopes ?? [], now);
     return {
       answer: 'valid',
       subject,
       client,
       scopes: sorted(scopes),
       roles: [...roles],
-      home,
       since,
       due: named(due),
     };
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
-    const { reason, since, due, background, status, headers } = service.referToStandIn(error, step.began ?? now, now);
-    const wanted = named(due ? [due, ...background] : background);
-    return { answer: reason, since, due: wanted, ...(step.claims ? {} : { status, headers }) };
+    const { reason, since, due, status, headers } = error;
+    return { answer: reason, since, due: named(due), ...(step.claims ? {} : { status, headers }) };
   }
 }
 
 async function take(service, step, now) {
-  const issuer = service.issuers.get(step.issuer ?? vectors.config.issuer);
-  if ('in_service' in step) return issuer.inService.takeAnswer(step.in_service, now);
+  const { issuer } = service;
+  if (step.gone) return issuer.takeGone(step.gone, now);
   if (step.event) return issuer.takeEvent(step.event, step.data, now);
   // The next request shows whether a document is used.
   if (step.keys) {

@@ -96,62 +96,84 @@ test('a list that is of no use is fetched again after a second', async (context)
   await verifying.verify(bearer(region.token()));
 });
 
-test("the home region's answer decides about a stand-in's token", async () => {
-  const [home, other] = ['https://eu.test', new TestRegion()];
-  const standIn = `${other.issuer}/for/eu`;
-  const token = other.token('', { iss: standIn, exq_home: 'eu' });
-  const answers = { 204: 'home_serves', 429: 'unavailable', 404: 'unavailable', 503: 'valid', 0: 'valid' };
-  for (const [status, expected] of Object.entries(answers)) {
-    const fetch = async (url) => {
-      // No response has the status 0, so this fails like a lost connection.
-      if (url === `${home}/in-service`) return new Response(null, { status: Number(status) });
-      const sets = { jwks_uri: `${standIn}/jwks`, status_list_jwks_uri: `${standIn}/jwks/status-lists` };
-      if (url.includes('.well-known')) return Response.json({ issuer: standIn, ...sets });
-      return other.fetch(url.replace('/for/eu', ''));
-    };
-    const verifying = new Verifier(home, other.audience, { standIns: [standIn], fetch, onFailure: () => {} });
-    const answer = await verifying.verify(bearer(token)).catch((refused) => refused);
-    assert.equal(answer.reason ?? 'valid', expected, status);
-  }
-});
-
-/** A region that is out of service, and its stand-in. `publish` answers the requests for the region's documents. */
-function outage(publish, status = 204) {
-  const region = new TestRegion();
-  const standIn = 'https://us.test/for/eu';
-  const questions = [];
-  const fetch = async (url) => {
-    if (!url.endsWith('/in-service')) return publish(region, url);
-    questions.push(url);
-    return new Response(null, { status: url.startsWith(standIn) ? status : 503 });
-  };
-  const verifier = (standIns = [standIn]) => region.verifier({ standIns, fetch, onFailure: () => {} });
-  return { token: region.token(), questions, verifier };
+/** A region behind its balancer on loopback. `answers` has status and body for the paths that do not reach the region. */
+async function balanced(context) {
+  const time = clock(context);
+  context.mock.method(Date, 'now', () => 1_782_000_000_000 + time.now);
+  const state = { time, answers: {} };
+  const server = createServer(async (request, response) => {
+    const own = await home.fetch(home.issuer + request.url);
+    const [status, body] = state.answers[request.url.replace(/[0-9a-f]{16}$/, '')] ?? [own.status, await own.text()];
+    response.writeHead(status).end(body);
+  });
+  await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
+  context.after(() => server.close().closeAllConnections());
+  const issuer = `http://127.0.0.1:${server.address().port}`;
+  const [home, standIn] = [new TestRegion({ issuer }), new TestRegion({ issuer, seed: 1 })];
+  const sets = await Promise.all([home, standIn].map(async (side) => (await side.fetch(`${issuer}/jwks`)).json()));
+  const keys = JSON.stringify({ keys: sets.flatMap(({ keys }) => keys) });
+  return Object.assign(state, {
+    home,
+    failover: { '/jwks': [200, keys], '/jwks/home': [503], '/statuslists/': [410] },
+    standInToken: () => standIn.token('', { status: undefined }),
+    verifier: (options) => new Verifier(issuer, home.audience, { onFailure: () => {}, ...options }),
+  });
 }
 
-test('a token of a lost region gets 401 if its stand-in serves', async () => {
-  const evacuated = outage((region, url) => region.fetch(url));
-  await evacuated.verifier().verify(bearer(evacuated.token));
-  for (const [status, reason] of Object.entries({ 204: 'stand_in_serves', 503: 'unavailable', 404: 'unavailable' })) {
-    const { token, questions, verifier } = outage(() => new Response(null, { status: 502 }), Number(status));
-    await refuses(verifier([]), token, 'unavailable');
-    assert.deepEqual(questions, []);
-    await refuses(verifier(), token, reason);
+/** Waits for an answer. A request waits for documents only for two seconds, which a machine can pause for. */
+async function answers(verifier, token, expected) {
+  const seen = [];
+  while (seen.at(-1) !== expected) {
+    assert.ok(seen.length < 10, `${seen} instead of ${expected}`);
+    const { reason } = await verifier.verify(bearer(token)).catch((refused) => refused);
+    seen.push(reason ?? 'valid');
+  }
+}
+
+test('a running service follows a failover and the return', async (context) => {
+  const region = await balanced(context);
+  const [verifying, early] = [region.verifier(), region.home.token()];
+  await answers(verifying, early, 'valid');
+  region.answers = { '/jwks': [503], '/statuslists/': [503] };
+  region.time.now += 151_000;
+  await answers(verifying, early, 'unknown');
+  await answers(verifying, region.standInToken(), 'key_unknown');
+  region.answers = region.failover;
+  region.time.now += 2_000;
+  await answers(verifying, region.standInToken(), 'valid');
+  await answers(verifying, early, 'stale');
+  region.answers = {};
+  await answers(verifying, region.home.token(), 'valid');
+  region.time.now += 300_000;
+  await answers(verifying, region.standInToken(), 'key_unknown');
+});
+
+test('a service starts while a stand-in serves', async (context) => {
+  const region = await balanced(context);
+  region.answers = region.failover;
+  const [verifying, token] = [region.verifier(), region.standInToken()];
+  await answers(verifying, token, 'valid');
+  await answers(verifying, region.home.token(), 'stale');
+  region.time.now += 151_000;
+  await answers(verifying, token, 'stale');
+});
+
+test('only 410 for a list makes a token stale', async (context) => {
+  const region = await balanced(context);
+  for (region.answers of [{ '/statuslists/': [404] }, { '/statuslists/': [503] }, { '/jwks': [410] }]) {
+    await refuses(region.verifier(), region.home.token(), 'unavailable');
   }
 });
 
-test('requests do not wait for a silent region while its stand-in serves', { timeout: 60_000 }, async (context) => {
-  context.mock.timers.enable({ apis: ['setTimeout', 'Date'], now: 1_782_000_000_000 });
-  const { token, questions, verifier } = outage(() => new Promise(() => {}));
-  const verifying = verifier();
-  const first = refuses(verifying, token, 'stand_in_serves');
-  while (questions.length < 2) await new Promise(setImmediate);
-  await new Promise(setImmediate);
-  // The wait ends, and the answers are too old for any other request.
-  context.mock.timers.tick(2_000);
-  await first;
-  for (let request = 0; request < 2; request += 1) await refuses(verifying, token, 'stand_in_serves');
-  assert.equal(questions.length, 4);
+test('a service with only home keys refuses the failover key', async (context) => {
+  const region = await balanced(context);
+  region.answers = region.failover;
+  await refuses(region.verifier({ homeKeysOnly: true }), region.standInToken(), 'unavailable');
+  // After the return, `/jwks` has the failover key until its window ends.
+  region.answers = { '/jwks': region.failover['/jwks'] };
+  const verifying = region.verifier({ homeKeysOnly: true });
+  await answers(verifying, region.home.token(), 'valid');
+  await refuses(verifying, region.standInToken(), 'key_unknown');
 });
 
 test('a URL that a server has joined from `Host` does not choose the path of a proof', async () => {
@@ -160,7 +182,7 @@ test('a URL that a server has joined from `Host` does not choose the path of a p
   const { authorization, proof } = steps.at(-1).request;
   const verify = async (host, path) => {
     const service = new Service(vectors.config.issuer, vectors.config.audience);
-    const issuer = service.issuers.get(vectors.config.issuer);
+    const { issuer } = service;
     await issuer.takeKeys(vectors.keys.region, vectors.keys.region, vectors.now);
     await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, issuer.resets, vectors.now);
     const request = new Request(`http://${host}${path}`, { headers: { authorization, dpop: proof, host } });

@@ -14,7 +14,7 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 Without --client, the properties belong in `server.properties` of each broker, which must define the
 listener. With --client, they are those of a producer or consumer that gets tokens for itself. It needs
 Kafka 4.1 or later, and reads its secret from the environment variable EXEQUATUR_CLIENT_SECRET. Each
-file names a system property that the JVM needs. Kafka does not follow a stand-in.
+file names a system property that the JVM needs.
 
 If the resource or the client does not fit, nothing is written, the error names the change that it
 needs, and the exit code is 1.
@@ -84,7 +84,8 @@ pub(super) fn fill_broker(draft: &mut Draft<'_>, listener: &str) {
     ));
     draft.set_literal(&key("sasl.oauthbearer.jwks.endpoint.url"), &keys);
     draft.file.comment(
-        "With the default of an hour, a revoked key stays valid, and the first login with a new key fails.",
+        "With the default of an hour, a revoked key stays valid, and the first login with a new key fails. \
+         A stand-in's key is always new, so the first login after a failover can fail with any setting.",
     );
     draft.file.set(&key("sasl.oauthbearer.jwks.endpoint.refresh.ms"), "240000");
     draft.file.comment("By default a connection outlives its token, and so every revocation.");
@@ -107,7 +108,6 @@ pub(super) fn fill_client(draft: &mut Draft<'_>, id: &str) {
         "sasl.login.callback.handler.class",
         &format!("{PACKAGE}.OAuthBearerLoginCallbackHandler"),
     );
-    draft.file.comment("Not the failover proxy: the broker refuses the tokens of a stand-in.");
     draft.set_literal("sasl.oauthbearer.token.endpoint.url", &endpoint);
     if !scope.is_empty() {
         draft.file.comment("Kafka cannot name the resource, so the region finds it by the scopes.");

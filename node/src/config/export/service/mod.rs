@@ -19,7 +19,6 @@ use exequatur_policy::{
     client::{Client, ClientAuth},
     config::CompiledConfig,
     region_policy::{RegionPolicy, Resource, TokenForm},
-    url::{RemoteUrl, UrlError},
 };
 use exequatur_verify::jose::Algorithm;
 
@@ -54,14 +53,6 @@ struct CallerArguments {
     /// or else the only such one without grants.
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
-    /// Address of the failover proxy, for --level introspection. The default is to ask the region
-    /// directly.
-    #[arg(long, value_name = "URL", value_parser = parse_proxy)]
-    proxy: Option<String>,
-}
-
-fn parse_proxy(text: &str) -> Result<String, UrlError> {
-    Ok(RemoteUrl::issuer(text)?.as_str().trim_end_matches('/').to_owned())
 }
 
 impl ServiceArguments {
@@ -92,7 +83,7 @@ impl ServiceArguments {
 struct Draft<'a> {
     policy: &'a RegionPolicy,
     resource: &'a Resource,
-    /// The algorithm of the resource's tokens in this region. A stand-in may use another.
+    /// The algorithm of the resource's tokens, also at a stand-in.
     algorithm: Algorithm,
     file: Properties,
     /// The reasons why the file would not work or not be safe, each with the change that removes it.
@@ -170,9 +161,10 @@ impl<'a> Draft<'a> {
     fn describe_offline(&mut self) {
         self.file.comment(&format!(
             "Tokens are verified offline. A revoked token is accepted until it expires, for up to {} \
-             seconds and the allowed clock skew. Tokens of a stand-in are refused: these settings could \
-             not tell whether the region is lost, and would accept them while it is in service too.",
-            self.token_seconds()
+             seconds and the allowed clock skew. In a failover, the same address has the stand-in's \
+             key. To refuse a stand-in's tokens, take the keys from {}/jwks/home instead.",
+            self.token_seconds(),
+            self.policy.issuer
         ));
     }
 
@@ -189,12 +181,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Refuses arguments that the level would ignore.
-    fn refuse_unused(&mut self, argument: &str, value: Option<&str>, level: &str) {
-        if value.is_some() {
-            self.refuse(&format!(
-                "{argument} has no effect at the level `{level}`: omit it, or add --level introspection"
-            ));
+    /// Refuses `--client` for a service that never asks the region.
+    fn refuse_unused_client(&mut self, caller: &CallerArguments) {
+        if caller.client.is_some() {
+            self.refuse(
+                "--client has no effect at the level `offline`: omit it, or add --level introspection",
+            );
         }
     }
 
@@ -222,19 +214,16 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the address of `/introspect`. It names the resource, so that the region checks the audience.
-    fn set_introspection_url(&mut self, key: &str, proxy: Option<&str>) {
-        self.file.comment(if proxy.is_some() {
-            "The region is asked about each token, so a revocation counts at once. The proxy follows a \
-             failover, if it was exported with --send-secrets-to-stand-in."
-        } else {
-            "The region is asked about each token, so a revocation counts at once. While the region is \
-             down, every request fails. To follow a stand-in, export again with --proxy."
-        });
+    fn set_introspection_url(&mut self, key: &str) {
+        self.file.comment(
+            "The region is asked about each token, so a revocation counts at once. While neither the \
+             region nor a stand-in serves, every request fails.",
+        );
         self.file.comment(
             "Keep `resource`: with it, the region calls the tokens of other services inactive.",
         );
-        let base = proxy.unwrap_or(self.policy.issuer.as_str());
-        let url = format!("{base}/introspect?resource={}", name_in_query(self.resource));
+        let url =
+            format!("{}/introspect?resource={}", self.policy.issuer, name_in_query(self.resource));
         self.set_literal(key, &url);
     }
 }

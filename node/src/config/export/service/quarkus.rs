@@ -1,7 +1,4 @@
 //! The properties of a service with the extension `quarkus-oidc`.
-//!
-//! No file has a tenant for a stand-in. Quarkus never asks `/in-service`, so that tenant would accept
-//! whatever another region signs, also while this region is in service.
 
 use clap::{Args, ValueEnum};
 use exequatur_policy::region_policy::TokenForm;
@@ -13,15 +10,14 @@ use crate::{CliError, Output};
 #[command(after_help = "\
 The properties belong in `application.properties` of a service with the extension `quarkus-oidc`. They
 make it check the audience, which Quarkus does not by default. They contain no secret: a service that
-needs one reads it from the environment variable EXEQUATUR_CLIENT_SECRET. Only introspection through
-the failover proxy follows a stand-in.
+needs one reads it from the environment variable EXEQUATUR_CLIENT_SECRET.
 
 If the resource does not fit the level, nothing is written, the error names the change that it needs,
 and the exit code is 1.
 
 Examples:
   exequatur config export quarkus orders --write exequatur.properties
-  exequatur config export quarkus orders --level introspection --proxy http://127.0.0.1:8480")]
+  exequatur config export quarkus orders --level introspection")]
 pub(in super::super) struct Quarkus {
     /// How the service verifies tokens.
     #[arg(long, value_enum, default_value = "offline")]
@@ -34,7 +30,7 @@ pub(in super::super) struct Quarkus {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum QuarkusLevel {
-    /// By the signature. This misses revocations and stand-ins.
+    /// By the signature. This misses revocations.
     Offline,
     /// By asking the region about each token.
     Introspection,
@@ -84,8 +80,7 @@ pub(super) fn fill(draft: &mut Draft<'_>, level: QuarkusLevel, caller: &CallerAr
 
 fn offline(draft: &mut Draft<'_>, caller: &CallerArguments) {
     let policy = draft.policy;
-    draft.refuse_unused("--client", caller.client.as_deref(), "offline");
-    draft.refuse_unused("--proxy", caller.proxy.as_deref(), "offline");
+    draft.refuse_unused_client(caller);
     draft.require_plain_tokens(", or use --level introspection");
     draft.describe_offline();
     draft.set_literal("quarkus.oidc.auth-server-url", &policy.issuer);
@@ -95,7 +90,7 @@ fn offline(draft: &mut Draft<'_>, caller: &CallerArguments) {
     draft.file.set("quarkus.oidc.token.signature-algorithm", &algorithm);
     draft.file.comment(
         "Quarkus drops a revoked key only when a token names a key that it does not know. By default it \
-         then fetches the keys at most every ten minutes.",
+         then fetches the keys at most every ten minutes, and could refuse a stand-in's key for as long.",
     );
     draft.file.set("quarkus.oidc.token.forced-jwk-refresh-interval", "30S");
     draft.file.comment("Quarkus would ask the region about tokens that it cannot verify.");
@@ -106,11 +101,10 @@ fn offline(draft: &mut Draft<'_>, caller: &CallerArguments) {
 fn introspection(draft: &mut Draft<'_>, caller: &CallerArguments) {
     let policy = draft.policy;
     let resource = draft.resource;
-    let proxy = caller.proxy.as_deref();
     draft.file.comment("Without discovery, the service starts while the region is down.");
-    draft.set_literal("quarkus.oidc.auth-server-url", proxy.unwrap_or(policy.issuer.as_str()));
+    draft.set_literal("quarkus.oidc.auth-server-url", &policy.issuer);
     draft.file.set("quarkus.oidc.discovery-enabled", "false");
-    draft.set_introspection_url("quarkus.oidc.introspection-path", proxy);
+    draft.set_introspection_url("quarkus.oidc.introspection-path");
     draft.file.set("quarkus.oidc.token.require-jwt-introspection-only", "true");
     draft.set_caller(
         caller.client.as_deref(),

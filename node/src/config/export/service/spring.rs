@@ -5,7 +5,7 @@ use exequatur_core::oauth::TYP_JWT;
 use exequatur_verify::jose::Algorithm;
 
 use super::{CallerArguments, Draft, ServiceArguments};
-use crate::{CliError, Output, config::export::clients::check_without_document};
+use crate::{CliError, Output};
 
 const JWT: &str = "spring.security.oauth2.resourceserver.jwt";
 const OPAQUE: &str = "spring.security.oauth2.resourceserver.opaquetoken";
@@ -21,7 +21,7 @@ and the exit code is 1. For example, the level `offline` needs typ = \"JWT\".
 
 Examples:
   exequatur config export spring orders --write exequatur.properties
-  exequatur config export spring orders --level introspection --proxy http://127.0.0.1:8480
+  exequatur config export spring orders --level introspection
   exequatur config export spring orders --level library --client orders-api")]
 pub(in super::super) struct Spring {
     /// How the service verifies tokens.
@@ -33,22 +33,19 @@ pub(in super::super) struct Spring {
     service: ServiceArguments,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum SpringLevel {
-    /// By the signature. This misses revocations and stand-ins.
+    /// By the signature. This misses revocations.
     Offline,
     /// By asking the region about each token.
     Introspection,
-    /// With `exequatur-spring-boot-starter`, which follows revocations and stand-ins.
+    /// With `exequatur-spring-boot-starter`, which follows revocations.
     Library,
 }
 
 impl Spring {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let rules = self.service.rules.load()?;
-        if self.level == SpringLevel::Library && !rules.has_document {
-            check_without_document(&rules.configured.content.region)?;
-        }
         self.service.export(&rules, output, |draft| fill(draft, self.level, &self.caller))
     }
 }
@@ -63,8 +60,7 @@ pub(super) fn fill(draft: &mut Draft<'_>, level: SpringLevel, caller: &CallerArg
 }
 
 fn offline(draft: &mut Draft<'_>, caller: &CallerArguments) {
-    draft.refuse_unused("--client", caller.client.as_deref(), "offline");
-    draft.refuse_unused("--proxy", caller.proxy.as_deref(), "offline");
+    draft.refuse_unused_client(caller);
     draft.require_plain_tokens(", or use --level introspection");
     let typ = draft.resource.typ;
     if typ != TYP_JWT {
@@ -101,7 +97,7 @@ fn introspection(draft: &mut Draft<'_>, caller: &CallerArguments) {
     draft
         .file
         .comment("Spring's introspector accepts a token that is bound to a key without a proof.");
-    draft.set_introspection_url(&format!("{OPAQUE}.introspection-uri"), caller.proxy.as_deref());
+    draft.set_introspection_url(&format!("{OPAQUE}.introspection-uri"));
     draft.set_caller(
         caller.client.as_deref(),
         &format!("{OPAQUE}.client-id"),
@@ -110,29 +106,15 @@ fn introspection(draft: &mut Draft<'_>, caller: &CallerArguments) {
 }
 
 fn library(draft: &mut Draft<'_>, caller: &CallerArguments) {
-    let policy = draft.policy;
-    draft.refuse_unused("--proxy", caller.proxy.as_deref(), "library");
     draft.require_plain_tokens(", or use --level introspection");
     warn_of_proofs(draft);
     draft.file.comment(&format!(
         "The service needs the dependency exequatur:exequatur-spring-boot-starter. No algorithm is set: \
-         the region signs with {}, a stand-in may use another, and the library follows their keys.",
+         the region signs with {}, and the library takes the algorithm from its keys.",
         draft.algorithm.as_str()
     ));
     set_issuer_and_audience(draft);
     draft.file.set("exequatur.typ", draft.resource.typ);
-
-    let stand_ins: Vec<&str> = policy.stand_in_issuers.iter().map(String::as_str).collect();
-    if stand_ins.len() < policy.stand_ins.len() {
-        draft.file.warn(
-            "a stand-in of the region file is left out, because the federation document does not have \
-             it yet: export again when the other regions have approved it",
-        );
-    }
-    if !stand_ins.is_empty() {
-        draft.file.comment("Their tokens are accepted only while the region is out of service.");
-        draft.set_list("exequatur.stand-ins", &stand_ins);
-    }
 
     if caller.client.is_none() && draft.callers().is_empty() {
         draft.file.comment(

@@ -1,3 +1,4 @@
+use exequatur_core::region::RegionId;
 use exequatur_testkit::region::RegionFiles;
 
 use super::{quarkus::QuarkusLevel, spring::SpringLevel, *};
@@ -117,16 +118,15 @@ fn introspection_needs_a_client_with_a_secret_and_prefers_one_without_grants() {
     assert_sets(&file, &format!("{OPAQUE}.client-secret"), "${EXEQUATUR_CLIENT_SECRET}");
 
     let named = |client: &str, level: SpringLevel| {
-        let proxy = Some(parse_proxy("http://127.0.0.1:8480/").unwrap());
-        let caller = CallerArguments { client: Some(client.to_owned()), proxy };
+        let caller = CallerArguments { client: Some(client.to_owned()) };
         export(&files, |draft| spring::fill(draft, level, &caller))
     };
     let file = named("job", SpringLevel::Introspection).unwrap();
     assert_sets(&file, &format!("{OPAQUE}.client-id"), "job");
-    let url = format!("http://127.0.0.1:8480{INTROSPECT}");
+    let url = format!("{ISSUER}{INTROSPECT}");
     assert_sets(&file, &format!("{OPAQUE}.introspection-uri"), &url);
     assert_refused(named("orders-api", SpringLevel::Introspection), "among `job`, `stock-api`");
-    assert_refused(named("job", SpringLevel::Library), "--proxy has no effect");
+    assert_refused(named("job", SpringLevel::Offline), "--client has no effect");
 }
 
 #[test]
@@ -143,16 +143,17 @@ fn bound_tokens_are_never_accepted_without_a_proof() {
 }
 
 #[test]
-fn only_the_library_gets_the_stand_ins() {
+fn no_file_names_a_stand_in() {
     const STAND_IN: &str = "https://us-east.id.example/for/eu-central";
     let mut compiled = region("typ = 'JWT'\nintrospect_as = ['stock-api']").compile();
-    compiled.policy.stand_in_issuers = vec![STAND_IN.to_owned()];
+    let stand_in = RegionId::new("us-east").unwrap();
+    compiled.policy.stand_in_addresses = [(stand_in, STAND_IN.to_owned())].into();
     let caller = CallerArguments::default();
 
     let mut library = Draft::new(&compiled, ID).unwrap();
     spring::fill(&mut library, SpringLevel::Library, &caller);
     let library = library.finish().unwrap();
-    assert_sets(library.text(), "exequatur.stand-ins", STAND_IN);
+    assert!(!library.text().contains(STAND_IN));
     assert_sets(library.text(), "exequatur.typ", "JWT");
     assert_sets(library.text(), "exequatur.feed.client-id", "stock-api");
     assert_sets(library.text(), &format!("{JWT}.audiences"), ID);

@@ -29,12 +29,7 @@ use self::{
     page::PROMPTS,
     probes::{ACCEPTED, Probes, STAND_IN_NAME, Tally, Withdrawal, Withdrawn},
 };
-use super::{
-    ApiStage, CALM, HOME, MACHINES, Pace,
-    applies::client_table,
-    calls::{Side, TOKEN_REFUSED},
-    until,
-};
+use super::{ApiStage, CALM, HOME, MACHINES, Pace, applies::client_table, calls::Side, until};
 
 /// The files of a machine that an operator keeps besides the backup.
 const MACHINE_FILES: [&str; 3] = [REGION_FILE, "tls.pem", "tls.key"];
@@ -165,7 +160,7 @@ impl ApiStage {
         only: Option<KeyStoreFate>,
         pace: Pace,
     ) -> Result<(), LabError> {
-        let probes = Probes::new(&self.lab, &self.front, &self.authority)?;
+        let probes = Probes::new(&self.lab, &self.authority)?;
         let mut most_commands = BTreeMap::new();
         for (number, round) in (1..).zip(rounds(only, pace)) {
             let result = Box::pin(self.play_round(number, round, &probes)).await;
@@ -215,6 +210,8 @@ impl ApiStage {
         let tally: Arc<Mutex<Tally>> = Arc::default();
         let mut watch = probes.watch(&prepared.withdrawn, &tally);
         let switched = self.wait_for_switch(fault).await?;
+        // `recover` ends the tokens of the lost machines. Those of the stand-in must outlast it.
+        self.users.forget_token();
 
         block_in_place(|| self.install(round, &prepared))?;
         let followed = self.follow_page(round.key_store, &prepared.safe).await?;
@@ -390,13 +387,11 @@ impl ApiStage {
             }
         }
         let has_decided = |name: &str, withdrawal: Withdrawal| {
-            // A stand-in introspects no token of the home region.
-            (name == STAND_IN_NAME && withdrawal == Withdrawal::RevokedToken)
-                || tally.keys().any(|(at, tried, answer)| {
-                    *at == name
-                        && *tried == withdrawal
-                        && (answer == ACCEPTED || withdrawal.is_refusal(answer))
-                })
+            tally.keys().any(|(at, tried, answer)| {
+                *at == name
+                    && *tried == withdrawal
+                    && (answer == ACCEPTED || withdrawal.is_refusal(answer))
+            })
         };
         let mut names = probes.machines.iter().map(|machine| machine.name).chain([STAND_IN_NAME]);
         let all =
@@ -414,9 +409,7 @@ impl ApiStage {
         let whole = switched..self.now();
         let ended = || self.users.calls().count_ended(&whole).ok_or("one is open".to_owned());
         let calls = until("the end of all calls", ended).await?;
-        let mut at_return = self.users.calls().failures(&returning);
-        // The return ends the stand-in's tokens, and `gateways.md` tells clients to get new ones.
-        at_return.remove(TOKEN_REFUSED);
+        let at_return = self.users.calls().failures(&returning);
         let earlier = self.users.calls().failures(&(whole.start..returning.start));
         let later = self.users.calls().failures(&(returning.end..whole.end));
         let mut failed = 0;

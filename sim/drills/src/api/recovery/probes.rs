@@ -27,7 +27,6 @@ use serde_json::Value;
 use super::{
     super::{
         HOME, MACHINES, OTHER, THIRD,
-        front::Front,
         users::{body_of, log_in, send, with_form},
     },
     page::machine_name,
@@ -35,7 +34,7 @@ use super::{
 
 /// The pause between two rounds of attempts at one machine.
 const EVERY: Duration = Duration::from_millis(250);
-/// The name of the stand-in's issuer among the machines.
+/// The name of the stand-in's address among the machines.
 pub(super) const STAND_IN_NAME: &str = "the stand-in";
 /// The answer to an attempt that has succeeded.
 pub(super) const ACCEPTED: &str = "accepted";
@@ -120,20 +119,16 @@ impl Withdrawal {
 }
 
 impl Probes {
-    pub(super) fn new(
-        lab: &DrillLab,
-        front: &Front,
-        authority: &Authority,
-    ) -> Result<Self, LabError> {
+    pub(super) fn new(lab: &DrillLab, authority: &Authority) -> Result<Self, LabError> {
         let endpoint = |machine: usize, address: SocketAddr| Endpoint {
             name: machine_name(machine),
             region: lab.name(machine),
             url: format!("https://{address}"),
             host: lab.host(machine).to_owned(),
         };
-        let third =
-            lab.network()?.lead_across((HOME, THIRD), &Namespace::default(), lab.public(THIRD))?;
-        let other = endpoint(OTHER, front.stand_in.address);
+        let network = lab.network()?;
+        let across = |to| network.lead_across((HOME, to), &Namespace::default(), lab.public(to));
+        let other = endpoint(OTHER, across(OTHER)?);
         let region = lab.name(HOME);
         let url = format!("{}/for/{region}", other.url);
         Ok(Self {
@@ -142,7 +137,7 @@ impl Probes {
             machines: MACHINES.map(|machine| endpoint(machine, lab.public(machine).address)),
             stand_in: Endpoint { name: STAND_IN_NAME, region, url, host: other.host.clone() },
             other,
-            third: endpoint(THIRD, third),
+            third: endpoint(THIRD, across(THIRD)?),
         })
     }
 

@@ -2,78 +2,70 @@
 //! lost, a user is revoked, they are restarted, and the region returns.
 //!
 //! ```text
-//! users ─┬───────────────────────────────┬─ failover proxy ─┬─ HAProxy ── the home region
-//!        ├─ Spring, Go by introspection ─┘                  │
-//!        └─ Spring, Go with the library ────────────────────┴─ 150 ms ─── the stand-in
+//! users ─┬─ Spring, Go by introspection ─┬─ HAProxy ─┬─ the home region
+//!        ├─ Spring, Go with the library ─┤           └─ 150 ms ─ the stand-in
+//!        └───────────────────────────────┘
 //! ```
 
 mod load;
 mod programs;
 mod verdict;
 
-use std::{fs, ops::Range, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use exequatur_drill::Control;
 use exequatur_lab::{LabError, load::Tasks};
-use tokio::{
-    task::{JoinSet, block_in_place},
-    time::sleep,
-};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::{task::block_in_place, time::sleep};
 
 use self::{
-    load::{Load, REVOKED_USER, Token},
-    programs::Programs,
+    load::{Load, REVOKED_USER},
     verdict::{Caller, LIST_PUBLISH_EVERY, LIST_TTL, Milestones, Service},
 };
 use super::{
-    ApiStage, HOME, MACHINES, OTHER, calls::Side, recovery::claim, until, wait_until_healthy,
+    ApiStage, HOME, MACHINES, OTHER, calls::Side, programs::Program, until, users::Token,
+    wait_until_healthy,
 };
 
 /// The number of calls of each kind that each service gets in a period.
 const CALLS: usize = 8;
-/// The user who gets a token of the stand-in before the loss.
-const EARLY_USER: u64 = REVOKED_USER + 1;
 
 /// The services, and their users.
 struct Scene {
     // The users end first, so that they count no failure at the end.
     users: Tasks,
-    /// The callers who must be refused, each at all services.
-    probes: Vec<Tasks>,
-    /// What the programs need in the background.
-    tasks: JoinSet<()>,
     load: Load,
-    programs: Programs,
+    programs: BTreeMap<Service, Program>,
 }
 
-/// Returns the table of all regions that shortens the delays of revocations, and so the drill.
-pub(super) fn status_list_table() -> String {
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Value>,
+}
+
+/// Returns the tables of all regions that shorten the delays of revocations, and let a token of the home
+/// region outlast the drill.
+pub(super) fn further_tables() -> String {
     let ttl = LIST_TTL.as_secs();
     let every = LIST_PUBLISH_EVERY.as_secs();
-    format!("\n[status_list]\nttl = \"{ttl}s\"\npublish_every = \"{every}s\"\n")
+    let limits = "\n[limits]\naccess_token_ttl = \"30m\"\n";
+    format!("\n[status_list]\nttl = \"{ttl}s\"\npublish_every = \"{every}s\"\n{limits}")
 }
 
 impl ApiStage {
     pub(super) async fn services(&mut self) -> Result<(), LabError> {
-        let mut tasks = JoinSet::new();
-        let programs = block_in_place(|| {
-            Programs::prepare(&self.lab, &self.front, &self.authority, &mut tasks)
-        })?;
-        let load = Load::new(&self.lab, programs.proxy_address, self.users.clone(), self.began)?;
-        let mut scene =
-            Scene { users: Tasks::default(), probes: Vec::new(), tasks, load, programs };
+        let programs = block_in_place(|| programs::prepare(&self.lab, &self.front))?;
+        let load = Load::new(self.users.clone());
+        let mut scene = Scene { users: Tasks::default(), load, programs };
         // The future is too large for the stack of every caller.
         let played = Box::pin(self.play_services(&mut scene)).await;
         scene.users.stop();
-        scene.probes.iter_mut().for_each(Tasks::stop);
-        scene.tasks.abort_all();
 
         // A drill that has ended early needs its evidence most.
         self.observed.evidence.insert("calls.txt".to_owned(), scene.load.calls().transcript());
-        for (name, log) in scene.programs.logs() {
-            self.observed.evidence.insert(name, fs::read_to_string(log).unwrap_or_default());
-        }
-        scene.programs.check_running()?;
+        self.observed.evidence.extend(scene.programs.values().map(Program::log));
+        scene.programs.values_mut().try_for_each(Program::check_running)?;
         let milestones = played?;
         scene.load.calls().judge(&milestones, &mut self.observed)?;
         Ok(())
@@ -81,27 +73,22 @@ impl ApiStage {
 
     async fn play_services(&mut self, scene: &mut Scene) -> Result<Milestones, LabError> {
         let home = self.lab.name(HOME);
-        let early = self.get_early_token(&scene.load).await?;
-
-        // The libraries accept a stand-in's tokens from an outage that they have seen.
         self.begins("the services start, and get load".to_owned());
         for service in Service::ALL {
-            scene.programs.start(service).await?;
-            let endpoint = scene.programs.endpoint(service)?;
-            scene.load.start_users(&endpoint, &mut scene.users);
+            let program = scene.program(service)?;
+            program.start().await?;
+            let endpoint = Arc::clone(&program.endpoint);
+            scene.load.start_users(service, &endpoint, &mut scene.users);
             scene.wait_for_calls(&[service], &Caller::VALID, self.now()).await?;
         }
         self.ends();
 
-        self.begins("the services get the stand-in's token from that evacuation".to_owned());
         let of_home = scene.load.wait_for_token(REVOKED_USER, Side::Home).await?;
-        scene.probes.push(scene.start_probes(Caller::RevokedWithHomeToken, Some(&of_home))?);
-        scene.probes.push(scene.start_probes(Caller::RevokedLogin, None)?);
-        let mut early_probes = scene.start_probes(Caller::Early, Some(&early))?;
+        scene.start_probes(Caller::RevokedWithHomeToken, Some(&of_home));
+        scene.start_probes(Caller::RevokedLogin, None);
         let before_loss = self.observe(scene, &Caller::BEFORE_LOSS).await?;
-        early_probes.stop();
-        self.require_unexpired("the stand-in's early token has not expired", &[&early]);
-        self.ends();
+        let early_keys = self.count_failover_keys().await?;
+        self.require_none("failover_keys_before_loss", early_keys);
 
         self.begins(format!("all machines of {home} are killed"));
         let loss = self.now();
@@ -111,19 +98,24 @@ impl ApiStage {
         self.ends();
 
         let of_stand_in = scene.load.wait_for_token(REVOKED_USER, Side::StandIn).await?;
-        scene.probes.push(scene.start_probes(Caller::RevokedWithStandInToken, Some(&of_stand_in))?);
+        scene.start_probes(Caller::RevokedWithStandInToken, Some(&of_stand_in));
         self.observe(scene, &[Caller::RevokedWithStandInToken]).await?;
         self.begins("a user who has tokens of both regions is blocked".to_owned());
-        self.block_at_stand_in()?;
+        self.block_at_stand_in(REVOKED_USER)?;
         let revoked = self.now();
         self.ends();
+        let at_once = self.observe(scene, &Caller::AFTER_REVOCATION).await?;
+        self.require_unexpired(
+            "the revoked user's token of the stand-in has not expired",
+            &of_stand_in,
+        );
         // This waits for no condition: the libraries are allowed this time.
         sleep(verdict::end_of_delays(killed, revoked).saturating_sub(self.now())).await;
         let after_delays = self.observe(scene, &Caller::AFTER_REVOCATION).await?;
 
         for service in Service::ALL {
             self.begins(format!("{} is killed, and starts again", service.name()));
-            scene.programs.start(service).await?;
+            scene.program(service)?.start().await?;
             self.ends();
             // The next start would take processor time from this service's first answers.
             scene.wait_for_calls(&[service], &Caller::VALID, self.now()).await?;
@@ -141,13 +133,20 @@ impl ApiStage {
         self.ends();
         wait_until_healthy(&self.lab, &[HOME, OTHER]).await?;
         let after_return = self.observe(scene, &Caller::AFTER_REVOCATION).await?;
-        let tokens = [&of_home, &of_stand_in];
-        self.require_unexpired("the revoked user's tokens have not expired", &tokens);
+        self.require_unexpired(
+            "the revoked user's token of the home region has not expired",
+            &of_home,
+        );
+        let has_window = self.count_failover_keys().await? > 0;
+        self.observed
+            .controls
+            .push(Control::new("the keys have a failover key after the return", has_window));
 
         Ok(Milestones {
             before_loss,
             loss: loss..killed,
             revoked,
+            at_once,
             after_delays,
             after_restart,
             return_command,
@@ -155,34 +154,11 @@ impl ApiStage {
         })
     }
 
-    /// Evacuates the home region for a moment, and returns a token that the stand-in has issued.
-    async fn get_early_token(&mut self, load: &Load) -> Result<Token, LabError> {
-        let home = self.lab.name(HOME);
-        self.begins(format!("{home} is evacuated, and returns, before any service runs"));
-        let evacuate = ["region", "evacuate", home, "--stand-in", self.lab.name(OTHER)];
-        block_in_place(|| self.lab.node(HOME).run(&evacuate))?;
-        let token = load.wait_for_token(EARLY_USER, Side::StandIn).await?;
-        let is_active = load.is_active(&token).await?;
-        let control = Control::new("the stand-in calls its early token active", is_active);
-        self.observed.controls.push(control);
-        self.run_return().await?;
-        wait_until_healthy(&self.lab, &MACHINES).await?;
-        wait_until_healthy(&self.lab, &[OTHER]).await?;
-        load.wait_for_token(EARLY_USER, Side::Home).await?;
-        self.ends();
-        Ok(token)
-    }
-
-    fn block_at_stand_in(&self) -> Result<(), LabError> {
-        let home = self.lab.name(HOME);
-        let global = self.lab.parties.provider.mint_for(REVOKED_USER, home, self.wall_time())?;
-        let subject = claim(&global, "sub")?;
-        let stand_in = self.lab.node(OTHER);
-        stand_in.write("user.txt", subject.as_str().ok_or("`sub` is no text")?)?;
-        let whom = ["revoke", "subject", "--upstream", "global", "--from", "user.txt"];
-        let words = [&whom[..], &["--home", home, "--mode", "block", "--for", "30d"]].concat();
-        block_in_place(|| stand_in.run(&words))?;
-        Ok(())
+    /// Returns the number of keys that services trust, and that are not the home region's own.
+    async fn count_failover_keys(&self) -> Result<usize, LabError> {
+        let all: KeySet = self.users.document("/jwks").await?;
+        let own: KeySet = self.users.document("/jwks/home").await?;
+        Ok(all.keys.iter().filter(|key| !own.keys.contains(key)).count())
     }
 
     /// Waits until each service has had [`CALLS`] calls of each of these callers. Returns that period.
@@ -196,22 +172,23 @@ impl ApiStage {
         Ok(since..self.now())
     }
 
-    /// Adds the control that no refusal so far was due to the expiry of these tokens.
-    fn require_unexpired(&mut self, name: &'static str, tokens: &[&Token]) {
-        let are_unexpired = tokens.iter().all(|token| token.lasts(Duration::ZERO));
-        self.observed.controls.push(Control::new(name, are_unexpired));
+    /// Adds the control that no refusal so far was due to the expiry of this token.
+    fn require_unexpired(&mut self, name: &'static str, token: &Token) {
+        self.observed.controls.push(Control::new(name, token.lasts(Duration::ZERO)));
     }
 }
 
 impl Scene {
     /// Lets a caller who must be refused call every service, with this token or else with new ones.
-    fn start_probes(&self, caller: Caller, token: Option<&Token>) -> Result<Tasks, LabError> {
-        let mut probes = Tasks::default();
-        for service in Service::ALL {
-            let endpoint = self.programs.endpoint(service)?;
-            probes.spawn(self.load.clone().probe(endpoint, caller, token.cloned()));
+    fn start_probes(&mut self, caller: Caller, token: Option<&Token>) {
+        for (service, program) in &self.programs {
+            let endpoint = Arc::clone(&program.endpoint);
+            self.users.spawn(self.load.clone().probe(*service, endpoint, caller, token.cloned()));
         }
-        Ok(probes)
+    }
+
+    fn program(&mut self, service: Service) -> Result<&mut Program, LabError> {
+        Ok(self.programs.get_mut(&service).ok_or("the service has no program")?)
     }
 
     async fn wait_for_calls(

@@ -12,6 +12,8 @@ use crate::report::DrillObservations;
 pub(super) const LIST_TTL: Duration = Duration::from_secs(10);
 /// `status_list.publish_every` of the regions.
 pub(super) const LIST_PUBLISH_EVERY: Duration = Duration::from_secs(2);
+/// The libraries' `max_staleness` for a token without `status`, as the stand-in's are.
+const UNLISTED_STALENESS: Duration = Duration::from_secs(150);
 /// The libraries count whole seconds, and need another one for the call that fetches a list.
 const ROUNDING: Duration = Duration::from_secs(2);
 
@@ -21,7 +23,6 @@ macro_rules! criteria {
         CriterionNames {
             failed: concat!($service, "_failed_requests"),
             revoked: concat!($service, "_revoked_user_served"),
-            early: concat!($service, "_early_tokens_accepted"),
             switches: [concat!($service, "_switch_s"), concat!($service, "_return_s")],
         }
     };
@@ -30,12 +31,11 @@ macro_rules! criteria {
 struct CriterionNames {
     failed: &'static str,
     revoked: &'static str,
-    early: &'static str,
     switches: [&'static str; 2],
 }
 
 /// A program of `node/sdk/examples`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Service {
     SpringIntrospection,
     SpringLibrary,
@@ -49,8 +49,6 @@ pub(super) enum Caller {
     Returning,
     /// A user who has just logged in.
     New,
-    /// Someone who has a token of the stand-in while the home region serves.
-    Early,
     /// The user who is revoked, with a token from before the loss.
     RevokedWithHomeToken,
     /// That user with a token from the outage.
@@ -92,6 +90,7 @@ pub(super) struct Milestones {
     pub(super) loss: Range<Duration>,
     /// The end of `revoke subject`.
     pub(super) revoked: Duration,
+    pub(super) at_once: Range<Duration>,
     pub(super) after_delays: Range<Duration>,
     pub(super) after_restart: Range<Duration>,
     pub(super) return_command: Range<Duration>,
@@ -130,8 +129,8 @@ impl Caller {
     pub(super) const VALID: [Self; 2] = [Self::Returning, Self::New];
     const REVOKED: [Self; 3] =
         [Self::RevokedWithHomeToken, Self::RevokedWithStandInToken, Self::RevokedLogin];
-    pub(super) const BEFORE_LOSS: [Self; 5] =
-        [Self::Returning, Self::New, Self::Early, Self::RevokedWithHomeToken, Self::RevokedLogin];
+    pub(super) const BEFORE_LOSS: [Self; 4] =
+        [Self::Returning, Self::New, Self::RevokedWithHomeToken, Self::RevokedLogin];
     pub(super) const AFTER_REVOCATION: [Self; 5] = [
         Self::Returning,
         Self::New,
@@ -144,7 +143,6 @@ impl Caller {
         match self {
             Self::Returning => "a returning user",
             Self::New => "a new user",
-            Self::Early => "the holder of the early token",
             Self::RevokedWithHomeToken => "the revoked user with the home region's token",
             Self::RevokedWithStandInToken => "the revoked user with the stand-in's token",
             Self::RevokedLogin => "the revoked user after a new login",
@@ -155,8 +153,8 @@ impl Caller {
 /// Returns the time from which a library must refuse a revoked token of this side.
 fn end_of_delay(side: Side, killed: Duration, revoked: Duration) -> Duration {
     match side {
-        // "After 70 s" with the defaults, in `node/docs/resource-servers.md`.
-        Side::StandIn => revoked + LIST_TTL + LIST_PUBLISH_EVERY + ROUNDING,
+        // A stand-in has no lists, and the token is older than the revocation.
+        Side::StandIn => revoked + UNLISTED_STALENESS,
         // A lost region publishes no list. Its last one counts for `max_staleness` of `node/sdk/README.md`.
         Side::Home => revoked.max(killed + LIST_TTL * 2 + Duration::from_secs(30) + ROUNDING),
     }
@@ -179,10 +177,13 @@ impl Call {
         matches!(self.reply, Reply::Status(_, status) if status.is_success())
     }
 
-    /// Returns whether a valid user's call has failed. A 401 is right only for a token of the region
-    /// that no longer serves, so the token that helps must come from the other one.
+    /// Returns whether a valid user's call has failed. A 401 is right only from a library that can no
+    /// longer check the status of the lost region's token, and then the stand-in's token must help.
     fn has_failed(&self) -> bool {
-        !matches!(self.reply, Reply::Status(side, StatusCode::OK) if self.replaced != Some(side))
+        let Reply::Status(side, StatusCode::OK) = self.reply else { return true };
+        let is_stale =
+            |first| self.service.has_library() && (first, side) == (Side::Home, Side::StandIn);
+        self.replaced.is_some_and(|first| !is_stale(first))
     }
 
     fn overlaps(&self, period: &Range<Duration>) -> bool {
@@ -208,7 +209,7 @@ impl Call {
     }
 
     /// Returns whether the call can prove something: someone has judged the caller, rightly or not.
-    fn is_conclusive(&self, is_home_lost: bool) -> bool {
+    fn is_conclusive(&self) -> bool {
         // Each failure of a valid user counts.
         if Caller::VALID.contains(&self.caller) {
             return true;
@@ -216,10 +217,6 @@ impl Call {
         match &self.reply {
             Reply::NoToken(reason) => reason.contains("`subject_blocked`"),
             Reply::NoAnswer(..) => false,
-            // A library cannot learn of a revocation from a lost region, and fails closed.
-            Reply::Status(Side::Home, StatusCode::SERVICE_UNAVAILABLE) => {
-                is_home_lost && self.service.has_library()
-            }
             Reply::Status(_, status) => self.is_accepted() || *status == StatusCode::UNAUTHORIZED,
         }
     }
@@ -297,9 +294,9 @@ impl Calls {
         for service in Service::ALL {
             self.judge_service(service, milestones, observed)?;
         }
-        let are_judged = |callers: &[Caller], period: &Range<Duration>, is_home_lost: bool| {
+        let are_judged = |callers: &[Caller], period: &Range<Duration>| {
             self.all_have(callers, |call| {
-                period.contains(&call.period.start) && call.is_conclusive(is_home_lost)
+                period.contains(&call.period.start) && call.is_conclusive()
             })
         };
         let Milestones { loss, revoked, return_command, .. } = milestones;
@@ -307,8 +304,8 @@ impl Calls {
         let later = &Caller::AFTER_REVOCATION;
         observed.controls.extend([
             Control::new(
-                "each service judges valid users and the early token before the loss",
-                are_judged(&Caller::BEFORE_LOSS, &milestones.before_loss, false),
+                "each service judges its users before the loss",
+                are_judged(&Caller::BEFORE_LOSS, &milestones.before_loss),
             ),
             Control::new(
                 "new users of each service fail after the loss",
@@ -321,16 +318,20 @@ impl Calls {
                 }),
             ),
             Control::new(
-                "each service judges valid users and the revoked one after the delay",
-                are_judged(later, &milestones.after_delays, true),
+                "each service judges valid users and the revoked one after the revocation",
+                are_judged(later, &milestones.at_once),
+            ),
+            Control::new(
+                "each service judges them after the delay",
+                are_judged(later, &milestones.after_delays),
             ),
             Control::new(
                 "each service judges them after its restart",
-                are_judged(later, &milestones.after_restart, true),
+                are_judged(later, &milestones.after_restart),
             ),
             Control::new(
                 "each service judges them after the return",
-                are_judged(later, &milestones.after_return, false),
+                are_judged(later, &milestones.after_return),
             ),
         ]);
         Ok(())
@@ -350,10 +351,7 @@ impl Calls {
         let names = service.criteria();
         let failed = outside().filter(|call| call.has_failed()).count();
         let revoked = own().filter(|call| call.serves_revoked_user(milestones)).count();
-        let early = self.of(service, Caller::Early).filter(|call| call.is_accepted()).count();
-        for (name, count) in
-            [(names.failed, failed), (names.revoked, revoked), (names.early, early)]
-        {
+        for (name, count) in [(names.failed, failed), (names.revoked, revoked)] {
             observed.criteria.push(Criterion::number(name, count as f64, 0.0, count == 0));
         }
 
@@ -415,10 +413,11 @@ mod tests {
             before_loss: span(0, 10),
             loss: span(10, 10),
             revoked: SECOND * 40,
-            after_delays: span(62, 70),
-            after_restart: span(80, 90),
-            return_command: span(100, 103),
-            after_return: span(110, 120),
+            at_once: span(40, 45),
+            after_delays: span(190, 194),
+            after_restart: span(195, 199),
+            return_command: span(200, 203),
+            after_return: span(210, 220),
         }
     }
 
@@ -428,11 +427,11 @@ mod tests {
         Call { service, caller, period, replaced: None, reply }
     }
 
-    /// Returns the calls of a drill that passes. The stand-in serves from 27 s to 102 s.
+    /// Returns the calls of a drill that passes. The stand-in serves from 27 s to 202 s.
     fn good_calls() -> Calls {
         let mut calls = Calls::default();
-        for second in 0..120 {
-            let serving = if (27..102).contains(&second) { Side::StandIn } else { Side::Home };
+        for second in 0..220 {
+            let serving = if (27..202).contains(&second) { Side::StandIn } else { Side::Home };
             let valid = if (10..27).contains(&second) { 503 } else { 200 };
             let revoked = if second < 40 { 200 } else { 401 };
             for service in Service::ALL {
@@ -446,9 +445,6 @@ mod tests {
                     login.reply = Reply::NoToken("`subject_blocked`".to_owned());
                 }
                 calls.add(login);
-                if second < 10 {
-                    calls.add(made(Caller::Early, Side::StandIn, 401));
-                }
             }
         }
         calls
@@ -471,17 +467,16 @@ mod tests {
             (Caller::Returning, 9, Side::Home, 503, failed),
             (Caller::Returning, 27, Side::Home, 503, None),
             (Caller::Returning, 28, Side::Home, 503, failed),
-            (Caller::Returning, 99, Side::StandIn, 503, failed),
-            (Caller::Returning, 103, Side::StandIn, 503, None),
-            (Caller::Returning, 104, Side::StandIn, 503, failed),
-            (Caller::RevokedWithStandInToken, 53, Side::StandIn, 200, None),
-            (Caller::RevokedWithStandInToken, 54, Side::StandIn, 200, served),
+            (Caller::Returning, 199, Side::StandIn, 503, failed),
+            (Caller::Returning, 203, Side::StandIn, 503, None),
+            (Caller::Returning, 204, Side::StandIn, 503, failed),
+            (Caller::RevokedWithStandInToken, 189, Side::StandIn, 200, None),
+            (Caller::RevokedWithStandInToken, 190, Side::StandIn, 200, served),
             (Caller::RevokedWithHomeToken, 61, Side::Home, 200, None),
             (Caller::RevokedWithHomeToken, 62, Side::Home, 200, served),
             // A switch excuses no acceptance.
-            (Caller::RevokedWithHomeToken, 101, Side::Home, 200, served),
+            (Caller::RevokedWithHomeToken, 201, Side::Home, 200, served),
             (Caller::RevokedLogin, 40, Side::StandIn, 401, served),
-            (Caller::Early, 5, Side::StandIn, 200, Some("go_library_early_tokens_accepted")),
         ] {
             let mut calls = good_calls();
             calls.add(call(Service::GoLibrary, caller, second, side, status));
@@ -498,23 +493,26 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_token_is_a_failure_unless_the_other_region_serves() {
+    fn a_replaced_token_is_a_failure_unless_a_library_cannot_check_the_lost_regions_list() {
         let served = call(Service::GoLibrary, Caller::Returning, 50, Side::StandIn, 200);
         assert!(!Call { replaced: Some(Side::Home), ..served.clone() }.has_failed());
-        assert!(Call { replaced: Some(Side::StandIn), ..served }.has_failed());
+        assert!(Call { replaced: Some(Side::StandIn), ..served.clone() }.has_failed());
+        let service = Service::GoIntrospection;
+        assert!(Call { service, replaced: Some(Side::Home), ..served }.has_failed());
     }
 
     #[test]
     fn no_criterion_holds_for_lack_of_calls() {
-        let Milestones { before_loss, after_delays, after_restart, after_return, .. } =
+        let Milestones { before_loss, at_once, after_delays, after_restart, after_return, .. } =
             milestones();
         for (callers, period) in [
-            (Caller::BEFORE_LOSS, before_loss),
-            (Caller::AFTER_REVOCATION, after_delays),
-            (Caller::AFTER_REVOCATION, after_restart),
-            (Caller::AFTER_REVOCATION, after_return),
+            (&Caller::BEFORE_LOSS[..], before_loss),
+            (&Caller::AFTER_REVOCATION, at_once),
+            (&Caller::AFTER_REVOCATION, after_delays),
+            (&Caller::AFTER_REVOCATION, after_restart),
+            (&Caller::AFTER_REVOCATION, after_return),
         ] {
-            for caller in callers {
+            for caller in callers.iter().copied() {
                 let mut calls = good_calls();
                 calls.0.retain(|call| {
                     let is_own = call.service == Service::SpringLibrary && call.caller == caller;

@@ -2,8 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader, Write as _},
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::PathBuf,
     process::{Command, Stdio},
 };
@@ -39,7 +38,8 @@ struct Scene {
 }
 
 impl Scene {
-    /// Starts regions. The others stand in for the first one.
+    /// Starts regions. The second stands in for the first one. With three, the first one can be lost,
+    /// and its issuer leads to the port of a balancer.
     fn start(regions: usize) -> Self {
         let place = tempfile::tempdir().unwrap();
         let provider = require(GlobalIssuer::start());
@@ -49,6 +49,9 @@ impl Scene {
             file.tables = tables(*region);
             if region.name == REGIONS[0].name {
                 file.stand_ins = REGIONS[1..regions.min(2)].to_vec();
+                if regions > 2 {
+                    file.issuer = format!("http://{}", free_port().unwrap());
+                }
             }
             Site::new(&place.path().join(region.name), file)
         };
@@ -397,27 +400,10 @@ fn no_command_mixes_this_machine_with_the_node_at_an_address() {
 }
 
 mod long {
-    use super::*;
+    use exequatur_dev::kit::{Balancer, BalancerOptions};
+    use exequatur_lab::harness::service::start_credulous_service;
 
-    /// Starts a service that accepts every request with a token. It ends with the process.
-    fn service() -> SocketAddr {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let head = BufReader::new(&stream).lines().map_while(Result::ok);
-                let head: Vec<String> = head.take_while(|line| !line.is_empty()).collect();
-                let has_token = head.iter().any(|line| line.contains("Bearer "));
-                let status = if has_token { "200 OK" } else { "401 Unauthorized" };
-                // The probe may have given up.
-                let _ = write!(
-                    stream,
-                    "HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
-                );
-            }
-        });
-        address
-    }
+    use super::*;
 
     #[test]
     fn a_responder_runs_a_drill_with_the_revision_in_force_and_gets_its_report() {
@@ -434,11 +420,15 @@ mod long {
         scene.run("admin", &format!("apply --yes --config {}", checkout.display())).done();
         require(kit::approve_all(&nodes));
 
+        let [home, stand_in] = [0, 1].map(|site| &scene.sites[site].node.file);
+        let listen = home.issuer.trim_start_matches("http://").parse().unwrap();
+        let _balancer =
+            require(Balancer::start(BalancerOptions::for_region(listen, home, &[stand_in])));
         fs::write(scene.path("probe.secret"), SECRET).unwrap();
         let start = format!(
             "drill start region-loss --for 25m --probe http://{}/ --client {CLIENT} --secret-file \
              probe.secret --scope orders:read",
-            service()
+            start_credulous_service()
         );
         let plan = format!("{start} --dry-run");
         retry("room for the drill", || {
@@ -454,7 +444,7 @@ mod long {
         let lines = fs::File::options().create(true).append(true).open(&log).unwrap();
         let reporting = format!("{start} --out probed");
         let mut probe = Process::spawn(scene.command("responder", &reporting).stdout(lines), &log);
-        probe.wait_for_line("the service accepts a token of us-east");
+        probe.wait_for_line("the service accepts a token of the failover key of us-east");
         scene.require_refusal("auditor", "drill stop", "responder");
         scene.run("responder", "drill stop").done();
         assert!(probe.ended().success(), "{}", probe.log());

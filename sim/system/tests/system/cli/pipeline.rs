@@ -413,12 +413,16 @@ fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     assert!(alone.failed(0).contains("warning: the result has only this region"), "{}", alone.err);
 
     let region = Region::with(&REGION.replace("[region]", "[region]\nstand_ins.us-east = 'US'"));
-    let refused = region.run(&["config", "export"]);
+    // Clients keep one address, so their file is complete without the stand-in.
+    let exported = region.run(&["config", "export"]);
     assert!(
-        refused.failed(1).contains("--federation") && refused.out.is_empty(),
+        !exported.failed(0).is_empty() && !exported.out.contains("us-east"),
         "{}",
-        refused.err
+        exported.out
     );
+    // The balancer's is not.
+    let balancer = region.run(&["config", "export", "haproxy", "--machine", "127.0.0.1"]);
+    assert!(balancer.failed(1).contains("names the stand-in `us-east`"), "{}", balancer.out);
     assert!(region.run(&["region", "transfers"]).done().contains("## Stand-ins\n\nUnknown"));
     let added = region.run(&["config", "add-client", "billing", "--resource", "orders", "--print"]);
     assert!(added.done().contains(ORDERS));

@@ -29,7 +29,7 @@ pub(crate) fn shared_findings(report: &Value) -> Value {
     let mut shared = members(
         report,
         "missing_logs later_logs expired_logs unwitnessed_logs unverified_files unconfirmed_keys \
-         missing_regions expired_regions other_regions",
+         missing_regions expired_regions other_regions failover_windows",
     );
     shared["logs"] = map(&report["logs"], log);
     shared["refused"] = map(&report["refused"], |refused| members(refused, "region log"));

@@ -6,7 +6,7 @@ use exequatur_lab::{
     cluster::{Plan, TestLab, canary::Canary, wait_for, wait_until},
     harness::{files::REGIONS, process::run_to_end, site::Site},
 };
-use exequatur_testkit::jwt::payload_of;
+use exequatur_testkit::jwt::{header_of, payload_of};
 use serde_json::Value;
 
 use super::{long::borders::add_transfer_rule, revocation::World, stand_in::prepare};
@@ -134,25 +134,71 @@ fn a_border_carries_only_what_both_regions_have_approved() {
 }
 
 #[test]
-fn a_stand_in_gets_the_keys_of_another_algorithm_as_its_refusal_says() {
+fn a_stand_in_makes_the_failover_key_of_another_algorithm_once_it_has_approved_that() {
     let world = World::form_with(Plan::PRODUCT, |_| ());
     let lab = &world.lab;
     let home = REGIONS[HOME].name;
     prepare(lab);
+    let applied = lab.sites[HOME].node.apply().unwrap();
+    let (id, _) = world.proposal("may stand in");
+    let approved = lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &id]).out;
+    for said in [applied, approved] {
+        for part in ["from /jwks of eu-central", "send their secrets", "config export haproxy"] {
+            assert!(said.contains(part), "{part} is missing in {said}");
+        }
+    }
+    world.wait_for_status("us-east is ready to stand in");
+
     lab.edit(HOME, |text| text.replacen("[[resource]]", "[[resource]]\nalgorithm = 'RS256'", 1));
     lab.sites[HOME].exequatur(&["init"]).done();
     let applied = lab.sites[HOME].node.apply().unwrap();
-    let line = "algorithms = [\"RS256\"]";
-    assert!(applied.contains(&format!("the operators of us-east add `{line}`")), "{applied}");
+    assert!(applied.contains("us-east cannot serve these resources until"), "{applied}");
+    world.wait_for_status("us-east is NOT READY to stand in");
     let (id, _) = world.proposal("RS256");
-    let refused = lab.sites[OTHER].exequatur(&["approve", home, "--proposal", &id]).refused(3);
-    assert!(refused.contains(&format!("`{line}` in a `[[stand_in]]`")), "{refused}");
-
-    lab.edit(OTHER, |text| format!("{text}\n[[stand_in]]\nregion = '{home}'\n{line}\n"));
-    assert!(lab.sites[OTHER].exequatur(&["init"]).done().contains("access_token_rs256"));
-    lab.apply(OTHER);
     world.approve(&id);
     world.wait_for_status("us-east is ready to stand in");
+    lab.sites[HOME].exequatur(&["region", "evacuate", home]).done();
+    let answer = world.ask_stand_in("ada", home);
+    assert_eq!(header_of(answer.json["access_token"].as_str().unwrap())["alg"], "RS256");
+    world.lab.finish();
+}
+
+#[test]
+fn a_new_stand_in_of_the_receiver_waits_for_the_sender_and_interrupts_no_border() {
+    let world =
+        World::form_with(Plan::PRODUCT, |lab| add_transfer_rule(lab, HOME, "support", OTHER));
+    let lab = &world.lab;
+    let [receiver, stand_in] = [OTHER, THIRD].map(|region| REGIONS[region]);
+    let named = format!("stand_ins.{} = '{}'\n\n[listen]", stand_in.name, stand_in.jurisdiction);
+    world.grant_with(true);
+    lab.edit(OTHER, |text| text.replacen("\n[listen]", &named, 1));
+    let applied = lab.sites[OTHER].node.apply().unwrap();
+    assert!(applied.contains("with a border to here (eu-central)"), "{applied}");
+    let approve = |at: usize| {
+        wait_for("an approval", || {
+            let said = lab.sites[at].exequatur(&["approve", receiver.name, "--yes"]);
+            matches!(said.code, Some(0 | 4)).then_some(said.out)
+        })
+    };
+    approve(THIRD);
+    world.wait_for_status("the stand-in ap-southeast waits for eu-central");
+    let refused = lab.sites[OTHER]
+        .exequatur(&["region", "evacuate", receiver.name, "--stand-in", stand_in.name])
+        .refused(3);
+    assert!(refused.contains(stand_in.name), "{refused}");
+    assert_eq!(world.ask_for_grant("ada").status, 200);
+
+    assert!(approve(HOME).contains("reach its stand-in ap-southeast (SG)"));
+    wait_until("the stand-in", || {
+        assert_eq!(world.ask_for_grant("ada").status, 200);
+        lab.sites[HOME].exequatur(&["status"]).out.contains("ap-southeast is ready to stand in")
+    });
+    wait_until("the register", || {
+        let register = lab.sites[HOME].exequatur(&["region", "transfers"]).done();
+        register.contains("In a failover of us-east, the tokens for that region reach ap-southeast")
+    });
+    let grant = world.ask_for_grant("ada");
+    assert_eq!(world.redeem(OTHER, grant.json["access_token"].as_str().unwrap()).status, 200);
     world.lab.finish();
 }
 

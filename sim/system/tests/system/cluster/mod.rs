@@ -10,6 +10,7 @@ mod clocks;
 mod killed;
 mod logout;
 mod machines;
+mod probe;
 mod restart;
 mod revocation;
 mod security_events;
@@ -34,6 +35,7 @@ mod long {
     mod drills;
     mod erasures;
     mod failover;
+    mod failover_keys;
     mod formed;
     mod gateways;
     mod growth;

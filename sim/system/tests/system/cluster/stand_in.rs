@@ -14,7 +14,10 @@ use exequatur_lab::{
 use exequatur_testkit::jwt::payload_of;
 use serde_json::{Value, json};
 
-use super::revocation::{OF_PERSON, World};
+use super::{
+    probe,
+    revocation::{OF_PERSON, World},
+};
 
 const HOME: usize = 0;
 const OTHER: usize = 1;
@@ -44,50 +47,6 @@ impl World {
     fn in_service(&self, node: usize, path: &str) -> (u16, String) {
         let reply = self.get_public(node, &format!("{path}/in-service")).unwrap();
         (reply.status, reply.error_id().to_owned())
-    }
-
-    /// What clients that are not ours get for a person: each tells the token's `claims`, and the
-    /// `stand_in_issuers` that it has read.
-    fn run_third_party_clients(&self, person: &str, stand_in_issuers: &Value) -> [Value; 2] {
-        let nodes = REGIONS.iter().zip(&self.lab.sites).map(|(region, site)| {
-            (format!("{}.id.example", region.name), json!(format!("http://{}", site.public())))
-        });
-        let home = REGIONS[HOME].name;
-        let plan = json!({
-            "issuer": format!("https://{home}.id.example"),
-            "stand_in_issuers": stand_in_issuers,
-            "nodes": nodes.collect::<serde_json::Map<_, _>>(),
-            "client": CLIENT,
-            "secret": SECRET,
-            "resource": format!("https://api.{home}.example/orders"),
-            "subject_token": self.sign(&self.claims(person, home, 60)),
-        });
-        let file = self.lab.sites[OTHER].path("plan.json");
-        std::fs::write(&file, plan.to_string()).unwrap();
-        [programs::javascript("stand_in.mjs"), programs::python("stand_in.py")]
-            .map(|mut program| programs::run(program.arg(&file)))
-    }
-
-    /// The issuers of the tokens that each client library gets for a person of the home region.
-    fn visit(&self, person: &str, federation: &Value) -> [Value; 3] {
-        let home = REGIONS[HOME].name;
-        let resource = format!("https://api.{home}.example/orders");
-        let nodes = REGIONS.iter().zip(&self.lab.sites).map(|(region, site)| {
-            (format!("{}.id.example", region.name), json!(format!("http://{}", site.public())))
-        });
-        let plan = json!({
-            "federation": federation,
-            "client": CLIENT,
-            "secret": SECRET,
-            "services": {},
-            "resources": [resource],
-            "people": { person: self.sign(&self.claims(person, home, 60)) },
-            "nodes": nodes.collect::<serde_json::Map<_, _>>(),
-        });
-        let file = self.lab.sites[OTHER].path("visit.json");
-        std::fs::write(&file, plan.to_string()).unwrap();
-        programs::visits(&file)
-            .map(|mut program| programs::run(&mut program)[person][&resource].clone())
     }
 
     /// Waits until the status of the stand-in has this text.
@@ -136,15 +95,20 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
 fn a_removed_stand_in_loses_its_role_while_another_region_is_down() {
     let mut world = World::form_with(Plan::PRODUCT, prepare);
     let home = REGIONS[HOME].name;
-    let is_exported = |lab: &TestLab, node: usize| {
-        lab.sites[node].exequatur(&["config", "export"]).done().contains(PATH)
+    let is_exported = |lab: &TestLab| {
+        let export = ["config", "export", "haproxy", "--machine", "127.0.0.1:8443:9090"];
+        lab.sites[HOME].exequatur(&export).done().contains(PATH)
     };
-    wait_until("the stand-in", || is_exported(&world.lab, HOME) && is_exported(&world.lab, OTHER));
+    let has_role = |lab: &TestLab| {
+        let status = lab.sites[OTHER].node.status().unwrap_or_default();
+        status["regions"][HOME]["stand_ins"].as_array().map(|all| !all.is_empty())
+    };
+    wait_until("the stand-in", || is_exported(&world.lab) && has_role(&world.lab) == Some(true));
     world.lab.stop(THIRD);
     world.lab.edit(HOME, |text| text.replace("stand_ins.us-east = \"US\"\n", ""));
     world.lab.apply(HOME);
-    assert!(!is_exported(&world.lab, HOME));
-    wait_until("the withdrawal", || !is_exported(&world.lab, OTHER));
+    assert!(!is_exported(&world.lab));
+    wait_until("the withdrawal", || has_role(&world.lab) == Some(false));
     let document = world.lab.sites[OTHER].document();
     assert_eq!(document["regions"][home]["roles"]["stand_ins"], json!(["us-east"]));
 
@@ -156,7 +120,11 @@ fn a_removed_stand_in_loses_its_role_while_another_region_is_down() {
 }
 
 mod long {
-    use exequatur_testkit::collector::Collector;
+    use std::net::SocketAddr;
+
+    use exequatur_dev::kit::{Balancer, BalancerOptions, HomeNode};
+    use exequatur_platform::net::loopback::free_port;
+    use exequatur_testkit::{collector::Collector, jwt::header_of};
 
     use super::*;
 
@@ -167,14 +135,11 @@ mod long {
             prepare(lab);
             lab.run_with(OTHER, &collector.variables());
         });
-        wait_until("the copy", || {
-            world.ask_stand_in("ada", REGIONS[HOME].name).error_id() == "stand_in_not_asked"
-        });
+        evacuate(&world);
         let span = wait_for("the span", || {
             let mut spans = collector.spans().into_iter();
-            spans.find(|span| span.attribute("exequatur.error_id") == "stand_in_not_asked")
+            spans.find(|span| span.name == format!("POST {PATH}/token"))
         });
-        assert_eq!(span.name, format!("POST {PATH}/token"));
         assert_eq!(span.resource["exequatur.region"], REGIONS[OTHER].name);
         world.lab.finish();
     }
@@ -191,27 +156,70 @@ mod long {
         world.lab.finish();
     }
 
-    /// Returns the issuer of the stand-in, which the metadata of both regions must name.
-    fn announced_issuer(world: &World) -> String {
-        let metadata = world.get_public(HOME, "/.well-known/openid-configuration").unwrap();
-        let issuer = format!("https://us-east.id.example{PATH}");
-        assert_eq!(metadata.json["stand_in_issuers"], json!([issuer]));
-        let path = format!("{PATH}/.well-known/openid-configuration");
-        let theirs = world.get_public(OTHER, &path).unwrap().json;
-        assert_eq!(theirs["issuer"], issuer);
-        assert_eq!(theirs["status_list_jwks_uri"], format!("{issuer}/jwks/status-lists"));
-        let list_keys = world.get_public(OTHER, &format!("{PATH}/jwks/status-lists")).unwrap();
-        assert!(list_keys.json["keys"][0]["kid"].is_string(), "{list_keys:?}");
-        issuer
+    /// Evacuates the home region once its stand-in is ready, and returns the first token of the stand-in.
+    fn evacuate(world: &World) -> String {
+        let home = REGIONS[HOME].name;
+        world.wait_for_status("us-east is ready to stand in");
+        world.lab.sites[HOME].exequatur(&["region", "evacuate", home]).done();
+        let reply = wait_for("a token of the stand-in", || {
+            Some(world.ask_stand_in("ada", home)).filter(|reply| reply.status == 200)
+        });
+        reply.member("access_token").to_owned()
     }
 
-    /// On a quiet day a client learns that it would be served, and what would be in the way.
+    /// Returns the ids in a JWK set.
+    fn key_ids(world: &World, node: usize, path: &str) -> Vec<Value> {
+        let set = world.get_public(node, path).unwrap();
+        set.json["keys"].as_array().unwrap().iter().map(|key| key["kid"].clone()).collect()
+    }
+
+    #[test]
+    fn both_regions_publish_one_key_set_and_check_the_tokens_of_each_other() {
+        let home = REGIONS[HOME].name;
+        let mut world = World::form_after(prepare);
+        let [kept, revoked] = ["ada", "grace"].map(|person| world.exchange(HOME, person).token);
+        let own_keys = key_ids(&world, HOME, "/jwks");
+        let first = evacuate(&world);
+        let failover_key = header_of(&first)["kid"].clone();
+        assert!(!own_keys.contains(&failover_key));
+        wait_until("one key set", || {
+            key_ids(&world, HOME, "/jwks") == key_ids(&world, OTHER, &format!("{PATH}/jwks"))
+        });
+        assert!(key_ids(&world, HOME, "/jwks").contains(&failover_key));
+        assert!(!key_ids(&world, HOME, "/jwks/home").contains(&failover_key));
+        assert!(!key_ids(&world, OTHER, "/jwks").contains(&failover_key));
+
+        world.lab.kill(HOME);
+        assert!(world.is_active_at_stand_in(PATH, &kept));
+        let form = [("token", revoked.as_str())];
+        world.ask_until(OTHER, &format!("{PATH}/revoke"), &form, |answer| answer.status == 200);
+        assert!(!world.is_active_at_stand_in(PATH, &revoked));
+
+        world.lab.start(HOME);
+        world.lab.settle();
+        let last = world.ask_stand_in("ada", home).member("access_token").to_owned();
+        wait_until("the return", || {
+            world.lab.sites[THIRD].exequatur(&["region", "return", home]).code == Some(0)
+        });
+        let is_active = |token: &str| {
+            let is_final = |answer: &Answer| answer.status == 200;
+            world.ask_until(HOME, "/introspect", &[("token", token)], is_final).json["active"]
+                == true
+        };
+        assert_eq!([&kept, &last, &revoked].map(|token| is_active(token)), [true, true, false]);
+
+        wait_until("the end of the stand-in", || world.in_service(OTHER, PATH).0 == 503);
+        assert_ne!(header_of(&evacuate(&world))["kid"], failover_key, "a key counts only once");
+        world.lab.finish();
+    }
+
+    /// While the home region is in service, the stand-in answers nothing for it.
     fn check_quiet_day(world: &World) {
         let early = world.ask_stand_in("ada", REGIONS[HOME].name);
         assert_eq!((early.status, early.error_id()), (503, "stand_in_not_asked"), "{early:?}");
         assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
         assert_eq!(world.in_service(HOME, ""), (204, String::new()));
-        assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
+        assert_eq!(world.get_public(OTHER, &format!("{PATH}/jwks")).unwrap().status, 503);
         world.wait_for_status("us-east is ready to stand in");
         let register =
             |region: usize| world.lab.sites[region].exequatur(&["region", "transfers"]).done();
@@ -290,8 +298,6 @@ mod long {
         let home = REGIONS[HOME].name;
         let mut world = World::form_after(prepare);
         let before = payload_of(&world.exchange(HOME, "ada").token);
-        let issuer = announced_issuer(&world);
-
         check_quiet_day(&world);
         world.exchange(HOME, "grace");
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
@@ -307,11 +313,12 @@ mod long {
             Some(world.ask_stand_in("ada", home)).filter(|reply| reply.status == 200)
         });
         assert_eq!(world.in_service(OTHER, PATH), (204, String::new()));
-        world.wait_for_status("us-east stands in");
+        world.wait_for_status("us-east serves its users");
+        assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
         let token = reply.json["access_token"].as_str().unwrap();
         let there = payload_of(token);
         assert_eq!((&there["sub"], &there["aud"]), (&before["sub"], &before["aud"]));
-        assert_eq!((&there["iss"], &there["exq_home"]), (&issuer.into(), &home.into()));
+        assert_eq!((&there["iss"], &there["exq_home"]), (&before["iss"], &home.into()));
         assert!(world.is_active_at_stand_in(PATH, token));
         assert!(
             !world.is_active_at_stand_in("", token),
@@ -337,7 +344,7 @@ mod long {
         let ask = |path: &str, token: &str| world.ask(OTHER, path, &[("token", token)]).unwrap();
         let opaque = format!("exr_{}", "AAEAAQ".to_owned() + &"A".repeat(37));
         let refused = ask(&format!("{PATH}/revoke"), &opaque);
-        assert_eq!(refused.error_id(), "token_type_not_revocable", "a refresh token from home");
+        assert_eq!(refused.error(), (503, "revocation_elsewhere".into()), "a login at home");
         let block = ["client", CLIENT, "--mode", "block", "--for", "1h"];
         world.operate(OTHER, "", &in_its_name(&block)).done();
         assert_eq!(ask(&format!("{PATH}/introspect"), token).error_id(), "client_blocked");
@@ -493,7 +500,7 @@ mod long {
     #[test]
     fn a_region_that_is_lost_in_a_drill_comes_back_by_itself() {
         let home = REGIONS[HOME].name;
-        let mut world = World::form_after(|lab| {
+        let mut world = World::form_with(Plan { balancer: true, ..Plan::DRIVEN }, |lab| {
             prepare(lab);
             name_stand_in(lab, THIRD);
         });
@@ -519,7 +526,9 @@ mod long {
             assert!(said.refused(3).contains("is no approved stand-in"), "{verb:?}");
         }
         assert!(is_back(&world), "a drill that cannot begin has no effect");
-        begin(&world);
+        let balancer = probe::start_balancer(&mut world.lab, &[HOME], &[OTHER]);
+        let mut probing = probe::start_probe(&world.lab.sites[HOME], &["--stand-in", "us-east"]);
+        probing.wait_for_line(probe::SWITCHED);
         drill(&world, &["start", "evacuation"]).refused(3);
         wait_until("the refusal of a second drill", || {
             let second = ["drill", "start", "region-loss", "--stand-in", "us-east"];
@@ -529,6 +538,8 @@ mod long {
         drill(&world, &["stop"]).done();
         wait_until("the end of the drill", || is_back(&world));
 
+        assert!(probing.ended().success(), "{}", probing.log());
+        drop(balancer);
         file_report(&world);
 
         begin(&world);
@@ -552,35 +563,53 @@ mod long {
         world.lab.finish();
     }
 
+    /// Returns who has issued the token that each client library gets through the balancer.
+    fn visit(world: &World, balancer: SocketAddr, federation: &Value) -> [Value; 3] {
+        let home = REGIONS[HOME].name;
+        let resource = format!("https://api.{home}.example/orders");
+        let plan = json!({
+            "federation": federation,
+            "client": CLIENT,
+            "secret": SECRET,
+            "services": {},
+            "resources": [resource],
+            "people": { "ada": world.sign(&world.claims("ada", home, 60)) },
+            "nodes": { format!("{home}.id.example"): format!("http://{balancer}") },
+        });
+        let file = world.lab.sites[OTHER].path("visit.json");
+        std::fs::write(&file, plan.to_string()).unwrap();
+        programs::visits(&file)
+            .map(|mut program| programs::run(&mut program)["ada"][&resource].clone())
+    }
+
     #[test]
-    fn third_party_clients_find_the_stand_in_from_metadata() {
+    fn client_libraries_reach_the_stand_in_at_the_address_of_the_home_region() {
         let mut world = World::form_after(prepare);
-        world.exchange(HOME, "ada");
-        let before = world.run_third_party_clients("ada", &json!([]));
-        let stand_ins = &before[0]["stand_in_issuers"];
-        assert_eq!(stand_ins, &json!([format!("https://us-east.id.example{PATH}")]));
+        let issuer = "https://eu-central.id.example";
+        let operations = world.lab.addresses(HOME).operations;
+        let origin = |node: usize| format!("http://{}", world.lab.sites[node].public());
+        let listen = free_port().unwrap();
+        let options = BalancerOptions {
+            listen,
+            issuer: issuer.to_owned(),
+            nodes: vec![HomeNode { origin: origin(HOME), operations }],
+            stand_ins: vec![origin(OTHER) + PATH],
+            certificate: None,
+            authority_pem: None,
+        };
+        let balancer = Balancer::start(options).unwrap();
+        balancer.wait_for_home().unwrap();
         let file = world.lab.sites[HOME].exequatur(&["config", "export"]).done();
         let federation: Value = serde_json::from_str(&file).unwrap();
-        let home = json!("https://eu-central.id.example");
-        assert_eq!(world.visit("ada", &federation), [home.clone(), home.clone(), home]);
+        assert_eq!(visit(&world, listen, &federation), [issuer; 3]);
+        assert_eq!(balancer.requests_to_stand_ins(), 0);
 
-        let evacuate = ["region", "evacuate", REGIONS[HOME].name, "--stand-in", "us-east"];
-        world.lab.sites[HOME].exequatur(&evacuate).done();
-        wait_until("the stand-in", || world.ask_stand_in("ada", REGIONS[HOME].name).status == 200);
         // At first, the region answers that it does not serve users. Then it is down.
-        let evacuated = world.run_third_party_clients("ada", stand_ins);
-        let visited = world.visit("ada", &federation);
+        evacuate(&world);
+        balancer.wait_for_stand_in().unwrap();
+        assert_eq!(visit(&world, listen, &federation), ["stand-in"; 3]);
         world.lab.kill(HOME);
-        let lost = world.run_third_party_clients("ada", stand_ins);
-        for issuer in visited.iter().chain(&world.visit("ada", &federation)) {
-            assert_eq!(issuer, &stand_ins[0]);
-        }
-        for after in evacuated.iter().chain(&lost) {
-            assert_eq!(after["claims"]["iss"], stand_ins[0], "{after}");
-            for claim in ["sub", "aud", "scope", "client_id"] {
-                assert_eq!(after["claims"][claim], before[0]["claims"][claim], "{claim}: {after}");
-            }
-        }
+        assert_eq!(visit(&world, listen, &federation), ["stand-in"; 3]);
         world.lab.start(HOME);
         world.lab.settle();
         world.lab.finish();

@@ -25,7 +25,7 @@ use exequatur_lab::{
     load::{SHORT_PAUSE, Threads, request::encode_form},
 };
 use exequatur_testkit::{
-    http::{Answer, FORM, HttpRequest, basic},
+    http::{FORM, HttpRequest, basic},
     wait::retry,
 };
 use serde::Serialize;
@@ -35,12 +35,11 @@ use tempfile::TempDir;
 /// The client of the first region, and its secret.
 pub(super) const CREDENTIALS: (&str, &str) =
     ("gateway", "9WMp2AY4kcgBI4jmFpJfOyT1gFQgi3rpwdaznBfq5rr");
-/// The ports of the provider, of the first region, and of its stand-in.
+/// The ports of the provider, and of the first region's balancer.
 const PROVIDER: u16 = 8400;
 pub(super) const HOME: u16 = 8410;
-pub(super) const STAND_IN: u16 = 8420;
 /// The names in the page's prompts.
-const TERMINALS: [&str; 3] = ["eu", "us", "ap"];
+const TERMINALS: [&str; 3] = ["eu", "us", "west"];
 
 /// What a reader does from one running region on.
 #[derive(Debug, Default, Serialize)]
@@ -61,8 +60,8 @@ pub(super) struct Effort {
 
 /// A reader's machine.
 pub(super) struct Tutorial {
-    /// The commands in the background, by the directory in which they were started. They end before
-    /// their files go.
+    /// The commands in the background: a node by its directory, and a command of `exequatur-dev` by its
+    /// name below that. They end before their files go.
     pub(super) jobs: BTreeMap<PathBuf, Process>,
     /// The keys of each terminal's `jobs` in the order of their start, by which a shell numbers them.
     started: BTreeMap<String, Vec<PathBuf>>,
@@ -86,14 +85,9 @@ pub(super) fn exchange(host: Ipv4Addr) -> Result<String, String> {
             ..HttpRequest::new("POST", path).header("Content-Type", FORM)
         }
     };
-    let serves = send(HttpRequest::new("GET", "/for/eu-central/in-service"), STAND_IN);
-    let (port, path) = match serves {
-        Ok(Answer { status: 204, .. }) => (STAND_IN, "/for/eu-central/token"),
-        _ => (HOME, "/token"),
-    };
     let global = send(post("/realms/global/mint", &[("region", "eu")]), PROVIDER)?.body;
-    let request = post(path, &[&exchange_of(&global)[..], &[("audience", "orders")]].concat());
-    let answer = send(request.header("Authorization", &basic(CREDENTIALS.0, CREDENTIALS.1)), port)?;
+    let request = post("/token", &[&exchange_of(&global)[..], &[("audience", "orders")]].concat());
+    let answer = send(request.header("Authorization", &basic(CREDENTIALS.0, CREDENTIALS.1)), HOME)?;
     answer.json["access_token"].as_str().map(str::to_owned).ok_or(answer.body)
 }
 
@@ -207,18 +201,17 @@ impl Tutorial {
         }
         if let Some(line) = line.strip_suffix(" &") {
             let directory = PathBuf::from(self.run(terminal, "pwd").out.trim());
-            self.started.entry(terminal.to_owned()).or_default().push(directory.clone());
-            let job = Process::start(
-                &mut self.shell(terminal, &format!("exec {line}")),
-                &directory.join("node.log"),
-            );
-            self.effort.restarts += usize::from(self.jobs.insert(directory, job).is_some());
+            let tool = line.strip_prefix("exequatur-dev ").and_then(|rest| rest.split(' ').next());
+            let key = tool.map_or_else(|| directory.clone(), |name| directory.join(name));
+            let log = directory.join(format!("{}.log", tool.unwrap_or("node")));
+            self.started.entry(terminal.to_owned()).or_default().push(key.clone());
+            let job = Process::start(&mut self.shell(terminal, &format!("exec {line}")), &log);
+            self.effort.restarts += usize::from(self.jobs.insert(key, job).is_some());
             return;
         }
         // A reader is slower than the nodes. Here a command is repeated if it has changed nothing.
-        let only_reads = ["sh ", "exequatur status", "exequatur drill report"]
-            .iter()
-            .any(|command| line.starts_with(command));
+        let only_reads =
+            ["sh ", "exequatur status"].iter().any(|command| line.starts_with(command));
         let mut runs = 0;
         let printed = retry(&line, || {
             let Output { code, out, err } = self.run(terminal, &line);
@@ -288,8 +281,19 @@ mod long {
     fn tutorial_loses_a_region_without_a_command_and_returns_it_with_one() {
         let (mut tutorial, _) = Tutorial::set_up();
         let before = tutorial.effort.commands;
+        tutorial.printed.clear();
         tutorial.follow("Lose a region");
         // These are `status`, `run` and the return.
         assert_eq!(tutorial.effort.commands - before, 3);
+
+        // The service has answered before the loss, during the failover, and after the return.
+        let answers = tutorial.printed.lines().filter_map(|line| serde_json::from_str(line).ok());
+        let answers: Vec<Value> =
+            answers.filter(|answer: &Value| answer["kid"].is_string()).collect();
+        let [before, during, after] = answers.as_slice() else { panic!("{answers:?}") };
+        assert_ne!(during["kid"], before["kid"]);
+        for later in [during, after] {
+            assert_eq!((&later["iss"], &later["sub"]), (&before["iss"], &before["sub"]));
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::{KeyPurpose, KeyState, rotation::PUBLISHED_BEFORE};
+use exequatur_ledger::{KeyAlgorithm, KeyPurpose, KeyState, rotation::PUBLISHED_BEFORE};
 use exequatur_platform::clock::rfc3339;
 use exequatur_testkit::{
     Lab,
@@ -248,7 +248,12 @@ mod long {
             // Not all bytes are a point of the curve.
             let Ok(public) = key.to_public() else { continue };
             let kid = thumbprint(public.thumbprint().as_str()).unwrap();
-            let command = Command::PublishKey(PublishKey { purpose: KeyPurpose::Audit, key, kid });
+            let command = Command::PublishKey(PublishKey {
+                purpose: KeyPurpose::Audit,
+                algorithm: KeyAlgorithm::EdDsa,
+                key,
+                kid,
+            });
             runtime.block_on(Box::pin(consensus.propose(command))).unwrap();
         }
         assert!(!has_room());

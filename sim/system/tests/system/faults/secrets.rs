@@ -59,10 +59,10 @@ fn remove(lab: &Lab, prefix: &str) {
     }
 }
 
-/// Returns a stopped node, with a token of each of the two versions of `trailer`.
+/// Returns a stopped node, with a token of each of the two versions of `digest`.
 fn rotated() -> (Lab, [String; 2]) {
     let mut lab = Lab::start();
-    succeed(&lab, &["keys", "rotate", "trailer"]);
+    succeed(&lab, &["keys", "rotate", "digest"]);
     let older = lab.issued();
     lab.stop();
     lab.run();

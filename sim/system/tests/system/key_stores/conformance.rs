@@ -30,6 +30,7 @@ pub(crate) fn conforms(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
         keys_follow_each_other(open, *algorithm);
     }
     keys_of_different_purposes_differ(open, algorithms);
+    failover_keys_come_and_go(open, algorithms);
     audit_head_key_prefers_ed25519(open, algorithms);
     many_signatures_are_made_at_once(open);
     sealed_secrets_open_only_unchanged(open);
@@ -44,6 +45,22 @@ pub(crate) fn signs(signer: &dyn Signer, message: &[u8]) {
     let verifies = |message| signer.public_key().verify(signer.algorithm(), message, &signature);
     assert!(verifies(message));
     assert!(!verifies(b"another message"));
+}
+
+/// A region that no longer stands in destroys its last failover key, which is no loss for its other machines.
+fn failover_keys_come_and_go(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
+    let store = open();
+    let create =
+        |algorithm: &Algorithm| store.create(Purpose::Failover, *algorithm, MADE_AT).unwrap();
+    let made: Vec<_> = algorithms.iter().take(2).map(create).collect();
+    let other = open();
+    let found = other.held(Purpose::Failover).unwrap();
+    assert!(found.iter().map(|key| key.signer.key_id()).eq(made.iter().map(|key| key.key_id())));
+    for key in &made {
+        store.destroy(key.key_id()).unwrap();
+    }
+    other.check().unwrap();
+    assert!(other.held(Purpose::Failover).unwrap().is_empty());
 }
 
 fn searching_makes_nothing(open: KeyStoreOpener<'_>) {

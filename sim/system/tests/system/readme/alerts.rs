@@ -22,6 +22,8 @@ const OF_FAILOVERS: &str = "sim/system/alerts/failover_test.yml";
 const FAILOVER_DRILL: &str = "sim/system/tests/system/cluster/long/advice.rs";
 /// Makes each other alert fire with running nodes.
 const DRILL: &str = "sim/system/tests/system/cluster/long/alerts/mod.rs";
+/// The one metric that is HAProxy's. [`FAILOVER_DRILL`] reads it from a real balancer.
+const OF_BALANCER: &str = "haproxy_backend_http_requests_total";
 /// The labels that Prometheus adds to each series.
 const OF_PROMETHEUS: [&str; 3] = ["instance", "job", "region"];
 
@@ -50,6 +52,17 @@ fn metrics_in(rule: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.starts_with("exequatur_"))
 }
 
+/// Returns a rule together with the expressions of the recorded series that it uses, at any depth.
+fn with_records(text: &str, rule: &str) -> String {
+    let words = rule.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':');
+    let expressions = words.filter(|word| word.starts_with("exequatur:")).map(|name| {
+        let (_, rest) = text.split_once(&format!("- record: {name}\n")).unwrap();
+        let lines = rest.lines().take_while(|line| line.starts_with("        "));
+        with_records(text, &lines.collect::<Vec<_>>().join("\n"))
+    });
+    expressions.fold(rule.to_owned(), |all, next| format!("{all}\n{next}"))
+}
+
 /// Returns the name of a series and its labels, as in `name{label="value"} 1`.
 fn named(series: &str) -> (&str, BTreeSet<&str>) {
     let name = series.split(['{', ' ']).next().unwrap_or_default();
@@ -71,7 +84,14 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.regions.set_machine("eu-2", "178fa89a13ccd1a7");
     metrics.drills.show([("region_loss", Some("us-east".to_owned()), 60)]);
     let failover = &metrics.failover;
-    for gauges in [&failover.stand_in_ready, &failover.evacuation_needed, &failover.older_copy] {
+    for gauges in [
+        &failover.stand_in_ready,
+        &failover.evacuation_needed,
+        &failover.older_copy,
+        &failover.gets_requests,
+        &failover.gets_checks,
+        &failover.window_open,
+    ] {
         gauges.show([(["eu-central", "us-east"].map(str::to_owned), 1)]);
     }
     failover.out_of_service.show([(["eu-central", "us-east", "true"].map(str::to_owned), 1)]);
@@ -93,7 +113,7 @@ fn each_alert_names_real_metrics_and_a_runbook_step() {
     assert!(alerts.len() > 10, "{} alerts were found", alerts.len());
     for Alert { name, rule, annotations, runbook } in alerts {
         let mut labels = BTreeSet::from(OF_PROMETHEUS);
-        for metric in metrics_in(rule) {
+        for metric in metrics_in(&with_records(&text, rule)) {
             let known = series.get(metric);
             let known = known.unwrap_or_else(|| panic!("{name}: no node has `{metric}`"));
             labels.extend(known.iter().map(String::as_str));
@@ -140,7 +160,8 @@ fn the_alerts_are_tested_with_series_of_a_node() {
     let tested = tests.split("series: '").skip(1).filter_map(|rest| rest.split('\'').next());
     let tested: Vec<_> = tested.map(named).collect();
     assert!(tested.len() > 20, "{} series were found", tested.len());
-    for (name, labels) in tested.into_iter().filter(|(name, _)| *name != "up") {
+    for (name, labels) in tested.into_iter().filter(|(name, _)| !["up", OF_BALANCER].contains(name))
+    {
         let known = known.get(name).unwrap_or_else(|| panic!("no node has `{name}`"));
         for label in labels.into_iter().filter(|label| !OF_PROMETHEUS.contains(label)) {
             assert!(known.contains(label), "`{name}` has no label `{label}`");

@@ -168,7 +168,7 @@ fn require_the_journey(report: &Value, issuer: &str) {
 fn require_the_federation(report: &Value) {
     let names: Vec<&str> =
         report["regions"].as_array().unwrap().iter().map(|r| r["name"].as_str().unwrap()).collect();
-    assert_eq!(names, ["eu-central", "us-east", "ap-southeast"]);
+    assert_eq!(names, ["eu-central", "us-east", "eu-west"]);
     let federation = &report["federation"];
     let leader = federation["leader"].as_str().unwrap();
     assert!(names.contains(&leader), "{federation}");
@@ -256,7 +256,7 @@ mod long {
         let directory = outer.path().join("demo");
         let report = report(&directory, &["--story", "token", "--hsm"]);
         require_the_journey(&report, report["regions"][0]["issuer"].as_str().unwrap());
-        for region in ["eu-central", "us-east", "ap-southeast"] {
+        for region in ["eu-central", "us-east", "eu-west"] {
             assert!(!directory.join(region).join("keys.sealed").exists());
             assert!(directory.join(region).join("softhsm2-tokens").is_dir());
         }

@@ -7,10 +7,13 @@ use std::{
     path::Path,
 };
 
-use exequatur_lab::harness::{
-    process::{Process, run_to_end},
-    proxy::replaced,
-    repository::root,
+use exequatur_lab::{
+    harness::{
+        process::{Process, run_to_end},
+        proxy::replaced,
+        repository::root,
+    },
+    recipe::NGINX_RELAY,
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{http::HttpRequest, pages::Pages, wait::wait_until};
@@ -101,6 +104,9 @@ fn install(region: SocketAddr, gateway: SocketAddr) -> TempDir {
     ];
     let scratch = scratch(&replaced(&page, &replacements));
     run_to_end(command(scratch.path()).args(["sh", "-e", "install.sh"]));
+    let file = scratch.path().join("verify.conf");
+    let relay = [(NGINX_RELAY, free_port().unwrap().to_string())];
+    fs::write(&file, replaced(&fs::read_to_string(&file).unwrap(), &relay)).unwrap();
     scratch
 }
 

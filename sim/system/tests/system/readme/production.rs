@@ -1,15 +1,18 @@
-//! The distribution's nginx and HAProxy in front of real nodes, with the configurations of
-//! `node/docs/production.md` and `first-production-region.md`. Also the whole of the second page.
+//! The distribution's nginx and HAProxy in front of real nodes, as `node/docs/production.md` and
+//! `first-production-region.md` configure them. Also the whole of the second page.
 
 use std::{fs, net::SocketAddr, path::Path};
 
 use exequatur_dev::kit::{REGIONS, RegionFile};
-use exequatur_lab::harness::{
-    files::{self, NO_ISSUER},
-    process::{Process, require, run_to_end},
-    proxy::{HOST, certify, configured, haproxy, request},
-    region::serve,
-    site::{self, Site},
+use exequatur_lab::{
+    harness::{
+        files::{self, NO_ISSUER},
+        process::{Process, require, run_to_end},
+        proxy::{HOST, certify, configured, haproxy, request},
+        region::serve,
+        site::{self, Site},
+    },
+    recipe::Machine,
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::wait::wait_for;
@@ -20,7 +23,8 @@ fn clients_get_tokens_and_the_feed_through_nginx() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let authority = certify(directory);
-    let (_node, [public, _]) = node(directory, false);
+    let (_node, site) = node(directory, false);
+    let public = site.node.file.public;
     let listen = free_port().unwrap();
     let file = |name: &str| directory.join(name).display().to_string();
     let site = configured(
@@ -50,20 +54,16 @@ fn clients_get_tokens_and_the_feed_through_nginx() {
 }
 
 #[test]
-fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
+fn clients_are_served_by_haproxy_while_one_of_two_nodes_is_gone() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let authority = certify(directory);
-    let (_node, [public, operations]) = node(directory, true);
-    let nodes = [
-        ("check port 9090", format!("check port {}", operations.port())),
-        ("10.0.0.11:8443", public.to_string()),
-        ("10.0.0.12:8443", public.to_string()),
-        // This node has just failed: its health was checked before.
-        ("10.0.0.13:8443", free_port().unwrap().to_string()),
-    ];
-    let (_haproxy, listen) = haproxy(directory, &nodes);
-    require_served(listen, &authority);
+    let (_node, site) = node(directory, true);
+    let running = Machine::of(&site.node);
+    // This node has just failed: it refuses connections, and its `/readyz` still passes.
+    let failed = Machine { public: free_port().unwrap(), ..running };
+    let balancer = haproxy(directory, &site.node, &[running, failed]);
+    require_served(balancer.address(), &authority);
 }
 
 mod long {
@@ -79,14 +79,15 @@ mod long {
     }
 }
 
-/// Starts a node with TLS or plain HTTP. Returns its public and its operations address.
-fn node(directory: &Path, tls: bool) -> (Process, [SocketAddr; 2]) {
+/// Starts a node with TLS or plain HTTP. Returns its process and its files.
+fn node(directory: &Path, tls: bool) -> (Process, Site) {
     let file = require(RegionFile::new(REGIONS[0], NO_ISSUER));
     let tables = files::tables(REGIONS[0]);
-    let addresses = [file.public, file.operations];
+    let operations = file.operations;
     let mut sites = [Site::new(directory, RegionFile { peer: None, tls, tables, ..file })];
     site::form(&mut sites);
-    (serve(&mut sites[0].command(&["run"]), &directory.join("run.log"), addresses[1]), addresses)
+    let [site] = sites;
+    (serve(&mut site.command(&["run"]), &directory.join("run.log"), operations), site)
 }
 
 /// The arguments of a request for a token that needs no other one.

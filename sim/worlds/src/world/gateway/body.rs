@@ -1,10 +1,14 @@
 //! What a client reads in the body of an answer.
 
+use std::time::Duration;
+
 use exequatur_verify::{
     jose::UnverifiedJws,
     status_list::{ARRAY_BYTES_MAX, StatusArray},
 };
 use serde_json::Value;
+
+use crate::world::time::since_epoch;
 
 /// Returns the token or grant in a response of the token endpoint.
 pub(super) fn token_in(body: &[u8]) -> String {
@@ -12,7 +16,7 @@ pub(super) fn token_in(body: &[u8]) -> String {
 }
 
 /// Returns a string member of a JSON response.
-pub(super) fn member(body: &[u8], name: &str) -> Option<String> {
+pub(in crate::world) fn member(body: &[u8], name: &str) -> Option<String> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     body.get(name)?.as_str().map(str::to_owned)
 }
@@ -26,6 +30,11 @@ pub(in crate::world) fn error_in(body: &[u8]) -> String {
 pub(in crate::world) fn subject_in(body: &[u8]) -> Option<String> {
     let jws = UnverifiedJws::parse(&token_in(body)).ok()?;
     jws.payload().get("sub")?.as_str().map(str::to_owned)
+}
+
+/// Returns the end of a token, since the world began.
+pub(in crate::world) fn expiry_of(token: &str) -> Option<Duration> {
+    Some(since_epoch(UnverifiedJws::parse(token).ok()?.payload().get("exp")?.as_u64()?))
 }
 
 /// Returns the path of a token's status list, and the token's index in the list.

@@ -1,13 +1,12 @@
 //! Requests to the region that stands in for the clients' own region.
 
-use exequatur_core::issuer::STAND_IN_PATH;
 use exequatur_lab::load::request::in_place_of;
-use exequatur_verify::jose::UnverifiedJws;
 
 use super::{
     Answer, Gateway, Login, PEOPLE, RESOURCE, Target, TokenIndex, WorldState, body::token_in,
-    elapsed, host, neighbour, send,
+    elapsed, host, name, neighbour, send,
 };
+use crate::world::invariants::revoked_on_both_sides;
 
 impl Gateway {
     /// Gets a token from the stand-in, with the global token.
@@ -30,7 +29,11 @@ impl Gateway {
         let person = (self.region, person);
         let session = login.session.clone();
         tokens.was_due(machine, person, login, asked, trace);
-        let token = tokens.issued(other, person, session, token_in(&body), homes.len());
+        let text = token_in(&body);
+        if let Some(seen) = revoked_on_both_sides::check_unlisted(&text) {
+            trace.violated(&revoked_on_both_sides::IS, elapsed(), seen);
+        }
+        let token = tokens.issued_in_place(other, person, session, text, homes.len());
         let name = self.shared.host(machine);
         let home = self.name();
         trace.note(format_args!("{name} issued token {token} in place of {home}"));
@@ -49,13 +52,13 @@ impl Gateway {
         }
         false
     }
-}
 
-/// Sends a request about a token to the issuer of the token, which may be that of a stand-in.
-pub(super) fn to_issuer(token: &str, request: Vec<u8>) -> Vec<u8> {
-    let issuer = UnverifiedJws::parse(token).ok().and_then(|jws| jws.issuer().map(str::to_owned));
-    match issuer.as_deref().and_then(|issuer| issuer.split_once(STAND_IN_PATH)) {
-        Some((_, home)) => in_place_of(home, &request),
-        None => request,
+    /// Returns a request about a token in the form for this region. A stand-in answers about the tokens that it
+    /// has issued in another region's place only at its address for that region.
+    pub(super) fn addressed(&self, token: TokenIndex, request: Vec<u8>) -> Vec<u8> {
+        match self.shared.tokens.stood_in_for(token) {
+            Some(home) if home != self.region => in_place_of(name(home), &request),
+            Some(_) | None => request,
+        }
     }
 }

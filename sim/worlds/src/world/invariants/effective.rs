@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{
     super::operations::{Circumstances, Command, Deed, Exit, Round},
     Invariant,
+    key_in_window::OVERLAP,
 };
 
 pub(crate) static IS: Invariant = Invariant {
@@ -16,7 +17,10 @@ pub(crate) static IS: Invariant = Invariant {
 /// The time for which users may be unserved while they move to or from a stand-in: each region learns of
 /// the change by itself.
 const SWITCH: Duration = Duration::from_secs(2);
-/// The same after a key was revoked. The command says that another one "takes over within seconds".
+/// The time after a return within which the stand-in stops.
+pub(in super::super) const STOPS_WITHIN: Duration = OVERLAP.saturating_add(SWITCH);
+/// The time for which users may be unserved after a key was revoked. The command says that another one
+/// "takes over within seconds".
 const NEXT_KEY: Duration = Duration::from_secs(5);
 /// The time after a command in which an outage counts as its own, unless another command begins.
 const WATCHED: Duration = Duration::from_secs(8);
@@ -87,10 +91,33 @@ pub(in super::super) fn check(
             Some((round.asked, missing_effect(command, round, is_faultless)?.to_owned()))
         }));
     }
+    if command.deed == Deed::Return {
+        seen.extend(lasting_stand_in(command, world));
+    }
     let name = command.deed.name();
     let region = command.region + 1;
     let cause = format!("the {name} for region {region} has exited with 0 at {:?}", command.ended);
     Some(seen.into_iter().map(|(at, seen)| (at, format!("{cause}, and {seen}"))).collect())
+}
+
+/// Returns the first round that a stand-in has served after the overlap of a return. Only a fault, or a later
+/// command that takes the region out of service, can explain such a round.
+fn lasting_stand_in(command: &Command, world: &Circumstances<'_>) -> Option<(Duration, String)> {
+    let leaves = |other: &&Command| {
+        matches!(other.deed, Deed::Evacuate { .. } | Deed::Drill { .. })
+            && other.region == command.region
+            && command.began < other.began
+    };
+    let next = world.journal.commands.iter().find(leaves).map_or(Duration::MAX, |next| next.began);
+    let stopped = command.ended + STOPS_WITHIN;
+    let round = world.journal.rounds.iter().find(|round| {
+        round.region == command.region
+            && round.at_stand_in
+            && stopped <= round.asked
+            && round.answered <= next.min(stopped + WATCHED)
+            && world.is_faultless(command.began, round.answered)
+    })?;
+    Some((round.asked, "the stand-in still serves its users".to_owned()))
 }
 
 /// Returns `None` if no drill can run in `region` from the beginning of a command to `until`, and otherwise
@@ -131,8 +158,6 @@ fn missing_effect(command: &Command, round: &Round, is_faultless: bool) -> Optio
         Some("the region still issues tokens")
     } else if is_return && !round.at_home {
         Some("the region does not serve its users")
-    } else if is_return && round.at_stand_in {
-        Some("the stand-in still serves its users")
     } else {
         None
     }

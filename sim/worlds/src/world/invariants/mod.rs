@@ -2,6 +2,7 @@
 //! the same ids in their logs and metrics.
 
 pub(super) mod absence;
+pub(super) mod active_on_both_sides;
 pub(super) mod advances;
 pub(super) mod advice;
 pub(super) mod anchored;
@@ -9,12 +10,15 @@ pub(super) mod announced;
 pub(super) mod approved;
 pub(super) mod block_holds;
 pub(super) mod bridged;
+pub(super) mod cut_by_owner;
 pub(super) mod effective;
 pub(super) mod elected;
 pub(super) mod evacuated;
 pub(super) mod evidence_kept;
 pub(super) mod final_heads;
 pub(super) mod ids;
+pub(super) mod key_follows_window;
+pub(super) mod key_in_window;
 pub(super) mod keys_awaited;
 pub(super) mod keys_known;
 pub(super) mod known_until;
@@ -29,11 +33,13 @@ pub(super) mod no_gap;
 pub(super) mod not_early;
 pub(super) mod not_revoked;
 pub(super) mod old_disk;
+pub(super) mod once_a_side;
 pub(super) mod one_federation;
 pub(super) mod one_record;
 pub(super) mod one_refresh;
 pub(super) mod one_token_a_grant;
 pub(super) mod ready;
+pub(super) mod recorded_by_owner;
 pub(super) mod recovered;
 pub(super) mod recovery;
 pub(super) mod refusal_is_final;
@@ -44,9 +50,13 @@ pub(super) mod restartable;
 pub(super) mod returned;
 pub(super) mod revoked_at_home;
 pub(super) mod revoked_everywhere;
+pub(super) mod revoked_on_both_sides;
+pub(super) mod same_key_set;
 pub(super) mod same_ledger;
 pub(super) mod same_subject;
 pub(super) mod saved_again;
+pub(super) mod seamless_return;
+pub(super) mod sent_abroad;
 pub(super) mod tokens_end;
 pub(super) mod unrecorded_ends;
 pub(super) mod vote_kept;
@@ -71,7 +81,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 50] = [
+pub(crate) const ALL: [&Invariant; 60] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -122,6 +132,16 @@ pub(crate) const ALL: [&Invariant; 50] = [
     &newest_revision::IS,
     &no_false_alarm::IS,
     &evidence_kept::IS,
+    &sent_abroad::IS,
+    &key_in_window::IS,
+    &same_key_set::IS,
+    &active_on_both_sides::IS,
+    &revoked_on_both_sides::IS,
+    &key_follows_window::IS,
+    &cut_by_owner::IS,
+    &once_a_side::IS,
+    &recorded_by_owner::IS,
+    &seamless_return::IS,
 ];
 
 /// A region's answer about a token, with the known facts.

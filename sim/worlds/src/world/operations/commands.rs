@@ -138,7 +138,7 @@ impl Operators {
             };
         }
         if let Some(losses) = &self.state.losses {
-            if self.running(region).is_empty() {
+            if self.shared.running_in(region).is_empty() {
                 region = self.stand_in(region);
             }
             // The operator who recovers decides about evacuations and returns.

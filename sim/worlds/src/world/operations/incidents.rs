@@ -59,14 +59,14 @@ impl Operators {
             }
             Incident::DeciderLost => self.lose_if_ready(HOME, draws).await?,
             Incident::LogoutInGap => {
-                self.begin_fault(Fault::RegionLost { region: HOME });
+                self.shared.begin_fault(Fault::RegionLost { region: HOME });
                 sleep(Duration::from_secs(1)).await;
                 self.log_out(HOME, &[HOME, STAND_IN]).await?;
                 require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
             }
             Incident::OneSidedEvacuation => {
                 require(self.take_leadership(THIRD).await?)?;
-                self.begin_fault(Fault::Severed { a: HOME, b: THIRD });
+                self.shared.begin_fault(Fault::Severed { a: HOME, b: THIRD });
                 self.evacuate(HOME, THIRD, StandIn::Preferred, None).await?;
             }
             Incident::ForgottenRequest => {
@@ -81,7 +81,7 @@ impl Operators {
                     command.exit = Exit::Interrupted;
                 }
                 sleep(OBSERVED_FOR).await;
-                self.begin_fault(Fault::RegionLost { region: HOME });
+                self.shared.begin_fault(Fault::RegionLost { region: HOME });
                 sleep(Duration::from_secs(30)).await;
             }
             Incident::StandInEvacuated => {
@@ -92,7 +92,7 @@ impl Operators {
             Incident::CopyNotDelivered => {
                 require(self.take_leadership(THIRD).await?)?;
                 require(self.evacuate(HOME, HOME, StandIn::Preferred, None).await?)?;
-                self.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
+                self.shared.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
                 sleep(OBSERVED_FOR).await;
                 self.change(HOME, Change::RemoveClient).await?;
                 sleep(OBSERVED_FOR).await;
@@ -100,19 +100,19 @@ impl Operators {
             }
             Incident::LogoutCutOff => {
                 require(self.take_leadership(THIRD).await?)?;
-                self.begin_fault(Fault::Isolated { region: HOME });
+                self.shared.begin_fault(Fault::Isolated { region: HOME });
                 sleep(Duration::from_secs(1)).await;
                 // Only the home region learns of this logout, and it cannot tell the ledger. So the
                 // stand-in will serve the login, which breaks a promise if the answer was 200.
                 if !self.is_logout_acknowledged(HOME).await? {
                     self.shared.trace.count("logout not acknowledged");
                 }
-                self.begin_fault(Fault::RegionLost { region: HOME });
+                self.shared.begin_fault(Fault::RegionLost { region: HOME });
                 require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
             }
             Incident::BrokenLink => {
                 require(self.take_leadership(STAND_IN).await?)?;
-                self.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
+                self.shared.begin_fault(Fault::Severed { a: HOME, b: STAND_IN });
                 sleep(LOOK_EVERY).await;
                 match self.watch_broken_link().await? {
                     Some(seen) => self.shared.trace.violated(&bridged::IS, elapsed(), seen),
@@ -159,7 +159,9 @@ impl Operators {
         }
         [HOME, STAND_IN, THIRD]
             .into_iter()
-            .find(|region| !bridged::is_fresh(self.known_until(*region), broke_at, elapsed()))
+            .find(|region| {
+                !bridged::is_fresh(self.shared.known_until(*region), broke_at, elapsed())
+            })
             .map(|region| format!("{} has no fresh view", name(region)))
     }
 

@@ -55,8 +55,8 @@ use self::{
     rules::Promises,
 };
 use super::{
-    LOOK_EVERY, TICK, WorldError, WorldState,
-    faults::{Fault, PlannedFault},
+    LOOK_EVERY, WorldError, WorldState,
+    faults::Fault,
     gateway::name,
     invariants::{
         effective,
@@ -233,10 +233,10 @@ impl Operators {
             done = Box::pin(self.cause_trouble(draws)) => done?,
             Err(error) = logouts, if self.state.incident.is_none() => return Err(error),
         }
-        self.end_faults(|planned| !planned.fault.is_permanent());
+        self.shared.end_faults(|planned| !planned.fault.is_permanent());
         Box::pin(self.follow_advice(draws)).await?;
         if let Some(losses) = &self.state.losses {
-            self.end_faults(|_| true);
+            self.shared.end_faults(|_| true);
             Box::pin(self.check_recovery(losses, draws)).await?;
         }
         self.state.is_repaired.store(true, Ordering::Relaxed);
@@ -304,23 +304,26 @@ impl Operators {
             return Ok(());
         }
         // `status` cannot know of a fault that has just begun, or that comes and goes. All others stay.
-        self.end_faults(|planned| {
+        self.shared.end_faults(|planned| {
             !planned.fault.is_steady() || began < planned.from + SETTLED_AFTER
         });
-        self.begin_fault(Fault::RegionLost { region: home });
+        self.shared.begin_fault(Fault::RegionLost { region: home });
         // Nodes never change what an operator has chosen, such as an evacuation without a stand-in.
         let is_automatic = overview.automatic_failover(name(home)).is_some()
             && overview.region(name(home)).is_some_and(|home| home.serves);
-        let success = match (self.is_served_by_stand_in(home), is_automatic) {
+        // A stand-in goes on for some seconds after a return, which says nothing about the next failover.
+        let is_in_overlap = self.is_served_by_stand_in(home)
+            && overview.region(name(home)).is_some_and(|home| home.serves);
+        let success = match (self.is_served_by_stand_in(home) && !is_in_overlap, is_automatic) {
             (true, _) => "I-O3: served as before",
             (false, true) => "I-O3: served without a command",
             (false, false) => "I-O3: served after a command",
         };
         let lost_at = elapsed();
         let deadline = lost_at + ready::SERVED_WITHIN;
-        let is_served = || {
-            self.last_round(home).is_some_and(|round| round.at_stand_in && round.asked > lost_at)
-        };
+        let since = if is_in_overlap { lost_at + effective::STOPS_WITHIN } else { lost_at };
+        let is_served =
+            || self.last_round(home).is_some_and(|round| round.at_stand_in && round.asked > since);
         while !is_served() && elapsed() < deadline {
             sleep(2 * ROUND_EVERY).await;
             if !is_automatic && !is_served() {
@@ -340,29 +343,6 @@ impl Operators {
             );
         }
         Ok(())
-    }
-
-    /// Adds a fault that begins after `delay`, and lasts for `length`.
-    fn plan_fault(&self, fault: Fault, delay: Duration, length: Duration) {
-        let from = elapsed() + TICK + delay;
-        lock(&self.shared.faults).push(PlannedFault {
-            fault,
-            from,
-            until: from.saturating_add(length),
-        });
-    }
-
-    /// Begins a fault that lasts until it is ended.
-    fn begin_fault(&self, fault: Fault) {
-        self.plan_fault(fault, Duration::ZERO, Duration::MAX);
-    }
-
-    /// Ends the faults that `ends` selects.
-    fn end_faults(&self, ends: impl Fn(&PlannedFault) -> bool) {
-        let now = elapsed() + TICK;
-        for planned in lock(&self.shared.faults).iter_mut().filter(|planned| ends(planned)) {
-            planned.until = planned.until.min(now.max(planned.from));
-        }
     }
 
     fn journal(&self) -> MutexGuard<'_, Journal> {
@@ -406,23 +386,6 @@ impl Operators {
         self.state.layout.all_regions()
     }
 
-    /// Returns the machines of a region whose node runs.
-    fn running(&self, region: usize) -> Vec<usize> {
-        self.shared
-            .running()
-            .nodes
-            .keys()
-            .copied()
-            .filter(|place| self.home(*place) == region)
-            .collect()
-    }
-
-    /// Returns the time up to which the view of a machine's node is complete.
-    fn known_until(&self, place: usize) -> Option<Duration> {
-        let known_until = self.shared.running().known_until.get(&place).cloned();
-        known_until.and_then(|until| until())
-    }
-
     /// Draws a region with users. Half of all draws give the first, so that events meet.
     fn draw_region(&self, draws: &mut SmallRng) -> usize {
         if draws.random() { 0 } else { draws.random_range(0..self.shared.regions) }
@@ -430,7 +393,7 @@ impl Operators {
 
     /// Draws a machine of a region, if possible one whose node runs.
     fn draw_machine(&self, region: usize, draws: &mut SmallRng) -> usize {
-        let running = self.running(region);
+        let running = self.shared.running_in(region);
         running.get(draws.random_range(0..running.len().max(1))).copied().unwrap_or(region)
     }
 }

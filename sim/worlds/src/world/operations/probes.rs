@@ -78,7 +78,7 @@ impl Operators {
         turn: usize,
         login: &Login,
     ) -> Result<Result<usize, String>, WorldError> {
-        let machines = self.running(place);
+        let machines = self.shared.running_in(place);
         let mut why = "no node runs".to_owned();
         for machine in machines.iter().cycle().skip(turn).take(machines.len()) {
             why = match self.exchange(region, *machine, Access::PLAIN, login).await? {
@@ -188,8 +188,9 @@ impl Operators {
         access: Access,
     ) -> Result<(), WorldError> {
         let login = self.log_in(region)?;
-        let machines =
-            [region, self.stand_in(region)].into_iter().flat_map(|place| self.running(place));
+        let machines = [region, self.stand_in(region)]
+            .into_iter()
+            .flat_map(|place| self.shared.running_in(place));
         let tries = machines.map(|machine| self.try_withdrawn(region, machine, access, &login));
         join_all(tries).await.into_iter().collect()
     }
@@ -202,7 +203,7 @@ impl Operators {
         login: &Login,
     ) -> Result<(), WorldError> {
         let asked = elapsed();
-        let known_until = self.known_until(machine);
+        let known_until = self.shared.known_until(machine);
         let Ok(answer) = self.exchange(region, machine, access, login).await? else {
             return Ok(());
         };
@@ -262,7 +263,7 @@ impl Operators {
     async fn try_ended(&self, machine: usize, ended: &EndedLogin) -> Result<(), WorldError> {
         let EndedLogin { region, login, acknowledgements } = ended;
         let asked = elapsed();
-        let known_until = self.known_until(machine);
+        let known_until = self.shared.known_until(machine);
         let Ok(answer) = self.exchange(*region, machine, Access::PLAIN, login).await? else {
             return Ok(());
         };

@@ -64,7 +64,7 @@ impl Operators {
         let commands = Box::pin(self.run_commands(SmallRng::seed_from_u64(draws.random())));
         let calm = async {
             sleep(self.until.saturating_sub(elapsed())).await;
-            self.end_faults(|planned| !planned.fault.is_permanent());
+            self.shared.end_faults(|planned| !planned.fault.is_permanent());
             Ok::<(), WorldError>(())
         };
         let all = try_join3(commands, calm, Box::pin(self.live_through_loss(losses, draws)));
@@ -94,7 +94,7 @@ impl Operators {
         let has_dump = loss == Loss::LastCommits || (loss.takes_all_disks() && draws.random());
         let may_lack_commits = loss != Loss::OneDisk && command.database != DatabaseClaim::Intact;
         Box::pin(self.note_loss(losses, region, backup, may_lack_commits)).await?;
-        self.begin_fault(Fault::Destroyed { region: first, loss });
+        self.shared.begin_fault(Fault::Destroyed { region: first, loss });
         let rescue = Rescue { loss, region, machines, first, calm_from: elapsed().max(self.until) };
 
         Box::pin(self.wait_for_advice(&rescue, draws)).await?;

@@ -246,7 +246,7 @@ impl Operators {
         let Some((_, person, block)) = block else { return Ok(()) };
         let site = &self.machine(region)?.site;
         let login = self.shared.provider.mint(site, person).map_err(WorldError::prepared)?;
-        let is_bound = block.binds(machine, elapsed(), self.known_until(machine));
+        let is_bound = block.binds(machine, elapsed(), self.shared.known_until(machine));
         let answer = self.exchange(region, machine, Access::PLAIN, &login).await?;
         let trace = &self.shared.trace;
         match answer.map(|answer| answer.status) {
@@ -272,7 +272,7 @@ impl Operators {
         loop {
             sleep(ALARMS_EVERY).await;
             let lost = losses.seen().lost;
-            let places = lost.map(|(region, _)| self.running(region)).unwrap_or_default();
+            let places = lost.map(|(region, _)| self.shared.running_in(region)).unwrap_or_default();
             Box::pin(self.check_alarms(losses, places)).await?;
         }
     }

@@ -49,7 +49,7 @@ impl Operators {
         } else {
             Fault::Crash { region: draws.random_range(0..2) }
         };
-        self.plan_fault(
+        self.shared.plan_fault(
             fault,
             Duration::from_millis(draws.random_range(0..6_000)),
             Duration::from_secs(3),
@@ -58,7 +58,7 @@ impl Operators {
             Ok(self.evacuate(LEAVING, LEAVING, StandIn::None, None).await? == Exit::Done)
         })
         .await?;
-        self.begin_fault(Fault::RegionLost { region: LEAVING });
+        self.shared.begin_fault(Fault::RegionLost { region: LEAVING });
         let deciding = Some(region_id(draws.random_range(0..STAYING.len()))?);
         let remove_node = async |place: usize| {
             let machine = self.machine(place)?;

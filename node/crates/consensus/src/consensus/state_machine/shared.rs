@@ -171,6 +171,12 @@ impl SharedLedger {
         Self::new(view)
     }
 
+    /// Publishes a ledger that a test has built.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn replace(&self, ledger: Ledger) {
+        self.publish(LedgerView { ledger, ..LedgerView::clone(&self.load()) });
+    }
+
     /// Adds a revocation to the published state that may be in force but is not applied.
     #[cfg(any(test, feature = "testing"))]
     pub fn hold(&self, revoke: Revoke) {

@@ -20,9 +20,9 @@ use exequatur_evidence::{
 use exequatur_issuance::audit::{Federation, OutboxRow};
 use exequatur_ledger::{
     AnchorCheckpoint, BatchBuilder, Bearer, Command, Cosign, Cosignature, FinalHead, Genesis,
-    HeadToCosign, Header, IdentityKey, Join, KeyPurpose, KeyThumbprint, Leave, Ledger, LedgerId,
-    LedgerKey, LogName, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Signature,
-    Target, TreeHead, checkpoint_body, cosignature_message,
+    HeadToCosign, Header, IdentityKey, Join, KeyAlgorithm, KeyPurpose, KeyThumbprint, Leave,
+    Ledger, LedgerId, LedgerKey, LogName, Outcome, PolicyVersion, Proposal, PublishKey,
+    RegionEntry, Signature, Target, TreeHead, checkpoint_body, cosignature_message,
     membership::{Build, LEVELS, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_platform::{clock::Clock, entropy::EntropyError, sync::lock};
@@ -149,8 +149,12 @@ impl Quorum {
         let purposes = [KeyPurpose::Audit, KeyPurpose::Witness, KeyPurpose::Witness];
         for (founder, purpose) in founders.into_iter().zip(purposes) {
             let key = Key::of_heads(founder.region);
-            let command =
-                PublishKey { purpose, kid: key.kid(), key: LedgerKey::Ed25519(key.public()) };
+            let command = PublishKey {
+                purpose,
+                algorithm: KeyAlgorithm::EdDsa,
+                kid: key.kid(),
+                key: LedgerKey::Ed25519(key.public()),
+            };
             quorum.propose(founder, Command::PublishKey(command));
         }
         Arc::new(quorum)

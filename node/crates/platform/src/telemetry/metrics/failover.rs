@@ -20,6 +20,13 @@ pub struct FailoverMeters {
     pub evacuation_needed: GaugeSet<2>,
     /// By home region and stand-in: 1 if it serves by a copy that is out of date, else 0.
     pub older_copy: GaugeSet<2>,
+    /// By home region and stand-in: 1 if a client's request has arrived there within two minutes, else 0.
+    pub gets_requests: GaugeSet<2>,
+    /// By home region and stand-in: 1 if a balancer's check has arrived there within a minute, else 0.
+    pub gets_checks: GaugeSet<2>,
+    /// By home region and stand-in: 1 from an evacuation until 3 minutes after its end, so that a collector
+    /// sees a short one too. At other times there is no series.
+    pub window_open: GaugeSet<2>,
     /// By home region, stand-in or none, and `true` or `false` for an automatic evacuation: 1. A region
     /// in service has no series.
     pub out_of_service: GaugeSet<3>,
@@ -60,6 +67,27 @@ impl FailoverMeters {
             older_copy: GaugeSet::register(
                 r,
                 ("stand_in_older_copy", "1 if a stand-in serves by a copy that is out of date"),
+                pair,
+            ),
+            gets_requests: GaugeSet::register(
+                r,
+                ("stand_in_gets_requests", "1 if requests for a region arrive at its stand-in"),
+                pair,
+            ),
+            gets_checks: GaugeSet::register(
+                r,
+                (
+                    "stand_in_gets_checks",
+                    "1 if checks of a region's balancer arrive at its stand-in",
+                ),
+                pair,
+            ),
+            window_open: GaugeSet::register(
+                r,
+                (
+                    "failover_window_open",
+                    "1 while the failover key of a stand-in counts for a region",
+                ),
                 pair,
             ),
             out_of_service: GaugeSet::register(

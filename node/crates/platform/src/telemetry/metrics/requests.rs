@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use exequatur_core::refusal::{ACCOUNT_IN_DOUBT, RefusalId};
+use exequatur_core::refusal::{ACCOUNT_IN_DOUBT, HOME_REGION_NEEDED, RefusalId};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -123,8 +123,8 @@ impl RequestMeters {
     }
 
     fn count_failure(&self, meters: &EndpointMeters, refusal: RefusalId) {
-        // Each leaver causes that refusal for a while, also if nothing fails.
-        if refusal.status() >= 500 && refusal != ACCOUNT_IN_DOUBT {
+        // Each leaver causes the first for a while, and each failover the second, also if nothing fails.
+        if refusal.status() >= 500 && ![ACCOUNT_IN_DOUBT, HOME_REGION_NEEDED].contains(&refusal) {
             meters.failed.inc();
             *lock(&self.failures).entry(refusal.as_str()).or_default() += 1;
         }
@@ -135,7 +135,8 @@ impl RequestMeters {
         let failures = add(
             registry,
             "request_failures",
-            "Requests with status 500 or more, except those of drills and of accounts in doubt",
+            "Requests with status 500 or more, except those of drills, of accounts in doubt, and those \
+             that only a home region could answer",
         );
         let seconds = Family::new_with_constructor(latency as fn() -> Histogram);
         registry.register("request_seconds", "Response time by endpoint", seconds.clone());

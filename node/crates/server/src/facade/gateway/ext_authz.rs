@@ -14,6 +14,7 @@ use http::{
     header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 use tonic::{Code, Request, Response, Status};
+use tower::util::MapRequest;
 
 use self::wire::{
     authorization_server::{Authorization, AuthorizationServer},
@@ -29,9 +30,6 @@ use crate::facade::{call::PROOF, message::credentials::OF_GATEWAY, pipeline, sta
 const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// The context extension that contains the parameters of `/verify`.
 const QUERY: &str = "query";
-/// The metadata that names the region whose service Envoy protects. The path of the method is the
-/// same for every issuer, so a stand-in needs it.
-const REGION: &str = "exequatur-region";
 /// Headers of a refusal that Envoy passes on.
 const OF_REFUSAL: [HeaderName; 3] = [CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE];
 /// `OVERWRITE_IF_EXISTS_OR_ADD`: the header replaces the one that the client has sent.
@@ -52,9 +50,16 @@ mod wire {
 /// The authorization service for Envoy.
 struct ExtAuthz(Arc<Facade>);
 
-/// Returns the route of the service.
+/// Returns the route of the service. Envoy cannot put a prefix before the path of a method, so a
+/// region has it at the root. At a stand-in, the balancer of the home region adds the prefix.
 pub(crate) fn route(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
-    Router::new().route_service(PATH, AuthorizationServer::new(ExtAuthz(Arc::clone(facade))))
+    let prefix = facade.policy.home_elsewhere().map_or("", |_| &facade.documents.base_path);
+    let server = AuthorizationServer::new(ExtAuthz(Arc::clone(facade)));
+    let without_prefix = |mut request: HttpRequest| {
+        *request.uri_mut() = Uri::from_static(PATH);
+        request
+    };
+    Router::new().route_service(&format!("{prefix}{PATH}"), MapRequest::new(server, without_prefix))
 }
 
 #[tonic::async_trait]
@@ -69,20 +74,13 @@ impl Authorization for ExtAuthz {
         // may authenticate.
         question.extensions_mut().extend(extensions);
         let metadata = metadata.into_headers();
-        let mut issuers = std::iter::once(&self.0).chain(self.0.stand_ins());
-        let issuer = match metadata.get(REGION) {
-            None => issuers.next(),
-            Some(name) => issuers.find(|issuer| name == issuer.policy().region.as_str()),
-        };
-        let unknown = "`exequatur-region` names neither this region nor one that it stands in for";
-        let issuer = issuer.ok_or_else(|| Status::not_found(unknown))?;
         // Only the metadata says who the gateway is. The headers in the message are its caller's.
         for name in OF_GATEWAY.into_iter().chain([FORWARDED_CERTIFICATE]) {
             for value in metadata.get_all(&name) {
                 question.headers_mut().append(&name, value.clone());
             }
         }
-        let answer = pipeline::serve(issuer, Endpoint::Verify, question).await;
+        let answer = pipeline::serve(&self.0, Endpoint::Verify, question).await;
         Ok(Response::new(reply(answer).await))
     }
 }
@@ -193,7 +191,13 @@ mod tests {
     use serde_json::Value;
 
     use super::{wire::authorization_client::AuthorizationClient, *};
-    use crate::facade::tests::lab::{BANK, Lab, ORDERS, by_gateway, files};
+    use crate::facade::{
+        router::router,
+        tests::{
+            failover::serving,
+            lab::{BANK, Lab, ORDERS, by_gateway, files, policy},
+        },
+    };
 
     /// Returns Envoy's question about a request with a token.
     fn asked(query: &str, token: &str) -> wire::CheckRequest {
@@ -268,6 +272,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_stand_in_answers_for_the_home_region_only_below_its_path() {
+        let lab = serving(policy()).await;
+        let token = lab.token(ORDERS).await;
+        let mut own = Lab::start().await;
+        own.confirm();
+        own.facade_mut().stand_ins.push(Arc::clone(&lab.facade));
+        let credentials = by_gateway();
+        let credentials = credentials.headers_ref().unwrap()["authorization"].to_str().unwrap();
+        for (prefix, is_allowed) in [("/for/eu-central", true), ("/", false)] {
+            let routes = router(Arc::clone(&own.facade));
+            let mut client = AuthorizationClient::with_origin(routes, Uri::from_static(prefix));
+            let mut request = Request::new(asked(&format!("resource={ORDERS}"), &token));
+            request.metadata_mut().insert("exequatur-authorization", credentials.parse().unwrap());
+            let outcome = client.check(request).await.unwrap().into_inner().http_response;
+            assert_eq!(matches!(outcome, Some(Outcome::OkResponse(_))), is_allowed, "{prefix}");
+        }
+    }
+
+    #[tokio::test]
     async fn ext_authz_responses_match_verify() {
         let lab = Lab::start().await;
         lab.confirm();
@@ -325,14 +348,6 @@ mod tests {
                     assert_eq!(challenge.is_empty(), status != 401, "{challenge}");
                 }
             }
-        }
-
-        for (region, code) in
-            [(facade.policy().region.as_str(), None), ("other", Some(Code::NotFound))]
-        {
-            let mut request = Request::new(asked(&query, &token));
-            request.metadata_mut().insert(REGION, region.parse().unwrap());
-            assert_eq!(client.check(request).await.err().map(|status| status.code()), code);
         }
     }
 }

@@ -17,8 +17,8 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        CheckedRequirements, Denial, Presentation, check_unknown_token, claims_regional_issuer,
-        forwarded_url, missing_header, reusable_until,
+        CheckedRequirements, Denial, Presentation, claims_regional_issuer, forwarded_url,
+        missing_header, reusable_until,
     },
     introspection::Introspection,
 };
@@ -135,11 +135,6 @@ fn judge(
     sent: &SentToken<'_>,
     found: &TokenLookup,
 ) -> Result<TokenVerdict, RequestRefusal> {
-    if found.token().is_none() {
-        // A stand-in and its home region each know only their own tokens. If the other one may be
-        // serving, status 503 lets the gateway ask there.
-        check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
-    }
     let (token, as_of) = found.judge(call, client, sent.text)?;
     let headers = headers(&token, sent.authorization.clone())?;
     Ok(TokenVerdict { token, as_of, headers })

@@ -10,8 +10,8 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
+    failover,
     foreign::{ForeignToken, ForeignTokenError},
-    gateway::{check_unknown_token, may_be_of_stand_in},
     introspection::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
@@ -25,7 +25,10 @@ use http::{HeaderMap, Uri, header::ACCEPT, request::Parts};
 
 use super::{
     call::{Call, signing_refusal},
-    lookup::{add_stored_claims, find_opaque, find_signed, refuse_unreadable},
+    lookup::{
+        add_stored_claims, catch_up_with_key, find_opaque, find_parsed, find_signed, key_owner,
+        refuse_unreadable,
+    },
     message::{
         answer::{Answer, JSON},
         form::Form,
@@ -48,12 +51,13 @@ pub(super) async fn answer(
     // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
     // (RFC 7662 section 2.1).
     let text = form.required("token")?;
+    let is_signed = wants_signed(&parts.headers);
+    if is_signed {
+        // A failover key signs only access tokens.
+        failover::check_at_home(call.policy(), "a signed introspection response")?;
+    }
     call.save_replay(client).await?;
     let found = TokenLookup::find(call, text).await?;
-    // A failover proxy takes "inactive" as final, and would never ask the stand-in that serves.
-    if found.token.is_none() && may_be_of_stand_in(call.policy(), text, found.read.as_ref()) {
-        check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
-    }
     let (answer, as_of) = found.judge(call, client, text)?;
     let answer = match resource_in_url(&parts.uri) {
         Some(resource) => answer.restricted_to(call.policy(), &resource),
@@ -62,7 +66,7 @@ pub(super) async fn answer(
     if let Some(refusal) = answer.refusal() {
         call.log(Some(&client.client().id), &refusal);
     }
-    let (media, body) = if wants_signed(&parts.headers) {
+    let (media, body) = if is_signed {
         (SIGNED, sign_response(call, client, &answer, as_of).await?)
     } else {
         let body =
@@ -87,7 +91,7 @@ pub(super) fn resource_in_url(uri: &Uri) -> Option<String> {
 
 /// The result of looking up the text of a token.
 pub(super) struct TokenLookup {
-    /// The token with all of its claims, if it is a valid one of this region.
+    /// The token with all claims that this region has, if it is a valid one of this issuer.
     token: Option<Arc<RegionalToken>>,
     /// The parsed text, if it is no valid token of this region. It may be a token of another
     /// region.
@@ -105,6 +109,21 @@ impl TokenLookup {
         } else {
             find_signed(facade, text, &call.forgery)
         };
+        let found = match (found, &read) {
+            (None, Some(jws)) if call.forgery.get().is_none() => {
+                let has_key = Box::pin(catch_up_with_key(facade, jws)).await?;
+                has_key.then(|| find_parsed(facade, jws, &call.forgery)).flatten()
+            }
+            (found, _) => found,
+        };
+        exequatur_platform::failpoint!(
+            "other-side-refused",
+            if found.as_ref().and_then(|token| token.signer()).is_some_and(|of| of != facade.seal.region)
+                => Ok(Self { token: None, read: None })
+        );
+        if let Some(token) = found.as_deref().filter(|token| call.now < token.expires()) {
+            failover::check_token(call.policy(), token)?;
+        }
         let token = match found {
             Some(token) => add_stored_claims(facade, text, token).await?,
             None => None,
@@ -116,8 +135,7 @@ impl TokenLookup {
 
     /// Returns the result for a token that was found before. Its key may have been revoked since.
     pub(super) fn from_cached(facade: &Facade, token: &Arc<RegionalToken>) -> Self {
-        let keys = facade.issuer.keys();
-        let is_valid = token.key().is_none_or(|kid| keys.verifying_token(kid).is_some());
+        let is_valid = token.key().is_none_or(|kid| key_owner(facade, kid).is_ok());
         Self { token: is_valid.then(|| Arc::clone(token)), read: None }
     }
 
@@ -141,11 +159,12 @@ impl TokenLookup {
         let view = call.view();
         self.permit(call, &view)?;
         let as_of = view.as_of().ok_or(refusal::VIEW_STALE)?;
-        // Only a token of another region needs the ledger's keys. The endpoints that serve another
-        // region's users do not have them.
-        let judges_others = policy.home_elsewhere().is_none();
         let is_own = |read: &UnverifiedJws| read.issuer() == Some(policy.issuer.as_str());
-        let read = self.read.as_ref().filter(|read| judges_others && !is_own(read));
+        let read = self.read.as_ref().filter(|read| !is_own(read));
+        if let Some(read) = read {
+            failover::check_other_issuer(policy, read)?;
+        }
+        let read = read.filter(|_| policy.home_elsewhere().is_none());
         let ledger_view = shared.revocations.ledger().load();
         let ledger = &ledger_view.ledger;
         let foreign = read.map(|read| find_foreign(call, text, read, ledger)).transpose()?;
@@ -158,7 +177,7 @@ impl TokenLookup {
             }
             (None, Some(Err(cause))) => Introspection::inactive(cause),
             (None, None) => introspect_unknown(policy, text, self.read.as_ref(), |kid| {
-                call.facade.issuer.keys().verifying_token(kid).is_some()
+                key_owner(call.facade, kid).is_ok()
             }),
         };
         // A slow clock would call an expired token active, and a fast one a valid token inactive.

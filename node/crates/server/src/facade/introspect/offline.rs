@@ -32,7 +32,7 @@ pub(crate) async fn lists(
     client: &AuthenticatedClient<'_>,
 ) -> Result<Answer, RequestRefusal> {
     call.save_replay(client).await?;
-    let issuer = call.policy().publisher();
+    let issuer = &call.policy().issuer;
     let ids = call.shared.lists.ids();
     let addresses: Vec<String> = ids.into_iter().map(|id| status_list::uri(issuer, id)).collect();
     let body = serde_json::to_vec(&json!({ "status_lists": addresses }));
@@ -48,11 +48,6 @@ pub(crate) async fn feed(
     headers: &HeaderMap,
 ) -> Result<Answer, RequestRefusal> {
     may_follow(call.policy(), client)?;
-    // A region that stands in for another serves that region's feed only while it is asked to do
-    // so.
-    if let Some(refusal) = call.facade.issuance_gate.not_serving_refusal() {
-        return Err(refusal.into());
-    }
     call.save_replay(client).await?;
     let last = headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok());
     let pieces = call.shared.feed.follow(&client.client().id, last);

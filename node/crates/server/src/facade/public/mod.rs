@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use axum::{
     extract::{Path, Request, State},
-    response::{IntoResponse as _, Redirect, Response},
+    response::{IntoResponse as _, Response},
 };
 use bytes::Bytes;
 use exequatur_core::refusal::{self, RefusalId};
 use exequatur_issuance::audit::CounterKey;
+use exequatur_ledger::KeySet;
 use http::{
     HeaderValue, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE},
@@ -21,7 +22,7 @@ use serde_json::json;
 use super::{
     call::{PROOF_NONCE, fresh_nonce},
     message::{answer::JSON, error_response::render, request_id::RequestId},
-    state::{Facade, documents::KeySet},
+    state::Facade,
 };
 
 /// The maximum time for which clients may cache a document. New keys are published for longer than
@@ -42,29 +43,20 @@ pub(super) async fn challenge(State(facade): State<Arc<Facade>>) -> Response {
     (headers, body).into_response()
 }
 
-/// Says whether this issuer serves its users now: 204, or the refusal that every token request would
-/// get. If a home region does not answer, its clients ask the stand-in here before they send it a
-/// person's token.
+/// Says whether this node serves the issuer's users now: 204, or the refusal that every token request
+/// would get. The balancer of the home region asks both sides, and switches by their answers.
 pub(super) async fn in_service(State(facade): State<Arc<Facade>>, request: Request) -> Response {
     facade.shared.view_age.catch_up().await;
+    facade.note_check();
+    exequatur_platform::failpoint!(
+        "in-service-unasked",
+        if facade.policy.home_elsewhere().is_some() => StatusCode::NO_CONTENT.into_response()
+    );
     match facade.out_of_service() {
-        Some(id) => refuse(&facade, &request, id),
+        // An idle stand-in gets this question all the time, so the audit log does not count it.
+        Some(id) => refusal_response(&facade, &request, id),
         None => (StatusCode::NO_CONTENT, [(CACHE_CONTROL, "no-store")]).into_response(),
     }
-}
-
-/// Answers as [`in_service`], with 303 in place of 204. nginx can act on no status below 300, and lets
-/// a request through after one, so its question needs an address that never answers with a success.
-pub(super) async fn in_service_redirect(
-    State(facade): State<Arc<Facade>>,
-    request: Request,
-) -> Response {
-    let target = format!("{}/in-service", facade.policy.issuer);
-    let answer = in_service(State(facade), request).await;
-    if !answer.status().is_success() {
-        return answer;
-    }
-    ([(CACHE_CONTROL, "no-store")], Redirect::to(&target)).into_response()
 }
 
 /// Returns a JWK set (RFC 7517 section 5).
@@ -108,6 +100,10 @@ fn explanation_response(id: RefusalId) -> Response {
 /// Creates the refusal of a request without credentials, and counts it.
 pub(super) fn refuse(facade: &Facade, request: &Request, id: RefusalId) -> Response {
     facade.shared.counted.count(CounterKey::Stranger(id.as_str()), facade.shared.clock.now());
+    refusal_response(facade, request, id)
+}
+
+fn refusal_response(facade: &Facade, request: &Request, id: RefusalId) -> Response {
     let request_id = request.extensions().get().map(RequestId::to_string).unwrap_or_default();
     render(&facade.policy.issuer, &id.into(), &request_id, None)
 }

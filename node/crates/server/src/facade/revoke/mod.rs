@@ -12,7 +12,7 @@ use exequatur_exchange::{
     stored_login::StoredLogin,
 };
 use exequatur_issuance::audit::AuditItem;
-use exequatur_ledger::revocation::Revocation;
+use exequatur_ledger::Revoke;
 use exequatur_platform::failpoint;
 use exequatur_revocation::{Draft, Outbox, Requester, SendOutcome};
 use exequatur_verify::jose::base64url;
@@ -43,6 +43,11 @@ pub(super) async fn answer(
         RevocableText::Token(token) => Ok(token.as_ref()),
         RevocableText::Nothing(reason) => Err(*reason),
     };
+    failpoint!(
+        "other-side-not-revoked",
+        if token.is_ok_and(|token| token.signer().is_some_and(|of| of != call.facade.seal.region))
+            => Ok(Answer::Status(http::StatusCode::OK))
+    );
     // A token that has expired by this machine's clock may still be valid by the other regions'
     // clocks.
     let past = call.shared.revocations.past(call.now);
@@ -75,8 +80,8 @@ async fn end_login(
     if *login.client() != client.client().id {
         return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
     }
-    send(call, client, login.revocation(), item(call, client, login_ended_event(login, false))?)
-        .await
+    let revocation = outbox(call)?.token_revocation(login.revocation());
+    send(call, client, revocation, item(call, client, login_ended_event(login, false))?).await
 }
 
 fn login_ended_event(login: &StoredLogin, reused: bool) -> Event {
@@ -135,11 +140,11 @@ async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, RequestRefu
 async fn send(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    revocation: Revocation,
+    revocation: Revoke,
     item: AuditItem,
 ) -> Result<Answer, RequestRefusal> {
     let outbox = outbox(call)?;
-    let draft = outbox.draft(vec![outbox.token_revocation(revocation)]);
+    let draft = outbox.draft(vec![revocation]);
     let draft = draft.map_err(internal_fault("draft the revocation"))?;
     let item = draft.attach(item);
     // If the client used an assertion, save the record first: a repeated assertion must not cause a

@@ -20,7 +20,7 @@ use exequatur_store::StoreError;
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
 
 use crate::facade::{
-    lookup::{SeenForgery, find, find_stored, note_if_incomplete, open_signed},
+    lookup::{SeenForgery, find, find_stored, key_owner, note_if_incomplete, open_signed},
     state::Facade,
 };
 
@@ -60,6 +60,9 @@ pub(super) async fn find_revocable(
             None => confirm_unknown(facade).await?,
         });
     }
+    let kid = read.as_ref().and_then(UnverifiedJws::kid).unwrap_or_default();
+    // A failover key may become valid during the lookup. Its token must not count as altered then.
+    let lacked_key = key_owner(facade, kid).is_err();
     if let Some(token) = find(facade, text, forgery).await? {
         return Ok(Token(token));
     }
@@ -67,20 +70,22 @@ pub(super) async fn find_revocable(
         return confirm_unknown(facade).await;
     }
     let issuer = &facade.policy.issuer;
-    let keys = facade.issuer.keys();
     let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
         return Ok(Nothing(NotRevocableError::Unknown));
     };
     let kid = jws.kid().unwrap_or_default();
-    let for_grants = keys.verifying(KeyPurpose::BorderGrant, kid);
-    if for_grants.is_none() && keys.verifying_token(kid).is_none() {
+    // A stand-in's key for its own border grants must not count for this issuer.
+    let for_grants = facade.issuer.keys().verifying(KeyPurpose::BorderGrant, kid);
+    let for_grants = for_grants.filter(|_| facade.policy.home_elsewhere().is_none());
+    if for_grants.is_none() && (lacked_key || key_owner(facade, kid).is_err()) {
         return Ok(find_by_trailer(facade, &jws));
     }
     // `find` has tried the keys for access tokens, so only a border grant remains.
     let for_grants = JwkSet::from_keys(for_grants);
-    note_if_incomplete(facade, &jws, &for_grants, &[TYP_BORDER_GRANT], forgery);
+    let here = facade.seal.region;
+    note_if_incomplete(facade, &jws, (here, &for_grants), &[TYP_BORDER_GRANT], forgery);
     let grant = RegionalToken::verify_grant(&jws, &for_grants, issuer);
-    let grant = grant.and_then(|grant| open_signed(facade, grant, forgery));
+    let grant = grant.and_then(|grant| open_signed(facade, grant, here, forgery));
     let reason = forgery.get().map_or(NotRevocableError::Unknown, |_| NotRevocableError::Forged);
     Ok(grant.map_or(Nothing(reason), Token))
 }
@@ -115,6 +120,10 @@ fn find_by_trailer(facade: &Facade, jws: &UnverifiedJws) -> RevocableText {
     let Some(token) = claimed.filter(|token| token.expires() > past) else {
         return Nothing(NotRevocableError::Unknown);
     };
+    // Both sides of a failover can seal a trailer. Without the key, nothing says whose index this is.
+    if token.is_of_stand_in() || facade.policy.home_elsewhere().is_some() {
+        return Nothing(NotRevocableError::OtherSide);
+    }
     let token = token.open(&facade.seal);
     match token.sealed().err() {
         None => Token(Arc::new(token)),

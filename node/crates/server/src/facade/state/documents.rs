@@ -11,8 +11,6 @@ use exequatur_core::{
     },
     time::Ttl,
 };
-use exequatur_issuance::keyring::KeyRing;
-use exequatur_ledger::KeyPurpose;
 use exequatur_policy::{
     client::{ClientAuth, Grant, KnownCertificate},
     region_policy::RegionPolicy,
@@ -31,39 +29,9 @@ pub struct Documents {
     pub list_cache: HeaderValue,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
-    /// The path of the issuer, without a trailing slash. Every endpoint is below it.
-    pub issuer_path: String,
-}
-
-/// A JWK set of the region. Most verifiers check neither `typ` nor the purpose of a key, so every
-/// key at `jwks_uri` can sign an access token for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeySet {
-    /// The set at `jwks_uri`.
-    Tokens,
-    /// The set at `status_list_jwks_uri`.
-    StatusLists,
-    /// The set at `border_grant_jwks_uri`. Regions take these keys from the ledger instead.
-    BorderGrants,
-}
-
-impl KeySet {
-    /// Returns the set that always has the keys of a purpose, or `None` if only auditors get them.
-    const fn for_purpose(purpose: KeyPurpose) -> Option<Self> {
-        match purpose {
-            // Standards send the verifiers of two more things to `jwks_uri`: signed introspection
-            // responses (RFC 9701), and identity assertions for outside servers, which the key of
-            // access tokens signs.
-            KeyPurpose::AccessToken
-            | KeyPurpose::AccessTokenDelegated
-            | KeyPurpose::AccessTokenPs256
-            | KeyPurpose::AccessTokenRs256
-            | KeyPurpose::Response => Some(Self::Tokens),
-            KeyPurpose::StatusList => Some(Self::StatusLists),
-            KeyPurpose::BorderGrant => Some(Self::BorderGrants),
-            KeyPurpose::Audit | KeyPurpose::Witness => None,
-        }
-    }
+    /// The path of the issuer or of the stand-in's address, without a trailing slash. Every endpoint
+    /// is below it.
+    pub base_path: String,
 }
 
 /// An error while encoding the documents.
@@ -93,10 +61,10 @@ impl Documents {
         delegated: bool,
         publish_every: Ttl,
     ) -> Result<Self, DocumentsError> {
-        let uri: Uri = policy
-            .issuer
-            .parse()
-            .map_err(|source| DocumentsError::Issuer { issuer: policy.issuer.clone(), source })?;
+        let uri: Uri = policy.address().parse().map_err(|source| DocumentsError::Issuer {
+            issuer: policy.address().to_owned(),
+            source,
+        })?;
         let mut metadata = metadata(policy, signing, answers);
         if let Some(members) = metadata.as_object_mut().filter(|_| delegated) {
             members.insert("access_token_signing".to_owned(), json!("delegated"));
@@ -109,25 +77,25 @@ impl Documents {
             ))
             .unwrap_or(HeaderValue::from_static("no-cache")),
             certificates: false,
-            issuer_path: uri.path().trim_end_matches('/').to_owned(),
+            base_path: uri.path().trim_end_matches('/').to_owned(),
         })
     }
 
     /// Returns the metadata path of RFC 8414 section 3.1: the well-known part is between host and
     /// path.
     pub(crate) fn oauth_metadata_path(&self) -> String {
-        format!("/.well-known/oauth-authorization-server{}", self.issuer_path)
+        format!("/.well-known/oauth-authorization-server{}", self.base_path)
     }
 
     /// Returns the metadata path of OpenID Connect Discovery section 4: the well-known part follows
     /// the issuer.
     pub(crate) fn openid_metadata_path(&self) -> String {
-        format!("{}/.well-known/openid-configuration", self.issuer_path)
+        format!("{}/.well-known/openid-configuration", self.base_path)
     }
 
-    /// Returns the public keys of a set (RFC 7517 section 4), with their certificates if the region
+    /// Returns the members of a JWK set (RFC 7517 section 4), with their certificates if the region
     /// publishes them.
-    pub(crate) fn jwks(&self, keys: &KeyRing, set: KeySet) -> Vec<Value> {
+    pub(crate) fn jwks(&self, published: Vec<(Algorithm, PublicKey)>) -> Vec<Value> {
         let jwk = |(algorithm, key): (Algorithm, PublicKey)| {
             let mut jwk = key.to_jwk(algorithm);
             if self.certificates
@@ -138,7 +106,6 @@ impl Documents {
             }
             jwk
         };
-        let published = keys.published(|purpose| KeySet::for_purpose(purpose) == Some(set));
         published.into_iter().map(jwk).collect()
     }
 }
@@ -159,6 +126,7 @@ fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algor
     put("status_list_aggregation_endpoint", json!(format!("{base}/statuslists")));
     put("revocation_feed_endpoint", json!(format!("{base}/revocations")));
     put("jwks_uri", json!(format!("{base}/jwks")));
+    put("home_jwks_uri", json!(format!("{base}/jwks/home")));
     put("status_list_jwks_uri", json!(format!("{base}/jwks/status-lists")));
     put("border_grant_jwks_uri", json!(format!("{base}/jwks/border-grants")));
     put("grant_types_supported", json!(grants(policy)));
@@ -215,9 +183,6 @@ fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algor
         put(&name("signing_alg_values_supported"), json!(algorithms));
     }
     put("requested_token_types_supported", json!([TokenType::AccessToken]));
-    if !policy.stand_in_issuers.is_empty() {
-        put("stand_in_issuers", json!(policy.stand_in_issuers));
-    }
     put("federation_issuers", json!(policy.region_issuers.values().collect::<Vec<_>>()));
     Value::Object(members)
 }
@@ -266,14 +231,15 @@ mod tests {
     use x509_parser::parse_x509_certificate;
 
     use super::*;
-    use crate::facade::tests::lab::Lab;
+    use crate::facade::{KeySet, tests::lab::Lab};
 
     #[tokio::test]
     async fn a_key_has_a_certificate_only_on_request() {
         let lab = Lab::start().await;
         let listed = |certificates| {
             let documents = Documents { certificates, ..lab.facade.documents.clone() };
-            documents.jwks(lab.facade.issuer.keys(), KeySet::Tokens)
+            let region = lab.facade.policy.region_number;
+            documents.jwks(lab.facade.issuer.keys().published(region, KeySet::Tokens))
         };
         assert!(!listed(false).is_empty());
         assert!(listed(false).iter().all(|jwk| jwk["x5c"].is_null()));

@@ -73,9 +73,13 @@ impl Facade {
     }
 
     fn is_valid_key(&self, region: RegionNumber, kid: KeyThumbprint) -> bool {
+        let view = self.shared.revocations.ledger().load();
+        let now = self.shared.clock.now();
+        if let Some(key) = view.ledger.failover_key(region, kid) {
+            return key.is_listed(now);
+        }
         if region != self.seal.region {
-            let view = self.shared.revocations.ledger().load();
-            return view.ledger.verifying_key(region, kid, self.shared.clock.now()).is_some();
+            return view.ledger.verifying_key(region, kid, now).is_some();
         }
         let keys = self.issuer.keys();
         let kid = base64url(kid.bytes());

@@ -1,5 +1,6 @@
 //! The state that all endpoints share: the policy, the keys, and what they keep in memory.
 
+pub(super) mod arrivals;
 mod cache;
 mod counted_signals;
 pub(super) mod documents;
@@ -48,6 +49,7 @@ use exequatur_issuance::{
     keyring::Signers,
     stored_tokens::StoredTokens,
 };
+use exequatur_ledger::KeySet;
 use exequatur_platform::{
     clock::{Clock, every},
     entropy::Entropy,
@@ -63,19 +65,13 @@ use exequatur_revocation::{
 };
 use exequatur_store::Store;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use self::{
-    cache::TokenCache,
-    counted_signals::CountedSignals,
-    documents::{Documents, KeySet},
-    forwarded_logouts::ForwardedLogouts,
-    logout_channels::LogoutChannels,
-    outages::Outages,
-    refusal_log::RefusalLog,
-    seen_logins::SeenLogins,
-    served_clients::ServedClients,
-    swapped_tokens::SwappedTokens,
-    used_proofs::UsedProofs,
+    arrivals::ArrivalLog, cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
+    forwarded_logouts::ForwardedLogouts, logout_channels::LogoutChannels, outages::Outages,
+    refusal_log::RefusalLog, seen_logins::SeenLogins, served_clients::ServedClients,
+    swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -111,7 +107,7 @@ pub struct Facade {
     pub(super) issuer: Arc<Issuer>,
     /// A cache of verified global tokens.
     pub(super) subjects: TokenCache<VerifiedToken>,
-    /// A cache of verified tokens of this region.
+    /// A cache of verified tokens of this issuer.
     pub(super) tokens: TokenCache<RegionalToken>,
     /// A cache of verified tokens of other regions.
     pub(super) foreign: TokenCache<ForeignToken>,
@@ -142,9 +138,23 @@ pub(super) struct Memory {
     pub(super) refusal_log: RefusalLog,
     /// The figures of clients during a drill of their region.
     pub(super) served: ServedClients,
+    /// The requests that have reached a stand-in.
+    pub(super) arrivals: ArrivalLog,
+    /// The room for requests that wait for the ledger to bring their token's key.
+    pub(super) key_waits: KeyWaits,
     /// The state of the latest revision, for requests and responses that outlast theirs. The
     /// reference is weak, because that state owns this value.
     pub(super) latest: ArcSwap<Weak<Facade>>,
+}
+
+/// Anyone can make up a token with an unknown key, so such requests get only a quarter of the room
+/// for simultaneous requests.
+pub(super) struct KeyWaits(pub(super) Semaphore);
+
+impl Default for KeyWaits {
+    fn default() -> Self {
+        Self(Semaphore::new(256))
+    }
 }
 
 /// The policy of a region whose users are served, and the parts that belong to it.
@@ -295,9 +305,9 @@ impl Facade {
         Arc::clone(&self.issuer)
     }
 
-    /// Returns the public keys of one of the region's JWK sets.
+    /// Returns the public keys of one of the issuer's JWK sets.
     pub(crate) fn jwks(&self, set: KeySet) -> Vec<Value> {
-        self.documents.jwks(self.issuer.keys(), set)
+        self.documents.jwks(self.issuer.keys().published(self.policy.region_number, set))
     }
 
     /// Returns the key for the pseudonyms of the region's users.

@@ -114,7 +114,8 @@ impl Facade {
         if !self.is_stand_in() {
             return;
         }
-        if refusal.status() >= 500 {
+        // What only the home region can do is no failure of the stand-in.
+        if refusal.status() >= 500 && refusal != refusal::HOME_REGION_NEEDED {
             lock(&self.memory.served.failures).add(refusal.as_str(), 1);
             self.memory.served.failed(client, self.shared.clock.monotonic());
         } else if endpoint == Endpoint::Token {
@@ -212,7 +213,9 @@ impl Facade {
     /// Returns why this issuer does not serve its users now: the refusal that every token request
     /// would get.
     pub(crate) fn out_of_service(&self) -> Option<RefusalId> {
-        self.blocked().or_else(|| self.issuance_gate.not_serving_refusal())
+        let gate = &self.issuance_gate;
+        let keyless = || (!gate.signs_for_home()).then_some(refusal::SIGNING_KEY_WAITS);
+        self.blocked().or_else(|| gate.not_serving_refusal()).or_else(keyless)
     }
 
     /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
@@ -272,6 +275,7 @@ impl Facade {
         let found = [
             is_outdated.then_some(StandInFault::OutdatedCopy),
             self.blocked().map(|_| StandInFault::CannotIssue),
+            (!self.issuance_gate.has_failover_keys()).then_some(StandInFault::NoFailoverKey),
             self.extent_of_client_faults(),
         ];
         let machine =
@@ -293,6 +297,11 @@ impl Facade {
                 "the copy of its files is out of date: {}",
                 fault.remedy(home, "the stand-in")
             )],
+            (StandInFault::NoFailoverKey, _) => vec![
+                "this node has no failover key for it. Making one needs the key store and the \
+                 ledger's quorum: if this lasts, another health check names what fails"
+                    .to_owned(),
+            ],
             (StandInFault::CannotIssue | StandInFault::OutOfService, Some(refusal)) => {
                 vec![format!("this node issues no tokens (`exequatur help {}`)", refusal.as_str())]
             }

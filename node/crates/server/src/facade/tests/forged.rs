@@ -1,6 +1,6 @@
 //! Tests of tokens that a party with the right to sign has changed or invented.
 
-use exequatur_exchange::seal::{ReaderKey, Versions};
+use exequatur_exchange::seal::{DigestKey, Versions};
 use exequatur_platform::telemetry::{health::Health, metrics::Endpoint};
 use exequatur_testkit::jwt::{header_of, parts, payload_of, with};
 use serde_json::{Value, json};
@@ -93,7 +93,7 @@ async fn neither_a_stranger_nor_another_secret_raises_the_alert() {
     assert_eq!(lab.introspect(&assertion).await.body, INACTIVE);
 
     // After a recovery, the same version can name another secret.
-    lab.facade_mut().seal.own = Versions::only(ReaderKey::new(&[9; 32]));
+    lab.facade_mut().seal.digest = Versions::only(DigestKey::new(&[9; 32]));
     assert_eq!(lab.introspect(&token).await.error_id(), "seal_key_missing");
     let revoked = lab.post(Endpoint::Revoke, &[("token", &token)], "*/*").await;
     assert_eq!(revoked.error_id(), "seal_key_missing");

@@ -24,7 +24,7 @@ use exequatur_issuance::{
     audit::{CountedRefusals, faulty::FaultyStore, open_log},
     drills::Drills,
     issuance_gate::IssuanceGate,
-    keyring::Signers,
+    keyring::{HeldKeys, Signers},
     stored_tokens::StoredTokens,
 };
 use exequatur_keystore::{HeldKey, Outage, SignError, SignFuture, Signer};
@@ -135,6 +135,11 @@ impl SlowSigner {
         let failing = Mutex::default();
         Arc::new(Self { key, public, id, clock, takes_seconds, is_overloaded, failing })
     }
+
+    fn sign_jwt(&self, typ: &str, payload: &Value) -> String {
+        let input = SigningInput::new(Algorithm::Es256, typ, &self.id, payload).unwrap();
+        input.with_signature(&self.key.sign("ES256", input.as_bytes())).as_str().to_owned()
+    }
 }
 
 impl Signer for SlowSigner {
@@ -189,6 +194,7 @@ pub(crate) struct Lab {
     parts: (ServedRegion, Signers),
     pub(crate) clock: Arc<HandClock>,
     signer: Arc<SlowSigner>,
+    failover_signer: Arc<SlowSigner>,
     provider: Key,
     pub(crate) store: Arc<FaultyStore>,
     _writing: JoinSet<()>,
@@ -220,6 +226,7 @@ pub(crate) fn list() -> CreatedList {
 pub(crate) fn seal_keys() -> SealKeys {
     SealKeys {
         region: RegionNumber::FIRST,
+        home: RegionNumber::FIRST,
         digest: Versions::only(DigestKey::new(&[1; 32])),
         own: Versions::only(ReaderKey::new(&[2; 32])),
         to: BTreeMap::new(),
@@ -239,19 +246,28 @@ impl Lab {
     }
 
     pub(crate) async fn start_with(ledger: SharedLedger) -> Self {
+        Self::start_as(policy(), ledger).await
+    }
+
+    /// Starts the region of a policy. All regions have the same secrets, and keys of their own.
+    pub(crate) async fn start_as(policy: RegionPolicy, ledger: SharedLedger) -> Self {
         let clock = Arc::new(HandClock::default());
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
         let entropy = Arc::new(SystemEntropy::default());
         let metrics = Arc::new(Metrics::new());
-        let policy = Arc::new(policy());
-        let signer = SlowSigner::new(&clock);
+        let region = policy.region_number;
+        let policy = Arc::new(policy);
+        let [signer, failover_signer] = [(); 2].map(|()| SlowSigner::new(&clock));
         let provider = Key::ec();
         let held = [KeyPurpose::AccessToken, KeyPurpose::Response].map(|purpose| {
             let made_at = UnixTime::default();
             (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
         });
-        let held = held.into_iter().collect();
-        let region = RegionNumber::FIRST;
+        let failover = HeldKey {
+            signer: Arc::<SlowSigner>::clone(&failover_signer),
+            made_at: UnixTime::default(),
+        };
+        let held = HeldKeys::from_iter(held).with_failover([failover]);
         let signers = Signers::new(held, ledger.clone(), region, Arc::clone(&time));
         let fetch = Arc::new(Jwks(provider.jwks()));
         let keys = KeyLocation::Url("https://login.example.com/keys".to_owned());
@@ -273,7 +289,7 @@ impl Lab {
             documents: documents(&policy),
             policy,
             pairwise: PairwiseKey::new(&[7; 32]),
-            seal: seal_keys(),
+            seal: SealKeys { region, home: region, ..seal_keys() },
             faults: Vec::new(),
             expected_homes: [].into(),
             keyless_providers: Vec::new(),
@@ -311,7 +327,16 @@ impl Lab {
         };
         let gate = IssuanceGate::default();
         let facade = Arc::new(Facade::new(served.clone(), gate, signers.clone(), shared, None));
-        Self { parts: (served, signers), facade, clock, signer, provider, store, _writing: writing }
+        Self {
+            parts: (served, signers),
+            facade,
+            clock,
+            signer,
+            failover_signer,
+            provider,
+            store,
+            _writing: writing,
+        }
     }
 
     pub(crate) fn facade_mut(&mut self) -> &mut Facade {
@@ -333,6 +358,28 @@ impl Lab {
         self.facade.supersede();
     }
 
+    /// Returns the endpoints with which this region stands in for the region of a policy.
+    pub(crate) fn serve_copy(&self, home: RegionPolicy, gate: IssuanceGate) -> Arc<Facade> {
+        let (served, signers) = self.parts.clone();
+        let mut policy = home.served_by(&served.policy);
+        for resource in policy.resources.values_mut() {
+            resource.algorithm = Some(Algorithm::Es256);
+        }
+        let seal = SealKeys { home: policy.region_number, ..served.seal.clone() };
+        let served = ServedRegion {
+            documents: documents(&policy),
+            policy: Arc::new(policy),
+            seal,
+            ..served
+        };
+        Arc::new(Facade::new(served, gate, signers, self.facade.shared.clone(), None))
+    }
+
+    /// Returns the region's own key, and its failover key.
+    pub(crate) fn public_keys(&self) -> [PublicKey; 2] {
+        [&self.signer, &self.failover_signer].map(|signer| signer.public.clone())
+    }
+
     /// Records a successful probe at the current time.
     pub(crate) fn confirm(&self) {
         self.facade.shared.view_age.confirmed(self.clock.moment());
@@ -344,8 +391,12 @@ impl Lab {
 
     /// Signs anything with the region's key, as a party with access to the key store can.
     pub(crate) fn sign_as_region(&self, typ: &str, payload: &Value) -> String {
-        let input = SigningInput::new(Algorithm::Es256, typ, &self.signer.id, payload).unwrap();
-        input.with_signature(&self.signer.key.sign("ES256", input.as_bytes())).as_str().to_owned()
+        self.signer.sign_jwt(typ, payload)
+    }
+
+    /// Signs any access token with the failover key, as a dishonest stand-in can.
+    pub(crate) fn sign_as_stand_in(&self, payload: &Value) -> String {
+        self.failover_signer.sign_jwt("at+jwt", payload)
     }
 
     pub(crate) fn signing_takes(&self, seconds: u64) {
@@ -467,7 +518,7 @@ pub(crate) fn by_gateway() -> Builder {
     Request::post("/").header("authorization", basic("gateway", SECRET))
 }
 
-fn with_form(request: Builder, form: &[(&str, &str)]) -> Request {
+pub(crate) fn with_form(request: Builder, form: &[(&str, &str)]) -> Request {
     let mut body = form_urlencoded::Serializer::new(String::new());
     let body = body.extend_pairs(form).finish();
     let request = request.header("content-type", FORM);

@@ -62,13 +62,7 @@ pub(super) fn decide<'f>(
         Some(trial) => decide_in_share(facade, trial, client, request, facts),
     };
     count_unreadable(facade, &decided);
-    let authorization = Box::new(decided?);
-    // This check comes after the decision, so that a client can test at an idle stand-in whether it
-    // would be served.
-    match facade.issuance_gate.not_serving_refusal() {
-        Some(refusal) => Err(refusal.into()),
-        None => Ok(Decision { policy, authorization }),
-    }
+    Ok(Decision { policy, authorization: Box::new(decided?) })
 }
 
 /// Decides by the candidate. The data that the region stores with the token is prepared for a

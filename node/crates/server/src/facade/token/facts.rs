@@ -169,7 +169,12 @@ fn signing_key(
 ) -> Result<(KeyId, Algorithm), RefusalId> {
     let keys = facade.issuer.keys();
     let purpose = grant.key_purpose();
-    let signing = if grant.is_for_external_server() {
+    let signing = if facade.policy.home_elsewhere().is_some() {
+        // In a copy, each service names the algorithm that its home region uses for it.
+        let algorithm = grant.resource().and_then(|resource| resource.algorithm);
+        algorithm
+            .and_then(|algorithm| keys.signing_failover(facade.policy.region_number, algorithm))
+    } else if grant.is_for_external_server() {
         // Servers outside the federation receive no revocations, so their tokens are never signed
         // with the delegated key in memory.
         keys.signing_kept(purpose)

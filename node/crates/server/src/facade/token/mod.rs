@@ -148,7 +148,9 @@ fn check_may_issue(
     form: &Form,
 ) -> Result<(), RequestRefusal> {
     grant.freshness(call.policy(), &call.view()).permit()?;
-    let Some(refusal) = call.facade.issuance_gate.refusal(grant.key_purpose()) else {
+    let gate = &call.facade.issuance_gate;
+    let Some(refusal) = gate.not_serving_refusal().or_else(|| gate.refusal(grant.key_purpose()))
+    else {
         return Ok(());
     };
     call.facade.count_unserved(&client.client().id, grant, form.optional("assertion")?);
@@ -232,11 +234,17 @@ fn audit_item(
     let item =
         AuditItem::from_record(&record).map_err(internal_fault("encode the audit record"))?;
     let mut item = item.storing(stored).issuing(authorization);
+    failpoint!("stand-in-forgets-values", if policy.home_elsewhere().is_some() => Ok(item.clone()));
     // The replay entries are in the record's transaction, so only one of two simultaneous requests
     // with the same value gets a token.
     for replay in &authorization.replays {
         item = item.once(*replay);
     }
+    failpoint!("stand-in-not-recorded", if policy.home_elsewhere().is_some() => {
+        let event = Event::ClientAuthenticated { client: client.clone().into(), endpoint: "token" };
+        let other = AuditItem::from_record(&AuditRecord::new(call.now, None, event));
+        Ok(AuditItem { record: other.unwrap_or_default().record, personal: None, ..item.clone() })
+    });
     Ok(item)
 }
 

@@ -6,10 +6,11 @@
 // (their global tokens), resources to ask for, and nodes: where requests for a host go, if nothing resolves its name.
 // Every token is bound to a key. SSL_CERT_FILE names a private certificate authority.
 //
-// It prints one JSON object: for each person and resource the issuer of the token, or the id of the error.
+// It prints one JSON object: for each person and resource the issuer of the token, "stand-in" if a stand-in has issued
+// it, or the id of the error.
 //
 // With repeat in the plan, the first person by name asks for a new token for the first resource until the program is
-// killed. A line is printed whenever the issuer or the error changes. The global token is read again each time.
+// killed. A line is printed whenever that outcome changes. The global token is read again each time.
 package main
 
 import (
@@ -126,12 +127,11 @@ func newClient(plan *plan) (*client.Client, error) {
 		return nil, err
 	}
 	return client.New(client.Config{
-		Federation:       plan.Federation,
-		Credentials:      credentials,
-		Services:         plan.Services,
-		ProofKey:         &jose.JSONWebKey{Key: key, Algorithm: string(jose.ES256)},
-		SecretToStandIns: true,
-		HTTPClient:       &http.Client{Transport: plan.Nodes},
+		Federation:  plan.Federation,
+		Credentials: credentials,
+		Services:    plan.Services,
+		ProofKey:    &jose.JSONWebKey{Key: key, Algorithm: string(jose.ES256)},
+		HTTPClient:  &http.Client{Transport: plan.Nodes},
 	})
 }
 
@@ -153,7 +153,8 @@ func repeat(application *client.Client, file string) error {
 	}
 }
 
-// ask gets a new token, and returns its issuer, or the id of the refusal, or the text of an error without an id.
+// ask gets a new token, and returns its issuer or "stand-in", or the id of the refusal, or the text of an error
+// without an id.
 func ask(application *client.Client, resource, globalToken string) (string, error) {
 	source := application.TokenSource(context.Background(), resource, globalToken)
 	token, err := source.Token()
@@ -174,14 +175,18 @@ func ask(application *client.Client, resource, globalToken string) (string, erro
 		return "", err
 	}
 	var claims struct {
-		Iss string
-		Cnf struct{ Jkt string }
+		Iss  string
+		Home string `json:"exq_home"`
+		Cnf  struct{ Jkt string }
 	}
 	if err := json.Unmarshal(payload, &claims); err != nil {
 		return "", err
 	}
 	if claims.Cnf.Jkt == "" {
 		return "", fmt.Errorf("the token of %s is not bound to a key", claims.Iss)
+	}
+	if claims.Home != "" {
+		return "stand-in", nil
 	}
 	return claims.Iss, nil
 }

@@ -1,11 +1,24 @@
 //! An operator takes only the steps that `exequatur status` names, at the places that it names. The alerts
 //! of a failover fire meanwhile.
 
+use std::{
+    io::{BufRead as _, BufReader, Write as _},
+    net::{SocketAddr, TcpListener},
+    thread,
+};
+
 use exequatur_lab::{
-    cluster::{Plan, http::wall_seconds, wait_until},
+    cluster::{
+        Plan,
+        balancer::machine,
+        http::{get, wall_seconds},
+        wait_until,
+    },
     harness::files::REGIONS,
     postgres::PostgresServer,
+    recipe::{Balancer, BalancerSetup, Route, Serving},
 };
+use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::wait::retry;
 use jiff::{Timestamp, tz::TimeZone};
 use serde_json::{Value, json};
@@ -21,7 +34,7 @@ const US: usize = 1;
 const THIRD: usize = 2;
 const HOME: &str = REGIONS[EU].name;
 /// The alerts that this file makes fire.
-const OF_FAILOVER: &str = "Exequatur(Evacuat|StandIn).+";
+const OF_FAILOVER: &str = "Exequatur(Evacuat|RegionOutOf|StandIn).+";
 
 /// Waits until a machine's status fulfils a condition, and returns it.
 #[track_caller]
@@ -97,7 +110,7 @@ fn the_advice_leads_out_of_a_database_outage_and_home_again() {
     wait_for_alerts(&mut world, OF_FAILOVER, &["ExequaturEvacuationNeeded"]);
     follow(&world, second, "evacuate");
     assert_eq!(world.ask_stand_in("ada", HOME).status, 200);
-    wait_for_alerts(&mut world, OF_FAILOVER, &[]);
+    wait_for_alerts(&mut world, OF_FAILOVER, &["ExequaturRegionOutOfService"]);
 
     // The next steps lead to the machine, and there to its database.
     status_when(&world, US, "a machine of the region", |status| {
@@ -124,9 +137,7 @@ fn the_advice_leads_to_an_older_copy_and_home_again() {
         });
     });
     wait_until_healthy(&world);
-    world.wait_for_status(
-        "if eu-central is lost: us-east serves its users, automatically after 5 s",
-    );
+    world.wait_for_status("if eu-central is lost: us-east takes over, automatically after 5 s");
 
     // Without the third region the switch could not happen, whatever the stand-in's copy.
     world.lab.stop(THIRD);
@@ -141,8 +152,17 @@ fn the_advice_leads_to_an_older_copy_and_home_again() {
     wait_until_healthy(&world);
 
     world.lab.kill(EU);
-    world.wait_for_status("eu-central was evacuated automatically: us-east serves its users");
-    wait_for_alerts(&mut world, OF_FAILOVER, &["ExequaturEvacuatedAutomatically"]);
+    // The region has no balancer, so only the request below reaches its stand-in.
+    world.wait_for_status(
+        "eu-central was evacuated automatically: us-east is ready, but NO REQUEST",
+    );
+    let alerts = ["ExequaturRegionOutOfService", "ExequaturStandInNotReached"];
+    wait_for_alerts(&mut world, OF_FAILOVER, &alerts);
+    assert_eq!(world.ask_stand_in("ada", HOME).status, 200);
+    status_when(&world, THIRD, "a stand-in that gets requests", |status| {
+        status["failover"][HOME]["kind"] == "served"
+    });
+    wait_for_alerts(&mut world, OF_FAILOVER, &["ExequaturRegionOutOfService"]);
 
     // The evacuated region withdraws a claim while its stand-in is away, and is lost again.
     world.lab.start(EU);
@@ -178,6 +198,69 @@ fn the_advice_leads_to_an_older_copy_and_home_again() {
     follow(&world, EU, "return");
     wait_until_healthy(&world);
     world.lab.finish();
+}
+
+/// Starts a server that passes every check of a balancer, as a dishonest stand-in would.
+fn lying_stand_in() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            // The balancer may have closed the connection.
+            let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_switch_without_an_evacuation_pages_and_a_failover_does_not() {
+    const ALERT: &str = "ExequaturSwitchWithoutEvacuation";
+    let mut world = World::form_with(Plan::PRODUCT, |lab| {
+        prepare(lab);
+        lab.fix_operations_port(EU);
+    });
+    wait_until_healthy(&world);
+    let said = world.lab.sites[EU].exequatur(&["status"]).out;
+    assert!(said.contains("no drill has proved that the balancer reaches us-east"), "{said}");
+    let directory = tempfile::tempdir().unwrap();
+    let [home, stand_in] = [EU, US].map(|node| &world.lab.sites[node].node);
+    let setup = BalancerSetup {
+        machines: vec![machine(EU)],
+        routes: vec![Route { address: lying_stand_in(), ..Route::to(stand_in) }],
+        ..BalancerSetup::new(directory.path().join("balancer"), free_port().unwrap())
+    };
+    let mut balancer = retry("an export with the stand-in", || setup.start(home));
+    balancer.wait_until(&Serving::Home).unwrap();
+    let targets = [EU, US, THIRD].map(|node| world.lab.addresses(node));
+    let ask_for_keys = |balancer: &Balancer, expected: &[&str]| {
+        retry(&format!("the alerts {expected:?}"), || {
+            let sample = || {
+                MetricsSample::scrape(&targets).with_balancer(HOME, &balancer.metrics().unwrap())
+            };
+            let before = sample();
+            get(balancer.address(), "/jwks").unwrap();
+            sample().fires(&before, ALERT, expected)
+        });
+    };
+    ask_for_keys(&balancer, &[]);
+
+    world.lab.kill(EU);
+    balancer.wait_until(&Serving::StandIn("us-east".to_owned())).unwrap();
+    ask_for_keys(&balancer, &[ALERT]);
+
+    // The runbook: the region has revoked no key, and still gives a token that makes services fetch them.
+    world.lab.start(EU);
+    let advice = world.lab.sites[EU].node.json(&["keys", "advice"]).unwrap();
+    assert!(advice["refetch_tokens"][0]["token"].is_string(), "{advice}");
+
+    world.lab.settle();
+    world.lab.sites[EU].exequatur(&["region", "evacuate", HOME]).done();
+    world.lab.kill(EU);
+    balancer.wait_until(&Serving::StandIn("us-east".to_owned())).unwrap();
+    ask_for_keys(&balancer, &[]);
 }
 
 #[test]

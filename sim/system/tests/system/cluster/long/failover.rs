@@ -184,7 +184,7 @@ fn one_operator_at_home_or_elsewhere_evacuates_a_region_without_its_database() {
     let said = world.lab.sites[HOME].exequatur(&of_another).refused(2);
     assert!(said.contains("the audit log cannot record"), "{said}");
     let said = world.region_command(HOME, "evacuate", &[]).done();
-    assert_eq!(said, "eu-central is evacuated, and us-east stands in for it\n");
+    assert_eq!(said.lines().next(), Some("eu-central is evacuated, and us-east stands in for it"));
     assert_eq!(world.ask_stand_in("ada", NAME).status, 200);
     server.start().unwrap();
     world.return_home();

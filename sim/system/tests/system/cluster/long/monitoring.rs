@@ -78,6 +78,8 @@ fn the_page_leads_through_the_loss_of_a_region_and_names_nobody() {
     wait_for_page(address, "Next: <code>exequatur region evacuate eu-central</code>");
     assert!(look_at("3-lost", &url).contains("eu-central: silent for"));
     world.lab.sites[1].exequatur(&["region", "evacuate", "eu-central"]).done();
+    wait_for_page(address, "gets no requests");
+    assert_eq!(world.ask_stand_in("ada", "eu-central").status, 200);
     assert!(wait_for_page(address, "serves them now").contains("started the nodes of eu-central"));
     world.lab.sites[1].exequatur(&["keys", "rotate", "access_token"]).done();
     wait_for_page(address, "<td>access_token</td><td>has begun");
@@ -167,6 +169,7 @@ fn healthy_ledger(nodes: Vec<NodeStatus>, overview: &Overview) -> ClusterStatus 
         state_digest: root,
         policy: root,
         policy_version: 1,
+        failover_keys: Vec::new(),
         audit_logs: nodes.iter().map(log).collect(),
         nodes,
         keys: Vec::new(),
@@ -212,6 +215,8 @@ fn every_query_of_the_dashboard_returns_numbers() {
         let address = world.lab.addresses(node).operations.to_string();
         settings = settings.replace(&format!("{host}.example:9090"), &address);
     }
+    // The balancer's port is closed here.
+    settings = settings.replace("lb1.example:8405", &free_port().unwrap().to_string());
     settings += "\nglobal: { scrape_interval: 1s, evaluation_interval: 1s }";
     fs::write(directory.path().join("prometheus.yml"), settings).unwrap();
     fs::write(directory.path().join("alerts.yml"), read("alerts.yml")).unwrap();

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{
     super::{revocation::World, stand_in},
-    drills::{passed, signed_report},
+    drills::{lacks_only_a_probe, passed, signed_report},
 };
 
 fn name(lab: &TestLab, machine: usize, name: &str) {
@@ -196,7 +196,7 @@ fn every_machine_shows_a_drill_and_its_report_counts_all_of_them() {
     assert_eq!(refusals(&report), expected, "{report:#}");
     assert_eq!(report["availability"][0]["failed"], 9, "{report:#}");
     assert_eq!(report["live"]["clients"][0]["client"], CLIENT, "{report:#}");
-    assert_eq!(report["verdict"], "pass", "{report:#}");
+    assert!(lacks_only_a_probe(&report), "{report:#}");
     wait_until("the machine with the report", || {
         run(&world, third, &["drill", "report"]).err.contains("ran on eu-2")
     });

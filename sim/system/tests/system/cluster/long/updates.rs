@@ -20,7 +20,7 @@ use std::{
 use exequatur_lab::{
     built,
     cluster::{
-        TestLab, UPDATE_PAGE,
+        TestLab, UPDATE_PAGE, balancer,
         http::{exchange_of, wall_seconds},
         wait_until,
     },
@@ -31,14 +31,13 @@ use exequatur_lab::{
         site::Site,
     },
     load::{SHORT_PAUSE, Threads, request::encode_form},
-    recipe::BALANCED_MACHINES,
 };
 use serde_json::Value;
 
 use super::super::revocation::World;
 
-/// The machines on the page.
-pub(super) const MACHINES: [&str; 3] = BALANCED_MACHINES;
+/// The number of machines.
+const MACHINES: usize = 3;
 /// The number of clients.
 const CLIENTS: usize = 2;
 /// The number of requests that a client sends over one connection.
@@ -55,25 +54,26 @@ fn rolling_update_refuses_no_client() {
     configure(&world.lab, 0, certificates.path());
     world.lab.start(0);
     wait_until_updated(&world.lab.sites[0]);
-    for _ in 1..MACHINES.len() {
+    for _ in 1..MACHINES {
         let machine = world.lab.add_files(&url);
         configure(&world.lab, machine, certificates.path());
         world.lab.copy_keys(0, machine);
         world.lab.sites[machine].init();
         world.lab.start(machine);
     }
-    for machine in 0..MACHINES.len() {
+    for machine in 0..MACHINES {
         world.lab.status_when(machine, "three voters", |status| status.voters.len() == 3);
         wait_until_updated(&world.lab.sites[machine]);
     }
-    let nodes = MACHINES.into_iter().zip(world.lab.sites.iter().map(Site::public));
-    let (_haproxy, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
+    let machines: Vec<_> = (0..MACHINES).map(balancer::machine).collect();
+    let balancer = haproxy(certificates.path(), &world.lab.sites[0].node, &machines);
+    let proxy = balancer.address();
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
     let served = AtomicUsize::new(0);
     let deferred = Mutex::default();
     let clients = Clients::start(Region { proxy, authority, subject, served, deferred });
 
-    for machine in 0..MACHINES.len() {
+    for machine in 0..MACHINES {
         clients.are_served();
         world.lab.stop(machine);
         clients.are_served();

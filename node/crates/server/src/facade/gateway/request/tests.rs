@@ -24,7 +24,10 @@ use tower::ServiceExt as _;
 use crate::facade::{
     ClientAuthorities,
     router::router,
-    tests::lab::{Lab, files, read},
+    tests::{
+        failover::serving,
+        lab::{Lab, files, read},
+    },
 };
 
 const CREDENTIALS: &str = "exequatur-authorization";
@@ -93,18 +96,25 @@ struct Shop {
 
 impl Shop {
     async fn start() -> Self {
-        Self::start_with(std::convert::identity, "").await
+        Self::start_changed(std::convert::identity).await
     }
 
-    /// Starts the endpoints for a changed policy, below this path.
-    async fn start_with(change: fn(RegionPolicy) -> RegionPolicy, issuer_path: &str) -> Self {
-        let mut lab = Lab::start().await;
-        lab.confirm();
+    async fn start_changed(change: fn(RegionPolicy) -> RegionPolicy) -> Self {
+        Self::start_with(async |policy| {
+            let mut lab = Lab::start().await;
+            lab.confirm();
+            lab.install(change(policy), None);
+            lab
+        })
+        .await
+    }
+
+    /// Starts the endpoints that `serve` makes of the policy.
+    async fn start_with(serve: impl AsyncFnOnce(RegionPolicy) -> Lab) -> Self {
         let authority = Authority::new("gateways");
         let policy = files().append(TABLES).add_file("ca.pem", &authority.pem).policy();
         let authorities = ClientAuthorities::load(&policy).unwrap();
-        lab.install(change(policy), None);
-        issuer_path.clone_into(&mut lab.facade_mut().documents.issuer_path);
+        let mut lab = serve(policy).await;
         lab.facade_mut().authorities = Arc::new(authorities);
         let token = lab.provider_token("1");
         let mut shop = Self { lab, authority, token };
@@ -119,7 +129,7 @@ impl Shop {
 
     /// Returns a request to a path below `/verify`.
     fn below_verify(&self, path: &str) -> Builder {
-        Request::get(format!("{}/verify{path}", self.lab.facade.documents.issuer_path))
+        Request::get(format!("{}/verify{path}", self.lab.facade.documents.base_path))
     }
 
     /// Returns a question without a token and without credentials. `rest` begins with the resource,
@@ -297,12 +307,8 @@ async fn only_one_listed_host_selects_a_service() {
 
 #[tokio::test]
 async fn a_stand_in_applies_the_hosts_of_the_home_region_only_below_its_path() {
-    let served = |home: RegionPolicy| {
-        let issuer = "https://us-east.id.example".to_owned();
-        home.served_by(&RegionPolicy { issuer, ..files().policy() })
-    };
-    let shop = Shop::start_with(served, "/for/eu-central").await;
-    assert_eq!(payload_of(&shop.token)["iss"], "https://us-east.id.example/for/eu-central");
+    let shop = Shop::start_with(serving).await;
+    assert_eq!(payload_of(&shop.token)["iss"], "https://eu-central.id.example");
     // The region that stands in has a gateway with the same id and secret, but another host.
     let mut own = Lab::start().await;
     own.confirm();
@@ -469,7 +475,7 @@ async fn a_forwarded_certificate_counts_only_from_the_proxies_of_its_client() {
         assert_eq!(shop.verdict(question).await, expected, "{address:?} {rest} {values:?}");
     }
     // Only a gateway's question is authenticated in this way.
-    let path = format!("{}/introspect", shop.lab.facade.documents.issuer_path);
+    let path = format!("{}/introspect", shop.lab.facade.documents.base_path);
     let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
     let request = request.header(FORWARDED, mesh.as_str()).extension(peer(SIDECAR, None));
     let request = request.body(Body::from("client_id=mesh&token=a")).unwrap();
@@ -505,7 +511,7 @@ async fn a_forwarded_digest_needs_no_uri_but_the_same_fields() {
         mesh.auth = ClientAuth::Certificate(KnownCertificate::Itself(vec![[0xab; 32]]));
         policy
     };
-    let shop = Shop::start_with(by_digest, "").await;
+    let shop = Shop::start_changed(by_digest).await;
     let failed = "500 client_authentication_failed";
     for (byte, fields, expected) in [
         ("ab", "", "200 allowed"),

@@ -23,7 +23,10 @@ use exequatur_policy::{interruption::Interruption, region_policy::RegionPolicy};
 use exequatur_verify::jose::base64url;
 use serde_json::json;
 
-use crate::facade::tests::lab::{Lab, ORDERS, RELAY, files};
+use crate::facade::tests::{
+    failover::serving,
+    lab::{Lab, ORDERS, RELAY, files},
+};
 
 const US_EAST: &str = "https://us-east.id.example";
 /// A server outside the federation.
@@ -67,6 +70,10 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     let mut lab = Lab::start().await;
     lab.install(policy, None);
     lab.confirm();
+    Box::pin(begin_drill(lab)).await
+}
+
+async fn begin_drill(mut lab: Lab) -> (Lab, Arc<Drills>, String) {
     let received = lab.token(RELAY).await;
     let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
     let drills = Arc::new(Drills::new(Arc::clone(&time)));
@@ -176,26 +183,8 @@ async fn a_silent_region_refuses_every_endpoint_and_uses_no_error_budget() {
 }
 
 #[tokio::test]
-async fn a_region_out_of_service_does_not_call_a_stand_ins_token_inactive() {
-    let issuer = format!("{US_EAST}/for/eu-central");
-    let parts = [json!({"alg": "ES256", "kid": "key", "typ": "at+jwt"}), json!({"iss": issuer})];
-    let [header, payload] = parts.map(|part| base64url(part.to_string().as_bytes()));
-    let token = format!("{header}.{payload}.{}", base64url(&[1; 64]));
-    let policy = || RegionPolicy { stand_in_issuers: vec![issuer.clone()], ..region() };
-    let (evacuated, ..) = in_drill(policy()).await;
-    assert_eq!(evacuated.introspect(&token).await.status, 503);
-    assert_eq!(evacuated.introspect("junk").await.status, 200);
-
-    let mut serving = Lab::start().await;
-    serving.install(policy(), None);
-    serving.confirm();
-    assert_eq!(serving.introspect(&token).await.status, 200);
-}
-
-#[tokio::test]
 async fn drill_ignores_clients_of_another_region() {
-    let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
-    let (lab, drills, received) = in_drill(region().served_by(&here)).await;
+    let (lab, drills, received) = begin_drill(serving(region()).await).await;
     let call = exchange(&received, "resource", ORDERS);
     let said = lab.post(Endpoint::Token, &call, "*/*").await;
     assert_eq!(said.status, 503, "{:?}", said.error());
@@ -204,19 +193,19 @@ async fn drill_ignores_clients_of_another_region() {
 
 #[tokio::test]
 async fn a_stand_in_counts_rejected_token_requests_apart_from_its_failures() {
-    let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
-    let mut lab = Lab::start().await;
-    lab.install(region().served_by(&here), None);
-    lab.confirm();
+    let lab = serving(region()).await;
     let global = lab.provider_token("drill");
     let (signed, _) = global.rsplit_once('.').unwrap();
     let untrusted = format!("{signed}.{}", base64url(&[1; 64]));
     assert_eq!(lab.exchange_token(&untrusted, ORDERS).await.status, 400);
     // This request asks for no token.
     assert_eq!(lab.post(Endpoint::Revoke, &[("token_type_hint", "any")], "*/*").await.status, 400);
+    // No stand-in can refresh, so that is no fault of this one.
+    let refresh = [("grant_type", GRANT_REFRESH_TOKEN), ("refresh_token", "any")];
+    assert_eq!(lab.post(Endpoint::Token, &refresh, "*/*").await.status, 503);
 
     let answer = lab.facade.answer_home(false);
     let client = &answer.clients[0];
-    assert_eq!((client.tokens, client.failed, client.rejected), (0, 0, 1));
+    assert_eq!((client.tokens, client.failed, client.rejected), (0, 0, 2));
     assert_eq!(answer.failures.total(), 0, "bad tokens must not abort a drill");
 }

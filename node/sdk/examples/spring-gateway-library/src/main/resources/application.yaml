@@ -4,7 +4,6 @@ exequatur:
   service.enabled: false # the callers send global tokens, which Spring verifies
   client:
     federation: file:federation.json
-    secret-to-stand-ins: true # a stand-in could use the secret in the home region
     regions: # for people whose home is not the region of the service
       eu.client-secret: ${SECRET_IN_EU}
       us.client-secret: ${SECRET_IN_US}

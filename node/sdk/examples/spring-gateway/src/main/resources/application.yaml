@@ -5,7 +5,7 @@ spring.security.oauth2:
     issuer-uri: https://login.example/realms/global
     audiences: https://exequatur.example
   client:
-    provider.eu.token-uri: http://127.0.0.1:8480/token # the failover proxy
+    provider.eu.token-uri: https://eu.id.example/token
     registration.orders:
       provider: eu
       authorization-grant-type: urn:ietf:params:oauth:grant-type:token-exchange

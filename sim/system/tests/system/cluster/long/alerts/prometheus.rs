@@ -52,6 +52,21 @@ impl MetricsSample {
         Self(values)
     }
 
+    /// Adds what the rules name of HAProxy's `metrics`, with the labels that `monitoring.md` gives the
+    /// balancer of `region`.
+    pub(crate) fn with_balancer(mut self, region: &str, metrics: &str) -> Self {
+        let rules = fs::read_to_string(root().join(RULES)).unwrap();
+        for line in metrics.lines().filter(|line| !line.starts_with('#')) {
+            let Some((name, rest)) = line.split_once('{') else { continue };
+            if rules.contains(name) {
+                let (labels, value) = rest.rsplit_once("} ").unwrap();
+                let labels = format!("job=\"exequatur-balancer\",region=\"{region}\",{labels}");
+                self.0.insert((name.to_owned(), labels), value.parse().unwrap());
+            }
+        }
+        self
+    }
+
     /// Multiplies the values of a metric.
     pub(crate) fn scaled(mut self, metric: &str, factor: f64) -> Self {
         let series = self.0.iter_mut().filter(|((name, _), _)| name == metric);

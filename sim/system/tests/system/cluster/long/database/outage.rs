@@ -1,22 +1,24 @@
-//! Faults that keep machines from issuing, behind HAProxy with the configuration in
-//! `node/docs/faults.md`, and with the probes in `node/packaging/helm`.
+//! Faults that keep machines from issuing, behind the region's exported balancer, and
+//! with the probes in `node/packaging/helm`.
 
 use std::{fs, net::SocketAddr};
 
 use exequatur_lab::{
     cluster::{
+        balancer,
         http::{Answer, exchange_of, get, wall_seconds},
         pause, wait_for, wait_until,
     },
     harness::{
         files::REGIONS,
         postgres::database,
-        process::{Process, run_to_end},
+        process::run_to_end,
         proxy::{certify, haproxy, replaced, request},
         repository::root,
         softhsm::{MODULE, SLOT, SoftHsm},
     },
     postgres::{PostgresServer, Relay, url_at},
+    recipe::Balancer,
 };
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{jwt::header_of, wait::retry};
@@ -29,7 +31,7 @@ use super::{
             logout::logout,
             revocation::{OF_PERSON, World},
         },
-        updates::{MACHINES, configure},
+        updates::configure,
     },
     hold_replication,
     waking::three_machines,
@@ -44,7 +46,7 @@ const WATCHED_SECONDS: u64 = 12;
 
 /// Three machines behind HAProxy.
 struct BalancedRegion {
-    _haproxy: Process,
+    _haproxy: Balancer,
     world: World,
     machines: [usize; 3],
     proxy: SocketAddr,
@@ -80,9 +82,9 @@ impl BalancedRegion {
         for machine in machines {
             world.lab.status_when(machine, "three voters", |status| status.voters.len() == 3);
         }
-        let nodes =
-            MACHINES.into_iter().zip(machines.map(|machine| world.lab.sites[machine].public()));
-        let (process, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
+        let first = &world.lab.sites[machines[0]].node;
+        let process = haproxy(certificates.path(), first, &machines.map(balancer::machine));
+        let proxy = process.address();
         Self { _haproxy: process, world, machines, proxy, authority, _certificates: certificates }
     }
 

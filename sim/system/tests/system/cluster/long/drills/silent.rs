@@ -58,7 +58,10 @@ fn require_refusals(world: &World, machine: usize) {
     wait_until("a refusal", || {
         world.try_exchange(machine, "ada", 60).error_id() == "region_out_of_service"
     });
-    assert_eq!(world.get_public(machine, "/jwks").unwrap().status, 503);
+    // The balancer asks for the second one, and must take the silence for a loss.
+    for path in ["/jwks", "/in-service"] {
+        assert_eq!(world.get_public(machine, path).unwrap().status, 503, "{path}");
+    }
 }
 
 fn criterion<'r>(report: &'r Value, name: &str) -> &'r Value {

@@ -1,19 +1,16 @@
-//! "Follow a region to its stand-in": the service stays available behind each gateway, and a drill
-//! finds out whether it does.
+//! A failover behind the exported balancer: clients and gateways know only the region's address, and
+//! a drill finds out whether that is so. Also the commands of `node/docs/balancer.md`.
 
-use std::{
-    fs,
-    io::{self, BufRead as _, BufReader, Write as _},
-    net::{Ipv4Addr, TcpListener, TcpStream},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    thread,
+use std::{fs, process::Command};
+
+use exequatur_dev::kit;
+use exequatur_lab::{
+    cluster::{TestLab, wait_for},
+    harness::{process::require, proxy::replaced},
+    load::{SHORT_PAUSE, Threads},
+    recipe::{Balancer, Serving, part, read_page},
 };
-
-use exequatur_lab::cluster::{TestLab, wait_for};
-use exequatur_testkit::pages::Pages;
+use exequatur_testkit::{jwt::payload_of, pages::Pages, wait::retry};
 use serde_json::Value;
 
 use super::{
@@ -26,10 +23,13 @@ use super::{
 };
 
 const STAND_IN: usize = 1;
+const RESOURCE: &str = "https://api.eu-central.example/orders";
 
-/// A region with a stand-in that is ready, and a service.
+/// A region with its balancer and a stand-in that is ready, and a service.
 struct Scene {
+    balancer: Balancer,
     world: World,
+    region: Region,
     service: Pages,
 }
 
@@ -39,26 +39,44 @@ impl Scene {
     }
 
     fn with(prepare: fn(&TestLab)) -> Self {
-        let world = World::form_with(Plan::TLS, prepare);
+        let world = World::form_with(Plan::BALANCED, |lab| {
+            lab.fix_operations_port(HOME);
+            // A token from before the loss must outlive the test, also on a slow machine.
+            lab.edit(HOME, |text| {
+                text.replacen("[[resource]]\n", "[[resource]]\nttl = \"1h\"\n", 1)
+            });
+            prepare(lab);
+        });
         world.wait_for_status("us-east is ready to stand in");
-        Self { world, service: start_service() }
+        let balancer = world.lab.start_balancer(&[STAND_IN]);
+        Self { balancer, region: Region::of(&world.lab), world, service: start_service() }
     }
 
-    fn gateway(&self, name: &'static str, stand_in: Option<usize>) -> Gateway {
-        Gateway::start(name, Recipe::new(&self.world.lab, &self.service, stand_in))
+    fn gateway(&self, name: &'static str) -> Gateway {
+        Gateway::start(name, Recipe::new(&self.region, &self.service))
     }
 
-    /// Returns a token that a node issues for a user of the region.
-    fn token(&self, node: usize) -> String {
+    /// Starts an nginx that asks the region's node, and not its balancer.
+    fn bypassing_gateway(&self) -> Gateway {
+        let mut recipe = Recipe::new(&self.region, &self.service);
+        recipe.files.region.address = self.world.lab.sites[HOME].node.file.public;
+        Gateway::start("nginx", recipe)
+    }
+
+    /// Returns a token for a user of the region, from whoever serves its address.
+    fn token(&self) -> String {
         let global = self.world.sign(&self.world.claims("ada", REGIONS[HOME].name, 60));
-        Region::at(&self.world.lab, node).exchange(&global, None)
+        self.region.exchange(&global, None)
     }
 
-    fn has_stand_in_seen_a_token(&mut self) -> bool {
-        let metrics = self.world.lab.addresses(STAND_IN).metrics();
-        let mut counters =
-            metrics.lines().filter(|line| line.starts_with("exequatur_requests_total"));
-        counters.any(|line| line.contains("endpoint=\"verify\"") && !line.ends_with(" 0"))
+    /// Runs `region evacuate` or `region return` at a node, and waits for the balancer.
+    fn switch(&mut self, node: usize, command: &str, serving: &Serving) {
+        self.world.lab.sites[node].exequatur(&["region", command, REGIONS[HOME].name]).done();
+        require(self.balancer.wait_until(serving));
+    }
+
+    fn requests_abroad(&self) -> u64 {
+        require(self.balancer.requests_to(REGIONS[STAND_IN].name))
     }
 
     /// Runs a drill that calls the service through a gateway until it has printed `until`, and
@@ -135,52 +153,7 @@ fn holds(report: &Value, name: &str) -> bool {
 
 #[test]
 fn gateways_follow_a_lost_region_and_return() {
-    require_failover_of(&["nginx", "haproxy"]);
-}
-
-/// Acts as a stand-in that does not serve, and as a load balancer whose connection to a node dies after
-/// one question: HAProxy then closes the client's connection without an answer.
-fn answer_one_question(mut stream: &TcpStream, closed: &AtomicUsize) -> io::Result<()> {
-    let mut reader = BufReader::new(stream);
-    let mut has_answered = false;
-    loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if reader.read_line(&mut head)? == 0 {
-                return Ok(());
-            }
-        }
-        if head.contains("/in-service") {
-            stream.write_all(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n")?;
-        } else if has_answered {
-            closed.fetch_add(1, Ordering::SeqCst);
-            return Ok(());
-        } else {
-            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?;
-            has_answered = true;
-        }
-    }
-}
-
-#[test]
-fn nginx_asks_again_if_a_kept_connection_closes_without_an_answer() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let address = listener.local_addr().unwrap();
-    let closed = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&closed);
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let counter = Arc::clone(&counter);
-            thread::spawn(move || answer_one_question(&stream, &counter));
-        }
-    });
-    let service = start_service();
-    let recipe = Recipe::without_tls([address; 2], (CLIENT, SECRET), &service);
-    let gateway = Gateway::start("nginx", recipe);
-
-    assert_eq!(gateway.ask("token").status, 200);
-    assert_eq!(gateway.ask("token").status, 200);
-    assert_eq!(closed.load(Ordering::SeqCst), 1);
+    require_failover_of(&["nginx", "caddy", "haproxy"]);
 }
 
 /// What `make interop` runs.
@@ -191,68 +164,127 @@ mod interop {
     }
 }
 
+fn stand_in() -> Serving {
+    Serving::StandIn(REGIONS[STAND_IN].name.to_owned())
+}
+
 fn require_failover_of(names: &[&'static str]) {
     let mut scene = Scene::new();
-    let home = REGIONS[HOME].name;
-    let gateways: Vec<_> = names.iter().map(|name| scene.gateway(name, Some(STAND_IN))).collect();
-    let plain: Vec<_> = names.iter().map(|name| scene.gateway(name, None)).collect();
-    let before = scene.token(HOME);
-    let subjects: Vec<_> =
-        gateways.iter().map(|gateway| gateway.serves(&before, &scene.service).1).collect();
+    let gateways: Vec<_> = names.iter().map(|name| scene.gateway(name)).collect();
+    let before = scene.token();
+    let subject = payload_of(&before)["sub"].as_str().unwrap().to_owned();
+    let require_served = |scene: &Scene, tokens: &[&str]| {
+        for gateway in &gateways {
+            for token in tokens {
+                assert_eq!(gateway.serves(token, &scene.service).1, subject, "{}", gateway.name);
+            }
+            gateway.refuses("", 401, "realm=");
+        }
+    };
+    require_served(&scene, &[&before]);
 
     // Until an operator decides, the region may only be slow, and its users' tokens stay in it.
     scene.world.lab.kill(HOME);
-    for gateway in gateways.iter().chain(&plain) {
+    require(scene.balancer.wait_until(&Serving::None));
+    for gateway in &gateways {
         for token in [before.as_str(), ""] {
             let answer = gateway.ask(token);
             assert_eq!(answer.status, 503, "{}: {answer:?}", gateway.name);
         }
     }
-    assert!(!scene.has_stand_in_seen_a_token());
+    assert_eq!(scene.requests_abroad(), 0);
 
-    scene.world.lab.sites[STAND_IN].exequatur(&["region", "evacuate", home]).done();
-    let during = scene.token(STAND_IN);
-    for (gateway, subject) in gateways.iter().zip(&subjects) {
-        assert_eq!(&gateway.serves(&during, &scene.service).1, subject, "{}", gateway.name);
-        gateway.refuses("", 401, "realm=");
-        gateway.refuses(&before, 401, "invalid_token");
-    }
-    assert!(scene.has_stand_in_seen_a_token());
+    scene.switch(STAND_IN, "evacuate", &stand_in());
+    let during = scene.token();
+    assert_eq!(payload_of(&during)["exq_home"], REGIONS[HOME].name);
+    require_served(&scene, &[&before, &during]);
 
-    // The region runs again, and does not call the stand-in's tokens invalid while it is evacuated.
+    // The region runs again, and is still evacuated.
     scene.world.lab.start(HOME);
     scene.world.lab.settle();
-    for gateway in &plain {
-        wait_until("the region's answer", || gateway.ask("").status == 401);
-        let answer = gateway.ask(&during);
-        assert_eq!(answer.status, 503, "{}: {answer:?}", gateway.name);
-    }
-    gateways.iter().for_each(|gateway| drop(gateway.serves(&during, &scene.service)));
+    let during = scene.token();
+    assert_eq!(payload_of(&during)["exq_home"], REGIONS[HOME].name);
+    require_served(&scene, &[&before, &during]);
 
-    scene.world.lab.sites[STAND_IN].exequatur(&["region", "return", home]).done();
-    let after = scene.token(HOME);
-    for gateway in &gateways {
-        gateway.serves(&after, &scene.service);
-        // HAProxy asks the stand-in first for up to a second more, and that accepts its own tokens.
-        wait_until("the gateway's return to the region", || gateway.ask(&during).status != 200);
-        gateway.refuses(&during, 401, "invalid_token");
-    }
+    scene.switch(STAND_IN, "return", &Serving::Home);
+    let abroad = scene.requests_abroad();
+    let after = scene.token();
+    assert!(payload_of(&after)["exq_home"].is_null());
+    require_served(&scene, &[&before, &during, &after]);
+    assert_eq!(scene.requests_abroad(), abroad);
+    scene.world.lab.finish();
+}
+
+/// Returns the commands of the page's block with this title.
+fn commands(title: &str) -> String {
+    let page = require(read_page("balancer.md"));
+    let block = require(part(&page, &format!("# {title}\n"), "```"));
+    block.trim_end_matches(['`', '\n', ' ']).to_owned()
+}
+
+#[test]
+fn the_check_on_the_page_passes_in_a_failover_and_never_fails_at_the_return() {
+    let mut scene = Scene::new();
+    let site = &scene.world.lab.sites[HOME];
+    let said = site.shell(&commands("export.sh")).done();
+    assert!(said.ends_with("stand-ins: us-east\n"), "{said}");
+    let curl = format!("user = \"{CLIENT}:{SECRET}\"\ncacert = ca.pem\n");
+    fs::write(site.path("client.curl"), curl).unwrap();
+    let issuer = scene.region.issuer.clone();
+    let real = [
+        ("https://eu-central.id.example", issuer.clone()),
+        ("https://api.eu.example/orders", RESOURCE.to_owned()),
+    ];
+    let script = replaced(&commands("check.sh"), &real);
+    let directory = site.directory().to_owned();
+    let run = move |script: &str| {
+        let mut shell = Command::new("/bin/sh");
+        let said = require(kit::output(shell.args(["-c", script]).current_dir(&directory)));
+        serde_json::from_str::<Value>(&said.out).unwrap_or_default()
+    };
+    let ask = format!("curl -s --cacert ca.pem {issuer}/.well-known/openid-configuration");
+    let metadata = || run(&ask);
+    let check = {
+        let run = run.clone();
+        move || match run(&script) {
+            answer if answer["active"] == true && answer["iss"] == issuer => Ok(()),
+            other => Err(other),
+        }
+    };
+    retry("the check at home", &check);
+    let published = metadata();
+    assert_eq!(published["issuer"], scene.region.issuer);
+
+    scene.switch(HOME, "evacuate", &stand_in());
+    // The saved copy is what the node has published.
+    assert_eq!(metadata(), published);
+    assert_eq!(scene.requests_abroad(), 0);
+    retry("the check at the stand-in", &check);
+    assert!(scene.requests_abroad() > 0);
+
+    let client = Threads::start(SHORT_PAUSE, check.clone());
+    scene.switch(STAND_IN, "return", &Serving::Home);
+    let at_home = || require(scene.balancer.metric("http_requests_total", "home"));
+    let enough = at_home() + 10;
+    wait_until("requests at home", || at_home() >= enough);
+    let failed: Vec<_> = client.stop().into_iter().filter_map(Result::err).collect();
+    assert!(failed.is_empty(), "{failed:?}");
+    assert!(!scene.balancer.log().contains(SECRET));
     scene.world.lab.finish();
 }
 
 #[test]
-fn a_drill_passes_only_if_the_gateway_follows() {
+fn a_drill_passes_only_if_the_gateway_asks_the_balancer() {
     let scene = Scene::with(silent::with_failover);
     scene.write_secret(SECRET);
     silent::wait_for_automatic_failover(&scene.world);
-    let nginx = scene.gateway("nginx", Some(STAND_IN));
+    let nginx = scene.gateway("nginx");
     let lab = &scene.world.lab;
-    // nginx asks the region first, so the region refuses each of these requests.
     let call_often = || {
-        let token = scene.token(STAND_IN);
+        let token = scene.token();
         (0..100).for_each(|_| drop(nginx.serves(&token, &scene.service)));
     };
-    let accepted = "accepts a token of us-east";
+    let accepted = "accepts a token of the failover key of us-east";
     let mut changes = 0;
     let with_change = passed(|| {
         scene.drill(&nginx, &[], accepted, || {
@@ -266,13 +298,11 @@ fn a_drill_passes_only_if_the_gateway_follows() {
     let in_silence = passed(|| scene.drill(&nginx, &["--silent"], accepted, call_often));
     for report in [with_change, in_silence] {
         assert!(holds(&report, "api_calls_by_stand_in") && holds(&report, "gateway_requests_lost"));
-        let gateway = &report["live"]["gateways"][0];
-        assert!(gateway["refused_at_home"].as_u64() >= Some(100), "{report:#}");
-        assert!(gateway["allowed"].as_u64() >= Some(100), "{report:#}");
+        assert!(report["live"]["gateways"][0]["allowed"].as_u64() >= Some(100), "{report:#}");
     }
 
-    let refused = "503 Service Unavailable to a token of us-east";
-    let stayed = scene.drill(&scene.gateway("nginx", None), &[], refused, || ());
+    let refused = "failover key of us-east, the service answered 503";
+    let stayed = scene.drill(&scene.bypassing_gateway(), &[], refused, || ());
     assert_eq!(stayed["verdict"], "fail", "{stayed:#}");
     assert!(!holds(&stayed, "api_calls_by_stand_in") && !holds(&stayed, "gateway_requests_lost"));
     scene.world.lab.finish();
@@ -281,14 +311,14 @@ fn a_drill_passes_only_if_the_gateway_follows() {
 #[test]
 fn no_drill_begins_with_a_probe_that_proves_nothing() {
     let scene = Scene::new();
-    let gateway = scene.gateway("nginx", Some(STAND_IN));
+    let gateway = scene.gateway("nginx");
     let site = &scene.world.lab.sites[HOME];
-    gateway.serves(&scene.token(HOME), &scene.service);
+    gateway.serves(&scene.token(), &scene.service);
     let at = |path: &str| format!("http://{}{path}", gateway.address);
     let wrong = SECRET.replace('A', "Z");
     for (url, secret, expected) in [
         (scene.service.url("/orders?x=1"), SECRET, "name an address that the gateway protects"),
-        (at("/other"), SECRET, "404 Not Found to a token of eu-central"),
+        (at("/other"), SECRET, "with a token of eu-central, the service answered 404 Not Found"),
         (at("/orders?x=1"), &wrong, "no token from eu-central"),
     ] {
         scene.write_secret(secret);

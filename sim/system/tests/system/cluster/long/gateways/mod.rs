@@ -2,7 +2,7 @@
 //! service that knows nothing of tokens. They ask the region over TLS.
 
 mod failover;
-mod failover_proxy;
+mod impostor;
 mod recipe;
 mod setup;
 
@@ -58,7 +58,7 @@ fn configure(lab: &TestLab) {
     });
 }
 
-/// The issuer for the users of the region, at its own node or at that of its stand-in.
+/// The region at the address of its issuer, which is that of its node or of its balancer.
 struct Region {
     address: SocketAddr,
     /// A further name in its certificate.
@@ -69,14 +69,13 @@ struct Region {
 }
 
 impl Region {
-    fn at(lab: &TestLab, node: usize) -> Self {
-        let site = &lab.sites[node];
-        let path =
-            if node == HOME { String::new() } else { format!("/for/{}", REGIONS[HOME].name) };
+    fn of(lab: &TestLab) -> Self {
+        let site = &lab.sites[HOME];
+        let issuer = site.node.file.issuer.clone();
         Self {
-            address: site.node.file.public,
+            address: issuer.trim_start_matches("https://").parse().unwrap(),
             host: format!("{}.id.example", site.region().name),
-            issuer: format!("{}{path}", site.node.file.issuer),
+            issuer,
             authority: site.path("ca.pem").display().to_string(),
         }
     }
@@ -252,8 +251,8 @@ fn start_service() -> Pages {
 fn require_protection_by(gateways: &[&'static str]) {
     let mut world = World::form_with(Plan::TLS, configure);
     let service = start_service();
-    let region = Region::at(&world.lab, HOME);
-    let start = |name: &&'static str| Gateway::start(name, Recipe::new(&world.lab, &service, None));
+    let region = Region::of(&world.lab);
+    let start = |name: &&'static str| Gateway::start(name, Recipe::new(&region, &service));
     let gateways: Vec<_> = gateways.iter().map(start).collect();
 
     let login = |person: &str| world.sign(&world.claims(person, REGIONS[HOME].name, 60));

@@ -9,7 +9,7 @@ use exequatur_lab::{
 use exequatur_testkit::{http::basic, pages::Pages};
 use tempfile::TempDir;
 
-use super::{CLIENT, HOME, REGIONS, Region, SECRET, TestLab};
+use super::{CLIENT, HOME, REGIONS, Region, SECRET};
 
 /// What a `server` of nginx may have already. It must not answer in place of the region.
 const FRIENDLY_ERRORS: &str = "error_page 502 = /sorry; location = /sorry { return 200; }";
@@ -31,41 +31,23 @@ fn socket(address: &str) -> String {
 }
 
 impl Recipe {
-    pub(super) fn new(lab: &TestLab, service: &Pages, stand_in: Option<usize>) -> Self {
+    pub(super) fn new(region: &Region, service: &Pages) -> Self {
         let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
-        let issuer = |node| {
-            let Region { address, host, .. } = Region::at(lab, node);
-            Issuer { address, host }
-        };
-        let directory = tempfile::tempdir().unwrap();
-        let files = GatewayFiles {
-            directory: directory.path().to_owned(),
-            home: REGIONS[HOME].name,
-            region: issuer(HOME),
-            stand_in: stand_in.map(issuer),
-            authority: Region::at(lab, HOME).authority,
-            plain_http: false,
-            service: service.address,
-            credentials: credentials((CLIENT, SECRET)),
-            query: Some(format!("resource={orders}&scope=orders:read&swap=true")),
-        };
-        Self { files, directory }
+        let mut recipe = Self::without_tls(region.address, (CLIENT, SECRET), service);
+        let files = &mut recipe.files;
+        files.region.host.clone_from(&region.host);
+        files.authority.clone_from(&region.authority);
+        files.plain_http = false;
+        files.query = Some(format!("resource={orders}&scope=orders:read&swap=true"));
+        recipe
     }
 
-    /// The files for nginx, with a region and its stand-in that have plain HTTP.
-    pub(super) fn without_tls(
-        regions: [SocketAddr; 2],
-        client: (&str, &str),
-        service: &Pages,
-    ) -> Self {
-        let [region, stand_in] =
-            regions.map(|address| Issuer { address, host: address.to_string() });
+    /// The files for a region that has plain HTTP. They do not work for Envoy.
+    pub(super) fn without_tls(address: SocketAddr, client: (&str, &str), service: &Pages) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let files = GatewayFiles {
             directory: directory.path().to_owned(),
-            home: REGIONS[HOME].name,
-            region,
-            stand_in: Some(stand_in),
+            region: Issuer { address, host: address.to_string() },
             authority: SYSTEM_AUTHORITIES.to_owned(),
             plain_http: true,
             service: service.address,

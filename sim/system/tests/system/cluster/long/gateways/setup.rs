@@ -9,7 +9,7 @@ use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use serde_json::json;
 
 use super::{
-    super::super::tutorial::{CREDENTIALS, HOME, STAND_IN, Tutorial, exchange},
+    super::super::tutorial::{CREDENTIALS, HOME, Tutorial, exchange},
     Gateway, Recipe, start_service,
 };
 
@@ -28,11 +28,7 @@ fn service_is_served_in_the_drill_and_after_a_loss() {
     let (mut tutorial, failures) = Tutorial::set_up();
     let host = tutorial.host;
     let service = start_service();
-    let recipe = Recipe::without_tls(
-        [HOME, STAND_IN].map(|port| (host, port).into()),
-        CREDENTIALS,
-        &service,
-    );
+    let recipe = Recipe::without_tls((host, HOME).into(), CREDENTIALS, &service);
     let gateway = Gateway::start("nginx", recipe);
     let address = gateway.address;
     let now = || SystemClock::start().moment().boottime;

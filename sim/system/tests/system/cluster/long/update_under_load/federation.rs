@@ -4,14 +4,14 @@ use std::{fs, net::SocketAddr};
 
 use exequatur_dev::kit::Authority;
 use exequatur_lab::{
-    cluster::{Plan, TestLab, http::Answer},
+    cluster::{Plan, TestLab, balancer, http::Answer},
     harness::{
         files::{REGIONS, loopback_host},
         postgres::database,
-        process::{Process, require},
+        process::require,
         proxy::haproxy,
     },
-    recipe::{BALANCED_HOST, BALANCED_MACHINES},
+    recipe::Balancer,
 };
 use exequatur_testkit::wait::retry;
 use tempfile::TempDir;
@@ -30,7 +30,7 @@ use crate::cluster::revocation::World;
 pub(super) struct Federation {
     pub(super) world: World,
     pub(super) endpoints: Endpoints,
-    _balancers: [(Process, TempDir); 2],
+    _balancers: [(Balancer, TempDir); 2],
 }
 
 impl Federation {
@@ -61,16 +61,14 @@ impl Federation {
         }
         lab.running().into_iter().for_each(|machine| lab.pass_gate(machine));
 
-        let balancer = |folder: TempDir, region: usize, machines: [usize; 3]| {
-            let addresses = machines.map(|machine| format!("{}:8443", loopback_host(machine)));
-            let mut replacements: Vec<_> = BALANCED_MACHINES.into_iter().zip(addresses).collect();
-            replacements.push((BALANCED_HOST, host(region)));
-            let (process, address) = haproxy(folder.path(), &replacements);
-            ((process, folder), address)
+        let start = |folder: TempDir, region: usize, machines: &[usize]| {
+            let machines: Vec<_> = machines.iter().copied().map(balancer::machine).collect();
+            let balancer = haproxy(folder.path(), &lab.sites[region].node, &machines);
+            let address = balancer.address();
+            ((balancer, folder), address)
         };
-        let (eu_balancer, eu) = balancer(eu_folder, EU, EU_MACHINES);
-        // The page's file has three servers. No machine ever has the last address.
-        let (ap_balancer, ap) = balancer(ap_folder, AP, [AP, SPARE, SPARE + 1]);
+        let (eu_balancer, eu) = start(eu_folder, EU, &EU_MACHINES);
+        let (ap_balancer, ap) = start(ap_folder, AP, &[AP, SPARE]);
         let us: SocketAddr = lab.sites[US].node.file.public;
         let endpoints = Endpoints {
             regions: [

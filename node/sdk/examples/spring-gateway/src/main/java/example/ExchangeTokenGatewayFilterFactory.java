@@ -71,7 +71,7 @@ class ExchangeTokenGatewayFilterFactory extends AbstractGatewayFilterFactory<Nam
       String registration, Jwt global, ServerWebExchange call, GatewayFilterChain chain) {
     var key = new Key(registration, Sha512DigestUtils.shaHex(global.getTokenValue()));
     var kept = tokens.get(key, (absent, executor) -> exchange(registration, global).toFuture());
-    // A token that the service refuses was revoked, or is from before a failover.
+    // A token that the service refuses was revoked, or can no longer be checked.
     call.getResponse()
         .beforeCommit(
             () -> {

@@ -46,8 +46,7 @@ class Introspection {
     Assert.isTrue(
         uri.contains("?resource="),
         "introspection-uri lacks ?resource=: take it from `exequatur config export spring`");
-    // Spring has no time limit, and a silent region would occupy all threads. The limit leaves
-    // the failover proxy enough time to give up the region, and to ask the stand-in.
+    // Spring has no time limit, and a silent region would occupy all threads.
     var connections = new SimpleClientHttpRequestFactory();
     connections.setConnectTimeout(Duration.ofSeconds(3));
     connections.setReadTimeout(Duration.ofSeconds(15));

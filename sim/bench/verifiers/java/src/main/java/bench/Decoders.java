@@ -38,7 +38,7 @@ public final class Decoders {
     String issuer = arguments[0];
     String audience = arguments[1];
     // These are the starter's defaults.
-    try (Verifier verifier = Verifier.builder(issuer, audience).discoverStandIns().build()) {
+    try (Verifier verifier = Verifier.builder(issuer, audience).build()) {
       Map<String, JwtDecoder> decoders =
           Map.of(
               "ours",

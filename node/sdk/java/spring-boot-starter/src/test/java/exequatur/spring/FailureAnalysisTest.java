@@ -23,12 +23,11 @@ class FailureAnalysisTest {
     JWT + "audiences=, must name one audience, Set it to the `id`",
     JWT + "issuer-uri=, is not set, Set it to the region's issuer",
     JWT + "issuer-uri=https://eu.test/, write `https://eu.test`, .issuer-uri`",
-    "exequatur.stand-ins=https://us.test/for/eu/, write `https://us.test/for/eu`, `exequatur.stand-ins`",
     "exequatur.typ=jws, `jws`, `exequatur.typ`",
     "exequatur.max-wait=-1s, negative, `exequatur.max-wait`",
     "exequatur.max-staleness=-1s, negative, `exequatur.max-staleness`",
     "exequatur.feed.client-id=orders, `exequatur.feed` lacks, Set both",
-    "exequatur.client.secret-to-stand-ins=true, is not set, config export",
+    "exequatur.client.login-token=id-token, is not set, config export",
     "exequatur.client.federation=file:absent.json, absent.json, Check that it exists",
     "exequatur.client.federation=file:pom.xml, JSON, config export",
   })

@@ -5,7 +5,7 @@ import java.time.Instant;
 import java.util.Map;
 
 /**
- * The outcome of an attempt that a stand-in can serve.
+ * The outcome of a request for a token of the home region.
  *
  * @param client the client's id in the home region
  * @param at when the attempt ended

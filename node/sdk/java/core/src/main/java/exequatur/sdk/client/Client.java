@@ -8,13 +8,11 @@ import java.net.http.HttpClient;
 import java.time.Instant;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Consumer;
-import java.util.function.Function;
 
 /**
  * An application that gets tokens for people and for itself, and keeps and renews them.
@@ -61,14 +59,8 @@ public final class Client {
     Http http = builder.http != null ? builder.http : new Http();
     builder.credentials.forEach(
         (name, credentials) -> {
-          Function<String, Endpoint> endpoint =
-              issuer -> new Endpoint(name, issuer, credentials, builder.proofKey, http, timing);
-          Endpoint own = endpoint.apply(builder.federation.issuers().get(name));
-          List<Endpoint> standIns =
-              builder.federation.standIns(name).stream().map(endpoint).toList();
-          boolean mayUseStandIns = credentials.key != null || builder.secretToStandIns;
-          regions.put(
-              name, new Region(name, credentials.clientId, own, standIns, mayUseStandIns, timing));
+          String issuer = builder.federation.issuers().get(name);
+          regions.put(name, new Region(name, issuer, credentials, builder.proofKey, http, timing));
         });
   }
 
@@ -96,7 +88,7 @@ public final class Client {
 
   /**
    * Returns a valid token whose subject is the client (the client credentials grant). It comes from
-   * the service's region or, by the same rule as for people, from that region's stand-in.
+   * the service's region.
    *
    * @throws IllegalArgumentException if the service has no {@link Service#inRegion region}
    * @throws UnavailableException if no region can issue the token now
@@ -162,7 +154,7 @@ public final class Client {
     Region home = person.home;
     if (service.region() != null && !service.region().equals(home.name)) {
       // The other region gets a border grant, and never the global token.
-      Endpoint there = region(service.region()).own;
+      Region there = region(service.region());
       return person
           .exchangeForGrant(service, there.issuer)
           .thenCompose(grant -> there.request(redemption(JWT_BEARER, "assertion", grant, service)));
@@ -176,7 +168,7 @@ public final class Client {
                       && e.is("subject_token_expired");
               // The home region may keep the login for longer than the global token is valid.
               return hasExpired && refreshToken != null
-                  ? home.own.request(
+                  ? home.request(
                       redemption("refresh_token", "refresh_token", refreshToken, service))
                   : failedFuture(failure);
             });
@@ -227,7 +219,6 @@ public final class Client {
     private final Federation federation;
     private final Map<String, Credentials> credentials = new HashMap<>();
     private SigningKey proofKey;
-    private boolean secretToStandIns;
     private Consumer<Attempt> observer = attempt -> {};
     private Http http;
     private int keptMax = 10_000;
@@ -264,16 +255,7 @@ public final class Client {
       return this;
     }
 
-    /**
-     * Lets stand-ins receive the client's secret, which they could use in the home region. Without
-     * this, only a client with a key uses stand-ins.
-     */
-    public Builder secretToStandIns(boolean isAllowed) {
-      secretToStandIns = isAllowed;
-      return this;
-    }
-
-    /** Reports each attempt that a stand-in can serve, for a drill. Any thread may report. */
+    /** Reports each request for a token of the home region, for a drill. Any thread may report. */
     public Builder observe(Consumer<Attempt> observer) {
       this.observer = Objects.requireNonNull(observer, "observer");
       return this;

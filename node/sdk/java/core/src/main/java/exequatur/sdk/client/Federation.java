@@ -13,7 +13,6 @@ import java.util.TreeMap;
 /** The file that {@code exequatur config export} writes: the regions, and whose home each is. */
 public final class Federation {
   private final Map<String, String> issuers = new TreeMap<>();
-  private final Map<String, List<String>> standIns = new TreeMap<>();
   final Map<String, Object> homeRegions;
 
   private Federation(Map<String, Object> file) {
@@ -30,12 +29,7 @@ public final class Federation {
     if (!(region.get("issuer") instanceof String issuer)) {
       throw lacks("regions." + name + ".issuer");
     }
-    if (!(region.get("stand_ins") instanceof List<?> others)
-        || !others.stream().allMatch(String.class::isInstance)) {
-      throw lacks("regions." + name + ".stand_ins");
-    }
     issuers.put(name, issuer);
-    standIns.put(name, others.stream().map(String.class::cast).toList());
   }
 
   private static IllegalArgumentException lacks(String member) {
@@ -70,9 +64,5 @@ public final class Federation {
   /** Returns the issuers of global tokens. */
   public Set<String> identityProviders() {
     return homeRegions.keySet();
-  }
-
-  List<String> standIns(String region) {
-    return standIns.get(region);
   }
 }

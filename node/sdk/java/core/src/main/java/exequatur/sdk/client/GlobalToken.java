@@ -14,9 +14,9 @@ import java.util.function.Function;
 /**
  * The token that a person's login at the identity provider has returned.
  *
- * <p>It is personal data, and only the person's home region may receive it, or a region that stands
- * in for that region. So no method returns the token, and its own claims determine where it is
- * sent.
+ * <p>It is personal data, and only the person's home region may receive it. In a failover, its
+ * balancer passes it to a stand-in. So no method returns the token, and its own claims determine
+ * where it is sent.
  */
 public final class GlobalToken {
   private static final String TOKEN_EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange";
@@ -121,7 +121,7 @@ public final class GlobalToken {
             Json.write(Map.of("type", "exequatur_purpose", "purpose", service.purpose()));
         form.put("authorization_details", "[" + detail + "]");
       }
-      return home.own.request(form).whenComplete(this::judgeEntry).thenApply(Token::value);
+      return home.request(form).whenComplete(this::judgeEntry).thenApply(Token::value);
     }
 
     private Map<String, String> form(Service service) {

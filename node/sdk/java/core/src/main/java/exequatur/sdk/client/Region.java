@@ -1,155 +1,171 @@
 package exequatur.sdk.client;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
-import java.net.http.HttpTimeoutException;
+import exequatur.sdk.internal.Http;
+import exequatur.sdk.internal.Json;
+import java.net.URI;
+import java.net.URLEncoder;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.time.Duration;
-import java.util.List;
+import java.util.HashMap;
 import java.util.Map;
-import java.util.Optional;
+import java.util.Set;
+import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeoutException;
 
-/**
- * A region with its stand-ins, and the rule that chooses between them.
- *
- * <p>A stand-in gets a request only if it says that it serves, and the region answers {@code
- * /in-service} with a server error or not at all. Either condition alone would let one party, or
- * one lost packet, send people's tokens abroad.
- */
+/** A region, with the client's credentials there. */
 final class Region {
-  /** The time after which a region that was silent is asked again. */
-  private static final Duration SILENT_PAUSE = Duration.ofSeconds(5);
+  private static final String ASSERTION_TYPE =
+      "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+  private static final int ANSWER_BYTES_MAX = 1 << 20;
+  private static final Set<String> LOGIN_ENDED =
+      Set.of("subject_token_expired", "refresh_token_unacceptable", "refresh_token_reused");
 
   final String name;
+  final String issuer;
   final String clientId;
-  final Endpoint own;
-  private final List<Endpoint> standIns;
-  private final boolean mayUseStandIns;
+  private final Credentials credentials;
+  private final SigningKey proofKey;
+  private final Http http;
   private final Timing timing;
-  private volatile boolean isAway;
-  private volatile Duration silentUntil;
+  private volatile String nonce;
 
   Region(
       String name,
-      String clientId,
-      Endpoint own,
-      List<Endpoint> standIns,
-      boolean mayUseStandIns,
+      String issuer,
+      Credentials credentials,
+      SigningKey proofKey,
+      Http http,
       Timing timing) {
+    Http.requireIssuer(issuer);
     this.name = name;
-    this.clientId = clientId;
-    this.own = own;
-    this.standIns = standIns;
-    this.mayUseStandIns = mayUseStandIns;
+    this.issuer = issuer;
+    clientId = credentials.clientId;
+    this.credentials = credentials;
+    this.proofKey = proofKey;
+    this.http = http;
     this.timing = timing;
   }
 
-  /** Sends a token request to the region, or to the stand-in that serves in its place. */
+  /** Sends a token request. Parameters whose value is null are left out. */
   CompletableFuture<Token> request(Map<String, String> form) {
-    return askWhoServes(form)
-        .exceptionallyCompose(
-            failure -> {
-              if (standIns.isEmpty() || !isSentOn(Futures.cause(failure))) {
-                return failedFuture(failure);
-              }
-              // The region may have returned between two requests, so each side named the other.
-              isAway = false;
-              return askWhoServes(form);
-            });
-  }
-
-  private static boolean isSentOn(Throwable failure) {
-    return failure instanceof UnavailableException e
-        && (e.is("region_out_of_service") || e.is("stand_in_not_asked"));
-  }
-
-  private CompletableFuture<Token> askWhoServes(Map<String, String> form) {
-    // During an outage, the region gets the question whether it serves, and no token.
-    return standInIf(isAway)
+    return post(form)
         .thenCompose(
-            standIn -> standIn.isPresent() ? turnTo(standIn.get(), form) : askRegionFirst(form));
-  }
-
-  private CompletableFuture<Token> askRegionFirst(Map<String, String> form) {
-    CompletableFuture<Token> answer =
-        own.request(form)
-            .thenApply(
-                token -> {
-                  isAway = false;
-                  return token;
-                });
-    CompletableFuture<Token> result =
-        answer
-            .handle((token, failure) -> false)
-            .completeOnTimeout(true, timing.silence().toNanos(), NANOSECONDS)
-            .thenComposeAsync(this::standInIf, Futures.STEPS)
-            .thenCompose(
-                standIn ->
-                    standIn.isPresent()
-                        ? turnTo(standIn.get(), form)
-                        // Without a stand-in that serves, a slow region has the rest of its time.
-                        : answer.exceptionallyCompose(failure -> recover(failure, form)));
-    // A late answer of the region does not wait for a stand-in that is silent too.
-    var unused = answer.thenAccept(result::complete);
-    return result;
-  }
-
-  private CompletableFuture<Token> recover(Throwable failure, Map<String, String> form) {
-    return standInIf(Futures.cause(failure) instanceof UnavailableException e && e.isOutage())
+            answer ->
+                "use_dpop_nonce".equals(answer.text("error"))
+                    ? post(form)
+                    : completedFuture(answer))
         .thenCompose(
-            standIn -> standIn.isPresent() ? turnTo(standIn.get(), form) : failedFuture(failure));
+            answer ->
+                answer.status() == 200 && answer.text("access_token") != null
+                    ? completedFuture(token(answer))
+                    : failedFuture(refusal(answer)));
   }
 
-  private CompletableFuture<Token> turnTo(Endpoint standIn, Map<String, String> form) {
-    isAway = true;
-    if (!mayUseStandIns) {
-      return failedFuture(
-          new UnavailableException(
-              ("the region `%s` is out of service, and its stand-in %s is not used, "
-                      + "because the client's secret is valid at home too: authenticate with a key,"
-                      + " or set `secretToStandIns`")
-                  .formatted(name, standIn.issuer)));
+  private CompletableFuture<Answer> post(Map<String, String> form) {
+    URI uri = URI.create(issuer + "/token");
+    HttpRequest.Builder request =
+        HttpRequest.newBuilder(uri)
+            .header("Accept", "application/json")
+            .header("Content-Type", "application/x-www-form-urlencoded");
+    Map<String, String> parameters = new HashMap<>(form);
+    if (credentials.key == null) {
+      request.header("Authorization", Http.basicAuthorization(clientId, credentials.secret));
+    } else {
+      parameters.put("client_assertion_type", ASSERTION_TYPE);
+      parameters.put("client_assertion", credentials.key.assertion(clientId, issuer));
     }
-    return standIn.request(form);
-  }
-
-  private CompletableFuture<Optional<Endpoint>> standInIf(boolean isNeeded) {
-    return servingStandIn(isNeeded ? standIns : List.of());
-  }
-
-  /** Returns the first of these stand-ins that serves, unless the region itself does. */
-  private CompletableFuture<Optional<Endpoint>> servingStandIn(List<Endpoint> candidates) {
-    if (candidates.isEmpty()) {
-      return completedFuture(Optional.empty());
+    if (proofKey != null) {
+      String last = nonce;
+      request.header(
+          "DPoP", proofKey.proof("POST", uri, last == null ? Map.of() : Map.of("nonce", last)));
     }
-    Endpoint standIn = candidates.get(0);
-    return standIn
-        .askInService(timing.answer())
-        .handleAsync((status, failure) -> failure == null && status == 204, Futures.STEPS)
-        .thenCompose(
-            serves ->
-                serves
-                    ? isOutOfService()
-                        .thenApply(isOut -> isOut ? Optional.of(standIn) : Optional.empty())
-                    : servingStandIn(candidates.subList(1, candidates.size())));
-  }
-
-  private CompletableFuture<Boolean> isOutOfService() {
-    if (timing.isBefore(silentUntil)) {
-      return completedFuture(true);
-    }
-    return own.askInService(timing.question())
+    request.POST(HttpRequest.BodyPublishers.ofString(encode(parameters)));
+    return http.sendAsync(request, timing.answer(), ANSWER_BYTES_MAX)
         .handleAsync(
-            (status, failure) -> {
-              Throwable cause = Futures.cause(failure);
-              if (cause instanceof TimeoutException || cause instanceof HttpTimeoutException) {
-                silentUntil = timing.now().plus(SILENT_PAUSE);
+            (response, failure) -> {
+              if (failure != null) {
+                throw new UnavailableException(
+                    "the region `%s` does not answer at %s (%s)"
+                        .formatted(
+                            name, issuer, Futures.cause(failure).getClass().getSimpleName()));
               }
-              return failure != null || status >= 500;
+              response.headers().firstValue("DPoP-Nonce").ifPresent(next -> nonce = next);
+              return Answer.of(response);
             },
             Futures.STEPS);
+  }
+
+  private static String encode(Map<String, String> parameters) {
+    StringJoiner body = new StringJoiner("&");
+    parameters.forEach(
+        (name, value) -> {
+          if (value != null) {
+            body.add(name + "=" + URLEncoder.encode(value, UTF_8));
+          }
+        });
+    return body.toString();
+  }
+
+  private Token token(Answer answer) {
+    Duration lifetime = answer.seconds("expires_in");
+    return new Token(
+        answer.text("access_token"),
+        answer.text("scope"),
+        lifetime == null ? Duration.ZERO : lifetime,
+        answer.text("refresh_token"),
+        proofKey);
+  }
+
+  /** A redirect is a refusal like any other answer, because it could lead to another region. */
+  private ExequaturException refusal(Answer answer) {
+    int status = answer.status();
+    String error = answer.text("error");
+    String id = answer.text("error_id");
+    String said = answer.text("error_description");
+    String address = answer.text("error_uri");
+    if (said == null) {
+      said = "the answer has the status " + status + " and is not that of a region.";
+    }
+    String message =
+        "the region `%s` issues no token: %s What to do: %s"
+            .formatted(name, said, address == null ? issuer : address);
+    if (status == 429 || status >= 500) {
+      return new UnavailableException(message, error, id, answer.retryAfter());
+    }
+    if ("insufficient_user_authentication".equals(error)
+        || (id != null && LOGIN_ENDED.contains(id))) {
+      return new LoginNeededException(
+          message, error, id, answer.text("acr_values"), answer.seconds("max_age"));
+    }
+    return new ExequaturException(message, error, id);
+  }
+
+  private record Answer(int status, Duration retryAfter, Map<String, Object> body) {
+    static Answer of(HttpResponse<byte[]> response) {
+      String wait = response.headers().firstValue("Retry-After").orElse("");
+      Duration retryAfter =
+          wait.matches("[0-9]{1,9}") ? Duration.ofSeconds(Long.parseLong(wait)) : null;
+      try {
+        return new Answer(response.statusCode(), retryAfter, Json.parseObject(response.body()));
+      } catch (IllegalArgumentException e) {
+        // A proxy may have answered for the region.
+        return new Answer(response.statusCode(), retryAfter, Map.of());
+      }
+    }
+
+    String text(String name) {
+      return Json.string(body, name);
+    }
+
+    Duration seconds(String name) {
+      return body.get(name) instanceof Number number
+          ? Duration.ofSeconds(Math.max(0, Math.min(number.longValue(), Integer.MAX_VALUE)))
+          : null;
+    }
   }
 }

@@ -70,11 +70,6 @@ public final class Access {
     return expires;
   }
 
-  /** Returns the region of a person whom a stand-in serves meanwhile. */
-  public Optional<String> home() {
-    return Optional.ofNullable(Json.string(claims, "exq_home"));
-  }
-
   /**
    * Returns the time since which revocations are not known, if only {@link
    * Verifier.Builder#acceptUnknown} lets the token pass. It is 1970 if none were ever known.

@@ -1,22 +1,17 @@
 package exequatur.sdk.verify;
 
 /** A document that should be fetched. For keys, {@code url} is the issuer. */
-record Due(Kind kind, Issuer issuer, String url) {
+record Due(Kind kind, String url) {
   enum Kind {
     KEYS,
-    LIST,
-    IN_SERVICE
+    LIST
   }
 
   static Due keys(Issuer issuer) {
-    return new Due(Kind.KEYS, issuer, issuer.url);
+    return new Due(Kind.KEYS, issuer.url);
   }
 
-  static Due list(Issuer issuer, String uri) {
-    return new Due(Kind.LIST, issuer, uri);
-  }
-
-  static Due inService(Issuer issuer) {
-    return new Due(Kind.IN_SERVICE, issuer, issuer.url + "/in-service");
+  static Due list(String uri) {
+    return new Due(Kind.LIST, uri);
   }
 }

@@ -2,14 +2,11 @@ package exequatur.sdk.verify;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import exequatur.sdk.internal.Http;
 import exequatur.sdk.internal.Json;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.InstantSource;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -22,22 +19,25 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
 /**
- * Fetches the documents of a {@link Service} in the background. Each has its own thread, so a slow
- * issuer delays no other.
+ * Fetches the documents of an {@link Issuer} in the background. Each has its own thread, so a slow
+ * document delays no other.
  */
 final class Fetcher implements AutoCloseable {
   private static final System.Logger LOG = System.getLogger(Verifier.class.getName());
   private static final int DOCUMENT_BYTES_MAX = 256 * 1024;
-  // However many tokens name an unknown key, the keys are fetched once in this time.
-  private static final Duration KEYS_PAUSE = Duration.ofSeconds(10);
+  // However many tokens name an unknown key, the keys are fetched once in this time. The first
+  // tokens of a stand-in may be refused for as long.
+  private static final Duration KEYS_PAUSE = Duration.ofSeconds(2);
   private static final Duration FAILURE_PAUSE = Duration.ofSeconds(2);
   private static final long FEED_PAUSE_MAX_SECONDS = 30;
 
-  private final Service service;
+  private final Issuer issuer;
   private final Transport transport;
   private final InstantSource clock;
   private final LongSupplier nanoTime;
   private final String feedAuthorization;
+  // The member of the metadata with the address of the keys of tokens.
+  private final String tokenKeys;
   private final ExecutorService threads;
   private final Map<Due, Attempt> attempts = new ConcurrentHashMap<>();
   private final AtomicReference<Attempt> feed = new AtomicReference<>();
@@ -55,13 +55,14 @@ final class Fetcher implements AutoCloseable {
     }
   }
 
-  Fetcher(Service service, Transport transport, Verifier.Builder options) {
-    this.service = service;
+  Fetcher(Issuer issuer, Transport transport, Verifier.Builder options) {
+    this.issuer = issuer;
     this.transport = transport;
     threads = Executors.newCachedThreadPool(options.threads);
     clock = options.clock;
     nanoTime = options.nanoTime;
     feedAuthorization = options.feedAuthorization;
+    tokenKeys = options.homeKeysOnly ? "home_jwks_uri" : "jwks_uri";
   }
 
   static Thread daemon(Runnable task) {
@@ -128,9 +129,8 @@ final class Fetcher implements AutoCloseable {
     Duration pause = FAILURE_PAUSE;
     try {
       switch (due.kind()) {
-        case KEYS -> fetchKeys(due.issuer());
-        case LIST -> fetchList(due.issuer(), due.url());
-        case IN_SERVICE -> due.issuer().takeAnswer(transport.isInService(due.url()), now());
+        case KEYS -> fetchKeys();
+        case LIST -> fetchList(due.url());
       }
       pause = due.kind() == Due.Kind.KEYS ? KEYS_PAUSE : Duration.ZERO;
     } catch (InterruptedException e) {
@@ -147,34 +147,15 @@ final class Fetcher implements AutoCloseable {
     attempt.done.complete(null);
   }
 
-  private void fetchKeys(Issuer issuer) throws IOException {
-    Map<String, Object> metadata = metadata(issuer);
-    if (service.discoversStandIns && issuer.home == null) {
-      discoverStandIns(metadata);
-    }
+  private void fetchKeys() throws IOException {
+    Map<String, Object> metadata = metadata();
     long requested = now();
-    byte[] tokenSet = get(address(issuer, metadata, "jwks_uri"), DOCUMENT_BYTES_MAX);
-    byte[] listSet = get(address(issuer, metadata, "status_list_jwks_uri"), DOCUMENT_BYTES_MAX);
+    byte[] tokenSet = get(address(metadata, tokenKeys), DOCUMENT_BYTES_MAX);
+    byte[] listSet = get(address(metadata, "status_list_jwks_uri"), DOCUMENT_BYTES_MAX);
     issuer.takeKeys(tokenSet, listSet, requested);
   }
 
-  private void discoverStandIns(Map<String, Object> metadata) {
-    List<String> standIns = new ArrayList<>();
-    for (String url : Claims.strings(metadata.get("stand_in_issuers"))) {
-      try {
-        Http.requireIssuer(url);
-        standIns.add(Issuer.standIn(url).url);
-      } catch (IllegalArgumentException e) {
-        // One bad entry must not stop the renewal of the home region's keys.
-        warn("a stand-in in the metadata of " + service.home.url + " is ignored", e);
-      }
-    }
-    if (service.takeStandIns(standIns)) {
-      LOG.log(Level.INFO, service.home.url + " names these stand-ins: " + standIns);
-    }
-  }
-
-  private void fetchList(Issuer issuer, String uri) throws IOException, InterruptedException {
+  private void fetchList(String uri) throws IOException, InterruptedException {
     StatusList known = issuer.revocations().lists().get(uri);
     if (known != null && known.fetched == now()) {
       return; // It was renewed after the request that needs it had begun.
@@ -182,7 +163,13 @@ final class Fetcher implements AutoCloseable {
     boolean isTaken = false;
     while (!isTaken) {
       long resets = issuer.revocations().resets();
-      String text = new String(get(uri, StatusList.TEXT_BYTES_MAX), UTF_8);
+      String text;
+      try {
+        text = new String(get(uri, StatusList.TEXT_BYTES_MAX), UTF_8);
+      } catch (Transport.GoneException e) {
+        issuer.takeGone(uri, now());
+        return;
+      }
       try {
         isTaken = issuer.takeList(uri, text, resets, now());
       } catch (Issuer.UnknownKeyException e) {
@@ -200,10 +187,10 @@ final class Fetcher implements AutoCloseable {
     try {
       while (!threads.isShutdown()) {
         try {
-          String url = address(service.home, metadata(service.home), "revocation_feed_endpoint");
+          String url = address(metadata(), "revocation_feed_endpoint");
           transport.follow(url, feedAuthorization, lastEventId, this::takeEvent);
         } catch (IOException | RuntimeException e) {
-          warn("the feed of " + service.home.url + " is interrupted", e);
+          warn("the feed of " + issuer.url + " is interrupted", e);
         }
         TimeUnit.SECONDS.sleep(feedPauseSeconds);
         feedPauseSeconds = Math.min(2 * feedPauseSeconds, FEED_PAUSE_MAX_SECONDS);
@@ -214,15 +201,15 @@ final class Fetcher implements AutoCloseable {
   }
 
   private void takeEvent(String name, String id, Map<String, Object> data) {
-    service.home.takeEvent(name, data, now());
+    issuer.takeEvent(name, data, now());
     if (!id.isEmpty()) {
       lastEventId = id;
     }
     feedPauseSeconds = 1;
   }
 
-  /** Returns the metadata of an issuer (RFC 8414). */
-  private Map<String, Object> metadata(Issuer issuer) throws IOException {
+  /** Returns the metadata of the issuer (RFC 8414). */
+  private Map<String, Object> metadata() throws IOException {
     Map<String, Object> metadata =
         Json.parseObject(get(issuer.url + "/.well-known/openid-configuration", DOCUMENT_BYTES_MAX));
     if (!issuer.url.equals(metadata.get("issuer"))) {
@@ -232,8 +219,7 @@ final class Fetcher implements AutoCloseable {
     return metadata;
   }
 
-  private static String address(Issuer issuer, Map<String, Object> metadata, String member)
-      throws IOException {
+  private String address(Map<String, Object> metadata, String member) throws IOException {
     if (metadata.get(member) instanceof String url && url.startsWith(issuer.url + "/")) {
       return url;
     }

@@ -21,7 +21,7 @@ final class Hints {
     advice =
         Map.of(
             Reason.ISSUER,
-            "the issuer `" + options.issuer + "` and the stand-ins with the region's metadata",
+            "the issuer `" + options.issuer + "` with the region's metadata",
             Reason.AUDIENCE,
             "the audience `" + options.audience + "` with the `id` of the service's `[[resource]]`",
             Reason.WRONG_TYPE,

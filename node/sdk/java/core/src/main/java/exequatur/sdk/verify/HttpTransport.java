@@ -2,7 +2,6 @@ package exequatur.sdk.verify;
 
 import exequatur.sdk.internal.Http;
 import java.io.IOException;
-import java.io.InputStream;
 import java.net.URI;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
@@ -12,8 +11,6 @@ import java.util.Optional;
 /** Reads what issuers publish with the JDK's HTTP client. */
 final class HttpTransport implements Transport {
   private static final Duration TIMEOUT = Duration.ofSeconds(5);
-  // A request waits for this answer, and then for a status list.
-  private static final Duration IN_SERVICE_TIMEOUT = Duration.ofSeconds(1);
   // The feed sends something every 5 s.
   static final Duration SILENCE = Duration.ofSeconds(15);
 
@@ -31,32 +28,11 @@ final class HttpTransport implements Transport {
     return switch (answer.statusCode()) {
       case 200 -> Optional.of(answer.body());
       case 404 -> Optional.empty();
+      case 410 -> throw new GoneException(url);
       default ->
           throw new IOException(
               url + " answers with the status " + answer.statusCode() + ", not 200");
     };
-  }
-
-  @Override
-  public boolean isInService(String url) throws IOException, InterruptedException {
-    HttpResponse<InputStream> answer;
-    try {
-      // Only the status counts: a long or slow body must not turn an answer into none.
-      answer =
-          http.client()
-              .send(
-                  request(url).timeout(IN_SERVICE_TIMEOUT).build(),
-                  HttpResponse.BodyHandlers.ofInputStream());
-    } catch (IOException e) {
-      return false;
-    }
-    answer.body().close();
-    int status = answer.statusCode();
-    if (status != 204 && status < 500) {
-      throw new IOException(
-          "the answer has the status " + status + ", not 204 or 503: let the proxy pass this path");
-    }
-    return status == 204;
   }
 
   @Override

@@ -4,13 +4,14 @@ import exequatur.sdk.internal.Json;
 import java.util.BitSet;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Predicate;
 import java.util.regex.Pattern;
 
 /**
  * What an issuer has published, as far as it is known. Times are seconds since 1970.
  *
- * <p>Requests read without a lock: each change replaces an immutable snapshot.
+ * <p>Requests read without a lock: a change of keys or revocations replaces an immutable snapshot.
  */
 final class Issuer {
   // Keys are fetched again at the first age, and not used from the second. A revoked key thus ends
@@ -19,17 +20,16 @@ final class Issuer {
   private static final long KEYS_MAX_SECONDS = 300;
   // A token lives for an hour at most. By then the list contains its revocation.
   private static final long EVENTS_KEPT_SECONDS = 2 * 3600;
+  // The answer 410 to a list counts for this long. The region serves the same list again after its
+  // return.
+  private static final long GONE_SECONDS = 5;
   private static final Pattern LIST_PATH = Pattern.compile("/statuslists/[0-9a-f]{16}");
-  static final String STAND_IN_SEPARATOR = "/for/";
 
   final String url;
 
-  /** The region for which this issuer stands in, or null. */
-  final String home;
+  /** The lists whose address has answered 410, and the time of that answer. */
+  private final Map<String, Long> gone = new ConcurrentHashMap<>();
 
-  private final String publisher;
-  private final AtomicReference<InServiceAnswers> inService =
-      new AtomicReference<>(InServiceAnswers.NOT_ASKED);
   private volatile Keys keys = new Keys(Map.of(), Map.of(), 0);
   private volatile Revocations revocations = new Revocations(Map.of(), Map.of(), Map.of(), 0, 0);
 
@@ -103,35 +103,20 @@ final class Issuer {
     }
   }
 
-  private Issuer(String url, String publisher, String home) {
+  Issuer(String url) {
     this.url = url;
-    this.publisher = publisher;
-    this.home = home;
   }
 
-  static Issuer region(String url) {
-    return new Issuer(url, url, null);
+  /** Records that the address of a list has answered 410, as it does while a stand-in serves. */
+  void takeGone(String uri, long now) {
+    gone.values().removeIf(answered -> answered + GONE_SECONDS <= now);
+    gone.put(uri, now);
   }
 
-  /** The lists of {@code https://us.example/for/eu} are those of {@code https://us.example}. */
-  static Issuer standIn(String url) {
-    int separator = url.lastIndexOf(STAND_IN_SEPARATOR);
-    if (separator < 0) {
-      throw new IllegalArgumentException(
-          "`"
-              + url
-              + "` has no `/for/`, so it is not the issuer of a stand-in: take one from `stand_in_issuers` of the region's metadata");
-    }
-    return new Issuer(
-        url, url.substring(0, separator), url.substring(separator + STAND_IN_SEPARATOR.length()));
-  }
-
-  InServiceAnswers inService() {
-    return inService.get();
-  }
-
-  void takeAnswer(boolean isInService, long now) {
-    inService.updateAndGet(answers -> answers.after(isInService, now));
+  /** Returns whether the address of a list has answered 410 a moment ago. */
+  boolean isGone(String uri, long now) {
+    Long answered = gone.get(uri);
+    return answered != null && answered <= now && now < answered + GONE_SECONDS;
   }
 
   Keys keys() {
@@ -147,8 +132,8 @@ final class Issuer {
    */
   boolean publishes(String uri) {
     return uri != null
-        && uri.startsWith(publisher)
-        && LIST_PATH.matcher(uri).region(publisher.length(), uri.length()).matches();
+        && uri.startsWith(url)
+        && LIST_PATH.matcher(uri).region(url.length(), uri.length()).matches();
   }
 
   /**
@@ -160,6 +145,17 @@ final class Issuer {
     Map<String, PublishedKey> ofTokens = PublishedKey.readSet(tokenSet, keys.ofTokens, "a token");
     Map<String, PublishedKey> ofLists =
         PublishedKey.readSet(listSet, keys.ofLists, "a status list");
+    // Lists end with their key. Otherwise a stand-in could sign one with a key of its own that
+    // outlasts the failover.
+    Predicate<StatusList> hasEnded = list -> !list.key.equals(ofLists.get(list.key.id()));
+    Revocations known = revocations;
+    revocations =
+        new Revocations(
+            without(known.lists, hasEnded),
+            without(known.dated, hasEnded),
+            known.reported,
+            known.asOf,
+            known.resets);
     keys = new Keys(ofTokens, ofLists, now);
   }
 
@@ -177,13 +173,14 @@ final class Issuer {
       if (known.resets != resets) {
         return false;
       }
-      Map<String, StatusList> lists = unexpired(known.lists, now);
-      Map<String, StatusList> dated = unexpired(known.dated, now);
+      Map<String, StatusList> lists = without(known.lists, old -> old.expires <= now);
+      Map<String, StatusList> dated = without(known.dated, old -> old.expires <= now);
       lists.put(uri, list);
       if (list.asOf != null) {
         dated.put(uri, list);
       }
       revocations = new Revocations(lists, dated, known.reported, known.asOf, resets);
+      gone.remove(uri);
       return true;
     }
   }
@@ -218,7 +215,7 @@ final class Issuer {
     Jws signed = new Jws(text, StatusList.TEXT_BYTES_MAX);
     Map<String, Object> claims = signed.claims();
     if (!signed.type().equals("statuslist+jwt")
-        || !publisher.equals(claims.get("iss"))
+        || !url.equals(claims.get("iss"))
         || !uri.equals(claims.get("sub"))) {
       throw new IllegalArgumentException("the document is not the status list of this address");
     }
@@ -229,16 +226,17 @@ final class Issuer {
     if (!key.hasSigned(signed)) {
       throw new IllegalArgumentException("the signature of the status list is invalid");
     }
-    StatusList list = new StatusList(claims, now);
+    StatusList list = new StatusList(claims, key, now);
     if (list.expires <= now) {
       throw new IllegalArgumentException("the status list has expired");
     }
     return list;
   }
 
-  private static Map<String, StatusList> unexpired(Map<String, StatusList> lists, long now) {
+  private static Map<String, StatusList> without(
+      Map<String, StatusList> lists, Predicate<StatusList> hasEnded) {
     Map<String, StatusList> kept = new HashMap<>(lists);
-    kept.values().removeIf(list -> list.expires <= now);
+    kept.values().removeIf(hasEnded);
     return kept;
   }
 }

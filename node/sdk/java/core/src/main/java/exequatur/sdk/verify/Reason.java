@@ -12,7 +12,7 @@ public enum Reason {
   MALFORMED("the token is malformed"),
   /** The token's {@code typ} is not the configured one. */
   WRONG_TYPE("the token is of another type"),
-  /** The token is neither from the region nor from one of its stand-ins. */
+  /** The token is not from the configured region. */
   ISSUER("the token is from another issuer"),
   /** The token names a key that its issuer does not publish. */
   KEY_UNKNOWN("the issuer does not publish the token's key"),
@@ -38,10 +38,11 @@ public enum Reason {
   SCOPE(403, "insufficient_scope", "the token lacks a scope"),
   /** A status list or the feed reports the token. */
   REVOKED("the token is revoked"),
-  /** The token is from a stand-in, although the home region serves. */
-  HOME_SERVES("the token is from a stand-in, but the home region serves"),
-  /** The token cannot be verified because the home region is lost, and a stand-in serves. */
-  STAND_IN_SERVES("the home region is out of service: get a token from its stand-in"),
+  /**
+   * Revocations of this token are unknown for too long, and only a new token helps: it is in no
+   * status list, or the address of its list answers 410.
+   */
+  STALE("the token's status can no longer be checked: get a new token"),
   /** The token was not revoked until a certain time, which is too long ago. */
   UNKNOWN(503, null, "revocations are not known up to now"),
   /** The decision needs a document that could not be fetched. */

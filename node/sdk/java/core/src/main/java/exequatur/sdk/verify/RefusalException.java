@@ -21,13 +21,7 @@ public final class RefusalException extends Exception {
   private final Reason reason;
 
   /** A document that could change the answer, or null. */
-  transient Due due;
-
-  /** Documents to fetch while the request waits for {@link #due}, or for later requests. */
-  transient List<Due> background = List.of();
-
-  /** The token's issuer if only the lack of its documents prevents an answer, or else null. */
-  transient Issuer issuer;
+  final transient Due due;
 
   boolean hasProofScheme;
   String scope;
@@ -45,13 +39,6 @@ public final class RefusalException extends Exception {
     super(description, null, true, false);
     this.reason = reason;
     this.due = due;
-  }
-
-  /** Refuses a token for want of a document of its own issuer. */
-  static RefusalException lacking(Due due) {
-    RefusalException refusal = new RefusalException(Reason.UNAVAILABLE, due);
-    refusal.issuer = due.issuer();
-    return refusal;
   }
 
   static RefusalException invalidProof(String detail) {

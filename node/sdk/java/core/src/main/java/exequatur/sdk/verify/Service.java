@@ -12,7 +12,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 
 /**
@@ -21,9 +20,11 @@ import java.util.Optional;
  */
 final class Service {
   private static final int TOKEN_LENGTH_MAX = 16 * 1024;
+  // The default maximum staleness for a token without `status`. It equals that of a list with the
+  // default `ttl`.
+  private static final long UNLISTED_STALENESS_SECONDS = 150;
 
-  final Issuer home;
-  final boolean discoversStandIns;
+  final Issuer issuer;
   private final String audience;
   private final String type;
   private final String baseUrl;
@@ -36,21 +37,23 @@ final class Service {
 
   private final UsedProofs proofs;
 
-  /** Null while they are to be discovered, and the home region's metadata has never been read. */
-  private volatile Map<String, Issuer> standIns;
-
   /** An answer, and the documents that should be renewed for later requests. */
   record Decision<T>(T answer, List<Due> due) {}
 
-  /** Where and since when a token has a status. */
-  private record Entry(Issuer issuer, long begins, String list, int index) {}
+  /** What tells whether a token is revoked. */
+  private sealed interface Check {}
+
+  /** The entry of a token in a status list. */
+  private record Listed(String list, int index) implements Check {}
+
+  /** The {@code iat} of a token without {@code status}, such as a stand-in's. */
+  private record Unlisted(long issued) implements Check {}
 
   /** A token whose signature, issuer and audience are verified. */
-  private record Token(Access access, PublishedKey key, Entry entry) {}
+  private record Token(Access access, PublishedKey key, long begins, Check check) {}
 
   Service(Verifier.Builder options) {
-    home = Issuer.region(options.issuer);
-    discoversStandIns = options.standIns == null;
+    issuer = new Issuer(options.issuer);
     audience = options.audience;
     type = options.typ.toLowerCase(Locale.ROOT);
     String base =
@@ -62,34 +65,6 @@ final class Service {
     acceptsUnknown = options.acceptUnknown;
     tokensKept = options.tokensKept;
     proofs = new UsedProofs(options.proofsKept);
-    if (!discoversStandIns) {
-      takeStandIns(options.standIns);
-    }
-  }
-
-  /** Returns the home region or a stand-in, or else null. */
-  Issuer issuer(String url) {
-    Map<String, Issuer> known = standIns;
-    if (home.url.equals(url)) {
-      return home;
-    }
-    return known == null || url == null ? null : known.get(url);
-  }
-
-  /**
-   * Replaces the stand-ins, and keeps the documents of those that remain. Returns whether anything
-   * has changed.
-   */
-  synchronized boolean takeStandIns(List<String> urls) {
-    Map<String, Issuer> previous = standIns;
-    Map<String, Issuer> next = new LinkedHashMap<>();
-    for (String url : urls) {
-      next.put(
-          url,
-          previous != null && previous.containsKey(url) ? previous.get(url) : Issuer.standIn(url));
-    }
-    standIns = next;
-    return !next.equals(previous);
   }
 
   /**
@@ -112,7 +87,7 @@ final class Service {
       if (token.access.expires().getEpochSecond() <= now) {
         throw new RefusalException(Reason.EXPIRED);
       }
-      if (token.entry.begins > now + Proof.CLOCKS_APART_SECONDS) {
+      if (token.begins > now + Proof.CLOCKS_APART_SECONDS) {
         throw new RefusalException(Reason.NOT_YET_VALID);
       }
       Optional<Proof> proof =
@@ -122,7 +97,7 @@ final class Service {
         refusal.scope = String.join(" ", scopes);
         throw refusal;
       }
-      Decision<Status> status = checkStatus(token.entry, now, tried);
+      Decision<Status> status = checkStatus(token.check, now, tried);
       // Last, because a request that waits for a document is decided again.
       if (proof.isPresent()) {
         proofs.use(proof.get(), now);
@@ -140,72 +115,19 @@ final class Service {
 
   /** Returns the status of a token that another library has verified. */
   Decision<Status> status(Map<String, ?> claims, long now) throws RefusalException {
-    return statusOf(entryOf(claims, now), now);
+    return statusOf(checkOf(claims), now);
   }
 
   /** Does what {@link #status} does, and refuses a token as {@link #verify} would. */
   Decision<Status> requireValid(Map<String, ?> claims, long now, Collection<Due> tried)
       throws RefusalException {
-    return checkStatus(entryOf(claims, now), now, tried);
+    return checkStatus(checkOf(claims), now, tried);
   }
 
-  /**
-   * Turns the 503 for a token of the home region into 401 if that is out of service and a stand-in
-   * serves, because clients replace a token only after 401.
-   *
-   * @param began the arrival of the request. The answers of {@code /in-service} count as of then,
-   *     because they would be too old after its wait for a silent region.
-   */
-  RefusalException referToStandIn(
-      RefusalException refusal, long began, long now, Collection<Due> tried) {
-    Map<String, Issuer> others = standIns;
-    InServiceAnswers ofHome = home.inService();
-    boolean isHomeRecent = ofHome.isRecent(began, now);
-    if (!home.equals(refusal.issuer)
-        || others == null
-        || others.isEmpty()
-        || (isHomeRecent && ofHome.serves())) {
-      return refusal;
-    }
-    List<Due> wanted = new ArrayList<>();
-    if (!isHomeRecent) {
-      wanted.add(Due.inService(home));
-    }
-    boolean wasLost = false;
-    boolean isLost = false;
-    for (Issuer standIn : others.values()) {
-      InServiceAnswers answers = standIn.inService();
-      boolean isRecent = answers.isRecent(began, now);
-      if (!isRecent) {
-        wanted.add(Due.inService(standIn));
-      }
-      if (ofHome.isAway() && answers.serves()) {
-        wasLost = true;
-        isLost |= isHomeRecent && isRecent;
-      }
-    }
-    // An evacuated region still publishes, so a request that has begun to fetch from it continues.
-    boolean isFetching = tried.stream().anyMatch(due -> due.kind() != Due.Kind.IN_SERVICE);
-    RefusalException answer = refusal;
-    if (isLost) {
-      answer = new RefusalException(Reason.STAND_IN_SERVES);
-      answer.hasProofScheme = refusal.hasProofScheme;
-      wanted.clear();
-    }
-    if (refusal.due != null) {
-      wanted.add(wasLost && !isFetching ? wanted.size() : 0, refusal.due);
-    }
-    wanted.removeAll(tried);
-    answer.due = !wanted.isEmpty() && (!isLost || isFetching) ? wanted.remove(0) : null;
-    answer.background = wanted;
-    return answer;
-  }
-
-  private Entry entryOf(Map<String, ?> claims, long now) throws RefusalException {
-    Issuer issuer = requireIssuer(claims, now);
+  private Check checkOf(Map<String, ?> claims) throws RefusalException {
+    requireIssuer(claims);
     try {
-      return entry(
-          claims, issuer, claims.containsKey("iat") ? Claims.seconds(claims.get("iat")) : now);
+      return readCheck(claims);
     } catch (IllegalArgumentException e) {
       throw new RefusalException(Reason.MALFORMED);
     }
@@ -229,14 +151,9 @@ final class Service {
     return token;
   }
 
-  /**
-   * A key that is no longer published ends its tokens, and so does a stand-in that is no longer
-   * named.
-   */
+  /** A key that is no longer published ends its tokens. */
   private boolean isStillTrusted(Token token) {
-    Issuer issuer = token.entry.issuer;
-    return issuer.equals(issuer(issuer.url))
-        && token.key.equals(issuer.keys().ofTokens().get(token.key.id()));
+    return token.key.equals(issuer.keys().ofTokens().get(token.key.id()));
   }
 
   /** Checks what depends neither on the request nor on the times of the token. */
@@ -250,16 +167,12 @@ final class Service {
         throw new RefusalException(Reason.WRONG_TYPE);
       }
       Map<String, Object> claims = signed.claims();
-      Issuer issuer = requireIssuer(claims, now);
-      if (!Objects.equals(claims.get("exq_home"), issuer.home)) {
-        throw new RefusalException(Reason.ISSUER);
-      }
+      requireIssuer(claims);
       Issuer.Keys keys = issuer.keys();
       PublishedKey key = keys.ofTokens().get(signed.keyId());
       if (key == null) {
-        throw keys.areCurrent(now)
-            ? new RefusalException(Reason.KEY_UNKNOWN, Due.keys(issuer))
-            : RefusalException.lacking(Due.keys(issuer));
+        throw new RefusalException(
+            keys.areCurrent(now) ? Reason.KEY_UNKNOWN : Reason.UNAVAILABLE, Due.keys(issuer));
       }
       if (!key.hasSigned(signed)) {
         throw new RefusalException(Reason.SIGNATURE);
@@ -272,34 +185,23 @@ final class Service {
       if (claims.containsKey("nbf")) {
         begins = Math.max(begins, Claims.seconds(claims.get("nbf")));
       }
-      return new Token(new Access(signed), key, entry(claims, issuer, begins));
+      return new Token(new Access(signed), key, begins, readCheck(claims));
     } catch (IllegalArgumentException e) {
       throw new RefusalException(Reason.MALFORMED);
     }
   }
 
-  private Issuer requireIssuer(Map<String, ?> claims, long now) throws RefusalException {
-    // Read first: they may be discovered at any moment, and a miss from before that says nothing.
-    boolean areStandInsKnown = standIns != null;
-    String url = String.valueOf(claims.get("iss"));
-    Issuer issuer = issuer(url);
-    if (issuer != null) {
-      return issuer;
+  private void requireIssuer(Map<String, ?> claims) throws RefusalException {
+    if (!issuer.url.equals(String.valueOf(claims.get("iss")))) {
+      throw new RefusalException(Reason.ISSUER);
     }
-    if (discoversStandIns && url.contains(Issuer.STAND_IN_SEPARATOR)) {
-      // Only the home region is asked. Nothing is ever fetched from an address that just a token
-      // names.
-      if (!areStandInsKnown) {
-        throw new RefusalException(Reason.UNAVAILABLE, Due.keys(home));
-      }
-      if (home.keys().areOld(now)) {
-        throw new RefusalException(Reason.ISSUER, Due.keys(home));
-      }
-    }
-    throw new RefusalException(Reason.ISSUER);
   }
 
-  private static Entry entry(Map<String, ?> claims, Issuer issuer, long begins) {
+  /** A {@code status} that is malformed does not count as an absent one. */
+  private Check readCheck(Map<String, ?> claims) {
+    if (!claims.containsKey("status")) {
+      return new Unlisted(Claims.seconds(claims.get("iat")));
+    }
     Map<String, Object> reference =
         Json.object(Json.object(claims.get("status")).get("status_list"));
     String uri = Json.string(reference, "uri");
@@ -307,7 +209,7 @@ final class Service {
     if (!issuer.publishes(uri) || index < 0) {
       throw new IllegalArgumentException("the status is not in a list of the issuer");
     }
-    return new Entry(issuer, begins, uri, index);
+    return new Listed(uri, index);
   }
 
   /** Checks that the sender has the token's key (RFC 9449 section 7, RFC 8705 section 3). */
@@ -337,52 +239,48 @@ final class Service {
     throw new RefusalException(Reason.BINDING);
   }
 
-  private Decision<Status> checkStatus(Entry entry, long now, Collection<Due> tried)
+  private Decision<Status> checkStatus(Check check, long now, Collection<Due> tried)
       throws RefusalException {
-    Decision<Status> status = statusOf(entry, now);
+    Decision<Status> status = statusOf(check, now);
     return switch (status.answer.answer()) {
       case VALID -> status;
       case REVOKED -> throw new RefusalException(Reason.REVOKED);
       case UNKNOWN -> {
-        Due list = Due.list(entry.issuer, entry.list);
-        boolean isDue = status.due.contains(list);
-        if (acceptsUnknown && (!isDue || tried.contains(list))) {
+        Due list =
+            status.due.stream().filter(due -> due.kind() == Due.Kind.LIST).findFirst().orElse(null);
+        if (acceptsUnknown && (list == null || tried.contains(list))) {
           yield status;
         }
-        RefusalException refusal = new RefusalException(Reason.UNKNOWN, isDue ? list : null);
+        RefusalException refusal = new RefusalException(Reason.UNKNOWN, list);
         refusal.since = status.answer.since().orElse(null);
-        refusal.issuer = acceptsUnknown ? null : entry.issuer;
         throw refusal;
       }
     };
   }
 
   /** Checks what depends on the age of documents. If the list is due, it is the first document. */
-  private Decision<Status> statusOf(Entry entry, long now) throws RefusalException {
-    Issuer issuer = entry.issuer;
+  private Decision<Status> statusOf(Check check, long now) throws RefusalException {
     Issuer.Revocations known = issuer.revocations();
-    if (known.wasReported(entry.list, entry.index)) {
+    if (check instanceof Listed listed && known.wasReported(listed.list, listed.index)) {
       return new Decision<>(Status.REVOKED, List.of());
     }
     List<Due> due = new ArrayList<>();
     Issuer.Keys keys = issuer.keys();
     if (!keys.areCurrent(now)) {
-      throw RefusalException.lacking(Due.keys(issuer));
+      throw new RefusalException(Reason.UNAVAILABLE, Due.keys(issuer));
     }
     if (keys.areOld(now)) {
       due.add(Due.keys(issuer));
     }
-    if (issuer.home != null) {
-      checkHomeIsAway(entry.begins, now).ifPresent(due::add);
-      // The stand-ins are read with these keys. Otherwise one that the home region has removed
-      // would stay trusted for as long as only its tokens arrive.
-      if (discoversStandIns && home.keys().areOld(now)) {
-        due.add(Due.keys(home));
-      }
+    if (!(check instanceof Listed entry)) {
+      return new Decision<>(unlistedStatus(((Unlisted) check).issued, now), due);
     }
+    // After 410 a token gets 401, because clients replace it only then. The list is still requested
+    // first: the region may have returned, and its new tokens name the same list.
+    boolean isGone = issuer.isGone(entry.list, now);
     StatusList list = known.lists().get(entry.list);
     if (list == null || list.expires <= now) {
-      throw RefusalException.lacking(Due.list(issuer, entry.list));
+      throw new RefusalException(isGone ? Reason.STALE : Reason.UNAVAILABLE, Due.list(entry.list));
     }
     if (list.status(entry.index) < 0) {
       throw new RefusalException(Reason.MALFORMED);
@@ -396,10 +294,13 @@ final class Service {
     // A list that does not change is signed once in a `ttl`, and then used for another one.
     long allowed = maxStaleness == null ? 2 * list.ttl + 30 : maxStaleness.toSeconds();
     boolean isKnown = since > 0 && now - since <= allowed;
+    if (isGone && !isKnown && !acceptsUnknown) {
+      throw new RefusalException(Reason.STALE, Due.list(entry.list));
+    }
     // The region may have a better list at any moment.
     boolean isPoor = !isKnown || list.asOf == null;
-    if (list.isOld(now) || (isPoor && list.fetched != now)) {
-      due.add(0, Due.list(issuer, entry.list));
+    if (!isGone && (list.isOld(now) || (isPoor && list.fetched != now))) {
+      due.add(0, Due.list(entry.list));
     }
     if (isKnown) {
       return new Decision<>(Status.VALID, due);
@@ -409,15 +310,19 @@ final class Service {
     return new Decision<>(new Status(Status.Answer.UNKNOWN, time), due);
   }
 
-  /** Refuses the token of a stand-in unless the home region was found out of service. */
-  private Optional<Due> checkHomeIsAway(long begins, long now) throws RefusalException {
-    InServiceAnswers status = home.inService();
-    boolean isOld = status.isOld(now);
-    if (status.admits(begins, now)) {
-      return isOld ? Optional.of(Due.inService(home)) : Optional.empty();
+  /** Returns the status of a token without {@code status}. The feed does not report it. */
+  private Status unlistedStatus(long issued, long now) throws RefusalException {
+    // An `iat` far ahead would keep the token fresh for as long.
+    if (issued > now + Proof.CLOCKS_APART_SECONDS) {
+      throw new RefusalException(Reason.NOT_YET_VALID);
     }
-    throw isOld
-        ? new RefusalException(Reason.UNAVAILABLE, Due.inService(home))
-        : new RefusalException(Reason.HOME_SERVES);
+    long allowed = maxStaleness == null ? UNLISTED_STALENESS_SECONDS : maxStaleness.toSeconds();
+    if (now - issued <= allowed) {
+      return Status.VALID;
+    }
+    if (!acceptsUnknown) {
+      throw new RefusalException(Reason.STALE);
+    }
+    return new Status(Status.Answer.UNKNOWN, Optional.of(Instant.ofEpochSecond(issued)));
   }
 }

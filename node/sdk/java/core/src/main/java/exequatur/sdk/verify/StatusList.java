@@ -17,6 +17,9 @@ final class StatusList {
   // Ten million statuses of one bit. A few compressed bytes can expand to far more.
   private static final int ARRAY_BYTES_MAX = 1_250_000;
 
+  /** The key that has signed it. */
+  final PublishedKey key;
+
   final long fetched;
   final long expires;
   final long ttl;
@@ -30,7 +33,8 @@ final class StatusList {
   private final byte[] array;
 
   /** Throws IllegalArgumentException if the claims are malformed. */
-  StatusList(Map<String, Object> claims, long now) {
+  StatusList(Map<String, Object> claims, PublishedKey key, long now) {
+    this.key = key;
     fetched = now;
     expires = Claims.seconds(claims.get("exp"));
     ttl = Claims.seconds(claims.get("ttl"));

@@ -18,19 +18,23 @@ public interface Transport {
     void onEvent(String name, String id, Map<String, Object> data);
   }
 
+  /** An address answers with the status 410, as a status list's does while a stand-in serves. */
+  final class GoneException extends IOException {
+    private static final long serialVersionUID = 1L;
+
+    /** Creates the failure of a request for this address. */
+    public GoneException(String url) {
+      super(url + " answers with the status 410, not 200");
+    }
+  }
+
   /**
    * Returns a document past any cache on the way, or nothing for the status 404.
    *
+   * @throws GoneException for the status 410
    * @throws IOException for any other failure, or more than {@code bytesMax} bytes
    */
   Optional<byte[]> get(String url, int bytesMax) throws IOException;
-
-  /**
-   * Returns true for the status 204, and false for a server error or no answer within a second.
-   *
-   * @throws IOException for any other status, which tells nothing
-   */
-  boolean isInService(String url) throws IOException, InterruptedException;
 
   /**
    * Passes on the events of a feed until it ends.

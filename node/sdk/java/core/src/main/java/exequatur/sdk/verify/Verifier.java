@@ -60,7 +60,7 @@ public final class Verifier implements AutoCloseable {
     if (options.warmUp && transport instanceof HttpTransport) {
       WarmUp.once();
     }
-    fetcher = new Fetcher(service, transport, options);
+    fetcher = new Fetcher(service.issuer, transport, options);
     hints = new Hints(options);
     maxWait = options.maxWait;
     int processors = Runtime.getRuntime().availableProcessors();
@@ -74,7 +74,7 @@ public final class Verifier implements AutoCloseable {
             Fetcher::daemon);
     // Its threads end by themselves, so requests that wait during `close` still get their answer.
     resumer.allowCoreThreadTimeOut(true);
-    transport.attach((name, id, data) -> service.home.takeEvent(name, data, fetcher.now()));
+    transport.attach((name, id, data) -> service.issuer.takeEvent(name, data, fetcher.now()));
   }
 
   /**
@@ -111,8 +111,8 @@ public final class Verifier implements AutoCloseable {
    * Returns the status of a token that another library has verified. It checks neither signature,
    * audience, times nor binding, and blocks as {@link #verify} does.
    *
-   * @throws RefusalException if the claims are not those of a token of the region or of a stand-in
-   *     that serves, or a document is not available
+   * @throws RefusalException if the claims are not those of a token of the region, a document is
+   *     not available, or the token is {@link Reason#STALE}
    */
   public Status status(Map<String, ?> claims) throws RefusalException {
     return inquiry(claims).await();
@@ -135,7 +135,7 @@ public final class Verifier implements AutoCloseable {
 
   /** Returns the time up to which every revocation of the home region's lists in use is known. */
   public Optional<Instant> asOf() {
-    Issuer.Revocations known = service.home.revocations();
+    Issuer.Revocations known = service.issuer.revocations();
     long ofLists =
         known.lists().values().stream()
             .mapToLong(list -> list.asOf == null ? 0 : list.asOf)
@@ -179,7 +179,6 @@ public final class Verifier implements AutoCloseable {
   private final class Call<T> {
     private final Rule<T> rule;
     private final List<Due> tried = new ArrayList<>();
-    private final long began = fetcher.now();
     private long deadline;
 
     Call(Rule<T> rule) {
@@ -216,17 +215,7 @@ public final class Verifier implements AutoCloseable {
     @SuppressWarnings("FutureReturnValueIgnored") // These renewals are for later requests.
     private T decide() throws RefusalException {
       fetcher.followFeed();
-      long now = fetcher.now();
-      Service.Decision<T> decision;
-      try {
-        decision = rule.decide(now, tried);
-      } catch (RefusalException first) {
-        RefusalException refusal = service.referToStandIn(first, began, now, tried);
-        for (Due due : refusal.background) {
-          fetcher.renew(due);
-        }
-        throw refusal;
-      }
+      Service.Decision<T> decision = rule.decide(fetcher.now(), tried);
       for (Due due : decision.due()) {
         fetcher.renew(due);
       }
@@ -258,10 +247,7 @@ public final class Verifier implements AutoCloseable {
   public static final class Builder {
     final String issuer;
     final String audience;
-
-    /** Null if they are discovered. */
-    List<String> standIns = List.of();
-
+    boolean homeKeysOnly;
     String feedAuthorization;
     String typ = "at+jwt";
     String baseUrl;
@@ -286,28 +272,11 @@ public final class Verifier implements AutoCloseable {
     }
 
     /**
-     * Accepts the tokens of these issuers while the region is out of service. They are {@code
-     * stand_in_issuers} of the region's metadata. By default there are none. This undoes {@link
-     * #discoverStandIns}.
+     * Accepts only the keys of the region itself, and so no token of a stand-in. The service is
+     * then unavailable in a failover.
      */
-    public Builder standIns(Collection<String> issuers) {
-      for (String url : issuers) {
-        Http.requireIssuer(Issuer.standIn(url).url);
-      }
-      standIns = List.copyOf(issuers);
-      return this;
-    }
-
-    /**
-     * Takes the stand-ins from the region's metadata whenever its keys are renewed, in place of
-     * {@link #standIns}.
-     *
-     * <p>A verifier that has verified none of the region's tokens before an outage knows no
-     * stand-in, and answers their tokens with 503. So name them if the service must be able to
-     * start during an outage.
-     */
-    public Builder discoverStandIns() {
-      standIns = null;
+    public Builder homeKeysOnly(boolean homeKeysOnly) {
+      this.homeKeysOnly = homeKeysOnly;
       return this;
     }
 
@@ -350,7 +319,8 @@ public final class Verifier implements AutoCloseable {
 
     /**
      * Sets for how long revocations may be unknown. The default is twice the {@code ttl} of the
-     * region's status lists and 30 s.
+     * region's status lists and 30 s. A stand-in's token is in no list, and is accepted for this
+     * time from its {@code iat}: by default for 150 s.
      */
     public Builder maxStaleness(Duration maxStaleness) {
       require(!maxStaleness.isNegative(), "the maximum staleness is negative: " + maxStaleness);

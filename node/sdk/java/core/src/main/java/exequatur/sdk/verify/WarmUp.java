@@ -29,7 +29,7 @@ import javax.net.ssl.SSLEngine;
  * Loads the classes that fetch and verify, by using them. Nothing leaves the process.
  *
  * <p>On a busy machine, a new JVM needs seconds for that. They would use up the first request's
- * wait for documents, and the second in which the home region must answer {@code /in-service}.
+ * wait for documents.
  */
 final class WarmUp {
   private static final System.Logger LOG = System.getLogger(Verifier.class.getName());

@@ -1,6 +1,5 @@
 package exequatur.sdk.client;
 
-import static exequatur.sdk.client.Regions.LONG;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -26,7 +25,6 @@ import java.security.KeyPair;
 import java.security.KeyPairGenerator;
 import java.security.Signature;
 import java.security.interfaces.EdECPrivateKey;
-import java.time.Duration;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.HashSet;
@@ -45,7 +43,6 @@ class ClientTest {
   private static final Service EU = Service.of("https://eu.example").inRegion("eu");
   private static final Service US = Service.of("https://us.example").inRegion("us");
   private static final Map<String, Object> HANG_UP = Map.of("hang_up", true);
-  private static final Map<String, Object> SILENT = Map.of("silent", true, "status", 400);
   private static final Map<String, Object> LATE =
       Map.of(
           "silent", true, "status", 200, "body", Map.of("access_token", "late", "expires_in", 300));
@@ -87,38 +84,6 @@ class ClientTest {
 
   private static List<String> tokensOf(Client client, String... people) {
     return Stream.of(people).map(name -> client.tokenFor(US, american(name)).value()).toList();
-  }
-
-  @Test
-  void aSilentRegionIsReplacedByItsStandIn() {
-    regions.answer(Map.of("eu", List.of(SILENT)));
-    regions.isStandingIn = true;
-    Client client = regions.client().timing(regions.timing(Duration.ZERO, LONG)).build();
-    assertEquals("us/for/eu 1", client.tokenFor(EU, european("ada")).value());
-  }
-
-  @Test
-  void aLateAnswerDoesNotWaitForASilentStandIn() {
-    regions.standInSays = Map.of("silent", true, "status", 503);
-    Client client = regions.client().timing(regions.timing(Duration.ZERO, LONG)).build();
-    assertEquals("eu 1", client.tokenFor(EU, european("ada")).value());
-  }
-
-  @Test
-  void aSilentRegionIsAskedAgainAfterFiveSeconds() throws Exception {
-    regions.answer(Map.of("eu", List.of(HANG_UP)));
-    regions.isStandingIn = true;
-    regions.homeSays = SILENT;
-    Client client = regions.client().timing(regions.timing(LONG, Duration.ofMillis(300))).build();
-    assertEquals("us/for/eu 1", client.tokenFor(EU, european("ada")).value());
-    regions.homeSays = Map.of("status", 204);
-    regions.seconds.addAndGet(4);
-    assertEquals("us/for/eu 2", client.tokenFor(EU, european("grace")).value());
-    regions.received();
-    regions.seconds.addAndGet(1);
-    client.tokenFor(EU, european("edsger"));
-    // On a busy machine even this answer may be late, so only the question is certain.
-    regions.await("eu in-service");
   }
 
   @Test
@@ -177,38 +142,15 @@ class ClientTest {
   }
 
   @Test
-  void theClientsOwnTokensFollowAStandInByTheSameRule() {
+  void theClientsOwnTokensAreKeptAndOutlastAnOutage() {
     Client client = regions.client().build();
-    regions.answer(Map.of("eu", List.of(HANG_UP, HANG_UP)));
+    regions.answer(Map.of("eu", List.of(HANG_UP)));
     assertThrows(UnavailableException.class, () -> client.tokenForItself(EU));
-    assertEquals(List.of("eu own", "us/for/eu in-service"), regions.lines());
-    regions.isStandingIn = true;
     Token token = client.tokenForItself(EU);
-    assertEquals(
-        List.of("eu own", "us/for/eu in-service", "eu in-service", "us/for/eu own"),
-        regions.lines());
-    regions.homeSays = Map.of("status", 204);
-    client.refused(token);
     assertEquals("eu 1", client.tokenForItself(EU).value());
-  }
-
-  @Test
-  void theClientsOwnTokensSendNoSecretToAStandInByDefault() {
-    regions.answer(Map.of("eu", List.of(HANG_UP)));
-    regions.isStandingIn = true;
-    Client client = regions.client(Credentials.secret("shop", "a secret")).build();
-    assertThrows(UnavailableException.class, () -> client.tokenForItself(EU));
-    assertEquals(List.of("eu own", "us/for/eu in-service", "eu in-service"), regions.lines());
-  }
-
-  @Test
-  void aClientWithAKeyNeedsNoPermissionForAStandIn() throws Exception {
-    ECKey key = newKey();
-    regions.answer(Map.of("eu", List.of(HANG_UP)));
-    regions.isStandingIn = true;
-    regions.client(Credentials.key("shop", key)).build().tokenFor(EU, european("ada"));
-    String assertion = regions.received().get(3).form().get("client_assertion");
-    assertEquals(regions.url("us/for/eu"), verified(assertion, key).get("aud"));
+    assertEquals(List.of("eu own", "eu own"), regions.lines());
+    client.refused(token);
+    assertEquals("eu 2", client.tokenForItself(EU).value());
   }
 
   @Test
@@ -313,7 +255,7 @@ class ClientTest {
     Federation plain =
         Federation.parse(
             """
-            {"regions": {"uk": {"issuer": "http://127.0.0.1.uk.example", "stand_ins": []}},
+            {"regions": {"uk": {"issuer": "http://127.0.0.1.uk.example"}},
              "home_regions": {}}
             """);
     ECKey key = newKey();
@@ -330,7 +272,7 @@ class ClientTest {
                     Client.builder(
                             Federation.parse(
                                 """
-                {"regions": {"eu": {"issuer": "https://eu.example/", "stand_ins": []}}, "home_regions": {}}
+                {"regions": {"eu": {"issuer": "https://eu.example/"}}, "home_regions": {}}
                 """))
                         .credentials("eu", Credentials.secret("shop", "s"))
                         .build(),

@@ -22,10 +22,10 @@ import org.junit.jupiter.api.TestFactory;
 /** Runs {@code vectors/client.json}, which all client libraries share. */
 class ClientVectorsTest {
   private static final Set<String> CASE_MEMBERS =
-      Set.of("name home issuer opaque with_claims logged_out secret_to_stand_ins calls".split(" "));
+      Set.of("name home issuer opaque with_claims logged_out calls".split(" "));
   private static final Set<String> CALL_MEMBERS =
       Set.of(
-          ("service claims after answers standing_in home_says refused requests token "
+          ("service claims after answers refused requests token "
                   + "error id retry_after max_age says")
               .split(" "));
   private static final Map<String, Class<?>> ERRORS =
@@ -45,19 +45,12 @@ class ClientVectorsTest {
   private static void run(Map<String, Object> vector) {
     assertTrue(CASE_MEMBERS.containsAll(vector.keySet()), vector.keySet().toString());
     try (Regions regions = new Regions()) {
-      Client.Builder builder = regions.client(Credentials.secret("shop", "a secret"));
-      if (!Boolean.FALSE.equals(vector.get("secret_to_stand_ins"))) {
-        builder.secretToStandIns(true);
-      }
-      Client client = builder.build();
+      Client client = regions.client().build();
       Token last = null;
       for (Map<String, Object> call : objects(vector.get("calls"))) {
         assertTrue(CALL_MEMBERS.containsAll(call.keySet()), call.keySet().toString());
         regions.seconds.addAndGet((Long) call.getOrDefault("after", 0L));
         regions.answer(Json.object(call.get("answers")));
-        regions.isStandingIn = isSet(call, "standing_in");
-        regions.homeSays =
-            call.containsKey("home_says") ? Map.of("status", call.get("home_says")) : null;
         if (isSet(call, "refused")) {
           client.refused(last);
         }
@@ -135,24 +128,20 @@ class ClientVectorsTest {
             .toList();
     try (Regions regions = new Regions()) {
       for (String resource : Json.object(VECTORS.get("services")).keySet()) {
-        for (boolean isLost : List.of(false, true)) {
-          for (List<Map<String, Object>> pair : pairs) {
-            regions.answer(Map.of("eu", pair, "us", pair, "ap", pair, "us/for/eu", pair));
-            regions.isStandingIn = isLost;
-            regions
-                .client()
-                .build()
-                .tokenForAsync(service(resource), GlobalToken.accessToken(text))
-                .exceptionally(failure -> null)
-                .join();
-            Set<String> got =
-                regions.received().stream()
-                    .filter(request -> has(request, text))
-                    .map(Regions.Request::issuer)
-                    .collect(Collectors.toSet());
-            Set<String> allowed = isLost ? Set.of("eu", "us/for/eu") : Set.of("eu");
-            assertTrue(got.contains("eu") && allowed.containsAll(got), got + " after " + pair);
-          }
+        for (List<Map<String, Object>> pair : pairs) {
+          regions.answer(Map.of("eu", pair, "us", pair, "ap", pair));
+          regions
+              .client()
+              .build()
+              .tokenForAsync(service(resource), GlobalToken.accessToken(text))
+              .exceptionally(failure -> null)
+              .join();
+          Set<String> got =
+              regions.received().stream()
+                  .filter(request -> has(request, text))
+                  .map(Regions.Request::issuer)
+                  .collect(Collectors.toSet());
+          assertEquals(Set.of("eu"), got, pair::toString);
         }
       }
     }

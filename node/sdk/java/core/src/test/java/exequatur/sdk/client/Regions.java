@@ -27,13 +27,13 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /**
  * The regions {@code eu}, {@code us} and {@code ap} on loopback, which record what they get and
- * answer as a test says. {@code us} stands in for {@code eu} at {@code /for/eu}.
+ * answer as a test says.
  */
 final class Regions implements AutoCloseable {
   static final Map<String, Object> VECTORS = readVectors();
 
   /** A region does not count as silent because the machine pauses. */
-  static final Duration LONG = Duration.ofMinutes(2);
+  private static final Duration LONG = Duration.ofMinutes(2);
 
   private static final HttpClient HTTP =
       HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
@@ -55,9 +55,6 @@ final class Regions implements AutoCloseable {
   /** Ends the wait of all answers that are {@code silent}. */
   final CompletableFuture<Void> speak = new CompletableFuture<>();
 
-  volatile boolean isStandingIn;
-  volatile Map<String, Object> homeSays;
-  volatile Map<String, Object> standInSays;
   private final Map<String, HttpServer> servers = new HashMap<>();
   private final ExecutorService threads = Executors.newCachedThreadPool();
   private final List<Request> requests = new ArrayList<>();
@@ -90,31 +87,27 @@ final class Regions implements AutoCloseable {
     return "e30." + Jose.encode(Json.write(claims).getBytes(UTF_8)) + ".bm90IHNpZ25lZA";
   }
 
-  String url(String issuer) {
-    int port = servers.get(issuer.substring(0, 2)).getAddress().getPort();
-    return "http://localhost:" + port + issuer.substring(2);
-  }
-
-  Timing timing(Duration silence, Duration question) {
-    return new Timing(() -> Duration.ofSeconds(seconds.get()).toNanos(), LONG, silence, question);
+  String url(String region) {
+    return "http://localhost:" + servers.get(region).getAddress().getPort();
   }
 
   Client.Builder client() {
-    return client(Credentials.secret("shop", "a secret")).secretToStandIns(true);
+    return client(Credentials.secret("shop", "a secret"));
   }
 
   Client.Builder client(Credentials credentials) {
     Map<String, Object> regions = new HashMap<>();
-    regions.put("sa", Map.of("issuer", "http://127.0.0.1:1", "stand_ins", List.of()));
+    regions.put("sa", Map.of("issuer", "http://127.0.0.1:1"));
     for (String name : servers.keySet()) {
-      List<String> standIns = name.equals("eu") ? List.of(url("us/for/eu")) : List.of();
-      regions.put(name, Map.of("issuer", url(name), "stand_ins", standIns));
+      regions.put(name, Map.of("issuer", url(name)));
     }
     String file =
         Json.write(Map.of("regions", regions, "home_regions", VECTORS.get("home_regions")));
     Client.Builder builder = Client.builder(Federation.parse(file));
     servers.keySet().forEach(name -> builder.credentials(name, credentials));
-    return builder.httpClient(HTTP).timing(timing(LONG, LONG));
+    return builder
+        .httpClient(HTTP)
+        .timing(new Timing(() -> Duration.ofSeconds(seconds.get()).toNanos(), LONG));
   }
 
   /** Sets, for each issuer, the answers that it gives before its usual ones. */
@@ -151,11 +144,7 @@ final class Regions implements AutoCloseable {
           form.put(parts[0], URLDecoder.decode(parts[1], UTF_8));
         }
       }
-      String path = exchange.getRequestURI().getPath();
-      int slash = path.lastIndexOf('/');
-      String kind = form.isEmpty() ? path.substring(slash + 1) : kind(form);
-      Request request =
-          new Request(region + path.substring(0, slash), kind, form, exchange.getRequestHeaders());
+      Request request = new Request(region, kind(form), form, exchange.getRequestHeaders());
       Map<String, Object> answer = choose(request);
       if (answer.containsKey("silent")) {
         speak.join();
@@ -181,11 +170,6 @@ final class Regions implements AutoCloseable {
     requests.add(request);
     notifyAll();
     String issuer = request.issuer();
-    if (request.form().isEmpty()) {
-      boolean isHome = issuer.equals("eu");
-      Map<String, Object> said = isHome ? homeSays : standInSays;
-      return said != null ? said : Map.of("status", isHome == isStandingIn ? 503 : 204);
-    }
     Queue<Object> given = answers.get(issuer);
     if (given != null && !given.isEmpty()) {
       return Json.object(given.remove());
@@ -219,10 +203,8 @@ final class Regions implements AutoCloseable {
             ? given
             : Json.write(Json.object(answer.get("body")));
     byte[] body = text.getBytes(UTF_8);
-    exchange.sendResponseHeaders(status, status == 204 ? -1 : body.length);
-    if (status != 204) {
-      exchange.getResponseBody().write(body);
-    }
+    exchange.sendResponseHeaders(status, body.length);
+    exchange.getResponseBody().write(body);
   }
 
   @Override

@@ -29,12 +29,10 @@ class VectorsTest {
   private static final Set<String> STEP_MEMBERS =
       Set.of(
           "at",
-          "began",
-          "issuer",
           "keys",
           "list_keys",
           "list",
-          "in_service",
+          "gone",
           "event",
           "data",
           "request",
@@ -76,11 +74,11 @@ class VectorsTest {
       assertTrue(
           STEP_MEMBERS.containsAll(step.keySet()), () -> "an unknown member in " + step.keySet());
       long now = (Long) step.getOrDefault("at", vectors.get("now"));
-      Issuer issuer = service.issuer((String) step.getOrDefault("issuer", service.home.url));
+      Issuer issuer = service.issuer;
       if (step.containsKey("keys") || step.containsKey("list")) {
         takeDocument(issuer, step, now);
-      } else if (step.get("in_service") instanceof Boolean isInService) {
-        issuer.takeAnswer(isInService, now);
+      } else if (step.get("gone") instanceof String uri) {
+        issuer.takeGone(uri, now);
       } else if (step.get("event") instanceof String name) {
         issuer.takeEvent(name, Json.object(step.get("data")), now);
       } else {
@@ -96,7 +94,6 @@ class VectorsTest {
     options.forEach(
         (name, value) -> {
           switch (name) {
-            case "stand_ins" -> builder.standIns(Claims.strings(value));
             case "typ" -> builder.typ((String) value);
             case "base_url" -> builder.baseUrl((String) value);
             case "max_staleness" -> builder.maxStaleness(Duration.ofSeconds((Long) value));
@@ -160,20 +157,17 @@ class VectorsTest {
         answer.put("client", access.client());
         answer.put("scopes", access.scopes().stream().sorted().toList());
         answer.put("roles", access.roles());
-        access.home().ifPresent(home -> answer.put("home", home));
         since = access.since();
         due = decision.due();
       }
-    } catch (RefusalException first) {
-      RefusalException refusal =
-          service.referToStandIn(first, (Long) step.getOrDefault("began", now), now, List.of());
+    } catch (RefusalException refusal) {
       answer.put("answer", refusal.reason().id());
       if (!step.containsKey("claims")) {
         answer.put("status", (long) refusal.status());
         answer.put("headers", refusal.headers());
       }
       since = refusal.since();
-      due = Stream.concat(Stream.ofNullable(refusal.due), refusal.background.stream()).toList();
+      due = Stream.ofNullable(refusal.due).toList();
     }
     since.ifPresent(time -> answer.put("since", time.getEpochSecond()));
     if (!due.isEmpty()) {

@@ -24,8 +24,10 @@ import java.net.http.HttpTimeoutException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.Base64;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
@@ -58,14 +60,15 @@ class VerifierTest {
   private final Map<String, HttpHandler> handlers = new ConcurrentHashMap<>();
   private final List<String> requests = new CopyOnWriteArrayList<>();
   private final Map<String, Object> metadata = new ConcurrentHashMap<>();
+  private final Instant start = Instant.now();
   private final AtomicLong secondsPassed = new AtomicLong();
   private final CompletableFuture<Void> gate = new CompletableFuture<>();
   private final HttpServer server =
       HttpServer.create(new InetSocketAddress(InetAddress.getByName("localhost"), 0), 0);
   private final String base = "http://localhost:" + server.getAddress().getPort();
-  private final String standIn = base + "/us/for/eu";
   private final TestRegion home = new TestRegion(base + "/eu", AUDIENCE, 1);
   private final TestRegion other = new TestRegion(base + "/us", AUDIENCE, 2);
+  private final TestRegion standIn = new TestRegion(home.issuer(), AUDIENCE, 3);
   private Verifier verifier;
 
   VerifierTest() throws IOException {
@@ -75,26 +78,13 @@ class VerifierTest {
             home.issuer(),
             "jwks_uri",
             home.issuer() + "/jwks",
+            "home_jwks_uri",
+            home.issuer() + "/jwks/home",
             "status_list_jwks_uri",
             home.issuer() + "/jwks/status-lists",
             "revocation_feed_endpoint",
             home.issuer() + "/feed"));
     handlers.put("/eu" + METADATA, exchange -> answer(exchange, 200, Json.write(metadata)));
-    handlers.put(
-        "/us/for/eu" + METADATA,
-        exchange ->
-            answer(
-                exchange,
-                200,
-                Json.write(
-                    Map.of(
-                        "issuer",
-                        standIn,
-                        "jwks_uri",
-                        standIn + "/jwks",
-                        "status_list_jwks_uri",
-                        standIn + "/jwks/status-lists"))));
-    setStatus("/eu/in-service", 204);
     server.createContext(
         "/",
         exchange -> {
@@ -148,13 +138,13 @@ class VerifierTest {
   }
 
   @Test
-  void unknownKeysCauseOneFetchInTenSeconds() {
+  void unknownKeysCauseOneFetchInTwoSeconds() {
     verifier = builder().build();
     assertEquals("valid", outcome(home.token("")));
     String forged = other.token("", Map.of("iss", home.issuer()));
     assertEquals("key_unknown", outcome(forged));
     assertEquals(1, Collections.frequency(requests, "/eu/jwks"));
-    secondsPassed.set(10);
+    secondsPassed.set(2);
     assertEquals("key_unknown", outcome(forged));
     assertEquals("key_unknown", outcome(forged));
     assertEquals(2, Collections.frequency(requests, "/eu/jwks"));
@@ -259,81 +249,66 @@ class VerifierTest {
   }
 
   @Test
-  void aSlowStandInDelaysNoTokenOfTheHomeRegion() {
-    hold("/us/for/eu/jwks");
-    verifier = builder().standIns(List.of(standIn)).build();
-    CompletableFuture<Access> waiting = verifier.verifyAsync(Request.bearer(standInToken()));
+  void aRunningServiceFollowsAFailoverAndTheReturn() throws IOException {
+    verifier = builder().build();
+    String early = home.token("");
+    assertEquals("valid", outcome(early));
+
+    setStatus("/eu/jwks", 503);
+    setStatus(listPath(), 503);
+    // The regions of this test have the real time, of which a slow machine may use a minute.
+    secondsPassed.set(220);
+    assertEquals("unknown", outcome(early));
+    assertEquals("key_unknown", outcome(standInToken()));
+
+    failOver();
+    secondsPassed.addAndGet(2);
+    assertEquals("valid", outcome(standInToken()));
+    assertEquals("stale", outcome(early));
+
+    handlers.remove("/eu/jwks");
+    secondsPassed.addAndGet(300);
+    assertEquals("key_unknown", outcome(standInToken()));
+  }
+
+  @Test
+  void aServiceStartsWhileAStandInServesAndFollowsTheReturn() throws Exception {
+    failOver();
+    setStatus("/eu/feed", 503);
+    verifier = builder().feed("orders", "secret").build();
+    String token = standInToken();
+    assertEquals("valid", outcome(token));
+    assertEquals("stale", outcome(home.token("")));
+    Map<String, Object> claims = Jose.unverifiedClaims(home.token("")).orElseThrow();
+    assertEquals(
+        Reason.STALE,
+        assertThrows(RefusalException.class, () -> verifier.requireValid(claims)).reason());
+
+    handlers.remove(listPath());
     assertEquals("valid", outcome(home.token("")));
-    assertFalse(waiting.isDone());
-  }
-
-  @Test
-  void theHomeRegionDecidesAboutAStandIn() {
-    verifier = builder().standIns(List.of(standIn)).build();
-    assertEquals("home_serves", outcome(standInToken()));
-    setStatus("/eu/in-service", 404);
-    secondsPassed.addAndGet(2);
-    assertEquals("unavailable", outcome(standInToken()));
-    setStatus("/eu/in-service", 502);
-    secondsPassed.addAndGet(2);
-    assertEquals("valid", outcome(standInToken()));
-  }
-
-  @Test
-  void aHomeRegionThatDoesNotAnswerIsOutOfService() {
-    hold("/eu/in-service");
-    verifier = builder().standIns(List.of(standIn)).build();
-    assertEquals("valid", outcome(standInToken()));
+    secondsPassed.set(151);
+    assertEquals("stale", outcome(token));
   }
 
   @ParameterizedTest
-  @ValueSource(ints = {204, 404, 503})
-  void aTokenOfALostRegionGets401IfItsStandInServes(int ofStandIn) throws Exception {
-    setStatus("/eu" + METADATA, 502);
-    setStatus("/eu/in-service", 502);
-    setStatus("/us/for/eu/in-service", ofStandIn);
-    try (Verifier alone = builder().build()) {
-      assertThrows(RefusalException.class, () -> alone.verify(Request.bearer(home.token(""))));
-    }
-    assertEquals(List.of("/eu" + METADATA), requests);
-    verifier = builder().standIns(List.of(standIn)).build();
-    awaitOutcome(home.token(""), ofStandIn == 204 ? "stand_in_serves" : "unavailable");
+  @CsvSource({"true, 404", "true, 503", "false, 410"})
+  void only410ForAListMakesATokenStale(boolean isList, int status) {
+    setStatus(isList ? listPath() : "/eu/jwks", status);
+    verifier = builder().build();
+    assertEquals("unavailable", outcome(home.token("")));
   }
 
   @Test
-  void requestsDoNotWaitForASilentRegionWhileItsStandInServes() throws Exception {
-    hold("/eu" + METADATA);
-    hold("/eu/in-service");
-    setStatus("/us/for/eu/in-service", 204);
-    verifier = builder().maxWait(Duration.ofMillis(10)).standIns(List.of(standIn)).build();
-    String token = home.token("");
-    awaitOutcome(token, "stand_in_serves");
-    assertTrue(verifier.verifyAsync(Request.bearer(token)).isCompletedExceptionally());
-  }
-
-  @Test
-  void claimsOfAnEvacuatedRegionAreValidUntilRevocationsAreUnknown() throws Exception {
-    setStatus("/eu/in-service", 503);
-    setStatus("/us/for/eu/in-service", 204);
-    verifier = builder().maxStaleness(Duration.ofSeconds(100)).standIns(List.of(standIn)).build();
-    Map<String, Object> claims = Jose.unverifiedClaims(home.token("")).orElseThrow();
-    verifier.requireValid(claims);
-    home.cutOff(Duration.ofHours(1));
-    secondsPassed.set(110);
-    await(
-        () -> {
-          secondsPassed.incrementAndGet();
-          return assertThrows(RefusalException.class, () -> verifier.requireValid(claims)).reason()
-              == Reason.STAND_IN_SERVES;
-        });
-  }
-
-  /** A busy machine may take an answer of {@code /in-service} for silence, until it is old. */
-  private void awaitOutcome(String token, String expected) throws Exception {
-    await(
-        () ->
-            outcome(token).equals(expected)
-                || (secondsPassed.incrementAndGet() > 0 && outcome(token).equals(expected)));
+  void aServiceWithOnlyHomeKeysRefusesTheFailoverKey() throws IOException {
+    failOver();
+    verifier = builder().homeKeysOnly(true).build();
+    assertEquals("unavailable", outcome(standInToken()));
+    // After the return, `/jwks` has the failover key until its window ends.
+    handlers.remove("/eu/jwks/home");
+    handlers.remove(listPath());
+    secondsPassed.set(2);
+    assertEquals("key_unknown", outcome(standInToken()));
+    assertEquals("valid", outcome(home.token("")));
   }
 
   /** Prints how many classes the first request of a JVM loads. */
@@ -371,54 +346,6 @@ class VerifierTest {
     String count = new String(jvm.getInputStream().readAllBytes(), UTF_8);
     assertEquals(0, jvm.waitFor(), new String(jvm.getErrorStream().readAllBytes(), UTF_8));
     assertEquals(warmUp, Integer.parseInt(count) < 300, count);
-  }
-
-  @Test
-  void standInsAreNotDiscoveredByDefault() {
-    metadata.put("stand_in_issuers", List.of(standIn));
-    setStatus("/eu/in-service", 503);
-    verifier = builder().build();
-    assertEquals("valid", outcome(home.token("")));
-    assertEquals("issuer", outcome(standInToken()));
-  }
-
-  @Test
-  void discoveredStandInsOutlastAnOutageAndEndWithTheMetadata() throws Exception {
-    String insecure = "http://us.example/for/eu";
-    metadata.put("stand_in_issuers", List.of(insecure, "no URL", standIn));
-    verifier = builder().discoverStandIns().build();
-    assertEquals("valid", outcome(home.token("")));
-    assertEquals("issuer", outcome(other.token("", Map.of("iss", insecure, "exq_home", "eu"))));
-
-    HttpHandler working = handlers.get("/eu" + METADATA);
-    setStatus("/eu" + METADATA, 503);
-    setStatus("/eu/in-service", 503);
-    secondsPassed.set(120);
-    assertEquals(
-        "issuer",
-        outcome(other.token("", Map.of("iss", base + "/unnamed/for/eu", "exq_home", "eu"))));
-    assertFalse(requests.stream().anyMatch(path -> path.startsWith("/unnamed")));
-    String token = standInToken();
-    assertEquals("valid", outcome(token));
-
-    metadata.remove("stand_in_issuers");
-    handlers.put("/eu" + METADATA, working);
-    secondsPassed.addAndGet(2);
-    outcome(home.token(""));
-    await(() -> outcome(token).equals("issuer"));
-  }
-
-  @Test
-  void aRemovedStandInEndsWhileOnlyItsTokensArrive() throws Exception {
-    metadata.put("stand_in_issuers", List.of(standIn));
-    setStatus("/eu/in-service", 503);
-    verifier = builder().discoverStandIns().build();
-    assertEquals("valid", outcome(home.token("")));
-    String token = standInToken();
-    assertEquals("valid", outcome(token));
-    metadata.remove("stand_in_issuers");
-    secondsPassed.set(120);
-    await(() -> outcome(token).equals("issuer"));
   }
 
   @Test
@@ -495,15 +422,10 @@ class VerifierTest {
 
   @Test
   void aListThatWasRequestedBeforeAResetIsNotUsed() throws IOException {
-    String uri =
-        (String)
-            Json.object(
-                    Json.object(Jose.unverifiedClaims(home.token("")).orElseThrow().get("status"))
-                        .get("status_list"))
-                .get("uri");
-    String list = document(home, uri.substring(base.length()));
+    String uri = base + listPath();
+    String list = document(home, listPath());
     long now = Instant.now().getEpochSecond();
-    Issuer issuer = Issuer.region(home.issuer());
+    Issuer issuer = new Issuer(home.issuer());
     byte[] keys = document(home, "/eu/jwks").getBytes(UTF_8);
     issuer.takeKeys(keys, keys, now);
     issuer.takeEvent("reset", Map.of(), now);
@@ -544,11 +466,6 @@ class VerifierTest {
                 () -> Verifier.builder(home.issuer() + end, AUDIENCE))
             .getMessage();
     assertTrue(message.endsWith("write `" + home.issuer() + "`"), message);
-    message =
-        assertThrows(
-                IllegalArgumentException.class, () -> builder().standIns(List.of(standIn + end)))
-            .getMessage();
-    assertTrue(message.endsWith("write `" + standIn + "`"), message);
   }
 
   @ParameterizedTest
@@ -582,11 +499,6 @@ class VerifierTest {
     assertThrows(IllegalArgumentException.class, () -> Verifier.builder("https://eu.example", " "));
     assertThrows(
         IllegalArgumentException.class,
-        () -> builder().standIns(List.of("http://us.example/for/eu")));
-    assertThrows(
-        IllegalArgumentException.class, () -> builder().standIns(List.of("https://us.example")));
-    assertThrows(
-        IllegalArgumentException.class,
         () ->
             builder()
                 .httpClient(
@@ -594,7 +506,6 @@ class VerifierTest {
   }
 
   private Verifier.Builder builder() {
-    Instant start = Instant.now();
     Verifier.Builder builder =
         Verifier.builder(home.issuer(), AUDIENCE)
             .maxWait(Duration.ofMinutes(1))
@@ -612,8 +523,29 @@ class VerifierTest {
     }
   }
 
+  /** Returns a token without {@code status} that is issued now, by the verifier's clock. */
   private String standInToken() {
-    return other.token("", Map.of("iss", standIn, "exq_home", "eu"));
+    long now = start.getEpochSecond() + secondsPassed.get();
+    Map<String, Object> claims = new HashMap<>(Map.of("iat", now, "exp", now + 3600));
+    claims.put("status", null);
+    return standIn.token("", claims);
+  }
+
+  private String listPath() {
+    Object status = Jose.unverifiedClaims(home.token("")).orElseThrow().get("status");
+    return Json.string(Json.object(Json.object(status).get("status_list")), "uri")
+        .substring(base.length());
+  }
+
+  /** Answers as the region's balancer does while a stand-in serves. */
+  private void failOver() throws IOException {
+    List<Object> keys = new ArrayList<>();
+    for (TestRegion side : List.of(home, standIn)) {
+      keys.addAll((List<?>) Json.parseObject(document(side, "/eu/jwks")).get("keys"));
+    }
+    handlers.put("/eu/jwks", exchange -> answer(exchange, 200, Json.write(Map.of("keys", keys))));
+    setStatus("/eu/jwks/home", 503);
+    setStatus(listPath(), 410);
   }
 
   private void setStatus(String path, int status) {
@@ -632,10 +564,7 @@ class VerifierTest {
 
   private void publish(HttpExchange exchange) throws IOException {
     String path = exchange.getRequestURI().getPath();
-    answer(
-        exchange,
-        200,
-        document(path.startsWith("/eu/") ? home : other, path.replace("/for/eu", "")));
+    answer(exchange, 200, document(path.startsWith("/eu/") ? home : other, path));
   }
 
   private String document(TestRegion region, String path) throws IOException {

@@ -12,8 +12,6 @@ import org.springframework.core.io.Resource;
  * @param federation the file that {@code exequatur config export} writes; required
  * @param key a private JWK with {@code alg} and {@code kid}, for each region in which the client
  *     has no other credentials ({@code private_key_jwt})
- * @param secretToStandIns whether stand-ins may receive the client's secret, which they could use
- *     in the home region
  * @param loginToken which token of an {@code oauth2Login} is the global token
  * @param regions the credentials in regions other than a registration's provider, by name
  * @param registrations what Spring's registrations have no property for, by registration id
@@ -22,7 +20,6 @@ import org.springframework.core.io.Resource;
 public record ExequaturClientProperties(
     Resource federation,
     Resource key,
-    boolean secretToStandIns,
     @DefaultValue("access-token") LoginToken loginToken,
     @DefaultValue Map<String, Region> regions,
     @DefaultValue Map<String, Registration> registrations) {

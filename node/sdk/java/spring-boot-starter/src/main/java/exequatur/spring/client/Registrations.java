@@ -188,8 +188,7 @@ final class Registrations {
   }
 
   private Client newClient(Account account) {
-    Client.Builder builder =
-        Client.builder(federation).secretToStandIns(properties.secretToStandIns());
+    Client.Builder builder = Client.builder(federation);
     for (String region : federation.issuers().keySet()) {
       Credentials credentials = credentials(region, account);
       if (credentials != null) {

@@ -11,7 +11,7 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
  * Turns the {@code issuer-uri} of a provider that is a region into its {@code token-uri}.
  *
  * <p>Otherwise Boot fetches the region's metadata at the start, and the application cannot start
- * during the very outage that a stand-in is for.
+ * while the region is down.
  */
 record WithoutDiscovery(ObjectProvider<Registrations> registrations) implements BeanPostProcessor {
   @Override

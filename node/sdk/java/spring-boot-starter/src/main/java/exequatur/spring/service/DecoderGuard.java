@@ -35,7 +35,7 @@ final class DecoderGuard {
               + type.getSimpleName()
               + " "
               + List.of(beans.getBeanNamesForType(type))
-              + " replaces the one that checks audience, revocations and stand-ins",
+              + " replaces the one that checks audience and revocations",
           REMEDY);
     }
   }
@@ -55,7 +55,7 @@ final class DecoderGuard {
         Stream.of(authentication.getCredentials(), authentication.getPrincipal())
             .filter(Jwt.class::isInstance)
             .map(Jwt.class::cast)
-            .filter(jwt -> issuer.equals(jwt.getClaimAsString("iss")) || jwt.hasClaim("exq_home"))
+            .filter(jwt -> issuer.equals(jwt.getClaimAsString("iss")))
             .map(Jwt::getTokenValue)
             .filter(value -> !value.equals(seen))
             .findFirst();
@@ -63,7 +63,7 @@ final class DecoderGuard {
       LOG.warn(
           "A filter chain has accepted a token of "
               + issuer
-              + " or of a stand-in without the starter's decoder, so the starter verifies such tokens again. The usual cause is `decoder(...)`, `jwkSetUri(...)` or `authenticationManagerResolver(...)`. "
+              + " without the starter's decoder, so the starter verifies such tokens again. The usual cause is `decoder(...)`, `jwkSetUri(...)` or `authenticationManagerResolver(...)`. "
               + REMEDY);
     }
     return token;

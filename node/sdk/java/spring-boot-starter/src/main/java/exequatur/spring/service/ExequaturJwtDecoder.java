@@ -13,7 +13,7 @@ import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
 
 /**
- * Verifies the tokens of a region and its stand-ins, with their revocations and bindings.
+ * Verifies the tokens of a region, with their revocations and bindings.
  *
  * <p>It reads the current request from {@link RequestContextHolder}. Without one, it refuses bound
  * tokens.

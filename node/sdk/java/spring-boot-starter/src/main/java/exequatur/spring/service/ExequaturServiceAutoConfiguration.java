@@ -66,17 +66,7 @@ public final class ExequaturServiceAutoConfiguration {
     SettingsException.explain(
         () -> builder.maxWait(properties.maxWait()), "Correct `exequatur.max-wait`");
     builder.acceptUnknown(properties.acceptUnknown());
-    if (properties.standIns() == null) {
-      builder.discoverStandIns();
-      LOG.info(
-          "The stand-ins of "
-              + settings.issuer()
-              + " are learned from its metadata, with its first token. Until then their tokens get 503: set `exequatur.stand-ins` so that this service can start during an outage");
-    } else {
-      SettingsException.explain(
-          () -> builder.standIns(properties.standIns()), "Correct `exequatur.stand-ins`");
-      LOG.info("The stand-ins of " + settings.issuer() + " are set to " + properties.standIns());
-    }
+    builder.homeKeysOnly(properties.homeKeysOnly());
     ExequaturServiceProperties.Feed feed = properties.feed();
     if (feed != null) {
       if (!StringUtils.hasText(feed.clientId()) || !StringUtils.hasText(feed.clientSecret())) {

@@ -2,7 +2,6 @@ package exequatur.spring.service;
 
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
-import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.boot.convert.DurationUnit;
@@ -10,12 +9,11 @@ import org.springframework.boot.convert.DurationUnit;
 /**
  * The optional settings of a service.
  *
- * @param standIns Issuers whose tokens are accepted while the region is out of service. An empty
- *     value means none. If unset, they are learned from the region's metadata, which a service that
- *     starts during an outage cannot read.
+ * @param homeKeysOnly Whether to accept only the keys of the region itself, and so no token of a
+ *     stand-in. The service is then unavailable in a failover.
  * @param feed Client that follows the region's feed of revocations.
  * @param maxStaleness Time for which revocations may be unknown. Defaults to twice the 'ttl' of the
- *     region's status lists and 30 seconds.
+ *     region's status lists and 30 seconds, and to 150 seconds for a stand-in's token.
  * @param acceptUnknown Whether to accept tokens also after the maximum staleness.
  * @param typ Type of the tokens: 'JWT' if the region's resource says so.
  * @param baseUrl Address of the service's root in proofs of possession (DPoP). Defaults to the host
@@ -27,7 +25,7 @@ import org.springframework.boot.convert.DurationUnit;
  */
 @ConfigurationProperties("exequatur")
 public record ExequaturServiceProperties(
-    List<String> standIns,
+    @DefaultValue("false") boolean homeKeysOnly,
     Feed feed,
     @DurationUnit(ChronoUnit.SECONDS) Duration maxStaleness,
     @DefaultValue("false") boolean acceptUnknown,

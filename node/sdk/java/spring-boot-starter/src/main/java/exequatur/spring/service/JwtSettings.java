@@ -65,9 +65,7 @@ record JwtSettings(String issuerUri, List<String> audiences, String principalCla
       Environment environment = context.getEnvironment();
       return !present(environment, "issuer-uri", "jwk-set-uri", "public-key-location", "audiences")
               .isEmpty()
-          || Binder.get(environment)
-              .bind("exequatur.stand-ins", Bindable.listOf(String.class))
-              .isBound();
+          || Binder.get(environment).bind("exequatur.home-keys-only", Boolean.class).isBound();
     }
   }
 

@@ -175,12 +175,9 @@ abstract class ClientContract {
   }
 
   @Test
-  void aKeyFollowsTheStandInAndASecretDoesNot() throws Exception {
-    world.isEuLost = true;
-    assertThat(get("/call/orders", world.globalToken("eu")).statusCode()).isEqualTo(503);
-    assertThat(world.at("/us/for/eu/token")).isEmpty();
-    assertThat(get("/call/job", world.globalToken("eu")).body()).startsWith("Bearer us/for/eu-");
-    assertThat(world.at("/us/for/eu/token").get(0).form())
+  void aClientGetsItsOwnTokenWithItsKey() throws Exception {
+    assertThat(get("/call/job", world.globalToken("eu")).body()).startsWith("Bearer eu-");
+    assertThat(world.at("/eu/token").get(0).form())
         .containsOnlyKeys("grant_type", "client_assertion", "client_assertion_type")
         .containsEntry("grant_type", "client_credentials");
   }

@@ -85,7 +85,7 @@ class ExequaturClientAutoConfigurationTest {
             .withConfiguration(AutoConfigurations.of(ExequaturClientAutoConfiguration.class));
     runner.run(context -> assertThat(context).hasNotFailed().doesNotHaveBean(Registrations.class));
     runner
-        .withPropertyValues("exequatur.client.secret-to-stand-ins=true")
+        .withPropertyValues("exequatur.client.login-token=id-token")
         .run(
             context ->
                 assertThat(context)
@@ -150,15 +150,11 @@ class ExequaturClientAutoConfigurationTest {
 
   @Test
   void theOptionsReachTheRegions() {
-    runner(
-            "exequatur.client.secret-to-stand-ins=true",
-            "exequatur.client.registrations.orders.in-home-region=true")
+    runner("exequatur.client.registrations.orders.in-home-region=true")
         .run(
             context -> {
               assertThat(value(authorize(context, "orders", bearer("us")))).startsWith("us-");
-              world.isEuLost = true;
-              assertThat(value(authorize(context, "orders", bearer("eu"))))
-                  .startsWith("us/for/eu-");
+              assertThat(value(authorize(context, "orders", bearer("eu")))).startsWith("eu-");
             });
   }
 

@@ -32,8 +32,8 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * An identity provider, the regions {@code eu} and {@code us}, the stand-in of {@code eu}, and a
- * service that answers with the {@code Authorization} that it gets.
+ * An identity provider, the regions {@code eu} and {@code us}, and a service that answers with the
+ * {@code Authorization} that it gets.
  */
 final class World implements AutoCloseable {
   private static final String EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange";
@@ -48,7 +48,6 @@ final class World implements AutoCloseable {
   final Set<String> revoked = ConcurrentHashMap.newKeySet();
 
   volatile Refusal refusal;
-  volatile boolean isEuLost;
   private final AtomicInteger issued = new AtomicInteger();
   private final RSAKey key =
       new RSAKeyGenerator(2048).keyID("k").algorithm(JWSAlgorithm.RS256).generate();
@@ -63,8 +62,8 @@ final class World implements AutoCloseable {
     Files.writeString(
         folder.resolve("federation.json"),
         """
-        {"regions": {"eu": {"issuer": "URL/eu", "stand_ins": ["URL/us/for/eu"]},
-                     "us": {"issuer": "URL/us", "stand_ins": []}},
+        {"regions": {"eu": {"issuer": "URL/eu"},
+                     "us": {"issuer": "URL/us"}},
          "home_regions": {"URL/idp": {"from": "/home", "map": {"eu": "eu", "us": "us"}}}}
         """
             .replace("URL", url("")));
@@ -155,7 +154,6 @@ final class World implements AutoCloseable {
   void reset() {
     requests.clear();
     refusal = null;
-    isEuLost = false;
   }
 
   private void serve(HttpExchange exchange) throws IOException {
@@ -197,16 +195,14 @@ final class World implements AutoCloseable {
                       "id_token",
                       idToken)));
         }
-        case "/eu/in-service" -> send(exchange, isEuLost ? 503 : 204, "");
-        case "/us/for/eu/in-service" -> send(exchange, isEuLost ? 204 : 503, "");
-        case "/eu/token", "/us/token", "/us/for/eu/token" -> issue(exchange, path);
+        case "/eu/token", "/us/token" -> issue(exchange, path);
         default -> send(exchange, 503, "");
       }
     }
   }
 
   private void issue(HttpExchange exchange, String path) throws IOException {
-    Refusal given = isEuLost && path.equals("/eu/token") ? new Refusal(502, Map.of()) : refusal;
+    Refusal given = refusal;
     if (given != null) {
       if (given.status() == 503) {
         exchange.getResponseHeaders().add("Retry-After", "60");

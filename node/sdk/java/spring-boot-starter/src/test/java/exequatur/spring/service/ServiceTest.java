@@ -39,6 +39,7 @@ import java.security.cert.X509Certificate;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -96,7 +97,6 @@ import reactor.core.scheduler.Schedulers;
 @Timeout(120)
 class ServiceTest {
   private static final String HOME = "https://eu.test";
-  private static final String STAND_IN = "https://us.test/for/eu";
   private static final String AUDIENCE = "https://service.test";
   private static final String JWT = JwtSettings.PREFIX + ".";
   private static final HttpClient CLIENT =
@@ -104,6 +104,7 @@ class ServiceTest {
 
   private final TestRegion home = new TestRegion(HOME, AUDIENCE, 1);
   private final TestRegion other = new TestRegion("https://us.test", AUDIENCE, 2);
+  private final TestRegion standIn = new TestRegion(HOME, AUDIENCE, 3);
   private final Network network = new Network();
   private final List<String> warnings = new CopyOnWriteArrayList<>();
   private ConfigurableApplicationContext context;
@@ -143,8 +144,8 @@ class ServiceTest {
     home.cutOff(Duration.ofHours(1));
     assertUnavailable(get("/", home.token("")));
 
-    network.isHomeDown = true;
-    // The 503 has made the service ask the region, whose 204 counts for two seconds.
+    network.isFailedOver = true;
+    // The keys are fetched once in two seconds.
     for (int attempt = 0;
         attempt < 600 && get("/", standInToken()).statusCode() == 401;
         attempt++) {
@@ -162,7 +163,7 @@ class ServiceTest {
         .isEqualTo("test-client [ROLE_editor, SCOPE_orders:read]");
     assertThat(get("/edit", home.token("orders:read")).statusCode()).isEqualTo(403);
     assertRefused(get("/", home.token("", Map.of("sub", "mallory"))), "not her");
-    assertRefused(get("/", standInToken()), "the home region serves");
+    assertRefused(get("/", standInToken()), "does not publish");
     home.revoke(token);
     assertRefused(get("/edit", token), "revoked");
     home.cutOff(Duration.ofHours(1));
@@ -252,22 +253,21 @@ class ServiceTest {
   }
 
   @Test
-  void aStartDuringAnOutageNeedsItsStandInsNamed() throws Exception {
+  void aStartDuringAnOutageGives503() throws Exception {
     network.isHomeDown = true;
     start(Stack.SERVLET, List.of());
     assertUnavailable(get("/", home.token("")));
-    assertUnavailable(get("/", standInToken()));
-    context.close();
-    start(Stack.SERVLET, List.of(), "exequatur.stand-ins=" + STAND_IN);
-    assertThat(get("/", standInToken()).statusCode()).isEqualTo(200);
   }
 
   @ParameterizedTest
   @EnumSource
-  void aTokenOfALostRegionGets401IfItsStandInServes(Stack stack) throws Exception {
-    network.isHomeDown = true;
-    start(stack, List.of(), "exequatur.stand-ins=" + STAND_IN);
-    assertRefused(get("/", home.token("")), "get a token from its stand-in");
+  void aStartWhileAStandInServesNeedsNoSetting(Stack stack) throws Exception {
+    network.isFailedOver = true;
+    start(stack, List.of());
+    assertThat(get("/", standInToken()).statusCode()).isEqualTo(200);
+    assertRefused(get("/", home.token("")), "get a new token");
+    network.isFailedOver = false;
+    assertThat(get("/", home.token("")).statusCode()).isEqualTo(200);
   }
 
   @Test
@@ -275,7 +275,7 @@ class ServiceTest {
     start(
         Stack.SERVLET,
         List.of(),
-        "exequatur.stand-ins=",
+        "exequatur.home-keys-only=true",
         "exequatur.max-staleness=7200",
         JWT + "authority-prefix=MAY_",
         "exequatur.feed.client-id=orders",
@@ -286,8 +286,7 @@ class ServiceTest {
         .isEqualTo(Http.basicAuthorization("orders", "sesame"));
     assertThat(context.getBean(ExequaturServiceProperties.class).toString())
         .doesNotContain("sesame");
-    network.isHomeDown = true;
-    assertRefused(get("/", standInToken()), "another issuer");
+    assertThat(network.requests).contains(HOME + "/jwks/home").doesNotContain(HOME + "/jwks");
   }
 
   @Test
@@ -315,7 +314,7 @@ class ServiceTest {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {JWT + "jwk-set-uri=" + HOME + "/jwks", "exequatur.stand-ins=" + STAND_IN})
+  @ValueSource(strings = {JWT + "jwk-set-uri=" + HOME + "/jwks", "exequatur.home-keys-only=true"})
   void itDoesNotStartWithoutAnIssuer(String property) {
     ApplicationContextRunner runner =
         new ApplicationContextRunner()
@@ -405,6 +404,7 @@ class ServiceTest {
     start(Stack.SERVLET, List.of(OwnDecoder.class), "exequatur.custom-decoder=true");
     String token = home.token("");
     assertThat(get("/", token).statusCode()).isEqualTo(200);
+    assertThat(get("/", standInToken()).statusCode()).isEqualTo(200);
     assertRefused(get("/", home.token("", Map.of("aud", "https://other.test"))), "another service");
     assertRefused(get("/", home.token("", Map.of("cnf", Map.of("other", "abc")))), "bound");
     home.revoke(token);
@@ -425,7 +425,7 @@ class ServiceTest {
     assertThat(get("/", token).statusCode()).isEqualTo(200);
     assertRefused(get("/", home.token("", Map.of("aud", "https://other.test"))), "another service");
     assertRefused(get("/", home.token("", Map.of("cnf", Map.of("other", "abc")))), "cnf");
-    assertRefused(get("/", standInToken()), "the home region serves");
+    assertRefused(get("/", standInToken()), "does not publish");
     home.revoke(token);
     assertRefused(get("/", token), "revoked");
     home.cutOff(Duration.ofHours(1));
@@ -444,7 +444,9 @@ class ServiceTest {
                   .filter(property -> property.containsKey("description"))
                   .map(property -> property.get("name")))
           .contains(
-              "exequatur.stand-ins", "exequatur.feed.client-secret", "exequatur.service.enabled");
+              "exequatur.home-keys-only",
+              "exequatur.feed.client-secret",
+              "exequatur.service.enabled");
     }
   }
 
@@ -484,7 +486,7 @@ class ServiceTest {
   }
 
   private String standInToken() {
-    return other.token("", Map.of("iss", STAND_IN, "exq_home", "eu"));
+    return standIn.token("", Collections.singletonMap("status", null));
   }
 
   private HttpResponse<String> get(String path, String token) throws Exception {
@@ -560,44 +562,33 @@ class ServiceTest {
         .build();
   }
 
-  /** The home region, and another one that stands in for it. */
+  /** The home region's balancer. */
   private final class Network implements Transport {
     final List<String> requests = new CopyOnWriteArrayList<>();
     final CompletableFuture<String> feedAuthorization = new CompletableFuture<>();
     volatile CompletableFuture<Void> gate = CompletableFuture.completedFuture(null);
     volatile boolean isHomeDown;
+    volatile boolean isFailedOver;
 
     @Override
     public Optional<byte[]> get(String url, int bytesMax) throws IOException {
       requests.add(url);
       gate.join();
-      boolean isOfHome = url.startsWith(HOME);
-      if (isOfHome && isHomeDown) {
+      if (isHomeDown) {
         throw new IOException("the region is down");
       }
-      if (url.endsWith("/openid-configuration")) {
-        String issuer = isOfHome ? HOME : STAND_IN;
-        return Optional.of(
-            Json.write(
-                    Map.of(
-                        "issuer",
-                        issuer,
-                        "jwks_uri",
-                        issuer + "/jwks",
-                        "status_list_jwks_uri",
-                        issuer + "/jwks/status-lists",
-                        "revocation_feed_endpoint",
-                        issuer + "/revocations",
-                        "stand_in_issuers",
-                        List.of(STAND_IN)))
-                .getBytes(UTF_8));
+      if (isFailedOver && url.contains("/statuslists/")) {
+        throw new GoneException(url);
       }
-      return (isOfHome ? home : other).transport().get(url.replace("/for/eu", ""), bytesMax);
-    }
-
-    @Override
-    public boolean isInService(String url) {
-      return url.startsWith(HOME) ? !isHomeDown : isHomeDown;
+      if (isFailedOver && url.endsWith("/jwks")) {
+        List<Object> keys = new ArrayList<>();
+        for (TestRegion side : List.of(home, standIn)) {
+          byte[] set = side.transport().get(url, bytesMax).orElseThrow();
+          keys.addAll((List<?>) Json.parseObject(set).get("keys"));
+        }
+        return Optional.of(Json.write(Map.of("keys", keys)).getBytes(UTF_8));
+      }
+      return home.transport().get(url, bytesMax);
     }
 
     @Override

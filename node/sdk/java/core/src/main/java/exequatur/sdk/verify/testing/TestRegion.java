@@ -23,6 +23,7 @@ import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.zip.DeflaterOutputStream;
 
@@ -115,7 +116,7 @@ public final class TestRegion {
 
   /**
    * Returns such a token with further claims. They may replace its own, such as {@code sub} and
-   * {@code exp}.
+   * {@code exp}. A claim that is null is left out: a stand-in's token has no {@code status}.
    */
   public synchronized String token(String scope, Map<String, ?> claims) {
     issued++;
@@ -133,6 +134,7 @@ public final class TestRegion {
         "status",
         Map.of("status_list", Map.of("idx", issued * INDEX_STEP % LIST_SIZE, "uri", list)));
     all.putAll(claims);
+    all.values().removeIf(Objects::isNull);
     return sign("at+jwt", all);
   }
 
@@ -235,7 +237,9 @@ public final class TestRegion {
       String document = null;
       if (url.equals(list)) {
         document = statusList();
-      } else if (url.equals(issuer + "/jwks") || url.equals(issuer + "/jwks/status-lists")) {
+      } else if (url.equals(issuer + "/jwks")
+          || url.equals(issuer + "/jwks/home")
+          || url.equals(issuer + "/jwks/status-lists")) {
         document = Json.write(Map.of("keys", List.of(jwk)));
       } else if (url.equals(issuer + "/.well-known/openid-configuration")) {
         document =
@@ -245,17 +249,14 @@ public final class TestRegion {
                     issuer,
                     "jwks_uri",
                     issuer + "/jwks",
+                    "home_jwks_uri",
+                    issuer + "/jwks/home",
                     "status_list_jwks_uri",
                     issuer + "/jwks/status-lists",
                     "revocation_feed_endpoint",
                     issuer + "/revocations"));
       }
       return Optional.ofNullable(document).map(text -> text.getBytes(UTF_8));
-    }
-
-    @Override
-    public boolean isInService(String url) {
-      return true;
     }
 
     @Override
