@@ -70,10 +70,9 @@ impl LiveReport {
             },
         );
         let gateways = self.gateways.iter().map(|figures| {
-            let GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost } =
+            let GatewayFigures { gateway, asked_at_home, allowed, denied, undecided, lost } =
                 figures;
-            let counts =
-                [refused_at_home, allowed, denied, undecided, lost].map(ToString::to_string);
+            let counts = [asked_at_home, allowed, denied, undecided, lost].map(ToString::to_string);
             [format!("`{gateway}`")].into_iter().chain(counts).collect()
         });
         let clients = self.clients.iter().filter(|client| client.has_asked()).map(|figures| {
@@ -114,7 +113,7 @@ impl LiveReport {
             ["Machine", "Out of service", "Token requests refused", "Served", "Figures"];
         let of_gateways = [
             "Gateway",
-            "Refused at home",
+            "Asked at home",
             "Allowed by the stand-in",
             "Denied there",
             "Undecided there",

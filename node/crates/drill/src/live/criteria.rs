@@ -148,13 +148,13 @@ fn stand_in(figures: &Figures) -> [Criterion; 3] {
 fn gateways(figures: &Figures) -> Criterion {
     let lost = figures.gateways.iter().map(|gateway| gateway.lost).sum();
     let asked = figures.gateways.iter().map(|gateway| {
-        gateway.refused_at_home.max(gateway.allowed + gateway.denied + gateway.undecided)
+        gateway.asked_at_home + gateway.allowed + gateway.denied + gateway.undecided
     });
     let requirement = format!(
         "The questions of every gateway reach the stand-in within {} s.",
         figures.switch_delay() + SWITCH_WITHIN.as_secs_f64()
     );
-    none("gateway_requests_lost", &requirement, lost, asked.sum(), "requests were lost")
+    none("gateway_requests_lost", &requirement, lost, asked.sum(), "were not decided there")
 }
 
 fn probe(figures: Option<&ProbeFigures>, delay: f64) -> Vec<Criterion> {

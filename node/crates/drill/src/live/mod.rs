@@ -95,7 +95,7 @@ pub struct Figures {
     /// For each period, the answered and the served token requests of the region, and those of the
     /// stand-in.
     pub issued: Vec<[u64; 4]>,
-    /// The gateways that asked the stand-in, or that the region refused.
+    /// The gateways that asked the stand-in, or the region while it was out of service.
     pub gateways: Vec<GatewayFigures>,
     /// The calls of the operator's service, if there were any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,15 +195,16 @@ impl MachineFigures {
 pub struct GatewayFigures {
     /// The gateway's client id.
     pub gateway: String,
-    /// The number that the region refused because it was out of service.
-    pub refused_at_home: u64,
+    /// The number that reached the region itself while it was out of service.
+    pub asked_at_home: u64,
     /// The number for which the stand-in let the request pass.
     pub allowed: u64,
     /// The number that the stand-in answered with 401 or 403.
     pub denied: u64,
     /// The number that the stand-in could not decide.
     pub undecided: u64,
-    /// The number without a decision after the switch. If the stand-in allowed none, all are lost.
+    /// The number that the stand-in did not decide after the switch, and that a real loss would have left
+    /// unanswered. If it allowed none, all that reached it count.
     pub lost: u64,
 }
 

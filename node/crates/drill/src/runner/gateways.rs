@@ -1,7 +1,8 @@
 //! Finds gateways whose questions do not reach the stand-in.
 //!
-//! After the switch, the balancer sends no question to the region. So one that the region still refuses
-//! comes from a gateway that names a machine in place of the balancer, and its request reached no service.
+//! After the switch, the balancer sends no question to the region. So one that still arrives there comes
+//! from a gateway that names a machine in place of the balancer. The region may answer it, because it checks
+//! the stand-in's tokens, but a region that is really lost would not.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -22,9 +23,9 @@ pub(super) struct Gateways {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Answers {
-    refused_at_home: u64,
+    asked_at_home: u64,
     at_stand_in: GatewayVerdicts,
-    /// The refusals of the region and of the stand-in during the switch.
+    /// The questions at the region, and those that the stand-in left undecided, during the switch.
     tolerated: (u64, u64),
 }
 
@@ -32,7 +33,7 @@ impl Gateways {
     /// Adds the counters of the region itself, at a time since the beginning of the drill.
     pub(super) fn note_home(&mut self, clients: &[ServedClient], at: Duration) {
         self.note(clients, at, |known, new| {
-            known.refused_at_home = known.refused_at_home.max(new.undecided);
+            known.asked_at_home = known.asked_at_home.max(new.undecided);
         });
     }
 
@@ -54,7 +55,7 @@ impl Gateways {
             let known = self.answers.entry(client.client.clone()).or_default();
             add(known, client.verdicts);
             if at <= self.delay + SWITCH_WITHIN {
-                known.tolerated = (known.refused_at_home, known.at_stand_in.undecided);
+                known.tolerated = (known.asked_at_home, known.at_stand_in.undecided);
             }
         }
     }
@@ -62,17 +63,17 @@ impl Gateways {
     /// Returns the figures. Gateways with lost requests come first, so that the limit removes none.
     pub(super) fn figures(self) -> Vec<GatewayFigures> {
         let figures = self.answers.into_iter().map(|(gateway, answers)| {
-            let Answers { refused_at_home, at_stand_in, tolerated } = answers;
+            let Answers { asked_at_home, at_stand_in, tolerated } = answers;
             let GatewayVerdicts { allowed, denied, undecided } = at_stand_in;
-            let answered = allowed.saturating_add(denied).saturating_add(undecided);
-            // A stand-in that has allowed nothing has not served this gateway, so every request is
-            // lost, even those of the switch.
-            let lost = if allowed == 0 {
-                refused_at_home.max(answered)
+            // A stand-in that has allowed nothing has not served this gateway, so every question there
+            // is lost, even those of the switch.
+            let lost_at_stand_in = if allowed == 0 {
+                denied.saturating_add(undecided)
             } else {
-                (refused_at_home - tolerated.0).saturating_add(undecided - tolerated.1)
+                undecided - tolerated.1
             };
-            GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost }
+            let lost = (asked_at_home - tolerated.0).saturating_add(lost_at_stand_in);
+            GatewayFigures { gateway, asked_at_home, allowed, denied, undecided, lost }
         });
         let mut all: Vec<_> = figures.collect();
         all.sort_by_key(|gateway| Reverse(gateway.lost));
@@ -87,11 +88,12 @@ mod tests {
 
     #[test]
     fn requests_are_lost_unless_the_stand_in_decides_them() {
-        // Refusals at home, and the stand-in's three kinds of answers: after 5 s, and after 60 s.
+        // Questions at home, and the stand-in's three kinds of answers: after 5 s, and after 60 s.
         for (case, early, late, lost) in [
             ("some tokens are invalid", [0, 4, 0, 0], [0, 57, 2, 0], 0),
             ("switches after a second", [1, 4, 0, 1], [1, 59, 0, 1], 0),
-            ("stays with the region", [5, 0, 0, 0], [60, 0, 0, 0], 60),
+            ("stays with the region", [5, 0, 0, 0], [60, 0, 0, 0], 55),
+            ("asks only during the switch", [1, 0, 0, 0], [1, 0, 0, 0], 0),
             ("one of two machines stays", [5, 5, 0, 0], [60, 60, 0, 0], 55),
             ("the stand-in denies every token", [0, 0, 5, 0], [0, 0, 60, 0], 60),
             ("the stand-in fails at times", [0, 5, 0, 0], [0, 57, 0, 3], 3),

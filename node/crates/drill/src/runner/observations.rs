@@ -430,7 +430,7 @@ mod tests {
         let many = 1_000_000;
         let gateway = GatewayFigures {
             gateway: id.clone(),
-            refused_at_home: many,
+            asked_at_home: many,
             allowed: many,
             denied: many,
             undecided: many,

@@ -8,7 +8,7 @@ use exequatur_platform::sync::lock;
 use exequatur_policy::client::ClientId;
 
 /// What clients got here since the last drill of their region began. The region itself counts only
-/// the requests that it refuses because it is out of service.
+/// while it is out of service.
 #[derive(Debug, Default)]
 pub(crate) struct ServedClients {
     pub(super) clients: Mutex<BTreeMap<ClientId, ClientOutcome>>,

@@ -142,12 +142,14 @@ impl Facade {
     }
 
     /// Counts the response to a gateway if it belongs to a failover: every response of a stand-in
-    /// that serves, and those of the region itself that send the gateway to the stand-in.
+    /// that serves, and every one of the region itself while it is out of service.
     pub(crate) fn count_verdict(&self, gateway: &ClientId, refused: Option<RefusalId>) {
         let is_counted = if self.is_stand_in() {
             refused != Some(refusal::STAND_IN_NOT_ASKED)
         } else {
+            // A region that is silent in a drill does not learn of its evacuation.
             refused == Some(refusal::REGION_OUT_OF_SERVICE)
+                || !self.shared.revocations.ledger().load().ledger.serves(self.policy.region_number)
         };
         if !is_counted {
             return;
@@ -155,6 +157,8 @@ impl Facade {
         let mut clients = lock(&self.memory.served.clients);
         let verdicts = &mut clients.entry(gateway.clone()).or_default().verdicts;
         match refused.map(Denial::from_refusal) {
+            // A region that was really lost would have decided nothing.
+            _ if !self.is_stand_in() => verdicts.undecided += 1,
             None => verdicts.allowed += 1,
             Some(Denial::Unauthorized(_) | Denial::Forbidden) => verdicts.denied += 1,
             Some(Denial::Unavailable | Denial::Misconfigured) => verdicts.undecided += 1,

@@ -301,10 +301,21 @@ fn a_drill_passes_only_if_the_gateway_asks_the_balancer() {
         assert!(report["live"]["gateways"][0]["allowed"].as_u64() >= Some(100), "{report:#}");
     }
 
-    let refused = "failover key of us-east, the service answered 503";
-    let stayed = scene.drill(&scene.bypassing_gateway(), &[], refused, || ());
+    // The region checks the stand-in's tokens, so this gateway works until the region is really lost.
+    let bypassing = scene.bypassing_gateway();
+    let stayed = scene.drill(&bypassing, &[], accepted, || {
+        let seconds_left = || {
+            let status = lab.sites[HOME].exequatur(&["status", "--output", "json"]).out;
+            serde_json::from_str::<Value>(&status).ok()?["drill"]["seconds_left"].as_u64()
+        };
+        let first = wait_for("the drill", seconds_left);
+        wait_until("the end of the 10 s for the switch", || {
+            seconds_left().is_some_and(|left| left + 10 < first)
+        });
+        bypassing.serves(&scene.token(), &scene.service);
+    });
     assert_eq!(stayed["verdict"], "fail", "{stayed:#}");
-    assert!(!holds(&stayed, "api_calls_by_stand_in") && !holds(&stayed, "gateway_requests_lost"));
+    assert!(!holds(&stayed, "gateway_requests_lost"), "{stayed:#}");
     scene.world.lab.finish();
 }
 
