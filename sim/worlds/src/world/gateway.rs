@@ -22,7 +22,7 @@ use exequatur_lab::{
     services::{BILLING, RESOURCE},
 };
 
-use self::body::{is_marked, place_in_list, token_in};
+use self::body::{is_marked, is_postdated, place_in_list, token_in};
 use super::{
     WorldError, WorldState,
     failovers::Issuance,
@@ -363,9 +363,10 @@ impl Gateway {
         // With a wrong clock, a token can seem expired or not yet valid, and become active again
         // later.
         let is_timely = clock.is_some_and(|clock| clock.is_correct_since(asked));
-        // Only a stand-in's tokens are shorter than a world.
-        let has_expired = stood_in_for.is_some() && expiry_of(&text) <= Some(elapsed());
-        if active || is_sealed && is_timely && !has_expired && !self.shared.may_issue_expired(home)
+        // Only a stand-in's tokens are shorter than a world, and are refused if its clock was fast.
+        let is_untimely = stood_in_for.is_some()
+            && (expiry_of(&text) <= Some(elapsed()) || is_postdated(&text, asked));
+        if active || is_sealed && is_timely && !is_untimely && !self.shared.may_issue_expired(home)
         {
             tokens.judged(token, machine, active, asked, elapsed(), trace);
         }

@@ -37,6 +37,13 @@ pub(in crate::world) fn expiry_of(token: &str) -> Option<Duration> {
     Some(since_epoch(UnverifiedJws::parse(token).ok()?.payload().get("exp")?.as_u64()?))
 }
 
+/// Returns whether a token is dated so long after `now` that no correct clock can have dated it.
+pub(super) fn is_postdated(token: &str, now: Duration) -> bool {
+    let issued =
+        UnverifiedJws::parse(token).ok().and_then(|jws| jws.payload().get("iat")?.as_u64());
+    issued.is_some_and(|issued| since_epoch(issued) > now + Duration::from_mins(2))
+}
+
 /// Returns the path of a token's status list, and the token's index in the list.
 pub(super) fn place_in_list(token: &str) -> Option<(String, u64)> {
     let jws = UnverifiedJws::parse(token).ok()?;
