@@ -102,15 +102,16 @@ class Federation:
         certificate = directory / "eu.pem"
         certificate.write_text("".join((self.directory / name).read_text() for name in ("tls.pem", "tls.key")))
         export = ["config", "export", "haproxy", "--machine", "127.0.0.1", "--listen", "127.0.0.1:443", "--keep-user"]
+        export += ["--certificate", certificate]
         # HAProxy's resolver does not read /etc/hosts.
-        export += ["--certificate", certificate, "--route", f"us={STAND_IN_ADDRESS}:443"]
+        route = ["--route", f"us={STAND_IN_ADDRESS}:443"]
 
         def has_stand_in():
-            self.home.run(*export, "--write", directory / "haproxy.cfg")
-            return "stand_in_us" in (directory / "haproxy.cfg").read_text()
+            return "us" in self.ask(self.directory, *export)["stand_ins"]
 
         # The home region can apply the federation document later. Until then, its exports lack the stand-in.
         wait_for("the stand-in in the home region's export", has_stand_in, pause=0.5)
+        self.home.run(*export, *route, "--write", directory / "haproxy.cfg")
         self.balancer = spawn(directory, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg")
         self.wait_for_balancer("home")
 
