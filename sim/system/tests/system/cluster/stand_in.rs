@@ -500,7 +500,7 @@ mod long {
     #[test]
     fn a_region_that_is_lost_in_a_drill_comes_back_by_itself() {
         let home = REGIONS[HOME].name;
-        let mut world = World::form_with(Plan { balancer: true, ..Plan::DRIVEN }, |lab| {
+        let mut world = World::form_with(Plan { balancer: true, ..Plan::PRODUCT }, |lab| {
             prepare(lab);
             name_stand_in(lab, THIRD);
         });
@@ -584,7 +584,7 @@ mod long {
 
     #[test]
     fn client_libraries_reach_the_stand_in_at_the_address_of_the_home_region() {
-        let mut world = World::form_after(prepare);
+        let mut world = World::form_with(Plan::PRODUCT, prepare);
         let issuer = "https://eu-central.id.example";
         let operations = world.lab.addresses(HOME).operations;
         let origin = |node: usize| format!("http://{}", world.lab.sites[node].public());

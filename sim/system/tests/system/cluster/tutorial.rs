@@ -110,6 +110,11 @@ impl Tutorial {
 
         let client = Threads::start(SHORT_PAUSE, move || exchange(host));
         tutorial.follow("Add two regions");
+        // A reader edits the file for longer than the first region needs to apply the last approval.
+        retry("the third region", || {
+            let document = tutorial.run("eu", "exequatur config show --federation").out;
+            if document.contains("eu-west") { Ok(()) } else { Err(document) }
+        });
         tutorial.follow("Open a border and name a stand-in");
         let results = client.stop();
         tutorial.effort.requests = results.len();

@@ -156,10 +156,10 @@ fn a_node_refuses_another_value_of_a_secret_that_it_has_used() {
     // The database loses a generation, and a machine that has never seen it makes another one.
     sql(&lab, &[DELETE_NEWEST]);
     fs::rename(&copy, &away).unwrap();
-    succeed(&lab, &["keys", "rotate", "trailer"]);
+    succeed(&lab, &["keys", "rotate", "digest"]);
     fs::rename(&away, &copy).unwrap();
     let refused = RunningNode::start(lab.directory(), &lab.seams()).err().unwrap().to_string();
-    assert!(refused.contains("`trailer2`") && refused.contains("sealed-secrets"), "{refused}");
+    assert!(refused.contains("`digest2`") && refused.contains("sealed-secrets"), "{refused}");
     fs::remove_file(copy).unwrap();
     lab.run();
 }

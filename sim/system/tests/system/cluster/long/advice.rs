@@ -229,7 +229,7 @@ fn a_switch_without_an_evacuation_pages_and_a_failover_does_not() {
     let [home, stand_in] = [EU, US].map(|node| &world.lab.sites[node].node);
     let setup = BalancerSetup {
         machines: vec![machine(EU)],
-        routes: vec![Route { address: lying_stand_in(), ..Route::to(stand_in) }],
+        routes: vec![Route { address: lying_stand_in(), tls: false, ..Route::to(stand_in) }],
         ..BalancerSetup::new(directory.path().join("balancer"), free_port().unwrap())
     };
     let mut balancer = retry("an export with the stand-in", || setup.start(home));
@@ -253,7 +253,7 @@ fn a_switch_without_an_evacuation_pages_and_a_failover_does_not() {
 
     // The runbook: the region has revoked no key, and still gives a token that makes services fetch them.
     world.lab.start(EU);
-    let advice = world.lab.sites[EU].node.json(&["keys", "advice"]).unwrap();
+    let advice = retry("the advice", || world.lab.sites[EU].node.json(&["keys", "advice"]));
     assert!(advice["refetch_tokens"][0]["token"].is_string(), "{advice}");
 
     world.lab.settle();

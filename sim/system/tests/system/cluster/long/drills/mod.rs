@@ -4,7 +4,7 @@ mod proof;
 pub(super) mod silent;
 
 use exequatur_lab::{
-    cluster::{Plan, TestLab, wait_for, wait_until},
+    cluster::{Plan, TestLab, http::exchange_of, wait_for, wait_until},
     harness::site::Site,
 };
 use exequatur_testkit::wait::retry;
@@ -171,14 +171,12 @@ fn only_real_failures_abort_a_drill_and_its_report_names_them() {
     world.lab.run_with(HOME, &[("FAILPOINTS", "revoke-answer=panic")]);
     world.lab.start(HOME);
     let token = world.exchange(HOME, "ada").token;
+    let global = world.sign(&world.claims("ada", "eu-central", 900));
     let site = &world.lab.sites[HOME];
     for drill in ["evacuation", "region-loss"] {
         start(site, &[drill, "--for", "20m"]);
-        // The region cannot tell a token that it does not know from one of its stand-in.
-        let question =
-            [("token", "unknown"), ("resource", "https://api.eu-central.example/orders")];
         for _ in 0..30 {
-            world.ask_until(HOME, "/verify", &question, |answer| {
+            world.ask_until(HOME, "/token", &exchange_of(&global), |answer| {
                 answer.error_id() == "region_out_of_service"
             });
         }
