@@ -18,6 +18,7 @@ use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedPa
 use exequatur_server::admin::{
     blocks::NamedSubject,
     pseudonyms::{LiftPseudonymBlock, PseudonymRevocation, RevokePseudonym},
+    regions::GetRegionProgress,
     revocations::{
         BlockTarget, BlockedSubject, LiftBlock, RequestedRevocation, RevocationReceipt,
         RevocationRequest, RevokeClient, RevokeRegion, RevokeSession, RevokeStatusList,
@@ -29,7 +30,7 @@ use zeroize::Zeroizing;
 
 use self::person::PersonArguments;
 use super::{
-    CliError, Exit, Output,
+    CliError, Exit, Format, Output,
     connection::{Change, region},
     revoked,
 };
@@ -304,15 +305,7 @@ impl Revoke {
             Self::StatusList(List { list, why, change }) => {
                 ask(output, &RevokeStatusList { list: *list, reason: why.reason.clone() }, change)
             }
-            Self::Region(Region { region, why, end_stand_in, change }) => ask(
-                output,
-                &RevokeRegion {
-                    region: region.clone(),
-                    reason: why.reason.clone(),
-                    end_stand_in: *end_stand_in,
-                },
-                change,
-            ),
+            Self::Region(region) => region.run(output),
             Self::Session(Session { of, home, why, change }) => {
                 let request = RevokeSession {
                     upstream: of.upstream.clone(),
@@ -334,6 +327,37 @@ impl Revoke {
                 ask(output, &SuspendTransfer { rule: rule.clone(), block: *length, reason }, change)
             }
         }
+    }
+}
+
+impl Region {
+    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let Self { region, end_stand_in, why, change } = self;
+        let reason = why.reason.clone();
+        let request = RevokeRegion { region: region.clone(), reason, end_stand_in: *end_stand_in };
+        ask(output, &request, change)?;
+        if output.format() != Format::Text {
+            return Ok(());
+        }
+        // The other region's operator may have asked for more than this one.
+        let progress = change.connection().send(&GetRegionProgress { region: region.clone() });
+        output.text(|out| match progress.map(|progress| progress.stand_in) {
+            Ok(Some(stand_in)) => writeln!(
+                out,
+                "{stand_in} still stands in for {region}. If an attacker may have changed the \
+                 configuration of {region}, run this command with --end-stand-in in two regions"
+            ),
+            Ok(None) if *end_stand_in => writeln!(
+                out,
+                "services may keep a failover key: `exequatur keys advice` in the stand-in prints \
+                 tokens that make them fetch the keys again"
+            ),
+            Ok(None) => Ok(()),
+            Err(error) => writeln!(
+                out,
+                "warning: cannot tell whether a region stands in ({error}): run `exequatur status`"
+            ),
+        })
     }
 }
 

@@ -179,6 +179,14 @@ fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEff
         "the revocation matched no known token"
     };
     let mut text = format!("{first}: this region has no valid token of this {whom}.");
+    if !effect.uncounted.is_empty() {
+        text.push_str(&format!(
+            " It cannot see those that {} has issued for `{}` around the failover, which the revocation \
+             ends too.",
+            format_list(&effect.uncounted, "or"),
+            effect.region
+        ));
+    }
     let nothing = if is_block { "nothing is blocked" } else { "nothing has ended" };
     let command = command(revocation, &party);
     for home in &effect.served_here {
@@ -268,6 +276,7 @@ mod tests {
             is_home: true,
             elsewhere,
             served_here: Vec::new(),
+            uncounted: Vec::new(),
         })
     }
 
@@ -427,6 +436,14 @@ mod tests {
             assert!(out.starts_with("no known token has ended: "), "{out}");
             assert!(!out.contains("every region") && !out.contains("--mode block"), "{out}");
         }
+    }
+
+    #[test]
+    fn tokens_of_the_other_side_of_a_failover_are_not_called_absent() {
+        let uncounted = vec!["us-west".to_owned()];
+        let effect = effect(0, false, &[]).map(|effect| RevocationEffect { uncounted, ..effect });
+        let (_, error) = render_output(Format::Text, person(false), BLOCK, effect, true, false);
+        assert!(error.contains("those that `us-west` has issued for `us-east`"), "{error}");
     }
 
     #[test]

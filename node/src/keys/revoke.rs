@@ -44,7 +44,7 @@ To revoke a key of another region, two regions other than that one must run this
 tokens until then: `/readyz` shows this.
 
 A failover key belongs to the stand-in, which creates another one within seconds. The region that the
-key signs for may revoke it without a second region: name the stand-in in --region.
+key signs for may revoke it too, and needs neither a second region nor --region.
 
 Other regions may have issued tokens for border grants that the key signed. These tokens stay
 valid. To end them, use `exequatur revoke transfer`.
@@ -55,7 +55,8 @@ pub(in super::super) struct Revoke {
     /// Id of the key, as shown by `exequatur keys list` and the JWK set.
     #[arg(value_name = "KID", value_parser = thumbprint, allow_hyphen_values = true)]
     kid: KeyThumbprint,
-    /// The region that the key belongs to. The default is the node's region.
+    /// The region that the key belongs to. The default is the node's region, or its stand-in for a
+    /// failover key.
     #[arg(long, value_name = "REGION", value_parser = region)]
     region: Option<RegionId>,
     #[command(flatten)]
@@ -67,10 +68,14 @@ pub(in super::super) struct Revoke {
 impl Revoke {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let node = self.change.connection();
-        let own_region =
-            || Ok::<_, CliError>(RegionId::new(&node.send(&GetStatus::default())?.region)?);
+        let owner = || {
+            let status = node.send(&GetStatus::default())?;
+            let mut failover = status.failover_keys.iter().filter(|key| key.home == status.region);
+            let stand_in = failover.find(|key| key.kid == self.kid).map(|key| &key.region);
+            Ok::<_, CliError>(RegionId::new(stand_in.unwrap_or(&status.region))?)
+        };
         // With --region, no other request precedes the revocation, which may be urgent.
-        let region = self.region.clone().map_or_else(own_region, Ok)?;
+        let region = self.region.clone().map_or_else(owner, Ok)?;
         let request = RevokeKey { region, kid: self.kid, reason: self.why.reason.clone() };
         let receipt = self.change.send(&request)?.reply;
         let kid = base64url(self.kid.bytes());
@@ -88,7 +93,7 @@ impl Revoke {
                 ),
             })?;
         }
-        if self.region.is_some() && request.region != own_region()? {
+        if self.region.is_some() && request.region != owner()? {
             return Ok(());
         }
         let published = KeySetSource::of(node)?;

@@ -48,7 +48,8 @@ pub(crate) struct Evacuate {
     /// The region that leaves service.
     #[arg(value_name = "REGION", value_parser = region)]
     region: RegionId,
-    /// The region that serves its users. By default one of its `stand_ins` that is ready.
+    /// The region that serves its users. By default one of its `stand_ins` that is ready. A revoked
+    /// region has no default, because an attacker may have written the copy of its files.
     #[arg(long, value_name = "REGION", value_parser = region)]
     stand_in: Option<RegionId>,
     /// Let no region serve its users. This also ends the service of a stand-in.

@@ -122,7 +122,10 @@ pub enum OrderError {
     UnknownRegion,
     #[error("the region has no such rule: `[[transfer]]` of the region file lists them")]
     UnknownRule,
-    #[error("the region has no such client: `[[client]]` of the region file lists them")]
+    #[error(
+        "the region has no such client: `[[client]]` of the region file lists them. For a client of a \
+         region that this one stands in for, add --home"
+    )]
     UnknownClient,
     #[error(
         "the region has no such upstream or tenant: `[[upstream]]` of the region file lists them"

@@ -166,13 +166,18 @@ fn explain_missing_requests(
     arrivals: Arrivals,
     overview: &Overview,
 ) -> String {
-    let since = arrivals.request_age_seconds.map(|age| format!(" for {}", format_duration(age)));
+    // A node counts in memory, so it knows nothing of the time before its start.
+    let since = arrivals.request_age_seconds.map_or_else(
+        || "since its duty or its nodes began".to_owned(),
+        |age| format!("for {}", format_duration(age)),
+    );
     let is_complete =
         overview.region(stand_in).is_some_and(|other| other.nodes.values().all(Option::is_some));
     let place = if is_complete { "there" } else { "at its machines that answer" };
     let step = if arrivals.has_checks() {
+        let age = format_duration(arrivals.check_age_seconds.unwrap_or_default());
         format!(
-            "Checks do arrive, so ask for a token at the address of {home} to see whether the \
+            "The last check arrived {age} ago, so ask for a token at the address of {home} to see whether the \
              balancer forwards it"
         )
     } else {
@@ -181,10 +186,7 @@ fn explain_missing_requests(
              `exequatur config export haproxy`"
         )
     };
-    format!(
-        "{stand_in} is ready, but NO REQUEST has arrived {place}{}. {step}",
-        since.unwrap_or_default()
-    )
+    format!("{stand_in} is ready, but NO REQUEST has arrived {place} {since}. {step}")
 }
 
 /// Returns the reason and the remedy of a fault, with the age of a copy that is out of date.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
+use exequatur_issuance::drills::DrillOutcome;
 use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
@@ -927,8 +928,8 @@ fn the_line_of_a_region_says_who_serves_its_users() {
 #[test]
 fn a_stand_in_is_said_to_serve_only_while_requests_arrive() {
     for (request, check, says) in [
-        (None, None, "NO REQUEST has arrived there. No check of a balancer arrives either"),
-        (None, Some(1), "NO REQUEST has arrived there. Checks do arrive"),
+        (None, None, "NO REQUEST has arrived there since its duty or its nodes began. No check"),
+        (None, Some(1), "began. The last check arrived 1 s ago"),
         (Some(121), Some(61), "NO REQUEST has arrived there for 2 min. No check"),
     ] {
         let mut scene = Scene::seen_by("ap-1", |scene| scene.evacuate(Some("us")));
@@ -942,6 +943,18 @@ fn a_stand_in_is_said_to_serve_only_while_requests_arrive() {
             assert!(!text.contains("us serves its") && !text.contains("serves them"), "{text}");
         }
     }
+}
+
+#[test]
+fn the_copy_of_a_revoked_region_is_not_called_ready() {
+    let mut scene = Scene::seen_by("ap-1", |scene| scene.evacuate(None));
+    scene.region("eu").is_revoked = true;
+    let line = describe_region(scene.overview.region("eu").unwrap(), &scene.overview);
+    assert!(line.starts_with("out of service; REVOKED;"), "{line}");
+    assert!(
+        line.ends_with("us has a copy of its files, which an attacker may have written"),
+        "{line}"
+    );
 }
 
 #[test]
@@ -975,6 +988,20 @@ fn home_says_when_a_drill_last_proved_its_balancer() {
     let proof =
         "a drill last proved that the balancer reaches us at 1970-01-01T00:06:40Z (10 min ago)";
     assert_eq!(line(&scene), proof);
+    for (drill, ended_at, note) in [
+        ("region-loss", 500, "; a LATER drill ended with `invalid`"),
+        ("region-loss", 300, ""),
+        ("leader-loss", 500, ""),
+    ] {
+        scene.overview.last_drill = Some(DrillOutcome {
+            ended_at: UnixTime::from_seconds(ended_at),
+            drill: drill.to_owned(),
+            verdict: "invalid".to_owned(),
+            node: String::new(),
+            began_at: UnixTime::from_seconds(0),
+        });
+        assert_eq!(line(&scene), format!("{proof}{note}"));
+    }
     assert_eq!(describe_balancer("us", &scene.overview, NOW), [""; 0]);
     let Scene { status, overview } = scene;
     let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();

@@ -55,6 +55,7 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
         true => None,
     };
     let mut parts: Vec<String> = state.into_iter().collect();
+    parts.extend(region.is_revoked.then(|| "REVOKED".to_owned()));
     match region.silent_seconds {
         Some(seconds) => parts.push(format!("silent for {}", format_duration(seconds))),
         None if region.nodes.is_empty() => {}
@@ -73,6 +74,9 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
         let is_serving = region.served_by.as_ref() == Some(stand_in);
         parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
             Some(true) if is_serving => None,
+            Some(true) if region.is_revoked => Some(format!(
+                "{stand_in} has a copy of its files, which an attacker may have written"
+            )),
             Some(true) => Some(format!("{stand_in} is ready to stand in")),
             Some(false)
                 if is_serving
@@ -128,8 +132,15 @@ pub fn describe_balancer(own: &str, overview: &Overview, now: UnixTime) -> Vec<S
     let describe = |stand_in: &String| {
         let proof = overview.balancer_proofs.get(stand_in).map(|at| {
             let age = format_duration(now.since(*at));
-            let at = rfc3339(*at);
-            format!("a drill last proved that the balancer reaches {stand_in} at {at} ({age} ago)")
+            let later = overview.last_drill.as_ref().filter(|last| {
+                last.drill == "region-loss" && last.verdict != "pass" && last.ended_at > *at
+            });
+            let later = later.map(|last| format!("; a LATER drill ended with `{}`", last.verdict));
+            format!(
+                "a drill last proved that the balancer reaches {stand_in} at {} ({age} ago){}",
+                rfc3339(*at),
+                later.unwrap_or_default()
+            )
         });
         let is_unchecked = overview.is_ready_to_stand_in(stand_in, own) == Some(true)
             && !overview.arrivals(stand_in, own).has_checks();

@@ -177,6 +177,12 @@ impl Failover {
             }
             change.stand_in = Some(stand_in);
         }
+        if *state == RegionState::Active && ledger.region(region).is_some_and(|row| row.revoked) {
+            return Err(AdminError::refused(format_args!(
+                "`{name}` is revoked, and returns only with a new identity key: `exequatur status` \
+                 names the next step"
+            )));
+        }
         let is_served = *state == RegionState::Active || change.stand_in.is_some();
         if is_served && region != own && ledger.drill(region).is_some() {
             return Err(self.in_drill(name, region));

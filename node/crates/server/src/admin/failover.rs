@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use exequatur_admin_api::{
     AdminClient, AdminError, AdminRequest as _, CallError, Cause, OperatorRequestId,
-    model::{CopyOverview, RegionProgress, WaitingRequest},
+    model::{CopyOverview, Overview, RegionProgress, WaitingRequest},
 };
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_ledger::RegionState;
@@ -98,11 +98,13 @@ pub enum ReturnEffect {
 /// Evacuates a region, and waits until its stand-in serves.
 ///
 /// # Errors
-/// [`Cause::Pending`] if no second region has agreed, or the error of a request.
+/// [`Cause::Pending`] if no second region has agreed, a refusal if the command names no stand-in for a
+/// revoked region that none serves, or the error of a request.
 pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacuated, CallError> {
     let Evacuation { region, wait, id, .. } = command;
     let preferred = async || {
-        node.send(&GetOverview {}).await.map(|found| found.preferred_stand_in(region.as_str()))
+        let overview = node.send(&GetOverview {}).await?;
+        Ok::<_, CallError>(default_stand_in(&overview, region)?)
     };
     let stand_in = match &command.stand_in {
         StandInChoice::Preferred => preferred().await?,
@@ -124,6 +126,22 @@ pub async fn evacuate(node: &AdminClient, command: &Evacuation) -> Result<Evacua
     let unserved = if stand_in.is_some() { until_served(node, &request).await } else { None };
     let abandoned = abandoned(node, region).await;
     Ok(Evacuated { stand_in, unserved, abandoned, is_in_drill: false, repeated })
+}
+
+/// Returns the stand-in for a command that names none.
+///
+/// Operators may have ended the stand-in of a revoked region because they distrust its copy. The ledger
+/// does not record their reason, so only a command that names the stand-in undoes that.
+fn default_stand_in(overview: &Overview, home: &RegionId) -> Result<Option<RegionId>, AdminError> {
+    let row = overview.region(home.as_str());
+    let is_doubtful = row.is_some_and(|row| row.is_revoked && row.served_by.is_none());
+    match overview.preferred_stand_in(home.as_str()) {
+        Some(stand_in) if is_doubtful => Err(AdminError::refused(format_args!(
+            "`{home}` is revoked, so an attacker may have written the copy of its files that \
+             `{stand_in}` has. If you trust that copy, add --stand-in {stand_in}"
+        ))),
+        preferred => Ok(preferred),
+    }
 }
 
 /// Evacuates a region to the node's own region, which then serves by its copy even if that is out of date.

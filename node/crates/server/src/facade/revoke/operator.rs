@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_admin_api::{AdminError, Cause, RecordedAction};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_consensus::consensus::control::ControlError;
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::{
     self, NotRevocableError, OrderError, RevocationMode, RevocationTarget,
 };
@@ -89,6 +90,10 @@ pub struct RevocationEffect {
     /// The possible home regions that this region serves now. A request with `home` reaches their users.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_here: Vec<String>,
+    /// The other side of a failover of `region`, while its tokens can be valid. The revocation applies to
+    /// them, but only that side can count them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uncounted: Vec<String>,
 }
 
 /// An error that prevented a revocation.
@@ -370,7 +375,20 @@ impl Facade {
             is_home,
             elsewhere: homes.iter().map(ToString::to_string).collect(),
             served_here: self.served_homes(named),
+            uncounted: self.other_sides(now),
         }
+    }
+
+    /// Returns the other regions that have signed under this issuer in a failover that has not ended.
+    fn other_sides(&self, now: UnixTime) -> Vec<String> {
+        if let Some(home) = self.policy.home_elsewhere() {
+            return vec![home.to_string()];
+        }
+        let view = self.shared.revocations.ledger().load();
+        let keys = || view.ledger.failover_keys_of(self.policy.region_number);
+        let has_signed = |region| keys().any(|key| key.stand_in == region && key.is_listed(now));
+        let regions = self.policy.region_numbers.iter();
+        regions.filter(|(_, number)| has_signed(**number)).map(|(id, _)| id.to_string()).collect()
     }
 }
 

@@ -208,7 +208,7 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
     let revoke = |world: &World, flags: &[&str]| {
         let words = [&["revoke", "region", "eu-central"], flags].concat();
         world.lab.sites[US].exequatur(&words).refused(4);
-        world.lab.sites[THIRD].exequatur(&words).done();
+        world.lab.sites[THIRD].exequatur(&words).done()
     };
     without_a_refusal(&askers, || {
         world.lab.launch(EU);
@@ -225,7 +225,7 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
 
         // The key store is lost too.
         world.lab.kill(EU);
-        revoke(&world, &[]);
+        assert!(revoke(&world, &[]).contains("us-east still stands in"));
         let new = world.lab.add_region_files(EU);
         let host = world.lab.sites[US].node.clone();
         let request = world.lab.sites[new].init_invited(&host);
@@ -249,6 +249,11 @@ fn a_stand_in_serves_through_a_restore_a_revocation_and_a_new_identity_key() {
     world.lab.start(US);
     wait_until("the stand-in after a restart", || askers[0]().status == 200);
 
-    revoke(&world, &["--end-stand-in"]);
+    assert!(revoke(&world, &["--end-stand-in"]).contains("exequatur keys advice"));
     wait_until("the end of the stand-in", || askers[0]().status != 200);
+    // One operator must not undo that by habit.
+    let refusal =
+        |command| world.lab.sites[THIRD].exequatur(&["region", command, "eu-central"]).refused(3);
+    assert!(refusal("evacuate").contains("an attacker may have written the copy"));
+    assert!(refusal("return").contains("only with a new identity key"));
 }

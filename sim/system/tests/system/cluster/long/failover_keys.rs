@@ -68,7 +68,7 @@ fn a_revoked_failover_key_is_replaced_and_no_backup_brings_it_back() {
     let mut revoked = Vec::new();
     for by in [US, EU] {
         let kid = signing_key(&world, US, EU);
-        world.lab.sites[by].exequatur(&["keys", "revoke", &kid, "--region", "us-east"]).done();
+        world.lab.sites[by].exequatur(&["keys", "revoke", &kid]).done();
         wait_until("the next key", || signing_key(&world, US, EU) != kid);
         wait_until("the destruction", || !is_stored(&world, US, &kid));
         revoked.push(kid);
