@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The time limit of a check. It is long, because all regions share the processors of one machine.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks all servers for ever, each by itself, so that a silent one delays no other.
+/// Checks each server separately, so that a silent one delays no other.
 pub(super) async fn repeat(backends: Arc<Backends>) {
     let nodes = backends.nodes.iter().enumerate();
     let stand_ins = backends.stand_ins.iter().enumerate();

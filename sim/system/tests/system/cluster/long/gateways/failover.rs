@@ -63,7 +63,7 @@ impl Scene {
         Gateway::start("nginx", recipe)
     }
 
-    /// Returns a token for a user of the region, from whoever serves its address.
+    /// Returns a token for a user of the region, through its balancer.
     fn token(&self) -> String {
         let global = self.world.sign(&self.world.claims("ada", REGIONS[HOME].name, 60));
         self.region.exchange(&global, None)
