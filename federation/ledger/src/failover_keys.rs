@@ -123,9 +123,9 @@ impl WindowEnd {
     }
 }
 
-/// Returns whether a window that ends at `until` contains `now`. Only the leader checks the time of a
-/// proposal, so a stand-in that leads could date the end of its duty years ahead. An end that no
-/// correct clock can have stated does not count.
+/// Returns whether a window that ends at `until` contains `now`. The ledger corrects one wrong clock,
+/// but a stand-in that leads can forge the others' reports, and so date the end of its duty years
+/// ahead. Only this node's own clock shows that, so an end that it contradicts does not count.
 fn lasts_until(until: UnixTime, now: UnixTime) -> bool {
     let ahead_max = u64::from(FAILOVER_WINDOW_AFTER.seconds()) + 2 * CLOCK_SECONDS_APART_MAX;
     now <= until && until.since(now) <= ahead_max

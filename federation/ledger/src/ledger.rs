@@ -85,7 +85,7 @@ impl Ledger {
         };
         let taken = verdict.is_some();
         if let Some(verdict) = verdict {
-            rules::take(&mut self.state, verdict, proposal.header.proposed_at);
+            rules::take(&mut self.state, verdict, &proposal.header, now);
         }
         // A refused command still reports its region's time and uses up its serial.
         rules::note(&mut self.state, proposal, now, taken);

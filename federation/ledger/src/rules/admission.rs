@@ -3,7 +3,7 @@
 //! Replicated time also advances here: an admitted proposal reports its region's time, even if its
 //! command is refused.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 
@@ -159,6 +159,26 @@ fn time_with(
     // revocations purged early.
     let median = times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or_default();
     federation.time.max(median)
+}
+
+/// Returns the time of a proposal, as far as the other regions confirm it. `now` is replicated time.
+///
+/// Only the leader compares a proposal's time with a clock, so nothing has checked the time of the
+/// leader's own region. Replicated time alone would not do either: it stands still while half of the
+/// active regions are silent, and a fast clock may have advanced it for good. So the proposer's time
+/// counts unless both replicated time and the newest report of another region contradict it.
+pub(super) fn confirmed_time(
+    regions: &BTreeMap<RegionNumber, RegionRow>,
+    header: &Header,
+    now: UnixTime,
+) -> UnixTime {
+    let others = regions.iter().filter(|(region, row)| **region != header.region && !row.revoked);
+    let reported = others.map(|(_, row)| row.latest).max().unwrap_or(now);
+    let latest = reported.max(now);
+    if header.proposed_at.since(latest) > CLOCK_SECONDS_APART_MAX {
+        return latest;
+    }
+    header.proposed_at.max(reported.min(now))
 }
 
 /// Records that an admitted proposal was processed: its reported time and its serial.

@@ -109,7 +109,7 @@ pub(super) fn find(
 }
 
 /// Opens and ends windows after a change of the tables. `before` has the regions before that change,
-/// and `at` is the time that its proposer has signed.
+/// and `at` is its time.
 pub(crate) fn synchronise(
     state: &mut State,
     before: &BTreeMap<RegionNumber, RegionRow>,

@@ -119,8 +119,8 @@ pub(super) fn judge(case: &Case<'_>, command: &Command) -> Judgement {
     }
 }
 
-/// Applies the effect of a verdict. `proposed_at` is the time in the header of its proposal.
-pub(super) fn take(state: &mut State, verdict: Verdict, proposed_at: UnixTime) {
+/// Applies the effect of the verdict on the proposal with `header`. `now` is replicated time.
+pub(super) fn take(state: &mut State, verdict: Verdict, header: &Header, now: UnixTime) {
     // Tables are copied on write, so another pointer shows that the regions may have changed.
     let before = std::sync::Arc::clone(&state.regions);
     let is_about_windows =
@@ -130,9 +130,9 @@ pub(super) fn take(state: &mut State, verdict: Verdict, proposed_at: UnixTime) {
     if regions_differ {
         requests::remove_overtaken(state, &before);
     }
-    // Only signed commands have these effects, so a leader cannot choose the time.
     if regions_differ || is_about_windows {
-        failover_keys::synchronise(state, &before, proposed_at);
+        let at = admission::confirmed_time(&before, header, now);
+        failover_keys::synchronise(state, &before, at);
     }
     if let Some(action) = verdict.settles {
         std::sync::Arc::make_mut(&mut state.pending).remove(&action);

@@ -292,11 +292,38 @@ fn a_window_ends_by_the_signed_time_while_replicated_time_stands_still() {
 }
 
 #[test]
-fn an_end_that_is_dated_far_ahead_does_not_keep_the_key() {
+fn a_wrong_clock_in_the_deciding_region_does_not_move_the_end() {
+    let right = NOW + 1_000;
+    for [asks, decides] in [[1, 2], [2, 1]] {
+        for wrong in [right - 600, right + 61, right + 600] {
+            let mut world = world();
+            hand_over(&mut world, 2);
+            world.pass(1_000, 4);
+            assert_eq!(world.propose(asks, ask_return(1)), Outcome::Pending);
+            world.now = wrong;
+            take(&mut world, decides, ask_return(1));
+            world.now = right;
+            for (seconds, may_sign) in [(10, true), (1, false), (169, false)] {
+                world.now += seconds;
+                assert_eq!(signs(&world, "a"), may_sign, "{decides} {wrong}");
+                assert_listed(&world, &["home", "a"]);
+            }
+            world.now += 1;
+            assert_listed(&world, &["home"]);
+            assert_eq!(
+                world.ledger.failover_windows(region(1))[0].end.unwrap().until,
+                at(right + 180)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_forges_the_reports_of_the_time_does_not_keep_its_key_listed() {
     let mut world = world();
     hand_over(&mut world, 2);
     assert_eq!(world.propose(1, ask_return(1)), Outcome::Pending);
-    world.now += 600;
+    world.pass(600, 4);
     take(&mut world, 2, ask_return(1));
     world.now = NOW;
     assert!(!signs(&world, "a"));
