@@ -49,11 +49,14 @@ pub(crate) struct Database {
     down: AtomicBool,
     hangs: AtomicBool,
     is_destroyed: AtomicBool,
-    /// The audit logs of the server before this one.
-    destroyed_records: Mutex<Vec<(LogId, Vec<StoredRecord>)>>,
+    /// The audit logs of each server before this one.
+    destroyed_records: Mutex<Vec<Logs>>,
     replication: Replication,
     sessions: Mutex<Vec<Weak<Session>>>,
 }
+
+/// The records of each audit log on one server.
+type Logs = Vec<(LogId, Vec<StoredRecord>)>;
 
 /// A connection as the server sees it.
 #[derive(Debug)]

@@ -169,7 +169,8 @@ impl Failovers {
     pub(super) fn read_logs(&self, region: usize) -> AuditFindings {
         let Some(database) = self.databases.get(region) else { return AuditFindings::default() };
         let mut reading = AuditFindings::read(database.records());
-        for (token, before) in AuditFindings::read(database.destroyed_records()).recorded {
+        let destroyed = database.destroyed_records().into_iter().map(AuditFindings::read);
+        for (token, before) in destroyed.flat_map(|server| server.recorded) {
             let records = reading.recorded.entry(token).or_default();
             *records = before.max(*records);
         }

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, atomic::Ordering};
 
-use exequatur_store::{LogId, ServerIdentity, StoredRecord};
+use exequatur_store::ServerIdentity;
 
-use super::{Database, lock, tables::Tables};
+use super::{Database, Logs, lock, tables::Tables};
 
 impl Database {
     /// Returns a server without faults that has the present tables.
@@ -20,7 +20,7 @@ impl Database {
 
     /// Puts a new server in its place, which is empty or has the tables of a dump.
     pub(crate) fn replace(&self, dump: Option<&Self>) {
-        *lock(&self.destroyed_records) = self.records();
+        lock(&self.destroyed_records).push(self.records());
         let restored = dump.map(|dump| dump.tables().clone()).unwrap_or_default();
         let mut tables = self.tables();
         let server = ServerIdentity { started: tables.server.started + 1, ..tables.server };
@@ -28,8 +28,8 @@ impl Database {
         self.is_destroyed.store(false, Ordering::Relaxed);
     }
 
-    /// Returns the records that the former server had when it was destroyed. No node can read them.
-    pub(crate) fn destroyed_records(&self) -> Vec<(LogId, Vec<StoredRecord>)> {
+    /// Returns the records that each former server had when it was destroyed. No node can read them.
+    pub(crate) fn destroyed_records(&self) -> Vec<Logs> {
         lock(&self.destroyed_records).clone()
     }
 }
