@@ -83,7 +83,7 @@ func (c claims) homeValues(pointer string) (values []string, absent bool) {
 }
 
 // lacks reports whether a claim that was not found is known to be absent. It is not if a parent has another form, or
-// if the provider keeps the claim elsewhere (OpenID Connect Core section 5.6.2).
+// if the provider keeps the claim elsewhere (OpenID Connect Core section 5.6.2; Entra's hasgroups).
 func (c claims) lacks(pointer string) bool {
 	steps := strings.Split(pointer, "/")
 	for end := 2; end < len(steps); end++ {
@@ -93,7 +93,8 @@ func (c claims) lacks(pointer string) bool {
 		}
 	}
 	_, isDistributed := c.at("/_claim_names/" + steps[1])
-	return !isDistributed
+	hasGroups := c["hasgroups"] == true || c["hasgroups"] == "true"
+	return !isDistributed && (steps[1] != "groups" || !hasGroups)
 }
 
 // A condition of the federation's file tells the tokens of services from those of people.

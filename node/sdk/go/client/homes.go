@@ -21,11 +21,12 @@ type digest = [sha256.Size]byte
 
 // A homeRule says where the subjects of one identity provider are at home.
 type homeRule struct {
-	Fixed    string            `json:"fixed"`
-	From     string            `json:"from"`
-	Map      map[string]string `json:"map"`
-	Missing  string            `json:"missing"`
-	Services *struct {
+	Fixed     string            `json:"fixed"`
+	From      string            `json:"from"`
+	Map       map[string]string `json:"map"`
+	Missing   string            `json:"missing"`
+	Otherwise *homeRule         `json:"otherwise"` // for tokens without the claim
+	Services  *struct {
 		Fixed string    `json:"fixed"`
 		When  condition `json:"when"`
 	} `json:"services"`
@@ -42,6 +43,10 @@ func (r *homeRule) decide(claims claims, mayBeService bool) (region, part string
 		return r.Fixed, "fixed", nil
 	}
 	values, absent := claims.homeValues(r.From)
+	// A later claim counts only if the earlier ones are certainly absent.
+	if absent && r.Otherwise != nil {
+		return r.Otherwise.decide(claims, false)
+	}
 	var regions []string
 	if absent {
 		regions = append(regions, r.Missing)
@@ -53,7 +58,7 @@ func (r *homeRule) decide(claims claims, mayBeService bool) (region, part string
 		return "", "", errorf(nil, "the global token is not sent, because its home region is unknown: compare the "+
 			"claim `%s` with `home_regions`, and get the newest file from the operators", r.From)
 	}
-	return regions[0], fmt.Sprintf("%q", values), nil
+	return regions[0], fmt.Sprintf("%q %q", r.From, values), nil
 }
 
 // A homeEntry is the part of a provider's rule that names a region.

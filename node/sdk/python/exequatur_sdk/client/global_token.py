@@ -35,7 +35,7 @@ class HomeRegions:
         self._lock = threading.Lock()
 
     def find(self, claims: Mapping[str, Any], may_be_service: bool) -> tuple[str, Any]:
-        """Returns the home region, and the entry that names it: the provider and the value of its claim."""
+        """Returns the home region, and the entry that names it: the provider, and its claim with the value."""
         issuer = str(claims.get("iss"))
         rule = self._providers.get(issuer)
         if rule is None:
@@ -46,9 +46,11 @@ class HomeRegions:
         if may_be_service and "services" in rule and holds(rule["services"]["when"], claims):
             value, region = None, rule["services"]["fixed"]
         elif "from" in rule:
-            value = _home_values(claims, rule["from"])
-            regions = {rule.get("missing")} if value is _ABSENT else {rule["map"].get(name) for name in value}
-            region = regions.pop() if len(regions) == 1 else None
+            # A later claim counts only if the earlier ones are certainly absent.
+            while (names := _home_values(claims, rule["from"])) is _ABSENT and "otherwise" in rule:
+                rule = rule["otherwise"]
+            regions = {rule.get("missing")} if names is _ABSENT else {rule["map"].get(name) for name in names}
+            value, region = (rule["from"], names), regions.pop() if len(regions) == 1 else None
         else:
             value, region = "", rule["fixed"]
         if region is None:
@@ -86,7 +88,11 @@ def _home_values(claims: Mapping[str, Any], pointer: str) -> Any:
         steps = pointer.split("/")
         parents = (member(claims, "/".join(steps[:end])) for end in range(2, len(steps)))
         is_readable = all(parent is _ABSENT or parent is None or isinstance(parent, Mapping) for parent in parents)
-        return _ABSENT if is_readable and member(claims, f"/_claim_names/{steps[1]}") is _ABSENT else ()
+        # The provider keeps such a claim elsewhere (OpenID Connect Core section 5.6.2; Entra's `hasgroups`).
+        is_elsewhere = member(claims, f"/_claim_names/{steps[1]}") is not _ABSENT or (
+            steps[1] == "groups" and _written(claims.get("hasgroups")) == "true"
+        )
+        return _ABSENT if is_readable and not is_elsewhere else ()
     if isinstance(found, Mapping) and all(isinstance(value, Mapping) for value in found.values()):
         return tuple(found)
     values = found if isinstance(found, list) else [found]

@@ -22,7 +22,15 @@ export interface Federation {
   home_regions: Record<string, HomeRule & { services?: { fixed: string; when: Condition } }>;
 }
 
-type HomeRule = { from: string; map: Record<string, string>; missing?: string } | { fixed: string };
+type HomeRule = ClaimRule | { fixed: string };
+
+interface ClaimRule {
+  from: string;
+  map: Record<string, string>;
+  /** The rule for tokens without the claim. */
+  otherwise?: ClaimRule;
+  missing?: string;
+}
 
 /** A condition on claims. With `at` alone, the claim must exist. */
 interface Condition {
@@ -49,7 +57,7 @@ export class HomeRegions {
     this.#providers = new Map(Object.entries(providers));
   }
 
-  /** Returns the home region, and the entry that names it: the provider and the value of its claim. */
+  /** Returns the home region, and the entry that names it: the provider, and its claim with the value. */
   find(claims: Claims, mayBeService: boolean): { name: string; entry: string } {
     const issuer = typeof claims['iss'] === 'string' ? claims['iss'] : '';
     const rule = this.#providers.get(issuer);
@@ -60,7 +68,8 @@ export class HomeRegions {
       );
     }
     const services = mayBeService && rule.services && holds(rule.services.when, claims) ? rule.services : undefined;
-    const applied: HomeRule = services ?? rule;
+    const applied: HomeRule = services ?? ('from' in rule ? decidingRule(rule, claims) : rule);
+    const from = 'from' in applied ? applied.from : 'iss';
     const values = 'from' in applied ? homeValues(claims, applied.from) : [Boolean(services)];
     const homes = (mapping: { map: Record<string, string>; missing?: string }) =>
       new Map<unknown, string | undefined>([...Object.entries(mapping.map), [undefined, mapping.missing]]);
@@ -69,10 +78,10 @@ export class HomeRegions {
     if (name === undefined) {
       throw new ExequaturError(
         'the global token is not sent, because its home region is unknown: compare the claim ' +
-          `\`${'from' in rule ? rule.from : 'iss'}\` with \`home_regions\`, and get the newest file from the operators`,
+          `\`${from}\` with \`home_regions\`, and get the newest file from the operators`,
       );
     }
-    const entry = JSON.stringify([issuer, values]);
+    const entry = JSON.stringify([issuer, from, values]);
     if (performance.now() < (this.#pausedUntil.get(entry) ?? -Infinity)) {
       throw new ExequaturError(
         `the global token is not sent, because \`${name}\` was not the home region of the last ${WRONG_SUBJECTS} ` +
@@ -98,6 +107,12 @@ export class HomeRegions {
   }
 }
 
+/** Returns the rule of the first claim that is not certainly absent, or else the last rule. */
+function decidingRule(rule: ClaimRule, claims: Claims): ClaimRule {
+  const isAbsent = homeValues(claims, rule.from).includes(undefined);
+  return isAbsent && rule.otherwise ? decidingRule(rule.otherwise, claims) : rule;
+}
+
 /** Returns the values of the claim that names the home region: `undefined` if it is missing, none if it is unreadable. */
 function homeValues(claims: Claims, pointer: string): unknown[] {
   const found = member(claims, pointer);
@@ -105,7 +120,11 @@ function homeValues(claims: Claims, pointer: string): unknown[] {
     const steps = pointer.split('/');
     const parents = steps.slice(2).map((_, index) => member(claims, steps.slice(0, index + 2).join('/')));
     const isReadable = parents.every((parent) => isObject(parent ?? {}));
-    return isReadable && member(claims, `/_claim_names/${steps[1]}`) === undefined ? [undefined] : [];
+    // The provider keeps such a claim elsewhere (OpenID Connect Core section 5.6.2; Entra's `hasgroups`).
+    const hasGroups = claims['hasgroups'] === true || claims['hasgroups'] === 'true';
+    const isElsewhere =
+      member(claims, `/_claim_names/${steps[1]}`) !== undefined || (steps[1] === 'groups' && hasGroups);
+    return isReadable && !isElsewhere ? [undefined] : [];
   }
   if (Array.isArray(found)) return found;
   return isObject(found) && Object.values(found).every(isObject) ? Object.keys(found) : [found];

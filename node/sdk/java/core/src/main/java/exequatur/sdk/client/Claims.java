@@ -52,8 +52,11 @@ final class Claims {
         return false;
       }
     }
-    // The provider keeps such a claim elsewhere (OpenID Connect Core section 5.6.2).
-    return at("/_claim_names/" + pointer.split("/", -1)[1]) == ABSENT;
+    // The provider keeps such a claim elsewhere (OpenID Connect Core section 5.6.2; Entra's
+    // `hasgroups`).
+    String name = pointer.split("/", -1)[1];
+    boolean hasGroups = String.valueOf(at("/hasgroups")).equals("true");
+    return at("/_claim_names/" + name) == ABSENT && !(name.equals("groups") && hasGroups);
   }
 
   /** Returns whether the claims meet a condition of the federation's file. */

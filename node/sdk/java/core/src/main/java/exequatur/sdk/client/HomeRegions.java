@@ -21,9 +21,11 @@ final class HomeRegions {
   /**
    * A home region, with the entry of the file that names it.
    *
-   * @param values those of the claim that names the region, if the entry depends on one
+   * @param claim the claim that names the region, or null if the entry depends on none
+   * @param values those of that claim
    */
-  record Entry(String region, String provider, boolean isForServices, Set<String> values) {}
+  record Entry(
+      String region, String provider, boolean isForServices, String claim, Set<String> values) {}
 
   private final Map<String, Object> providers;
   private final Timing timing;
@@ -63,31 +65,41 @@ final class HomeRegions {
     }
     Map<String, Object> rule = Json.object(providers.get(provider));
     Map<String, Object> services = Json.object(rule.get("services"));
-    String pointer = Json.string(rule, "from");
     Entry entry;
     if (mayBeService && rule.containsKey("services") && claims.meet(services.get("when"))) {
-      entry = new Entry(Json.string(services, "fixed"), provider, true, Set.of());
-    } else if (pointer == null) {
-      entry = new Entry(Json.string(rule, "fixed"), provider, false, Set.of());
+      entry = new Entry(Json.string(services, "fixed"), provider, true, null, Set.of());
     } else {
-      Optional<List<String>> values = claims.homeValues(pointer);
-      String region =
-          values.isEmpty()
-              ? Json.string(rule, "missing")
-              : onlyRegion(values.get(), Json.object(rule.get("map")));
-      entry = new Entry(region, provider, false, Set.copyOf(values.orElse(List.of())));
+      entry = ofPerson(provider, rule, claims);
     }
     if (entry.region() == null) {
       String step =
-          pointer == null
+          entry.claim() == null
               ? "update the library"
-              : "compare the claim `" + pointer + "` with `home_regions`";
+              : "compare the claim `" + entry.claim() + "` with `home_regions`";
       throw new ExequaturException(
           "the global token is not sent, because its home region is unknown: "
               + step
               + ", and get the newest file from the operators");
     }
     return entry;
+  }
+
+  /** Returns the entry of a rule for people. Its region is null if the rule names none. */
+  private static Entry ofPerson(String provider, Map<String, Object> rule, Claims claims) {
+    String pointer = Json.string(rule, "from");
+    if (pointer == null) {
+      return new Entry(Json.string(rule, "fixed"), provider, false, null, Set.of());
+    }
+    Optional<List<String>> values = claims.homeValues(pointer);
+    // A later claim counts only if the earlier ones are certainly absent.
+    if (values.isEmpty() && rule.containsKey("otherwise")) {
+      return ofPerson(provider, Json.object(rule.get("otherwise")), claims);
+    }
+    String region =
+        values.isEmpty()
+            ? Json.string(rule, "missing")
+            : onlyRegion(values.get(), Json.object(rule.get("map")));
+    return new Entry(region, provider, false, pointer, Set.copyOf(values.orElse(List.of())));
   }
 
   /** Returns the region of all values, or null if they have several, or one of them has none. */
