@@ -167,7 +167,7 @@ echo "$((SECONDS - began))" >seconds
 sudo -u exequatur exequatur status
 [[ $(stat --format=%U "/proc/$(process)") == exequatur ]]
 [[ -s /usr/share/doc/exequatur/node/docs/alerts.yml ]]
-[[ -s /usr/share/doc/exequatur/region-configs/gateways/nginx/verify.server ]]
+[[ -s /usr/share/doc/exequatur/region-configs/gateways/nginx/exequatur.conf ]]
 systemd-analyze --man=no verify exequatur.service
 # The unit has 1.4 of 10 points; without its settings, it would have 9.6.
 systemd-analyze --threshold=20 --no-pager security exequatur.service

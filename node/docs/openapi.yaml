@@ -119,7 +119,8 @@ paths:
         - {gatewaySecretForOneHop: [], accessToken: []}
         - {clientCertificate: [], accessToken: []}
       parameters:
-        - {name: resource, in: query, required: true, schema: {$ref: "#/components/schemas/Text"}}
+        - {name: route, in: query, description: "Host and path of a `[[client.route]]`, in place of the next four", schema: {$ref: "#/components/schemas/Text"}}
+        - {name: resource, in: query, description: Required without `route`, schema: {$ref: "#/components/schemas/Text"}}
         - {name: scope, in: query, schema: {$ref: "#/components/schemas/Strings"}}
         - {name: role, in: query, schema: {$ref: "#/components/schemas/Strings"}}
         - {name: swap, in: query, description: Exchange a global token, schema: {type: boolean, default: false}}
@@ -136,7 +137,7 @@ paths:
             Exequatur-Claims: {required: true, schema: {$ref: "#/components/schemas/Base64Url"}}
             Exequatur-As-Of: {$ref: "#/components/headers/AsOf"}
         "401": {$ref: "#/components/responses/Challenge"}
-        "403": {$ref: "#/components/responses/Challenge"}
+        "403": {$ref: "#/components/responses/Forbidden"}
         "415": {$ref: "#/components/responses/Refused"}
         "421": {$ref: "#/components/responses/Refused"}
         "500": {$ref: "#/components/responses/GatewayFault"}
@@ -166,7 +167,8 @@ paths:
           required: true
           description: |
             `resource=RESOURCE[;scope=S][;role=R][;swap=true][;client_id=ID]`. Only the values are percent-encoded.
-            `-[;client_id=ID]` takes the rest from the client's `[[client.host]]` for `X-Forwarded-Host`.
+            `route=NAME[;client_id=ID]` takes the rest from that `[[client.route]]` of the client, and
+            `-[;client_id=ID]` from the route for `X-Forwarded-Host`.
           schema: {$ref: "#/components/schemas/Text"}
       responses: *verdict
 
@@ -529,6 +531,13 @@ components:
       description: The credentials or the token are not accepted (RFC 6749 section 5.2, RFC 6750 section 3)
       headers: {WWW-Authenticate: {$ref: "#/components/headers/Required"}}
       content: *error
+    Forbidden:
+      description: The user may not make this request here. Like each refusal of `/verify`, it has its body in a header too.
+      headers:
+        WWW-Authenticate: {$ref: "#/components/headers/Required"}
+        Exequatur-Error: {$ref: "#/components/headers/Required"}
+        Exequatur-Home: {description: "The user's home region, if it lets this region's gateway forward the request", schema: {type: string}}
+      content: *error
     Retry:
       description: Send the request again later
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
@@ -567,8 +576,9 @@ components:
     VerifyForm:
       type: object
       allOf: [{$ref: "#/components/schemas/TokenForm"}]
-      required: [resource]
+      anyOf: [{required: [resource]}, {required: [route]}]
       properties:
+        route: {$ref: "#/components/schemas/Text"}
         resource: {$ref: "#/components/schemas/Text"}
         scope: {$ref: "#/components/schemas/Strings"}
         role: {$ref: "#/components/schemas/Strings"}

@@ -38,6 +38,8 @@ pub(super) enum Config {
 This needs no node. The files that the configuration names, such as keys and certificates, are
 checked if they exist on this machine. On a node's machine, `exequatur plan` checks the rest.
 
+It also says how many groups or roles fit into the tokens of each resource.
+
 Examples:
   exequatur config check --config eu-central.toml
   exequatur config check --config eu-central.toml --other-region us-east.toml

@@ -12,7 +12,10 @@ use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_policy::{
-    change::{ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary},
+    change::{
+        ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary, later_moves,
+        outdated_gateways,
+    },
     config::{FileContent, KeyDoc, explain},
 };
 use exequatur_server::admin::revisions::GetFederationDocument;
@@ -110,13 +113,16 @@ impl Plan {
             // `apply` refuses these changes, so a pipeline must not let them pass.
             let checked = new.policy.check_provider_ids(&old.policy, SystemClock::start().now());
             checked.map_err(|text| CliError::new(Exit::Refused, text))?;
+            let difference = Summary::new(&old.policy).difference(&Summary::new(&new.policy));
             let comparison = Comparison {
-                difference: Summary::new(&old.policy).difference(&Summary::new(&new.policy)),
                 irreversible: IrreversibleChange::between(&old, &new, &ActiveBlocks::default()),
                 warnings: AlgorithmChange::between(&old, &new)
                     .iter()
                     .map(AlgorithmChange::warning)
+                    .chain(later_moves(&new).into_iter().filter(|_| !difference.is_empty()))
+                    .chain(outdated_gateways(&old.policy, &new.policy))
                     .collect(),
+                difference,
             };
             output.result(&comparison, |out| {
                 write_text(&comparison.difference, out)?;

@@ -37,7 +37,8 @@ struct FailedCase {
 
 impl Test {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let policy = self.files.load()?.compiled.policy;
+        let compiled = self.files.load()?.compiled;
+        let algorithm = compiled.settings.keys.algorithm;
         let now = system_seams().clock.now();
         let mut tested = TestOutput { passed: 0, failed: Vec::new() };
         for path in &self.cases {
@@ -48,7 +49,7 @@ impl Test {
             let text = std::fs::read_to_string(path).map_err(|error| local(&error))?;
             let cases = PolicyTests::parse(&text).map_err(|error| local(&error))?;
             for case in &cases.cases {
-                let found = cases.judge(case, &policy, now);
+                let found = cases.judge(case, &compiled.policy, algorithm, now);
                 if found.is_empty() {
                     tested.passed += 1;
                 } else {

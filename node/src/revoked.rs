@@ -131,6 +131,16 @@ fn write(
             )?;
         }
     }
+    if let Some(RevocationEffect { region, lacked_claim: Some(claim), .. }) = effect
+        && matches!(revocation.measure, RevocationMode::Block(_))
+    {
+        writeln!(
+            out,
+            "the block stays in `{region}`, which also takes users without `{claim}`. If the provider gives \
+             this user a value of another region, that region issues tokens again: repeat the block there \
+             first, or disable the account at the provider"
+        )?;
+    }
     // The next step is to find the subject, not to keep it from returning.
     if effect.is_some() && known.is_none() {
         return Ok(());
@@ -277,6 +287,7 @@ mod tests {
             elsewhere,
             served_here: Vec::new(),
             uncounted: Vec::new(),
+            lacked_claim: None,
         })
     }
 
@@ -444,6 +455,19 @@ mod tests {
         let effect = effect(0, false, &[]).map(|effect| RevocationEffect { uncounted, ..effect });
         let (_, error) = render_output(Format::Text, person(false), BLOCK, effect, true, false);
         assert!(error.contains("those that `us-west` has issued for `us-east`"), "{error}");
+    }
+
+    #[test]
+    fn a_block_of_a_user_who_may_lack_the_home_claim_is_said_to_stay() {
+        let stays = |measure, known, claim: Option<&str>| {
+            let lacked_claim = claim.map(str::to_owned);
+            let effect = effect(0, known, &["eu-central"])
+                .map(|effect| RevocationEffect { lacked_claim, ..effect });
+            let (out, _) = render_output(Format::Text, person(false), measure, effect, true, false);
+            out.contains("the block stays in `us-east`, which also takes users without `/region`")
+        };
+        assert!(stays(BLOCK, true, Some("/region")) && stays(BLOCK, false, Some("/region")));
+        assert!(!stays(CUT, true, Some("/region")) && !stays(BLOCK, true, None));
     }
 
     #[test]

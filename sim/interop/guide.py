@@ -12,16 +12,13 @@ END = "the commands have ended"
 SECONDS_MAX = 420
 
 
-class Guide:
-    """Every command of a block `sh` must succeed. In a block `console`, each command after `$` must print the lines
-    below it, in which `…` stands for any text. It gets one attempt, unless its comment tells the reader to repeat it.
-    """
+class Shell:
+    """A terminal. `prefix` is a command that starts Bash."""
 
-    def __init__(self, name, directory, **environment):
-        text = (TOP / "node/docs" / name).read_text(encoding="utf-8")
-        self.sections = dict(section.split("\n", 1) for section in text.split("\n## ")[1:])
+    def __init__(self, directory, *prefix, **environment):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        self.shell = subprocess.Popen(["bash"], cwd=directory, env=os.environ | environment, text=True, **pipes)
+        environment = os.environ | environment
+        self.shell = subprocess.Popen([*prefix, "bash"], cwd=directory, env=environment, text=True, **pipes)
 
     def run(self, commands, check=True):
         """Returns what the commands print. Their variables, functions and jobs stay for later commands."""
@@ -54,6 +51,21 @@ class Guide:
             wait_for(f"the output {lines} of `{command}`", prints_lines, seconds_max=seconds_max, pause=1)
         finally:
             print(f"$ {command}\n{output}", flush=True)
+
+
+class Guide(Shell):
+    """Every command of a block `sh` must succeed. In a block `console`, each command after `$` must print the lines
+    below it, in which `…` stands for any text. It gets one attempt, unless its comment tells the reader to repeat it.
+    """
+
+    def __init__(self, name, directory, **environment):
+        super().__init__(directory, **environment)
+        self.open(name)
+
+    def open(self, name):
+        """Turns to a page. The shell stays as it is."""
+        text = (TOP / "node/docs" / name).read_text(encoding="utf-8")
+        self.sections = dict(section.split("\n", 1) for section in text.split("\n## ")[1:])
 
     def blocks(self, heading):
         """Returns the language and the text of each block in a section."""

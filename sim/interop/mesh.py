@@ -43,7 +43,7 @@ id        = "{RIVAL}"
 auth      = {{ secret_sha256 = ["{SECRET_HASH}"] }}
 grants    = []
 resources = ["https://orders.example", "https://invoices.example"]
-host      = [{{ name = "orders.example", resource = "invoices" }}, {{ name = "shop.example", resource = "invoices" }}]
+route     = [{{ host = "orders.example", resource = "invoices" }}, {{ host = "shop.example", resource = "invoices" }}]
 """
 # A token must outlast a trial on a loaded machine, or it would be refused for the wrong reason.
 LIFETIME_SECONDS = 3600

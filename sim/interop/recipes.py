@@ -12,15 +12,17 @@ from region import CLIENT, SECRET
 
 RECIPES = TOP / "region-configs/gateways"
 CREDENTIALS = base64.b64encode(f"{CLIENT}:{SECRET}".encode()).decode()
-# The name of the service in Caddy's recipe. The other recipes accept any name.
+# The name of the service in the recipes for Caddy, Envoy and nginx. The others accept any name.
 SERVICE_HOST = "orders.example.com"
 # The parameters of the recipes' questions.
 QUERY = "resource=orders&scope=orders:read"
+# The question of the exported recipes. The sandbox's regions have no routes.
+ROUTE = f"route={SERVICE_HOST}/"
 # The differences between the recipes and the sandbox.
 OWN = {
     "Basic CREDENTIALS": f"Basic {CREDENTIALS}",
-    # No authority can certify this name.
-    SERVICE_HOST: f"http://{SERVICE_HOST}",
+    # No authority can certify this name for Caddy.
+    f"{SERVICE_HOST} {{": f"http://{SERVICE_HOST} {{",
 }
 
 
@@ -57,11 +59,11 @@ class Recipe:
         """Runs the proxy at port 80. If it `swaps`, it accepts global tokens too."""
         self.target.mkdir(parents=True, exist_ok=True)
         for file in self.folder.iterdir():
-            text = file.read_text().replace(QUERY, f"{QUERY}&swap=true" if swaps else QUERY)
+            text = file.read_text().replace(ROUTE, QUERY).replace(QUERY, f"{QUERY}&swap=true" if swaps else QUERY)
             for shown, real in OWN.items():
                 text = text.replace(shown, real)
             (self.target / file.name).write_text(text)
-        # Debian's own site would answer in place of `orders.conf`.
+        # Debian's own site would answer the requests to other hosts.
         pathlib.Path("/etc/nginx/sites-enabled/default").unlink(missing_ok=True)
         with running(directory, self.command, ("127.0.0.1", 80), GATEWAY_CREDENTIALS=CREDENTIALS) as process:
             yield process

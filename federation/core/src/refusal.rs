@@ -136,7 +136,7 @@ catalogue! {
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
     SUBJECT_TOKEN_CLAIMS = "subject_token_claims", 400 InvalidRequest,
         "The subject token's claims do not satisfy a rule of this region.",
-        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token of more than 2 KiB. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/entra.md`.";
+        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/entra.md`.";
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
         "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `upstream.profile`.";
@@ -467,12 +467,21 @@ catalogue! {
     GATEWAY_NOT_ALLOWED = "gateway_not_allowed", 400 UnauthorizedClient,
         "This client may not verify tokens for this resource.",
         "Compare `resource` of the request with `id` and `audience` of the `[[resource]]`, and add the client to its `introspect_as`.";
-    GATEWAY_HOST_UNKNOWN = "gateway_host_unknown", 403 InsufficientScope,
-        "The gateway protects no service at this host.",
-        "Add a `[[client.host]]` with the host to the gateway's client. Over HTTP, the gateway must send the host in one `X-Forwarded-Host` header, which replaces that of its caller. Over gRPC, the host counts only if the context extension `query` is missing.";
+    GATEWAY_ROUTE_UNKNOWN = "gateway_route_unknown", 403 InsufficientScope,
+        "The gateway protects no service at this host and path.",
+        "Add a `[[client.route]]` to the gateway's client, and export the gateway's file again. A gateway that asks at `/verify/-` must send the host in one `X-Forwarded-Host` header, which replaces that of its caller, and no route of that host may have a `path`. Over gRPC, the host counts only if the context extension `query` is missing.";
+    BORDER_REFUSED = "border_refused", 403 InsufficientScope,
+        "The region of the service has refused the user.",
+        "The log of the gateway's region names the other region's error id under this request id. `exequatur help` explains that id.";
+    BORDER_MISCONFIGURED = "border_misconfigured", 400 InvalidRequest,
+        "The gateway's route does not fit the configuration of the service's region.",
+        "The log of the gateway's region has the cause. In the other region, the client to which the `[[transfer]]` maps the gateway needs the secret in `border.secret_file`, the grant `jwt-bearer`, and the route's `resource` in its `resources`. That resource must take guests, and its tokens must be neither opaque nor bound to a key.";
+    BORDER_UNAVAILABLE = "border_unavailable", 503 TemporarilyUnavailable,
+        "The region of the service cannot issue a token now.",
+        "Repeat the request after `Retry-After`. The node must reach the token endpoint at the other region's issuer, and the system must trust its certificate. A border is closed during a failover of either region.";
     PARAMETER_NOT_ACCEPTED = "parameter_not_accepted", 400 InvalidRequest,
         "The request has a parameter that this endpoint does not accept, or a parameter without a valid value.",
-        "Send `resource`, `scope`, `role`, `swap` and `client_id` only, and leave a parameter out instead of sending it without a value or with a blank one. One space separates two scopes. `swap` is `true` or `false`. In a path, begin with `/verify/resource=`, percent-encode each value, and give `/verify/-` only `client_id`.";
+        "Send `route` and `client_id` only, or `resource`, `scope`, `role`, `swap` and `client_id`, and leave a parameter out instead of sending it without a value or with a blank one. One space separates two scopes. `swap` is `true` or `false`. In a path, begin with `/verify/route=` or `/verify/resource=`, percent-encode each value, and give `/verify/-` only `client_id`.";
     TOO_MANY_FEEDS = "too_many_feeds", 429 TemporarilyUnavailable,
         "There are too many open revocation feeds, of this client or in total.",
         "Open one feed for each process, and close feeds that are not read.";

@@ -44,6 +44,8 @@ pub(crate) struct TokenContent {
     pub(crate) subject: String,
     /// The person's id at the provider, if the target gets it.
     pub(crate) provider_subject: Option<String>,
+    /// The application that got the global token. Only a resource with `azp` learns it.
+    pub(crate) application: Option<String>,
     pub(crate) expires: UnixTime,
     pub(crate) scope: String,
     pub(crate) actor: Option<Value>,

@@ -1,7 +1,10 @@
 //! Decides whether a gateway may let a request through to the service behind it, and how the
 //! gateway responds otherwise.
 
+mod advice;
+mod border;
 mod forwarded;
+mod home;
 mod identity;
 mod question;
 
@@ -10,7 +13,7 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
     time::{Ttl, UnixTime},
 };
-use exequatur_policy::region_policy::{RegionPolicy, Resource};
+use exequatur_policy::{gateway::RouteBorder, region_policy::RegionPolicy};
 use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 
 use crate::{
@@ -19,13 +22,17 @@ use crate::{
     binding::{Confirmation, KeyBinding, prove_to_service},
     cause,
     checks::scope,
+    failover,
     introspection::{Introspection, may_ask},
     single_use::Replay,
     token::{OpaqueToken, OpaqueUse},
 };
 
+pub use advice::{advice, application_of_global, application_of_regional};
+pub use border::{BorderToken, refusal_of_receiver};
+pub use home::{forwarding_home, other_home_of_global, other_home_of_regional};
 pub use identity::{GatewayEvidence, identify};
-pub use question::{PathQuestion, missing_header, read_swap};
+pub use question::{PathQuestion, missing_header, of_route, only_client_id, read_swap};
 
 /// The minimum remaining lifetime of a token that a gateway passes on, unless a new token would end
 /// at the same time. A service may need the token for a while.
@@ -34,9 +41,12 @@ const SPARE: Ttl = Ttl::from_seconds(30);
 /// The requirements in a gateway's configuration for the requests to a service.
 #[derive(Clone, Debug)]
 pub struct CheckedRequirements<'policy> {
-    /// The issuer of this region.
+    /// The issuer of the service's region.
     issuer: &'policy str,
-    resource: &'policy Resource,
+    /// The identifier of the service.
+    resource: &'policy str,
+    /// The border to the service's region, if that is another one.
+    border: Option<&'policy RouteBorder>,
     scopes: Vec<String>,
     roles: Vec<String>,
 }
@@ -99,13 +109,46 @@ impl<'policy> CheckedRequirements<'policy> {
             let text = format!("the scopes of the resource are {known}");
             return Err(refusal::SCOPE_UNKNOWN.because(text));
         }
-        Ok(Self { issuer: &policy.issuer, resource, scopes, roles })
+        Ok(Self { issuer: &policy.issuer, resource: &resource.id, border: None, scopes, roles })
+    }
+
+    /// Returns the requirements of a route to a service of another region. `resource` is its identifier
+    /// there. The transfer rule decides later, when the gateway asks for a border grant.
+    ///
+    /// # Errors
+    /// Returns [`refusal::HOME_REGION_NEEDED`] at a stand-in, and [`refusal::TRANSFER_NOT_ALLOWED`] if
+    /// the federation has no such region.
+    pub fn across(
+        policy: &'policy RegionPolicy,
+        border: &'policy RouteBorder,
+        resource: &'policy str,
+        scopes: Vec<String>,
+        roles: Vec<String>,
+    ) -> Result<Self, Refusal> {
+        failover::check_at_home(policy, "a route with a border")?;
+        let issuer = policy.region_issuers.get(&border.to).filter(|_| border.to != policy.region);
+        let issuer = issuer.ok_or_else(|| {
+            refusal::TRANSFER_NOT_ALLOWED.because("`border.to` of the route is no other region")
+        })?;
+        Ok(Self { issuer, resource, border: Some(border), scopes, roles })
+    }
+
+    /// Returns the issuer of the service's region.
+    #[must_use]
+    pub const fn issuer(&self) -> &str {
+        self.issuer
+    }
+
+    /// Returns the border to the service's region, if that is another one.
+    #[must_use]
+    pub const fn border(&self) -> Option<&RouteBorder> {
+        self.border
     }
 
     /// Returns the identifier of the service.
     #[must_use]
-    pub fn resource(&self) -> &str {
-        &self.resource.id
+    pub const fn resource(&self) -> &str {
+        self.resource
     }
 
     /// Returns the required scopes, separated by spaces.
@@ -137,7 +180,7 @@ impl<'policy> CheckedRequirements<'policy> {
         }
         // A gateway may introspect the tokens of several services, so an active token may be for
         // another one.
-        if token.text("aud") != self.resource.id {
+        if token.text("aud") != self.resource {
             let text = "`aud` of the token is not the `id` of the `[[resource]]`";
             return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
         }
@@ -160,7 +203,9 @@ impl<'policy> CheckedRequirements<'policy> {
     #[must_use]
     pub fn cache_key(&self, gateway: &AuthenticatedClient<'_>, token: &[u8; 32]) -> [u8; 32] {
         // None of these texts contains a NUL character.
-        let names = [gateway.client().id.as_str(), self.resource(), &self.scope()].join("\0");
+        let purpose = self.border.map_or("", |border| &border.purpose);
+        let gateway = gateway.client().id.as_str();
+        let names = [gateway, self.issuer, purpose, self.resource, &self.scope()].join("\0");
         sha256(&[token.as_slice(), names.as_bytes()].concat())
     }
 }
@@ -233,16 +278,21 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
 /// same global token.
 #[must_use]
 pub fn reusable_until(issued: &Authorization) -> UnixTime {
+    end_of_reuse(issued, issued.token.expires)
+}
+
+/// Returns that time for a token that `expires` then, and that was issued or redeemed for `issued`.
+fn end_of_reuse(issued: &Authorization, expires: UnixTime) -> UnixTime {
     let token = &issued.token;
     let Origin::Exchange(exchanged) = &issued.origin else { return token.issued };
     let ends = exchanged.subject_token.claims().members().get("exp").and_then(numeric_date);
     // The global token ends then too, so another exchange would yield no longer token.
-    if ends.is_some_and(|ends| ends <= token.expires) {
-        return token.expires;
+    if ends.is_some_and(|ends| ends <= expires) {
+        return expires;
     }
     // A short-lived token is used for half of its lifetime.
-    let half = u32::try_from(token.expires.since(token.issued) / 2).unwrap_or(u32::MAX);
-    token.expires.minus(SPARE.min(Ttl::from_seconds(half)))
+    let half = u32::try_from(expires.since(token.issued) / 2).unwrap_or(u32::MAX);
+    expires.minus(SPARE.min(Ttl::from_seconds(half)))
 }
 
 impl Denial {
@@ -267,7 +317,7 @@ impl Denial {
             refusal::SUBJECT_TOKEN_SUBJECT_MISSING,
             refusal::REQUESTER_NOT_ALLOWED,
         ];
-        const USER: [RefusalId; 11] = [
+        const USER: [RefusalId; 16] = [
             refusal::ACTOR_NOT_ALLOWED,
             refusal::CLAIMS_NOT_ACCEPTED,
             refusal::CONDITION_NOT_MET,
@@ -279,8 +329,14 @@ impl Denial {
             refusal::SUBJECT_ID_UNUSABLE,
             refusal::SUBJECT_TOKEN_CLAIMS,
             refusal::TARGET_TENANT,
+            refusal::PURPOSE_NOT_ALLOWED,
+            refusal::TRANSFER_EXPIRED,
+            refusal::TRANSFER_NOT_ALLOWED,
+            refusal::TRANSFER_OF_SERVICE,
+            refusal::TRANSFER_SUSPENDED,
         ];
         match refusal.code() {
+            _ if refusal == refusal::TARGET_REGION_CLOSED => Self::Unavailable,
             ErrorCode::TemporarilyUnavailable => Self::Unavailable,
             ErrorCode::InsufficientScope => Self::Forbidden,
             code @ (ErrorCode::InsufficientUserAuthentication

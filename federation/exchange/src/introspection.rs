@@ -39,7 +39,7 @@ fn is_answered(name: &str) -> bool {
 const ANSWERED_ABROAD: [&str; 6] = ["iss", "aud", "exp", "iat", "client_id", "cnf"];
 
 /// The cause for a token that has expired by this node's clock.
-const EXPIRED: &str = "`exp` has passed";
+pub(crate) const EXPIRED: &str = "`exp` has passed";
 /// The cause for a token that the caller may not ask about.
 const OTHER_AUDIENCE: &str = "`aud` is not a `[[resource]]` whose tokens the client may introspect";
 /// The cause for another region's token whose resource is in no approved border.
@@ -48,7 +48,8 @@ const NOT_APPROVED: &str =
 /// The cause for a stand-in's token from the future.
 const POSTDATED: &str = "`iat` of a stand-in's token is in the future";
 /// The cause for a token that a revocation covers.
-const REVOKED: &str = "the token is revoked, or its login, its client or a token before it";
+pub(crate) const REVOKED: &str =
+    "the token is revoked, or its login, its client or a token before it";
 /// The cause for a token whose revocations cannot be checked.
 const UNSEALED: &str = "the token has no sealed data that this region can read";
 
@@ -87,9 +88,11 @@ impl Introspection {
         self.members.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// Returns the roles of the subject: the claim `roles` (RFC 9068 section 2.2.3.1).
+    /// Returns the roles of the subject: the claim `roles` (RFC 9068 section 2.2.3.1), or else
+    /// `realm_access.roles` of a token in Keycloak's shape.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
-        let roles = self.members.get("roles");
+        let of_realm = || self.members.get("realm_access")?.get("roles");
+        let roles = self.members.get("roles").or_else(of_realm);
         let many = roles.and_then(Value::as_array).into_iter().flatten();
         roles.into_iter().chain(many).filter_map(Value::as_str)
     }
@@ -112,6 +115,20 @@ impl Introspection {
             "as_of": as_of,
             "token_introspection": self.members,
         })
+    }
+
+    /// Returns the response for an active token, with all its claims.
+    pub(crate) fn active(token: &RegionalToken) -> Self {
+        let mut members = token.payload().clone();
+        members.retain(|name, _| is_answered(name));
+        if token.accepted_until() < token.expires() {
+            // Callers keep a response until this time.
+            members.insert("exp".to_owned(), json!(token.accepted_until()));
+        }
+        members.insert("active".to_owned(), Value::Bool(true));
+        let token_type = token_type(KeyBinding::from_claims(&members).to());
+        members.insert("token_type".to_owned(), json!(token_type));
+        Self { members, cause: None }
     }
 
     /// Returns the response for a token that is not active. `cause` is for the log.
@@ -181,16 +198,7 @@ pub fn introspect(
             "only the other side of a failover has the claims of this wrapped token",
         );
     }
-    let mut members = token.payload().clone();
-    members.retain(|name, _| is_answered(name));
-    if token.accepted_until() < token.expires() {
-        // Callers keep a response until this time.
-        members.insert("exp".to_owned(), json!(token.accepted_until()));
-    }
-    members.insert("active".to_owned(), Value::Bool(true));
-    members
-        .insert("token_type".to_owned(), json!(token_type(KeyBinding::from_claims(&members).to())));
-    Introspection { members, cause: None }
+    Introspection::active(token)
 }
 
 /// Decides on the response to `caller` about a token of another region. It contains only protocol

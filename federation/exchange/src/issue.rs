@@ -3,7 +3,7 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_ledger::freshness::{DataScope, Freshness};
 use exequatur_policy::{
-    region_policy::TokenForm,
+    region_policy::{TOKEN_BYTES_DEFAULT, TOKEN_BYTES_MAX, TokenForm},
     residency::{Projection, ProjectionInput, project},
     subject::SubjectForm,
 };
@@ -89,6 +89,7 @@ impl IssueContext<'_> {
             TokenTarget::Resource(resource) => resource.subject == SubjectForm::Provider,
             TokenTarget::Beyond(_) => false,
         };
+        let has_azp = matches!(target, TokenTarget::Resource(resource) if resource.azp);
         let kept_id = content.provider_subject.clone().filter(|_| keeps_ids);
         let mut token = UnsignedToken {
             kind: content.kind,
@@ -101,6 +102,7 @@ impl IssueContext<'_> {
             audience: audience.to_owned(),
             resource: behind.map(str::to_owned),
             client: client.clone(),
+            application: content.application.filter(|_| has_azp),
             issued: self.now,
             expires: content.expires,
             id: self.token_id,
@@ -120,7 +122,12 @@ impl IssueContext<'_> {
         trailers.seal(&mut token, self.sealing.keys)?;
         let of_proof = self.proved.and_then(|key| key.replay);
         Ok(Authorization {
-            signing_input: build_signing_input(&token, self.key, self.algorithm)?,
+            signing_input: build_signing_input(
+                &token,
+                self.key,
+                self.algorithm,
+                size_limit(target),
+            )?,
             token,
             trailer: trailers.own,
             freshness,
@@ -135,5 +142,15 @@ impl IssueContext<'_> {
             conditions,
             unreadable,
         })
+    }
+}
+
+/// Returns the size limit of a token, in bytes.
+fn size_limit(target: TokenTarget<'_>) -> usize {
+    match target {
+        TokenTarget::Resource(resource) => resource.token_limit(),
+        // A border grant is in no header. The resource in the other region limits the token for it.
+        TokenTarget::Beyond(crossing) if crossing.there.is_some() => TOKEN_BYTES_MAX,
+        TokenTarget::Beyond(_) => TOKEN_BYTES_DEFAULT,
     }
 }

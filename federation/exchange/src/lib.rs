@@ -4,7 +4,7 @@
 //!
 //! | modules | contain |
 //! |---|---|
-//! | [`decision`], [`introspection`], [`gateway`], [`rehearsal`], [`record`] | what a node or a command calls |
+//! | [`decision`], [`introspection`], [`gateway`], [`rehearsal`], [`capacity`], [`record`] | what a node or a command calls |
 //! | [`requested_grant`], [`grants`] | one file for each grant type |
 //! | `issue`, `conditions`, `sealing` | the steps that build a token |
 //! | [`account`] | whether the user of a stored login has left |
@@ -22,6 +22,7 @@ pub mod authenticate;
 pub mod authorization;
 pub mod binding;
 pub mod border_preview;
+pub mod capacity;
 mod cause;
 pub mod checks;
 pub mod comparison;

@@ -14,7 +14,7 @@ use exequatur_policy::{
     residency::PURPOSE_TYPE,
     subject::PairwiseKey,
 };
-use exequatur_verify::jose::{JwsError, UnverifiedJws, base64url};
+use exequatur_verify::jose::{Algorithm, JwsError, UnverifiedJws, base64url};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -103,9 +103,15 @@ impl PolicyTests {
     }
 
     /// Returns the differences between the policy's result and the expected result. The list is
-    /// empty if the case passes.
+    /// empty if the case passes. `algorithm` is the region's default for access tokens.
     #[must_use]
-    pub fn judge(&self, case: &Case, policy: &RegionPolicy, now: UnixTime) -> Vec<String> {
+    pub fn judge(
+        &self,
+        case: &Case,
+        policy: &RegionPolicy,
+        algorithm: Algorithm,
+        now: UnixTime,
+    ) -> Vec<String> {
         let via = case.via.iter().map(|id| known(id, policy)).collect::<Result<Vec<_>, _>>();
         let (client, via) = match client(case, policy).and_then(|client| Ok((client, via?))) {
             Ok(clients) => clients,
@@ -115,8 +121,15 @@ impl PolicyTests {
         let network = case.network.map(CallerAddress::new);
         let subject = self.token(case, policy, now);
         let pairwise = PairwiseKey::new(&[0; 32]);
-        let facts =
-            RehearsalFacts { now, subject, keys: None, pairwise: &pairwise, network, via: &via };
+        let facts = RehearsalFacts {
+            now,
+            subject,
+            keys: None,
+            pairwise: &pairwise,
+            algorithm,
+            network,
+            via: &via,
+        };
         let outcome = rehearse(policy, client, &case.request(), facts).outcome;
         match (&case.claims, &case.refused, outcome) {
             (Some(expected), _, Ok(token)) => {
@@ -235,7 +248,11 @@ mod tests {
     fn judged(cases: &str) -> Vec<Vec<String>> {
         let cases = PolicyTests::parse(cases).unwrap();
         let policy = policy();
-        cases.cases.iter().map(|case| cases.judge(case, &policy, UnixTime::default())).collect()
+        cases
+            .cases
+            .iter()
+            .map(|case| cases.judge(case, &policy, Algorithm::Es256, UnixTime::default()))
+            .collect()
     }
 
     #[test]
@@ -278,7 +295,7 @@ mod tests {
             let text = format!("{head}[[case]]\nname = \"x\"\nclient = \"orders-gateway\"\n{case}");
             let text = text.replace("openid orders:read", "openid orders:read orders:write");
             let cases = PolicyTests::parse(&text).unwrap();
-            cases.judge(&cases.cases[0], &policy, UnixTime::default())
+            cases.judge(&cases.cases[0], &policy, Algorithm::Es256, UnixTime::default())
         };
         let claims = "claims = { age_over_18 = true, email_domain = \"example.com\", \
                       roles = [\"reader\"] }\n";

@@ -11,7 +11,10 @@ use exequatur_policy::{
     subject::{Subject, SubjectForm},
 };
 
-use crate::context::IssueContext;
+use crate::{
+    context::IssueContext,
+    verified::{AdmittedToken, Party, SUBJECT_BYTES_MAX},
+};
 
 /// Returns the id that a token for `resource` has of a person whose home is this region.
 ///
@@ -36,6 +39,31 @@ pub(crate) fn of_resident(
         "the service has the ids of another issuer or tenant"
     };
     Err(refusal::SUBJECT_ID_UNUSABLE.because(cause))
+}
+
+/// Returns the provider's own id of a service account, if its token has one that could be `sub`.
+///
+/// Many providers write the client id there. Whoever registers a client can often choose that id, and so
+/// take a person's (RFC 9700 section 4.15). Such an account keeps its name with the prefix `client:`.
+pub(crate) fn account_id(subject: &AdmittedToken<'_>) -> Option<String> {
+    let Party::Service(name) = &subject.party else { return None };
+    let claims = subject.token.claims();
+    let profile = &subject.upstream.profile;
+    let id = claims.first_text(&profile.subject)?;
+    let clients = profile.client.iter().filter_map(|at| claims.at(at)?.as_str());
+    let is_client_id = clients.chain([name.as_str()]).any(|client| client.eq_ignore_ascii_case(id));
+    let is_usable = (1..=SUBJECT_BYTES_MAX).contains(&id.len()) && is_usable_id(id);
+    (is_usable && !is_client_id).then(|| id.to_owned())
+}
+
+/// Returns the id that a token for `resource` has of a service account. `id` is its [`account_id`].
+pub(crate) fn of_service(
+    context: &IssueContext<'_>,
+    resource: &Resource,
+    service: &Subject<'_>,
+    id: Option<String>,
+) -> Option<String> {
+    id.filter(|_| resource.keeps_service_subject && resource.gets_provider_id(service, context.now))
 }
 
 /// Checks that a user of another region may get a token for `resource`.

@@ -11,7 +11,9 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::{Moment, UnixTime},
 };
-use exequatur_ledger::{LedgerPosition, freshness::ViewFacts, revocation::RevocationView};
+use exequatur_ledger::{
+    KeyPurpose, LedgerPosition, freshness::ViewFacts, revocation::RevocationView,
+};
 use exequatur_policy::{
     claims::elements,
     client::{Client, Grant},
@@ -23,8 +25,8 @@ use exequatur_policy::{
     trust::Upstream,
 };
 use exequatur_verify::{
-    jose::{Algorithm, JwkSet, JwsError, KeyId, UnverifiedJws, parse_object},
-    status_list::{ListId, StatusReference},
+    jose::{Algorithm, JwkSet, JwsError, KeyId, UnverifiedJws, base64url, parse_object},
+    status_list::{LIST_SIZE, ListId, StatusReference},
 };
 use serde_json::Value;
 
@@ -47,6 +49,16 @@ use crate::{
     },
 };
 
+/// The status reference that makes a token longest, so that a node refuses no token for its size that a
+/// rehearsal accepts.
+pub(crate) const LONGEST_STATUS: StatusReference =
+    StatusReference { list: ListId::new(0), index: LIST_SIZE - 1 };
+
+/// Returns a key id as long as a real one, which is a thumbprint.
+pub(crate) fn placeholder_key_id() -> KeyId {
+    KeyId::new(&base64url(&[0; 32]))
+}
+
 /// The input of a rehearsal.
 #[derive(Clone, Debug)]
 pub struct RehearsalFacts<'a> {
@@ -58,6 +70,8 @@ pub struct RehearsalFacts<'a> {
     pub keys: Option<Arc<JwkSet>>,
     /// The key for pseudonyms. If it is not the region's own key, the pseudonyms are only examples.
     pub pairwise: &'a PairwiseKey,
+    /// The region's default algorithm for access tokens. The size of a token depends on it.
+    pub algorithm: Algorithm,
     /// The address from which the client would connect. Without it, a condition that reads it
     /// refuses the request.
     pub network: Option<CallerAddress>,
@@ -146,7 +160,7 @@ pub fn rehearse(
     facts: RehearsalFacts<'_>,
 ) -> Rehearsal {
     let seal = placeholder_keys(policy);
-    let key = KeyId::new("rehearsal");
+    let key = placeholder_key_id();
     let revocations = RevocationView::default();
     let context = IssueContext {
         policy,
@@ -155,13 +169,13 @@ pub fn rehearse(
         details: None,
         now: facts.now,
         token_id: TokenId::new([0; 16]),
-        status: StatusReference { list: ListId::new(0), index: 0 },
+        status: LONGEST_STATUS,
         login: None,
         view: ViewFacts::alone(Moment::default()),
         network: facts.network,
         proved: None,
         key: &key,
-        algorithm: Algorithm::Es256,
+        algorithm: facts.algorithm,
         pairwise: facts.pairwise,
         sealing: SealingContext { keys: &seal, position: LedgerPosition::default() },
         revocations: &revocations,
@@ -203,7 +217,7 @@ fn rehearse_own(
         .map_err(|fault| refusal::CLIENT_AUTHENTICATION_FAILED.because(fault.to_string()))?;
     let client = workload::rehearse(policy, token, client, keys.as_deref(), now)?;
     let asked = precheck(policy, &client, request, None)?;
-    decide(asked, GrantInput::Nothing, request_context(context, request))
+    decide(asked, GrantInput::Nothing, request_context(context, request, &asked))
 }
 
 fn rehearse_exchange(
@@ -236,12 +250,14 @@ fn rehearse_exchange(
     });
     let outcome = asked.and_then(|(asked, request, calls)| {
         let subject = admitted?;
+        let grant = RequestedGrant::Exchange(asked);
         let proved = subject
             .bound
             .to()
             .cloned()
             .map(|confirmation| ProvedKey { confirmation, replay: None });
-        let first = IssueContext { proved: proved.as_ref(), ..request_context(context, &request) };
+        let first =
+            IssueContext { proved: proved.as_ref(), ..request_context(context, &request, &grant) };
         requester::check_subject(&first, &subject)?;
         let mut issued = exchange(&first, asked, subject, None)?;
         for (client, request) in calls {
@@ -255,10 +271,17 @@ fn rehearse_exchange(
 fn request_context<'a>(
     context: &IssueContext<'a>,
     request: &'a ExchangeRequest,
+    asked: &RequestedGrant<'_>,
 ) -> IssueContext<'a> {
+    let algorithm = match asked.resource() {
+        Some(resource) => resource.algorithm.unwrap_or(context.algorithm),
+        // Border grants have a key of their own.
+        None if asked.key_purpose() == KeyPurpose::BorderGrant => Algorithm::Es256,
+        None => context.algorithm,
+    };
     let scope = request.scope.as_deref();
     let details = request.authorization_details.as_deref();
-    IssueContext { scope, details, ..*context }
+    IssueContext { scope, details, algorithm, ..*context }
 }
 
 /// The requests of the services on the way, each with its client.
@@ -348,7 +371,7 @@ fn call(
     decide(
         asked,
         grant_input,
-        IssueContext { client: &client, ..request_context(context, request) },
+        IssueContext { client: &client, ..request_context(context, request, &asked) },
     )
 }
 

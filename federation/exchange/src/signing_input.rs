@@ -1,26 +1,26 @@
 //! Lays out tokens for signing, and limits their size.
 
 use exequatur_core::refusal::{self, Refusal};
-use exequatur_policy::{provider_ids::PROVIDER_SUBJECT_CLAIM, region_policy::TokenForm};
+use exequatur_policy::{
+    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    region_policy::{TOKEN_BYTES_MAX, TokenForm},
+};
 use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
 use serde_json::Value;
 
 use crate::{
     seal::{SEALED_ACTORS_CLAIM, SEALED_READER_BYTES},
-    token::UnsignedToken,
+    token::{TokenKind, UnsignedToken},
 };
 
-/// Largest token that is issued, without the data sealed for other regions. Clients send it in a
-/// header of every request to a resource.
-const TOKEN_BYTES_MAX: usize = 2 * 1024;
-
-/// Returns the signing input. A token that would be too large because of the user's claims is
+/// Returns the signing input. A token that the user's claims would make longer than `bytes_max` is
 /// refused. Data sealed for other regions is not counted, and neither are sealed actors or the
 /// provider's id.
 pub(crate) fn build_signing_input(
     token: &UnsignedToken,
     key: &KeyId,
     algorithm: Algorithm,
+    bytes_max: usize,
 ) -> Result<SigningInput, Refusal> {
     let input =
         SigningInput::new(algorithm, token.typ, key, &token.members()).map_err(|error| {
@@ -37,8 +37,14 @@ pub(crate) fn build_signing_input(
         .as_ref()
         .map_or(0, |claim| format!("\"{SEALED_ACTORS_CLAIM}\":{claim},").len().div_ceil(3) * 4);
     let sealed_bytes = readers * SEALED_READER_BYTES + actors;
-    if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + sealed_bytes + id_bytes(token) {
-        let text = format!("the claims would make a token of more than {TOKEN_BYTES_MAX} bytes");
+    if input.as_bytes().len() + signature_bytes > bytes_max + sealed_bytes + id_bytes(token) {
+        let remedy = if token.kind == TokenKind::AccessToken && bytes_max < TOKEN_BYTES_MAX {
+            "raise `token_bytes_max` of the `[[resource]]`, or release fewer values"
+        } else {
+            "`token_bytes_max` cannot raise this limit, so release fewer values"
+        };
+        let text =
+            format!("the claims would make a token of more than {bytes_max} bytes: {remedy}");
         return Err(refusal::SUBJECT_TOKEN_CLAIMS.because(text));
     }
     Ok(input)

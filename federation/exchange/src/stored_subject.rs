@@ -23,6 +23,7 @@ use crate::{
         restrictions::Reach,
     },
     party::KnownParty,
+    provider_id,
     token::TokenId,
     verified::AdmittedToken,
 };
@@ -34,6 +35,10 @@ pub struct StoredSubject {
     pub(crate) party: KnownParty,
     /// The login session at the provider, if it names one.
     pub(crate) session: Option<String>,
+    /// The application that got the global token.
+    pub(crate) application: Option<String>,
+    /// The provider's own id of the party, if that is a service account which has one.
+    pub(crate) account_id: Option<String>,
     /// The context class of the login.
     pub(crate) acr: Option<String>,
     /// The time of the login.
@@ -67,6 +72,8 @@ impl StoredSubject {
         Self {
             party,
             session: None,
+            application: None,
+            account_id: None,
             acr: None,
             authenticated: None,
             may_act: None,
@@ -86,6 +93,8 @@ impl StoredSubject {
     /// Adds the login that a global token describes.
     pub(crate) fn with_login(mut self, subject: &AdmittedToken<'_>, login: &Login<'_>) -> Self {
         self.session = subject.session().map(str::to_owned);
+        self.application = subject.application().map(str::to_owned);
+        self.account_id = provider_id::account_id(subject);
         self.acr = login.acr.map(str::to_owned);
         self.authenticated = login.time;
         self.may_act = subject.token.claims().members().get("may_act").cloned();
@@ -134,6 +143,8 @@ impl StoredSubject {
         let Self {
             party,
             session,
+            application,
+            account_id,
             acr,
             authenticated,
             may_act,
@@ -151,6 +162,8 @@ impl StoredSubject {
         let mut members = json!({
             "party": party.to_stored(),
             "session": session,
+            "application": application,
+            "account_id": account_id,
             "acr": acr,
             "auth_time": authenticated,
             "may_act": may_act,
@@ -189,6 +202,8 @@ impl StoredSubject {
         Some(Self {
             party: KnownParty::from_stored(stored.get("party")?)?,
             session: text("session"),
+            application: text("application"),
+            account_id: text("account_id"),
             acr: text("acr"),
             authenticated: number("auth_time").map(UnixTime::from_seconds),
             may_act: stored.get("may_act").filter(|may_act| !may_act.is_null()).cloned(),

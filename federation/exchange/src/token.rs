@@ -157,6 +157,8 @@ pub struct UnsignedToken {
     pub resource: Option<String>,
     /// The client that may use the token. In a border grant, this is its id in the other region.
     pub client: ClientId,
+    /// The provider's id of the application that got the global token (`azp`), if the resource gets it.
+    pub application: Option<String>,
     /// The issue time.
     pub issued: UnixTime,
     /// The expiry time.

@@ -223,6 +223,14 @@ impl AdmittedToken<'_> {
         self.token.claims().first_text(&self.upstream.profile.client)
     }
 
+    /// Returns the [authorized party](Self::authorized_party), if it can be `azp` of a regional token. Some
+    /// providers write a person's id there, which a service with pseudonyms must not learn.
+    pub(crate) fn application(&self) -> Option<&str> {
+        let is_person = |id: &str| matches!(&self.party, Party::Person(own) if own == id);
+        self.authorized_party()
+            .filter(|id| (1..=SUBJECT_BYTES_MAX).contains(&id.len()) && !is_person(id))
+    }
+
     /// Returns the login session at the provider, if it names one.
     #[must_use]
     pub fn session(&self) -> Option<&str> {

@@ -50,6 +50,7 @@ mod decisions {
     mod sealed;
     mod second_border;
     mod service_formats;
+    mod shapes;
     mod stand_in;
     mod unreadable;
     mod view;

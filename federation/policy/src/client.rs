@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use crate::{gateway::GatewayHost, trust::Marker};
+use crate::{gateway::Route, trust::Marker};
 
 /// The longest time for which a client may refresh tokens after a login.
 pub const REFRESH_FOR_MAX: Ttl = Ttl::from_seconds(24 * 3_600);
@@ -90,8 +90,10 @@ pub struct Client {
     pub tenant: Option<String>,
     /// The client's request rate limit.
     pub rate: Rate,
-    /// The hosts by which the client, as a gateway, may name a service.
-    pub hosts: Vec<GatewayHost>,
+    /// The routes by which the client, as a gateway, may name a service.
+    pub routes: Vec<Route>,
+    /// The origins of the browser applications whose preflights the exported gateway answers.
+    pub origins: Vec<String>,
     /// The proxies that verify the client's certificate in place of the node, if it asks as a
     /// gateway. An IPv4 address is never in its IPv6 form.
     pub certificate_forwarded_by: Vec<IpAddr>,

@@ -24,6 +24,7 @@ use crate::{
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
     details::DetailTypes,
+    federation::RegionGateway,
     permit::Permit,
     provider_ids::ProviderIds,
     residency::{ClaimRule, ImportRule, TransferRule},
@@ -35,6 +36,13 @@ use crate::{
 
 /// Maximum lifetime of a token of any region.
 pub const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
+/// The size limit of a token, in bytes, unless its resource has another one. With such a token, a request
+/// is well below the limits that servers have for headers.
+pub const TOKEN_BYTES_DEFAULT: usize = 2 * 1024;
+/// The highest size limit of a token, in bytes. With what the limit does not count, a token stays below
+/// the 16 KiB that verifiers read.
+pub const TOKEN_BYTES_MAX: usize = 14 * 1024;
+
 /// The compiled policy of a region.
 #[derive(Clone, Debug)]
 pub struct RegionPolicy {
@@ -47,6 +55,11 @@ pub struct RegionPolicy {
     /// The addresses to which the region's balancer sends requests while the region is out of
     /// service, by stand-in.
     pub stand_in_addresses: BTreeMap<RegionId, String>,
+    /// The address of the region's gateway, and the regions that may forward its users' requests there.
+    pub gateway: Option<RegionGateway>,
+    /// The addresses of the other regions' gateways, if their files let this region's gateway forward
+    /// requests of their users.
+    pub gateways: BTreeMap<RegionId, String>,
     /// The stand-in that applies this policy as a copy, or `None` in the region itself.
     pub serving_stand_in: Option<ServingStandIn>,
     /// The time after which other regions evacuate the region by themselves when it is lost, or `None`
@@ -175,6 +188,13 @@ pub struct Resource {
     pub subject: SubjectForm,
     /// The users whose ids at the provider the tokens contain, or `None` if they contain none.
     pub provider_ids: Option<ProviderIds>,
+    /// True if a service account of that provider has its own id as `sub` too, and not a name with the
+    /// prefix `client:`.
+    pub keeps_service_subject: bool,
+    /// True if the tokens name the application that got the global token (`azp`).
+    pub azp: bool,
+    /// The size limit of the tokens in bytes, if the file sets one: see [`Self::token_limit`].
+    pub token_bytes_max: Option<usize>,
     /// The tenant whose users get tokens, or `None` for all users.
     pub tenant: Option<String>,
     /// The lifetime of the tokens.
@@ -190,6 +210,16 @@ pub struct Resource {
 }
 
 impl Resource {
+    /// Returns the size limit of the tokens, in bytes. The claims of an opaque token are in no header, so
+    /// they have the highest one by default.
+    #[must_use]
+    pub fn token_limit(&self) -> usize {
+        self.token_bytes_max.unwrap_or(match self.form {
+            TokenForm::Jwt | TokenForm::Wrapped => TOKEN_BYTES_DEFAULT,
+            TokenForm::Opaque => TOKEN_BYTES_MAX,
+        })
+    }
+
     /// Checks whether a token for this resource may be issued, depending on whether it is bound to
     /// a key.
     ///

@@ -453,26 +453,46 @@ pub struct HomeRegion {
 pub enum UserHome {
     /// All users of the upstream have the same home region.
     Fixed(RegionId),
-    /// A claim determines the home region. A value that is not listed is refused.
+    /// The first claim that is not absent determines the home region. A value that is not listed is
+    /// refused.
     Claim {
-        /// The location of the claim.
-        from: Pointer,
-        /// Maps values of the claim to regions.
-        map: BTreeMap<String, RegionId>,
-        /// The home region of users without the claim, or `None` if they are refused.
+        /// The claims, at least one.
+        claims: Vec<HomeClaim>,
+        /// The home region of users without any of the claims, or `None` if they are refused.
         missing: Option<RegionId>,
     },
     /// No region has users of the upstream.
     Nowhere,
 }
 
+/// A claim that names home regions.
+#[derive(Clone, Debug)]
+pub struct HomeClaim {
+    /// The location of the claim.
+    pub from: Pointer,
+    /// Maps values of the claim to regions.
+    pub map: BTreeMap<String, RegionId>,
+}
+
 impl UserHome {
+    /// Returns the first claim, if `region` takes users who lack it. They move when they get a value of
+    /// another region.
+    #[must_use]
+    pub fn claim_lacked_in(&self, region: &RegionId) -> Option<&Pointer> {
+        let Self::Claim { claims, missing } = self else { return None };
+        let (first, later) = claims.split_first()?;
+        let mut homes = later.iter().flat_map(|claim| claim.map.values()).chain(missing);
+        homes.any(|home| home == region).then_some(&first.from)
+    }
+
     /// Returns the regions that have users.
     #[must_use]
     pub fn regions(&self) -> BTreeSet<RegionId> {
         match self {
             Self::Fixed(region) => BTreeSet::from([region.clone()]),
-            Self::Claim { map, missing, .. } => map.values().chain(missing).cloned().collect(),
+            Self::Claim { claims, missing } => {
+                claims.iter().flat_map(|claim| claim.map.values()).chain(missing).cloned().collect()
+            }
             Self::Nowhere => BTreeSet::new(),
         }
     }

@@ -175,6 +175,23 @@ pub fn is_same_resource(one: &str, other: &str) -> bool {
     one == other || normal(one).is_some_and(|one| Some(one) == normal(other))
 }
 
+/// Returns `scheme://host[:port]` in lower case and without a default port (RFC 6454 section 6.2). Returns
+/// `None` if the scheme is not http or https, or if more than a `/` follows. The result needs no escapes in
+/// the file of a gateway.
+#[must_use]
+pub fn normal_origin(text: &str) -> Option<String> {
+    let (scheme, rest) = text.split_once("://")?;
+    let (scheme, default_port) = [("https", 443), ("http", 80)]
+        .into_iter()
+        .find(|(known, _)| scheme.eq_ignore_ascii_case(known))?;
+    let host = crate::gateway::HostName::parse(rest.strip_suffix('/').unwrap_or(rest))?;
+    Some(if host.port() == Some(default_port) {
+        format!("{scheme}://{}", host.name())
+    } else {
+        format!("{scheme}://{host}")
+    })
+}
+
 /// Returns true for `localhost` and for loopback addresses. An IPv6 address has brackets.
 pub(crate) fn is_loopback(host: &str) -> bool {
     let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));

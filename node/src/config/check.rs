@@ -1,15 +1,19 @@
 //! `exequatur config check`: finds what would prevent a node from starting.
 
-use std::path::PathBuf;
+use std::{fmt, path::PathBuf};
 
 use clap::Args;
 use exequatur_control::setup::check_file_access;
-use exequatur_exchange::introspection::resources_sharing;
+use exequatur_exchange::{
+    capacity::{GUID_BYTES, ListCapacity, ListLimit, list_capacities},
+    introspection::resources_sharing,
+};
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::{
     agreement::Terms,
     config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate},
     region_policy::RegionPolicy,
+    residency::ITEMS_MAX,
 };
 use exequatur_server::{
     machine_check::check_machine,
@@ -42,6 +46,8 @@ struct CheckOutput<'a> {
     /// Files that the configuration names and that were not checked, because this user cannot read
     /// them here.
     missing_files: Vec<String>,
+    /// How many values of each list fit into the tokens of each resource.
+    capacities: Vec<Capacity<'a>>,
     /// The digest of the policy, as in audit records. Null if there are errors.
     policy_sha256: Option<String>,
     /// The digest of the federation document that nodes compare. Null if there is none.
@@ -56,6 +62,61 @@ struct Finding<'a> {
     key: &'a str,
     message: &'a str,
     hint: Option<&'a str>,
+}
+
+/// The room for a list in a token that has no other released claim.
+#[derive(Serialize)]
+struct Capacity<'a> {
+    resource: &'a str,
+    claim: &'a str,
+    /// The line of the claim's rule.
+    line: usize,
+    values: usize,
+    /// The assumed length of each value.
+    value_bytes: usize,
+    /// The key that one more value exceeds, and its value.
+    key: &'static str,
+    limit: usize,
+    #[serde(skip)]
+    kind: ListLimit,
+    items_max: usize,
+}
+
+impl<'a> From<ListCapacity<'a>> for Capacity<'a> {
+    fn from(
+        ListCapacity { resource, rule, value_bytes, values, limit: kind }: ListCapacity<'a>,
+    ) -> Self {
+        let (key, limit) = match kind {
+            ListLimit::Items => ("items_max", rule.bounds.items_max),
+            ListLimit::TokenBytes => ("token_bytes_max", resource.token_limit()),
+        };
+        let (resource, claim) = (resource.id.as_str(), rule.to.as_str());
+        let items_max = rule.bounds.items_max;
+        Self { resource, claim, line: rule.line, values, value_bytes, key, limit, kind, items_max }
+    }
+}
+
+impl fmt::Display for Capacity<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource, claim, line, values, value_bytes, key, limit, kind, items_max } = self;
+        let what = match *value_bytes {
+            GUID_BYTES => "GUIDs".to_owned(),
+            bytes => format!("values of {bytes} bytes"),
+        };
+        write!(f, "`{resource}`: {values} {what} fit into `{claim}`; a user with more ")?;
+        match kind {
+            ListLimit::Items => {
+                write!(f, "loses the claim ({key} = {limit} of the rule in line {line})")
+            }
+            ListLimit::TokenBytes if *items_max == ITEMS_MAX => {
+                write!(f, "is refused ({key} = {limit})")
+            }
+            ListLimit::TokenBytes => write!(
+                f,
+                "is refused ({key} = {limit}), and with more than {items_max} loses the claim instead"
+            ),
+        }
+    }
 }
 
 impl Check {
@@ -76,8 +137,12 @@ impl Check {
         let of = |severity| findings.iter().filter(move |f| f.severity == severity);
         let errors: Vec<Finding<'_>> = of(Severity::Error).map(finding).collect();
         let usable = usable.filter(|_| errors.is_empty());
+        let capacities = usable.iter().flat_map(|compiled| {
+            list_capacities(&compiled.policy, compiled.settings.keys.algorithm)
+        });
         let checked = CheckOutput {
             errors,
+            capacities: capacities.map(Capacity::from).collect(),
             warnings: of(Severity::Warning).map(finding).collect(),
             missing_files,
             policy_sha256: usable.as_ref().map(|c| base64url(&c.policy.digest)),
@@ -94,6 +159,12 @@ impl Check {
                 let files = checked.missing_files.join("`, `");
                 writeln!(out, "these files cannot be read here and were not checked: `{files}`")?;
                 writeln!(out, "on the machine of the node, use `exequatur plan`\n")?;
+            }
+            for capacity in &checked.capacities {
+                writeln!(out, "{capacity}")?;
+            }
+            if checked.capacities.iter().any(|capacity| capacity.kind == ListLimit::TokenBytes) {
+                writeln!(out, "fewer fit beside other claims, and more if the values are shorter")?;
             }
             match &usable {
                 Some(compiled) if sources.federation.is_none() && names_regions(compiled) => {

@@ -1,6 +1,6 @@
 //! `exequatur region transfers`: lists what may cross the region's borders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use exequatur_core::region::RegionId;
@@ -49,6 +49,8 @@ struct Borders<'a> {
     stand_ins: Vec<StandInEntry<'a>>,
     /// The stand-ins of the regions to which this one sends users or tokens.
     stand_ins_of_receivers: Vec<StandInEntry<'a>>,
+    /// The regions whose gateways may forward requests of this region's users, with their jurisdictions.
+    forwarded_by: BTreeMap<&'a str, &'a str>,
     /// The regions that get logout tokens, which identify users.
     logouts_to: BTreeSet<&'a str>,
     security_events_to: BTreeSet<&'a str>,
@@ -230,6 +232,9 @@ impl<'a> Borders<'a> {
             stand_ins_of_receivers: stand_ins(compiled, |home, stand_in| {
                 receivers.contains(home) && *stand_in != policy.region
             }),
+            forwarded_by: (policy.gateway.iter().flat_map(|gateway| &gateway.forwarded_by))
+                .map(|(region, jurisdiction)| (region.as_str(), jurisdiction.as_str()))
+                .collect(),
             logouts_to: logouts.map(RegionId::as_str).collect(),
             security_events_to: events.map(RegionId::as_str).collect(),
             introspected_in: readers.map(RegionId::as_str).collect(),
@@ -268,6 +273,13 @@ impl<'a> Borders<'a> {
             "- Regions that may introspect tokens, without claims of users: {}",
             names(&self.introspected_in)
         )?;
+        for (region, jurisdiction) in &self.forwarded_by {
+            writeln!(
+                out,
+                "- Requests of this region's users may pass through the gateway of {region} \
+                 ({jurisdiction}), with the whole global token, the body and the answer"
+            )?;
+        }
         for StandInEntry { home, stand_in, stand_in_jurisdiction, .. } in
             &self.stand_ins_of_receivers
         {

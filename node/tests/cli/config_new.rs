@@ -3,7 +3,7 @@
 #[path = "../../../federation/policy/testdata/presets/mod.rs"]
 mod examples;
 
-use std::{fs, process::Command, sync::LazyLock};
+use std::{fs, os::unix::fs::PermissionsExt as _, process::Command, sync::LazyLock};
 
 use exequatur_lab::harness::{
     cli::{Answer, exequatur},
@@ -475,4 +475,141 @@ fn the_file_for_an_access_token_refuses_id_tokens_that_name_the_client_too() {
         let tried = exequatur(arguments.into_iter().chain(AT));
         assert!(tried.out.contains("subject_token_kind"), "{change}: {}", tried.out);
     }
+}
+
+impl Desk {
+    fn generate_in_shape(&self, more: &[&str]) -> Answer {
+        let keys = self.path("keys");
+        self.generate(&[&AT[..], &["--jwks-file", &keys, "--keep-shape"], more].concat())
+    }
+
+    /// Returns the report of `config try` for the written file.
+    fn tried(&self, kind: &str) -> Value {
+        let [token, config] = ["token", "eu/region.toml"].map(|name| self.path(name));
+        let arguments = ["config", "try", &token, "--config", &config, "--output", "json"];
+        exequatur(arguments.into_iter().chain(["--subject-token-type", kind]).chain(AT)).json()
+    }
+}
+
+#[test]
+fn for_every_preset_the_shape_has_the_roles_and_nothing_about_the_person() {
+    let kept = [
+        "/realm_access/roles",
+        "/roles",
+        "/groups",
+        "/cognito:groups",
+        "/permissions",
+        "/https:~1~1example.com~1roles",
+        "/azp",
+        "/appid",
+        "/cid",
+        "/scp",
+        "/tid",
+    ];
+    for (preset, case, _) in examples::EXAMPLES {
+        let example = example(preset, case);
+        let name = format!("{preset} {case}");
+        let desk = Desk::new(&example, &json!({}));
+        let answer = desk.generate_in_shape(&[]);
+        if example["expected"]["kind"] == "jwt" && preset != "dex" {
+            assert!(answer.failed(1).contains("authenticates a job"), "{name}: {}", answer.err);
+            assert!(!desk.0.path().join("eu").exists(), "{name}");
+            continue;
+        }
+        let written = desk.require_accepted(&answer, &name);
+        let kind = answer.json()["token_accepted_as"].as_str().unwrap().to_owned();
+        assert_eq!(written.contains("[[client.route]]"), kind == "access_token", "{name}");
+        let is_warned = answer.json()["warnings"].to_string().contains("too many groups");
+        assert_eq!(is_warned, case.ends_with("overage"), "{name}");
+        let tried = desk.tried(&kind);
+        let (before, after) = (&example["claims"], &tried["claims"]);
+        for place in kept {
+            assert_eq!(after.pointer(place), before.pointer(place), "{name}: {place}");
+        }
+        if let Some(audience) = before.get("aud") {
+            assert_eq!(&after["aud"], audience.get(0).unwrap_or(audience), "{name}");
+        }
+        if kind == "access_token" {
+            assert_eq!(after["scope"], before["scope"], "{name}");
+        }
+        // Every other claim is one that the region writes itself.
+        let own = ["aud", "client_id", "cnf", "exp", "iat", "iss", "scope", "sub"];
+        for claim in after.as_object().unwrap().keys() {
+            let place = format!("/{}", claim.replace('/', "~1"));
+            let is_kept = kept.iter().any(|kept| kept.starts_with(&place));
+            assert!(is_kept || own.contains(&claim.as_str()), "{name}: {claim}");
+        }
+        assert_ne!(after["sub"], before["sub"], "{name}");
+        let missing = tried["missing"].as_array().unwrap();
+        assert!(missing.iter().all(|missing| missing["claim"] != "alg"), "{name}: {missing:?}");
+    }
+}
+
+#[test]
+fn the_shape_of_keycloak_leads_to_a_gateway_without_an_edit() {
+    let roles = json!({ "roles": ["clerk"] });
+    let change = json!({
+        "aud": ["fin-api", "account"],
+        "resource_access": { "wiki": roles, "account": roles, "a\"]\n[x": roles },
+        "allowed-origins": ["https://app.example", "*", "/*"],
+    });
+    let desk = Desk::new(&example("keycloak", "access_person"), &change);
+    let routes = [
+        ["--route", "api.example/orders=http://127.0.0.1:8081"],
+        ["--route", "wiki.example=http://127.0.0.1:8082"],
+    ];
+    let answer = desk.generate_in_shape(&routes.concat());
+    let written = desk.require_accepted(&answer, "keycloak");
+    for part in [
+        // The sample's user has no role in this client, but others may.
+        "to        = \"/resource_access/fin-api/roles\"\n",
+        "typ             = \"JWT\" ",
+        "upstream_ids = [\"fin-api\"] ",
+        "origins      = [\"https://app.example\"] ",
+        "host     = \"api.example\"\npath     = \"/orders\"\nservice  = \"http://127.0.0.1:8081\"\n",
+        "host     = \"wiki.example\"\npath     = \"/\"\n",
+    ] {
+        assert!(written.contains(part), "{part}\n{written}");
+    }
+    let claims = &desk.tried("access_token")["claims"];
+    assert_eq!(
+        (&claims["aud"], &claims["resource_access"]),
+        (&json!("fin-api"), &json!({ "wiki": roles }))
+    );
+
+    let secret_file = desk.path("eu/gateway.secret");
+    let secret = fs::read_to_string(&secret_file).unwrap();
+    assert_eq!(fs::metadata(&secret_file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(!answer.out.contains(&secret) && !written.contains(&secret));
+    let [config, gateway] = ["eu/region.toml", "gateway.conf"].map(|name| desk.path(name));
+    exequatur(["init", "--config", &config]).done();
+    let export = ["config", "export", "nginx", "--secret-file", &secret_file, "--write", &gateway];
+    exequatur(export.into_iter().chain(["--config", &config])).done();
+    assert!(fs::read_to_string(gateway).unwrap().contains("127.0.0.1:8082"));
+
+    // The lines for services with accounts work as the file's comment says.
+    let uncommented = written.replace("# subject ", "subject ").replace("# service_s", "service_s");
+    fs::write(&config, uncommented).unwrap();
+    let subject = &example("keycloak", "access_person")["claims"]["sub"];
+    assert_eq!(&desk.tried("access_token")["claims"]["sub"], subject);
+}
+
+#[test]
+fn the_shape_is_offered_and_writes_nothing_for_a_wrong_route() {
+    let desk = Desk::new(&example("keycloak", "access_person"), &json!({}));
+    for (route, fault) in [
+        ("api.example", "expected HOST[/PATH]=URL"),
+        ("https://api.example=http://127.0.0.1:1", "expected HOST[/PATH]=URL"),
+        ("api.example/*=http://127.0.0.1:1", "is not the path of a route"),
+    ] {
+        let answer = desk.generate_in_shape(&["--route", route]);
+        assert!(answer.failed(1).contains(fault), "{route}: {}", answer.err);
+        assert!(!desk.0.path().join("eu").exists(), "{route}");
+    }
+    let [token, keys, to] = ["token", "keys", "eu"].map(|name| desk.path(name));
+    let arguments = ["config", "new", "--token", &token, "--jwks-file", &keys, "--to", &to];
+    let said = exequatur(arguments.into_iter().chain(AT)).done();
+    assert!(said.contains("add --keep-shape"), "{said}");
+    fs::remove_file(desk.path("eu/region.toml")).unwrap();
+    desk.require_accepted(&desk.generate_in_shape(&[]), "the offer");
 }

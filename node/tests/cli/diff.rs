@@ -65,6 +65,21 @@ fn a_change_of_what_other_regions_approve_is_named() {
 }
 
 #[test]
+fn a_plan_says_what_a_later_move_costs_while_users_without_the_claim_belong_here() {
+    let with = |keys: &str| Region::with(&REGION.replace("[\"eu\"]", &format!("['eu'], {keys}")));
+    let missing = with("missing = 'here'");
+    let by_country = with("missing = 'here', otherwise = [{ from = '/country', values = ['DE'] }]");
+    let cost = "blocks and audit records stay in eu-central";
+    let said = diff(&Region::new(), &missing);
+    assert!(said.contains(cost) && said.contains("pseudonyms change"), "{said}");
+    let said = diff(&missing, &by_country);
+    assert!(said.contains("without /region and /country. A user who"), "{said}");
+    assert!(said.contains("whose /region is missing and whose /country is \"DE\""), "{said}");
+    assert!(!diff(&missing, &Region::new()).contains(cost));
+    assert_eq!(diff(&missing, &missing), EQUAL);
+}
+
+#[test]
 fn another_secret_is_named_by_its_fingerprint() {
     let old = format!("{REGION}{SECOND_CLIENT}");
     let new =

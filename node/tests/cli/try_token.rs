@@ -21,7 +21,7 @@ fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> Answer {
 fn output_explains_every_claim() {
     let region = Region::new();
     let text = rehearsed(&region, &global(), &[]).done();
-    let (message, token) = text.split_once("\n\nthe token, ").unwrap();
+    let (message, token) = text.split_once("\n\nthe two tokens, ").unwrap();
     assert_eq!(
         message,
         "signature  NOT CHECKED: anyone may have issued this token (add --jwks)\n\
@@ -39,11 +39,8 @@ fn output_explains_every_claim() {
            protocol claims are checked, and replaced or omitted:\n            \
                      aud azp exp iat iss scope sub typ"
     );
-    for line in [
-        "  aud                \"https://api.eu.example/orders\"",
-        "  exp                1782000400",
-    ] {
-        assert!(token.contains(line), "{line}\n{token}");
+    for end in ["  \"https://api.eu.example/orders\"\n", "  1782000400\n"] {
+        assert!(token.contains(end), "{end}\n{token}");
     }
     for personal in ["ada@", "Ada Example", "f3a1c0de", "offline_access"] {
         assert!(!text.contains(personal), "`{personal}` is not released by any rule:\n{text}");
@@ -315,4 +312,105 @@ fn output_shows_exported_and_imported_claims() {
     );
     let wrong = try_to(&["--to", "us-east", "--there", &here]);
     assert!(wrong.failed(1).contains("is the file of `eu-central`, not of `us-east`"));
+}
+
+/// Returns the region with the roles in Keycloak's place, and with these lines in its resource.
+fn with_nested_roles(action: &str, lines: &str) -> Region {
+    let region = REGION
+        .replace("action = { map = { reader = \"reader\" } }", action)
+        .replace("to     = \"roles\"", "to = \"/realm_access/roles\"")
+        .replace("claims   = [\"roles\",", &format!("{lines}\nclaims = [\"/realm_access/roles\","));
+    Region::with(&region)
+}
+
+#[test]
+fn both_tokens_are_shown_side_by_side_with_what_a_service_will_miss() {
+    let region = with_nested_roles("action = { map = { reader = \"reader\" } }", "azp = true");
+    let claims = global_with("organization", json!({ "secret-club": { "id": "7" } }));
+    let text = rehearsed(&region, &claims, &[]).done();
+    let (_, table) = text.split_once("pseudonyms are examples\n").unwrap();
+    let (table, missing) = table.split_once("\n\n").unwrap();
+    for rows in [
+        "  claim           provider's token                           regional token\n",
+        "\n  typ (header)    \"JWT\"                                      \"at+jwt\"\n",
+        "\n  azp             \"gateway\"                                  \"gateway\"\n",
+        "\n  email           (hidden)                                   -\n  \
+           email_domain    -                                          \"example.com\"\n",
+        "\n  realm_access\n    roles         [\"reader\"] and 1 hidden                    [\"reader\"]\n",
+    ] {
+        assert!(table.contains(rows), "{rows}\n{table}");
+    }
+    assert_eq!(
+        missing,
+        "what a service that reads the provider's token will miss\n  \
+           typ: the header has `at+jwt`: see `typ` of the resource\n  \
+           /email: its rule writes `email_domain` instead\n  \
+           /realm_access/roles: its rule drops or changes 1 of 2 values\n  \
+           /aud: the only audience is `id` of the resource\n  \
+           /email_verified, /name, /organization, /region: no rule names it\n  \
+           /scope: it has only scopes that are requested, and in `scopes` of the resource\n  \
+           /sub: it has another value: for a service with accounts, see `subject` and \
+           `service_subject` of the resource\n  \
+           /typ: no rule can write it\n"
+    );
+    for personal in ["ada@", "Ada Example", "f3a1c0de", "offline_access", "secret-club"] {
+        assert!(!text.contains(personal), "{personal}\n{text}");
+    }
+}
+
+#[test]
+fn roles_are_missed_unless_the_token_has_them_all_in_their_place() {
+    let reason = |region: &Region| {
+        let json = rehearsed(region, &global(), &["--output", "json"]).json();
+        let mut missing = json["missing"].as_array().unwrap().iter();
+        missing.find(|one| one["claim"] == "/realm_access/roles").map(|one| one["reason"].clone())
+    };
+    let keep = "action = \"keep\"";
+    assert_eq!(reason(&with_nested_roles(keep, "")), None);
+    let wrapped = "token = \"wrapped\"\nintrospect_as = [\"orders-gateway\"]";
+    for (region, expected) in [
+        (Region::new(), "its rule writes `roles` instead"),
+        (
+            Region::with(&REGION.replace("[\"roles\", ", "[")),
+            "`claims` of the resource does not list `roles`",
+        ),
+        (
+            with_nested_roles(&format!("{keep}\nitems_max = 1"), ""),
+            "it is larger than `items_max` or `bytes_max` of its rule",
+        ),
+        (
+            with_nested_roles(keep, wrapped),
+            "only introspection responses have `/realm_access/roles`",
+        ),
+    ] {
+        assert_eq!(reason(&region), Some(json!(expected)));
+    }
+}
+
+#[test]
+fn as_many_groups_pass_as_the_check_states() {
+    let rule = "action = \"keep\"\nitems_max = 256";
+    // The figure leaves room for the mark of a stale view, unless such tokens are refused.
+    let lines = "on_stale = \"refuse\"\nalgorithm = \"RS256\"";
+    let tried = |region: &Region, count: u64| {
+        let roles: Vec<String> = (0..count).map(|n| format!("{n:036}")).collect();
+        let mut claims = global_with("realm_access", json!({ "roles": roles }));
+        // The figure is for a token without other released claims.
+        claims.as_object_mut().unwrap().remove("email");
+        rehearsed(region, &claims, &[])
+    };
+    let region = with_nested_roles(rule, lines);
+    let checked = region.run(&["config", "check", "--output", "json"]).json();
+    let fit = checked["capacities"][0]["values"].as_u64().unwrap();
+    let line = format!(
+        "`https://api.eu.example/orders`: {fit} GUIDs fit into `/realm_access/roles`; a user with \
+         more is refused (token_bytes_max = 2048), and with more than 256 loses the claim instead\n"
+    );
+    let text = region.run(&["config", "check"]).done();
+    assert!(text.contains(&line), "{text}");
+    tried(&region, fit).done();
+    let refused = tried(&region, fit + 1);
+    assert!(refused.failed(3).contains("subject_token_claims"), "{}", refused.err);
+    assert!(refused.out.contains("`token_bytes_max`"), "{}", refused.out);
+    tried(&with_nested_roles(rule, &format!("{lines}\ntoken_bytes_max = 14336")), 200).done();
 }

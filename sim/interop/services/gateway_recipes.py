@@ -36,8 +36,6 @@ OF_QUESTION = [
     "Proxy-Authorization",
     *(f"X-Forwarded-{name}" for name in ["Method", "Proto", "Host", "Uri"]),
 ]
-# The recipes that pass a WebSocket on without further settings.
-UPGRADING = ["caddy", "haproxy", "traefik"]
 # What a server appends to the key of a WebSocket (RFC 6455, section 1.3).
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 # The statuses that gateways.md promises if a question gets no answer, where that is not only 503.
@@ -330,14 +328,11 @@ class GatewayRecipes(Proofs, FederatedService):
             self.require_served(token, functools.partial(ask, token, Connection=", ".join(IDENTITY)))
             self.require_swap(proxy)
             self.require_whole_question(proxy)
-            if proxy.folder.name in UPGRADING:
-                self.require_websockets()
+            self.require_websockets()
             self.require_served(token, functools.partial(ask, token, **{"Exequatur-Other": "other"}))
             is_passed = "Exequatur-Other" in self.service.requests[-1].headers
         require(not is_passed or proxy.folder.name == "nginx", "the service does not get `Exequatur-Other`")
-        limits = [] if proxy.folder.name in UPGRADING else ["the files pass no WebSocket on"]
-        limits += ["`Exequatur-Other` reaches the service"] if is_passed else []
-        return "; ".join(["works", *limits])
+        return "works; `Exequatur-Other` reaches the service" if is_passed else None
 
     def require_undecided_while_frozen(self, proxy, token):
         """Stops the nodes, which then accept connections and answer nothing. It stops both, because the balancer

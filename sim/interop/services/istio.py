@@ -163,7 +163,7 @@ class Istio(Mesh):
         self.expect(500, "a valid token", unknown, token)
         (listing,) = [gateway for gateway in self.gateways if gateway.name == "sidecar-hosts"]
         refusal = self.expect(403, "a host that is not listed", listing, token, host="invoices.example")
-        require(json.loads(refusal.body)["error_id"] == "gateway_host_unknown", "the refusal names its cause", refusal.body)
+        require(json.loads(refusal.body)["error_id"] == "gateway_route_unknown", "the refusal names its cause", refusal.body)
 
     def try_outage(self):
         """A lost region: with a certificate, 503 and nothing passes; with a secret, the stand-in decides."""

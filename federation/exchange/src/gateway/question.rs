@@ -1,5 +1,5 @@
-//! Reads what a gateway asks if it cannot send a query: `/verify/resource=R;scope=S`, or
-//! `/verify/-` for the service at the request's host.
+//! Reads what a gateway asks if it cannot send a query: `/verify/resource=R;scope=S`,
+//! `/verify/route=NAME`, or `/verify/-` for the service at the request's host.
 //!
 //! Envoy appends the path and the query of its caller to a configured prefix. So only the first
 //! segment is the gateway's. The rest is neither read nor normalised, because `..` or a second
@@ -9,7 +9,7 @@
 //! therefore the operator's. It is refused, because ignoring it would drop a requirement.
 //!
 //! With the prefix `/verify` alone, even the first segment is the caller's, and the region cannot tell.
-//! It must therefore begin with `resource=`, as no ordinary path does: such a gateway lets no request
+//! It must therefore begin with `resource=` or `route=`, as no ordinary path does: such a gateway lets no request
 //! through, and its operator notices before an attacker does.
 
 use exequatur_core::refusal::{self, Refusal};
@@ -22,6 +22,8 @@ use crate::authenticate::AuthenticatedClient;
 const BY_HOST: &str = "-";
 /// The text in front of the resource.
 const RESOURCE: &str = "resource=";
+/// The text in front of the name of a route.
+const ROUTE: &str = "route=";
 /// The maximum number of parameters, as in a query.
 const PARAMETERS_MAX: usize = 64;
 
@@ -29,25 +31,38 @@ const PARAMETERS_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathQuestion {
     client_id: Option<String>,
-    /// `None` if the host selects them.
-    requirements: Option<GatewayRequirements>,
+    about: Topic,
+}
+
+/// The source of a question's requirements.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Topic {
+    /// The question itself.
+    Resource(GatewayRequirements),
+    /// The route with this name.
+    Route(String),
+    /// The route of the request's host.
+    Host,
 }
 
 impl PathQuestion {
     /// Returns the question about the service at the request's host, without `client_id`.
     #[must_use]
     pub const fn by_host() -> Self {
-        Self { client_id: None, requirements: None }
+        Self { client_id: None, about: Topic::Host }
     }
 
     /// Returns whether a segment of a path begins as a question does. [`Self::parse`] refuses all others.
     #[must_use]
     pub fn begins(segment: &str) -> bool {
-        segment.starts_with(RESOURCE) || segment.split(';').next() == Some(BY_HOST)
+        segment.starts_with(RESOURCE)
+            || segment.starts_with(ROUTE)
+            || segment.split(';').next() == Some(BY_HOST)
     }
 
     /// Reads what follows `/verify/`, up to the first `/` or `?`:
-    /// `resource=RESOURCE[;scope=S][;role=R][;swap=true][;client_id=ID]`, or `-[;client_id=ID]`.
+    /// `resource=RESOURCE[;scope=S][;role=R][;swap=true][;client_id=ID]`, `route=NAME[;client_id=ID]`
+    /// or `-[;client_id=ID]`.
     /// Values are percent-encoded (RFC 3986 section 2.1), and `scope` and `role` may repeat.
     /// `text` includes the query. One that directly follows the question must be empty, be `*`, or
     /// begin with `/`.
@@ -58,13 +73,16 @@ impl PathQuestion {
         let (segment, appended) = text.split_at(text.find(['/', '?']).unwrap_or(text.len()));
         let mut parts = segment.split(';');
         let first = parts.next().unwrap_or_default();
-        let is_by_host = first == BY_HOST;
-        let resource = match first.strip_prefix(RESOURCE) {
-            Some(resource) => decode(resource)?,
-            None if is_by_host => String::new(),
-            None => {
+        let mut about = match (first.strip_prefix(RESOURCE), first.strip_prefix(ROUTE)) {
+            (Some(resource), _) => {
+                let resource = decode(resource)?;
+                Topic::Resource(GatewayRequirements { resource, ..GatewayRequirements::default() })
+            }
+            (None, Some(name)) => Topic::Route(decode(name)?),
+            (None, None) if first == BY_HOST => Topic::Host,
+            (None, None) => {
                 return Err(not_accepted(
-                    "the path after `/verify/` begins with neither `resource=` nor `-`, so it may be \
+                    "the path after `/verify/` begins with none of `resource=`, `route=` and `-`, so it may be \
                      that of the gateway's caller. Set the gateway's prefix to \
                      `/verify/resource=RESOURCE?` or `/verify/-?`",
                 ));
@@ -75,10 +93,9 @@ impl PathQuestion {
             return Err(not_accepted(
                 "a query follows the question in the path, and its parameters would not count. \
                  Separate them with `;`, as in `/verify/resource=RESOURCE;scope=SCOPE?`. For \
-                 `/verify/-?`, requirements are in `[[client.host]]`",
+                 `/verify/-?`, requirements are in `[[client.route]]`",
             ));
         }
-        let mut requirements = GatewayRequirements { resource, ..GatewayRequirements::default() };
         let mut client_id = None;
         let mut swap = None;
         for (position, part) in parts.enumerate() {
@@ -87,26 +104,26 @@ impl PathQuestion {
             }
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let value = decode(value)?;
-            match name {
-                "client_id" => set_once(&mut client_id, "client_id", value)?,
-                _ if is_by_host => {
-                    return Err(not_accepted(
-                        "`/verify/-` takes only `client_id`: the rest is in `[[client.host]]`",
-                    ));
+            match (name, &mut about) {
+                ("client_id", _) => set_once(&mut client_id, "client_id", value)?,
+                (_, Topic::Route(_) | Topic::Host) => return Err(only_client_id()),
+                ("scope", Topic::Resource(needs)) => {
+                    needs.scopes.extend(value.split(' ').map(str::to_owned));
                 }
-                "scope" => requirements.scopes.extend(value.split(' ').map(str::to_owned)),
-                "role" => requirements.roles.push(value),
-                "swap" => set_once(&mut swap, "swap", value)?,
+                ("role", Topic::Resource(needs)) => needs.roles.push(value),
+                ("swap", Topic::Resource(_)) => set_once(&mut swap, "swap", value)?,
                 // A misspelt parameter must not drop a requirement.
-                _ => {
+                (_, Topic::Resource(_)) => {
                     return Err(not_accepted(
                         "only `scope`, `role`, `swap` and `client_id` may follow the resource in the path",
                     ));
                 }
             }
         }
-        requirements.swap = read_swap(swap.as_deref())?;
-        Ok(Self { client_id, requirements: (!is_by_host).then_some(requirements) })
+        if let Topic::Resource(needs) = &mut about {
+            needs.swap = read_swap(swap.as_deref())?;
+        }
+        Ok(Self { client_id, about })
     }
 
     /// Returns the client that the gateway claims to be.
@@ -116,21 +133,23 @@ impl PathQuestion {
     }
 
     /// Returns what the request needs to pass. `hosts` are the values of `X-Forwarded-Host`, which
-    /// count only if the path names no resource.
+    /// count only if the path names neither a resource nor a route.
     ///
     /// # Errors
     /// Returns [`refusal::PARAMETER_MISSING`] if a host is needed and the gateway has sent none, and
-    /// [`refusal::GATEWAY_HOST_UNKNOWN`] unless it has sent one host that its client lists.
+    /// [`refusal::GATEWAY_ROUTE_UNKNOWN`] unless it has named one route that its client lists.
     pub fn requirements(
         &self,
         gateway: &AuthenticatedClient<'_>,
         hosts: &[&[u8]],
     ) -> Result<GatewayRequirements, Refusal> {
-        if let Some(requirements) = &self.requirements {
-            return Ok(requirements.clone());
+        match &self.about {
+            Topic::Resource(requirements) => return Ok(requirements.clone()),
+            Topic::Route(name) => return of_route(gateway, name),
+            Topic::Host => {}
         }
         // The caller chooses the host, so no cause repeats it.
-        let unknown = |cause: &'static str| refusal::GATEWAY_HOST_UNKNOWN.because(cause);
+        let unknown = |cause: &'static str| refusal::GATEWAY_ROUTE_UNKNOWN.because(cause);
         let host = match hosts {
             [] => return Err(missing_header("x-forwarded-host")),
             [host] => std::str::from_utf8(host).ok().and_then(HostName::parse),
@@ -142,11 +161,39 @@ impl PathQuestion {
             }
         };
         let host = host.ok_or_else(|| unknown("the host is not one name with an optional port"))?;
-        let listed = gateway.client().host(&host);
-        let listed =
-            listed.ok_or_else(|| unknown("no `[[client.host]]` of the client has the host"))?;
+        let listed = gateway.client().route_of_host(&host).ok_or_else(|| {
+            unknown(
+                "no `[[client.route]]` of the client has the host, or one with the host has a `path` or a `border`: \
+                 the gateway must then ask with `route=`",
+            )
+        })?;
         Ok(listed.requirements.clone())
     }
+}
+
+/// Returns the requirements of the gateway's route with this name.
+///
+/// # Errors
+/// Returns [`refusal::GATEWAY_ROUTE_UNKNOWN`] if the gateway's client has no such route.
+pub fn of_route(
+    gateway: &AuthenticatedClient<'_>,
+    name: &str,
+) -> Result<GatewayRequirements, Refusal> {
+    let route = gateway.client().route(name).ok_or_else(|| {
+        refusal::GATEWAY_ROUTE_UNKNOWN.because(
+            "`route` is not the host, path and border of a `[[client.route]]` of the client: export \
+             the gateway's file again",
+        )
+    })?;
+    Ok(route.requirements.clone())
+}
+
+/// Returns the refusal of a question about a route that has requirements of its own.
+#[must_use]
+pub fn only_client_id() -> Refusal {
+    not_accepted(
+        "a question about a route takes only `client_id`: the rest is in `[[client.route]]`",
+    )
 }
 
 /// Reads the parameter `swap`, which is false if it is missing.
@@ -217,13 +264,17 @@ mod tests {
             scopes: ["a", "b", "e"].map(str::to_owned).into(),
             roles: ["c+d", "f;g"].map(str::to_owned).into(),
             swap: true,
+            border: None,
         };
         assert_eq!(question.client_id(), Some("h"));
-        assert_eq!(question.requirements, Some(expected));
+        assert_eq!(question.about, Topic::Resource(expected));
+        let by_route = PathQuestion::parse("route=a.example%2Fb%2F;client_id=c?/d").unwrap();
+        assert_eq!(by_route.about, Topic::Route("a.example/b/".to_owned()));
         for by_host in ["-", "-/orders", "-?", "-?*", "-?/a?resource=orders"] {
             assert_eq!(PathQuestion::parse(by_host), Ok(PathQuestion::by_host()), "{by_host}");
         }
-        assert_eq!(PathQuestion::parse("resource=-").unwrap().requirements.unwrap().resource, "-");
+        let about = PathQuestion::parse("resource=-").unwrap().about;
+        assert!(matches!(about, Topic::Resource(needs) if needs.resource == "-"));
     }
 
     #[test]
@@ -272,7 +323,7 @@ mod tests {
             let refused = PathQuestion::parse(&format!("resource={text}")).unwrap_err();
             assert!(refused.cause.is_some(), "{text}");
         }
-        for text in ["-;scope=a", "-;role=a", "-;swap=false", "-;resource=a"] {
+        for text in ["-;scope=a", "-;role=a", "-;swap=false", "-;resource=a", "route=a;role=b"] {
             assert!(PathQuestion::parse(text).unwrap_err().cause.is_some(), "{text}");
         }
     }
@@ -291,7 +342,7 @@ mod tests {
     proptest! {
         #[test]
         fn nothing_that_a_caller_appends_changes_the_question(
-            prefix in "(resource=orders|-)(;scope=a|;role=b|;swap=true|;client_id=c){0,3}",
+            prefix in "(resource=orders|route=a%2F|-)(;scope=a|;role=b|;swap=true|;client_id=c){0,3}",
             appended in "\\?\\*?|\\??/(/|\\.\\.|%2[Ff]|%|;swap=true|;client_id=x|[?&]resource=bank|\\PC){0,8}",
         ) {
             let whole = PathQuestion::parse(&format!("{prefix}{appended}"));

@@ -439,7 +439,10 @@ fn for_service(
     let trailers = parent.trailers(context, asked.target)?;
     let scope = parent.scope(context, asked, &resource.scopes)?;
     subject.reach.check_service(resource)?;
-    let provider_subject = match identity.filter(|identity| !identity.is_service) {
+    let provider_subject = match identity {
+        Some(service) if service.is_service => {
+            provider_id::of_service(context, resource, &service.subject, subject.account_id.clone())
+        }
         Some(_) if asked.is_visitor => provider_id::admit_visitor(resource).map(|()| None)?,
         Some(person) => provider_id::of_resident(context, resource, &person.subject)?,
         None => None,
@@ -447,6 +450,7 @@ fn for_service(
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         provider_subject,
+        application: subject.application.clone(),
         // A service must not be able to extend its access by exchanging the token.
         expires: context.expiry(resource, freshness).min(token.accepted_until()),
         scope,

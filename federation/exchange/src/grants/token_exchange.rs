@@ -132,11 +132,15 @@ pub(crate) fn issue(
     };
     let provider_subject = match subject.party {
         Party::Person(_) => provider_id::of_resident(context, resource, &token_subject(&subject))?,
-        Party::Service(_) => None,
+        Party::Service(_) => {
+            let id = provider_id::account_id(&subject);
+            provider_id::of_service(context, resource, &token_subject(&subject), id)
+        }
     };
     let content = TokenContent {
         subject: pseudonyms.party(&subject),
         provider_subject,
+        application: subject.application().map(str::to_owned),
         // No token is valid for longer than the tokens that it was issued for.
         expires: context.expiry(resource, freshness).min(subject.expires_with(actor.as_ref())),
         scope,

@@ -46,8 +46,15 @@ fn rehearsed(policy: &RegionPolicy, token: UnverifiedJws, keys: Option<Arc<JwkSe
     let client = &policy.clients[&ClientId::new("orders-gateway")];
     let pairwise = PairwiseKey::new(&[7; 32]);
     let subject = Ok(token);
-    let facts =
-        RehearsalFacts { now: NOW, subject, keys, pairwise: &pairwise, network: None, via: &[] };
+    let facts = RehearsalFacts {
+        now: NOW,
+        subject,
+        keys,
+        pairwise: &pairwise,
+        algorithm: Algorithm::Es256,
+        network: None,
+        via: &[],
+    };
     rehearse(policy, client, &request(), facts)
 }
 
@@ -75,7 +82,7 @@ fn decided(
         details: None,
         now: NOW,
         token_id: TokenId::new([0; 16]),
-        status: StatusReference { list: ListId::new(0), index: 0 },
+        status: LONGEST_STATUS,
         login: None,
         view: ViewFacts::alone(Moment::default()),
         network: None,

@@ -17,7 +17,7 @@ pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order, order_abroad, subject,
 };
-pub use reach::{homes, may_return};
+pub use reach::{homes, lacked_claim, may_return};
 pub use revoke::{RevokeDecision, bare_token, revoke};
 pub use unrevocable::NotRevocableError;
 pub(crate) use unrevocable::is_other_region;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
+    claims::Pointer,
     region_policy::RegionPolicy,
     trust::{ServicesHome, Upstream},
 };
@@ -28,6 +29,18 @@ pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<Re
     } else {
         home.people.regions()
     }
+}
+
+/// Returns the home claim that a person of this region may lack. The person moves if the provider fills
+/// it in with a value of another region, and a block does not follow. No record says who lacks it.
+#[must_use]
+pub fn lacked_claim<'p>(
+    policy: &'p RegionPolicy,
+    named: &RevocationTarget<'_>,
+) -> Option<&'p Pointer> {
+    let RevocationTarget::Subject(party) = named else { return None };
+    let home = &upstream(policy, *party).filter(|_| !party.service)?.home;
+    home.people.claim_lacked_in(&policy.region)
 }
 
 /// Returns whether a login from before a cut-off may get tokens again. Only `auth_time`

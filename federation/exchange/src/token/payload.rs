@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use exequatur_core::time::UnixTime;
 use exequatur_policy::{
-    claims::UNREADABLE_CLAIM, details::Detail, provider_ids::PROVIDER_SUBJECT_CLAIM,
-    region_policy::TokenForm, residency::TransferPurpose,
+    claims::UNREADABLE_CLAIM,
+    details::Detail,
+    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    region_policy::TokenForm,
+    residency::{TransferPurpose, nest, outermost_member},
 };
 use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
@@ -57,11 +60,8 @@ impl UnsignedToken {
     /// Returns the members of the payload, in the order in which they are signed.
     pub(crate) fn members(&self) -> BTreeMap<&str, Member<'_>> {
         use Member::{Flag, Made, Status, Text, Time};
-        let claims = self.claims.members().iter();
         let mut members: BTreeMap<&str, Member<'_>> = match self.form {
-            TokenForm::Jwt | TokenForm::Opaque => {
-                claims.map(|(name, value)| (name.as_str(), Member::Value(value))).collect()
-            }
+            TokenForm::Jwt | TokenForm::Opaque => self.released_members(),
             TokenForm::Wrapped => BTreeMap::from([(STORED_CLAIM, Flag(true))]),
         };
         // The registered claims are added after the released ones, so that no rule can replace
@@ -94,6 +94,9 @@ impl UnsignedToken {
         if let Some(id) = self.provider_subject.as_ref().filter(|_| self.form != TokenForm::Wrapped)
         {
             put(PROVIDER_SUBJECT_CLAIM, Text(id));
+        }
+        if let Some(application) = &self.application {
+            put("azp", Text(application));
         }
         if !self.scope.is_empty() {
             put("scope", Text(&self.scope));
@@ -135,6 +138,23 @@ impl UnsignedToken {
         members
     }
 
+    /// Returns the released claims, with the nested ones in their objects. A border grant has them by
+    /// their names, because the other region accepts each name by itself.
+    fn released_members(&self) -> BTreeMap<&str, Member<'_>> {
+        let is_grant = matches!(self.kind, TokenKind::BorderGrant { .. });
+        let is_nested = |name: &str| !is_grant && outermost_member(name) != name;
+        let claims = self.claims.members();
+        let mut objects = nest(claims.iter().filter(|(name, _)| is_nested(name)));
+        let members = claims.iter().filter_map(|(name, value)| {
+            if !is_nested(name) {
+                return Some((name.as_str(), Member::Value(value)));
+            }
+            let outermost = outermost_member(name);
+            Some((outermost, Member::Made(objects.remove(outermost)?)))
+        });
+        members.collect()
+    }
+
     /// Returns `authorization_details` of the token and the token response; `None` if there are
     /// none.
     #[must_use]
@@ -153,7 +173,7 @@ impl UnsignedToken {
             TokenForm::Jwt => None,
             TokenForm::Opaque => Some(self.to_payload()),
             TokenForm::Wrapped => {
-                let mut stored = self.claims.clone().into_token_members();
+                let mut stored = nest(self.claims.members());
                 let id = self.provider_subject.as_deref();
                 stored.extend(id.map(|id| (PROVIDER_SUBJECT_CLAIM.to_owned(), Value::from(id))));
                 Some(stored)

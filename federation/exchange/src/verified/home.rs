@@ -1,8 +1,6 @@
-//! Checks whether this region is the home region of a token's subject. It reads only the claim that
-//! names the home region and the claims that distinguish services from people, and records nothing.
+//! Checks whether this region is the home region of a token's subject. It reads only the claims that
+//! name the home region and the claims that distinguish services from people, and records nothing.
 //! Then it checks the requirements on other claims.
-
-use std::collections::BTreeMap;
 
 use exequatur_core::{
     oauth::TokenType,
@@ -12,7 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     region_policy::RegionPolicy,
-    trust::{Ambiguity, Marker, ServicesHome, Upstream, UserHome},
+    trust::{Ambiguity, HomeClaim, Marker, ServicesHome, Upstream, UserHome},
 };
 use serde_json::Value;
 
@@ -56,11 +54,8 @@ pub(super) fn at_home(
             return Err(refusal::SERVICE_NOT_ALLOWED.because(RefusalCause::from(text).at(members)));
         }
         (true, ServicesHome::Region(region), _) | (false, _, UserHome::Fixed(region)) => region,
-        (false, _, UserHome::Claim { from, map, missing }) => {
-            claimed_home(claims, from, map, missing.as_ref()).map_err(|fault| {
-                let text = format!("`{from}` {fault}");
-                refusal::HOME_REGION_UNKNOWN.because(RefusalCause::from(text).at([from.as_str()]))
-            })?
+        (false, _, UserHome::Claim { claims: chain, missing }) => {
+            home_by_claims(claims, chain, missing.as_ref())?
         }
         (false, _, UserHome::Nowhere) => {
             let text = format!(
@@ -81,13 +76,37 @@ pub(super) fn at_home(
     Err(Refusal { hint, ..refusal })
 }
 
+/// Returns the region that the first claim of the token in `chain` names, or else `missing`.
+fn home_by_claims<'p>(
+    claims: &GlobalClaims,
+    chain: &'p [HomeClaim],
+    missing: Option<&'p RegionId>,
+) -> Result<&'p RegionId, Refusal> {
+    // Only a claim that is certainly absent is passed over. One that cannot be read may name another
+    // region.
+    if let Some(claim) = chain.iter().find(|claim| !claim.from.is_absent(claims.members())) {
+        return claimed_home(claims, claim).map_err(|fault| {
+            let cause = RefusalCause::from(format!("`{}` {fault}", claim.from));
+            refusal::HOME_REGION_UNKNOWN.because(cause.at([claim.from.as_str()]))
+        });
+    }
+    missing.ok_or_else(|| {
+        let places = || chain.iter().map(|claim| claim.from.as_str());
+        let (verb, object) = if chain.len() == 1 { ("is", "it") } else { ("are", "one") };
+        let text = format!(
+            "`{}` {verb} missing: have the provider send {object}, or set `home_region.missing` in \
+             one region",
+            Vec::from_iter(places()).join("` and `")
+        );
+        refusal::HOME_REGION_UNKNOWN.because(RefusalCause::from(text).at(places()))
+    })
+}
+
 /// The reason why a claim names no home region. A text follows the name of the claim.
 #[derive(Debug, thiserror::Error)]
 enum HomeFault {
     #[error("has values of different regions: give the user values of one region only")]
     Disagreement,
-    #[error("is missing: have the provider send it, or set `home_region.missing` in one region")]
-    Missing,
     #[error("is {0}, but must be a text, an array of texts, or an object of objects")]
     Type(&'static str),
     #[error("has a value that no region has in `home_region` with the approval of the others")]
@@ -103,15 +122,10 @@ enum HomeFault {
 /// a region which still waits for approval, so it is not ignored.
 fn claimed_home<'p>(
     claims: &GlobalClaims,
-    from: &Pointer,
-    map: &'p BTreeMap<String, RegionId>,
-    missing: Option<&'p RegionId>,
+    HomeClaim { from, map }: &'p HomeClaim,
 ) -> Result<&'p RegionId, HomeFault> {
     let region = |value: &str| map.get(value).ok_or(HomeFault::Unlisted);
     let values: Vec<&str> = match claims.at(from) {
-        // Only a claim that is certainly absent gets the default. One that cannot be read may name
-        // another region.
-        None if from.is_absent(claims.members()) => return missing.ok_or(HomeFault::Missing),
         None => return Err(HomeFault::Unreadable),
         Some(Value::String(value)) => return region(value),
         Some(Value::Array(items)) => {

@@ -1,7 +1,7 @@
 //! Tests that users from other home regions are refused, and learn the issuer of their home region.
 
 use exequatur_core::refusal::Hint;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::world::{FEDERATION, NOW, PARTNER, REGION, US_ISSUER, World, ada, batch, with};
 
@@ -96,4 +96,64 @@ fn a_claim_that_cannot_be_read_is_not_missing() {
     ] {
         assert_eq!(world.ask(&with(&ada(), &change)).refusal(), refusal, "{change}");
     }
+}
+
+/// Returns `eu-central` of a federation in which the country counts for users without `home_region`.
+pub(super) fn by_country(takes_the_rest: bool) -> World {
+    let mut document: Value = serde_json::from_str(FEDERATION).unwrap();
+    for (region, country) in [("eu-central", "DE"), ("us-east", "US")] {
+        let users = document["regions"][region]["profile"]["users"].as_object_mut().unwrap();
+        let claim = &mut users.values_mut().next().unwrap()["claim"];
+        claim["otherwise"] = json!([{ "from": "/site/country", "values": [country] }]);
+        claim["missing"] = json!(takes_the_rest && region == "eu-central");
+    }
+    let missing = if takes_the_rest { "here" } else { "refuse" };
+    let keys = format!(
+        "values = ['eu'], otherwise = [{{ from = '/site/country', values = ['DE'] }}], \
+         missing = '{missing}'"
+    );
+    World::from_files(&REGION.replacen("values = [\"eu\"]", &keys, 1), &document.to_string())
+}
+
+#[test]
+fn a_later_claim_counts_only_if_the_earlier_one_is_absent() {
+    let [elsewhere, unknown] = ["home_region_elsewhere", "home_region_unknown"];
+    let site = |country| json!({ "country": country });
+    for world in [by_country(true), by_country(true).at_stand_in()] {
+        for (change, refusal) in [
+            (json!({"home_region": "eu", "site": site("US")}), ""),
+            (json!({"home_region": "eu", "site": 7}), ""),
+            (json!({"home_region": "us", "site": site("DE")}), elsewhere),
+            (json!({"home_region": null, "site": site("DE")}), ""),
+            (json!({"home_region": null, "site": site("US")}), elsewhere),
+            (json!({"home_region": null}), ""),
+            (json!({"home_region": "moon", "site": site("DE")}), unknown),
+            (json!({"home_region": "DE", "site": site("DE")}), unknown),
+            (json!({"home_region": "", "site": site("DE")}), unknown),
+            (json!({"home_region": [], "site": site("DE")}), unknown),
+            (json!({"home_region": null, "site": site("eu")}), unknown),
+            (json!({"home_region": null, "site": ["US"]}), unknown),
+            (json!({"home_region": null, "_claim_names": {"site": "a"}}), unknown),
+            (
+                json!({"home_region": null, "site": site("DE"), "_claim_names": {"home_region": "a"}}),
+                unknown,
+            ),
+        ] {
+            assert_eq!(world.ask(&with(&ada(), &change)).refusal(), refusal, "{change}");
+        }
+    }
+}
+
+#[test]
+fn a_user_without_any_of_the_claims_is_refused_with_all_their_names() {
+    let refusal = by_country(false).ask(&with(&ada(), &json!({"home_region": null}))).decide();
+    let said = format!("{:?}", refusal.unwrap_err());
+    assert!(said.contains("`/home_region` and `/site/country` are missing"), "{said}");
+}
+
+#[test]
+fn a_user_who_gets_the_first_claim_of_the_same_region_keeps_the_pseudonym() {
+    let world = by_country(false);
+    let before = with(&ada(), &json!({"home_region": null, "site": {"country": "DE"}}));
+    assert_eq!(world.ask(&before).payload()["sub"], world.ask(&ada()).payload()["sub"]);
 }

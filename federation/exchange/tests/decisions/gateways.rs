@@ -154,8 +154,10 @@ fn a_refusal_blames_the_client_only_for_its_token() {
     for refusal in RefusalId::catalogue() {
         let status = Denial::from_refusal(refusal).status();
         assert!([401, 403, 500, 503].contains(&status), "{refusal}: {status}");
-        // A refusal that asks for patience stays one.
-        assert_eq!(matches!(refusal.status(), 429 | 503), status == 503, "{refusal}");
+        // A refusal that asks for patience stays one. An application cannot choose another target.
+        let waits =
+            matches!(refusal.status(), 429 | 503) || refusal == refusal::TARGET_REGION_CLOSED;
+        assert_eq!(waits, status == 503, "{refusal}");
     }
 }
 

@@ -4,7 +4,8 @@
 use exequatur_core::time::Ttl;
 use exequatur_exchange::{
     revocation::{
-        OrderError, RevocationMode, RevocationTarget, RevokedParty, homes, may_return, order,
+        OrderError, RevocationMode, RevocationTarget, RevokedParty, homes, lacked_claim,
+        may_return, order,
     },
     seal::{DigestKey, KeyVersion, SealKeys, Versions},
 };
@@ -16,6 +17,7 @@ use exequatur_verify::status_list::ListId;
 use serde_json::{Value, json};
 
 use super::{
+    exchange_home_region::by_country,
     sealed::numbered,
     world::{FEDERATION, NOW, REGION, World, ada, seal_keys, with},
 };
@@ -70,6 +72,26 @@ fn possible_homes_are_those_that_the_federation_names() {
         let regions = homes(&world.policy, &named);
         let names: Vec<&str> = regions.iter().map(|region| region.as_str()).collect();
         assert_eq!(names, expected, "{why}");
+    }
+}
+
+#[test]
+fn only_people_of_a_region_that_takes_users_without_the_claim_may_lack_it() {
+    let missing = World::edited("values = [\"eu\"]", "values = [\"eu\"], missing = \"here\"");
+    let mut abroad: Value = serde_json::from_str(FEDERATION).unwrap();
+    let users = abroad["regions"]["us-east"]["profile"]["users"].as_object_mut().unwrap();
+    users.values_mut().next().unwrap()["claim"]["missing"] = true.into();
+    let abroad = World::from_files(REGION, &abroad.to_string());
+    let claim = Some("/home_region");
+    for (world, party, expected) in [
+        (&missing, party("global", false), claim),
+        (&by_country(false), party("global", false), claim),
+        (&missing, party("global", true), None),
+        (&missing, party("partner", false), None),
+        (&abroad, party("global", false), None),
+    ] {
+        let found = lacked_claim(&world.policy, &RevocationTarget::Subject(party));
+        assert_eq!(found.map(ToString::to_string).as_deref(), expected);
     }
 }
 

@@ -126,13 +126,7 @@ fn check_users(
     let DocumentChange::Admit(name, new) = request else { return Ok(()) };
     for (provider, asked) in &new.profile.users {
         let known = document.regions.get(name).and_then(|known| known.profile.users.get(provider));
-        let mut further = asked.clone();
-        if let Users::Claim { values, missing, .. } = &mut further {
-            values.remove(invited);
-            if values.is_empty() && !*missing {
-                continue;
-            }
-        }
+        let Some(further) = asked.without_value(invited) else { continue };
         if known.and_then(|known| known.intersect(&further)).as_ref() != Some(&further) {
             return Err(printable(&format!(
                 "the invite is for the users with the value {invited:?}, but the region file also has {}: \

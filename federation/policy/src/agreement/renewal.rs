@@ -386,6 +386,7 @@ impl Agreements {
         // grants trust.
         let keeps_the_rest = known.profile == new.profile
             && known.roles.stand_ins == new.roles.stand_ins
+            && known.roles.gateway == new.roles.gateway
             && known.roles.ca == new.roles.ca;
         let covers = |approval: &KeyApproval| {
             let id = key_proposal_id(document, &approval.region, &approval.fingerprint);

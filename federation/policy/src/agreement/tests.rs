@@ -23,6 +23,7 @@ use super::*;
 use crate::{
     config::{CompiledConfig, SourceFile, StandInCopy, compile, compile_in_force, tests::JWKS},
     federation::{DocumentChange, FederationDocument, RegionProfile, RegionRoles, Users},
+    region_policy::RegionPolicy,
     residency::TransferRule,
     revision::RevisionContent,
     trust::UserHome,
@@ -333,7 +334,8 @@ impl World {
     fn users(&self, region: usize, values: &[&str]) -> DocumentChange {
         let mut profile = self.document.regions[&self.name(region)].profile.clone();
         let values = values.iter().map(ToString::to_string).collect();
-        let users = Users::Claim { from: "/home_region".to_owned(), values, missing: false };
+        let from = "/home_region".to_owned();
+        let users = Users::Claim { from, values, otherwise: Vec::new(), missing: false };
         profile.users.insert(PROVIDER.to_owned(), users);
         DocumentChange::Profile(self.name(region), profile)
     }
@@ -691,7 +693,8 @@ fn wider_document_gives_a_region_no_users_and_no_stand_in() {
     world.document.regions.get_mut(&world.name(EU)).unwrap().roles.stand_ins =
         [world.name(US)].into();
     let policy = world.compiled(EU).policy;
-    let UserHome::Claim { map, .. } = &policy.upstreams[PROVIDER].home.people else { panic!() };
+    let UserHome::Claim { claims, .. } = &policy.upstreams[PROVIDER].home.people else { panic!() };
+    let map = &claims[0].map;
     assert_eq!((map.get("eu"), map.get("uk")), (Some(&world.name(EU)), None));
     assert!(Terms::from_config(&world.compiled(EU), &world.name(US)).is_empty());
 }
@@ -762,6 +765,68 @@ fn region_that_returns_keeps_its_users_and_gets_only_the_invited_further_ones() 
         let request = Region::new("us-east", "US", values).request(&entry, until);
         assert_eq!(agreements.receive_request(&compiled, &request).is_ok(), is_kept, "{values}");
     }
+}
+
+/// Returns the end of a `home_region` with a second claim, from the quote after its last value.
+fn by_country(country: &str) -> String {
+    format!(r#""], otherwise = [{{ from = "/country", values = ["{country}"] }}] }}"#)
+}
+
+#[test]
+fn an_invite_gives_no_users_by_a_further_claim() {
+    let mut world = World::new();
+    let invited = InvitedRegion {
+        name: RegionId::new("sa-east").unwrap(),
+        jurisdiction: Jurisdiction::new("BR").unwrap(),
+        issuer: "https://sa-east.id.example".to_owned(),
+        users: "br".to_owned(),
+        tiebreaker: false,
+    };
+    let entry = world.with_staged(EU, &[], |a, facts| a.check_invite(facts, &invited)).unwrap();
+    let until = NOW.plus(INVITE_TTL);
+    let compiled = world.compiled(EU);
+    let agreements = &mut world.regions[EU].agreements;
+    agreements.invite(&invited.name, entry.clone(), until);
+    let mut region = Region::new("sa-east", "BR", "br");
+    region.edit("br\"] }", &format!("br{}", by_country("BR")));
+    let refusal = agreements.receive_request(&compiled, &region.request(&entry, until));
+    let refusal = refusal.unwrap_err();
+    assert!(refusal.contains("/home_region is missing and whose /country is"), "{refusal}");
+    region.edit("values = [\"BR\"]", "values = []");
+    agreements.receive_request(&compiled, &region.request(&entry, until)).unwrap();
+}
+
+#[test]
+fn a_further_claim_counts_after_its_approval_and_only_for_one_region() {
+    let mut world = World::new();
+    world.regions[EU].edit("eu\"] }", &format!("eu{}", by_country("DE")));
+    world.regions[US].edit("us\"] }", &format!("us{}", by_country("DE")));
+    let proposal = |world: &World, at| {
+        DocumentChange::Profile(world.name(at), world.compiled(at).description.profile)
+    };
+    let home_of_germans = |policy: &RegionPolicy| {
+        let UserHome::Claim { claims, .. } = &policy.upstreams[PROVIDER].home.people else {
+            panic!()
+        };
+        claims.get(1).and_then(|claim| claim.map.get("DE")).cloned()
+    };
+    let [first, second] = [EU, US].map(|at| proposal(&world, at));
+    assert!(first.needs_approval(&world.document));
+    assert_eq!(home_of_germans(&world.compiled(EU).policy), None);
+    world.activate(&first);
+    for at in [EU, AP] {
+        assert_eq!(home_of_germans(&world.compiled(at).policy), Some(world.name(EU)));
+    }
+    let refusal = second.apply(&world.document).unwrap_err().to_string();
+    assert!(refusal.contains("could have the same users"), "{refusal}");
+
+    // The stand-in's own file, which claims the same country, has no effect on the copy.
+    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[US].text += STAND_IN;
+    let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
+    let copy = copy(&world.regions[EU].text);
+    let served = world.compiled(US).serve_copy(&world.name(EU), &copy, &terms).unwrap();
+    assert_eq!(home_of_germans(&served.policy), Some(world.name(EU)));
 }
 
 const TIEBREAKER: &str = include_str!("../../../../region-configs/tiebreaker.toml");

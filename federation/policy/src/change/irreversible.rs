@@ -428,6 +428,14 @@ fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> 
         let by_audience = || new.resource(before.audience.as_deref()?);
         let Some(after) = new.resource_by_id(&before.id).or_else(by_audience) else { continue };
         changes.extend(provider_ids(before, after));
+        if before.keeps_service_subject != after.keeps_service_subject {
+            changes.push(IrreversibleChange::new(
+                format!("resource[{:?}].service_subject", before.id),
+                "the provider's service accounts get another `sub` at this service, which no longer \
+                 finds what it stores for them",
+                AffectedData::TokensFor(before.id.clone()),
+            ));
+        }
         // While `sub` is the provider's id, no account depends on the sector.
         if [before.subject, after.subject].contains(&SubjectForm::Provider) {
             continue;

@@ -40,8 +40,12 @@ const REVERSIBLE: &str = "
     client.auth.secret_sha256 client.auth.subject client.auth.subject_prefix
     client.auth.upstream client.auth.uri_name client.bound_subject client.grants client.rate
     client.rate.burst client.rate.per_second client.resources client.scopes
-    client.certificate_forwarded_by client.host client.host.name client.host.resource
-    client.host.roles client.host.scopes client.host.swap
+    client.certificate_forwarded_by client.origins client.route client.route.border
+    client.route.border.purpose client.route.border.secret_file client.route.border.to
+    client.route.host client.route.oauth2_proxy client.route.oauth2_proxy.cookie client.route.path
+    client.route.resource client.route.roles client.route.scopes client.route.service
+    client.route.swap region.gateway region.gateway.address region.gateway.forwarded_by
+    resource.azp resource.token_bytes_max
     client.tenant client.upstream_ids condition condition.file condition.id condition.policies
     import import.claims import.from import.purposes import.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
@@ -231,6 +235,12 @@ fn changes(text: &str, blocks: &ActiveBlocks) -> Vec<IrreversibleChange> {
     IrreversibleChange::between(&compiled(BASE), &compiled(text), blocks)
 }
 
+/// Returns the file with a second claim for the home region.
+fn otherwise(values: &str) -> String {
+    let further = format!("otherwise = [{{ from = '/country', values = {values} }}], missing =");
+    edited("missing =", &further)
+}
+
 /// Returns each key that can make an irreversible change, with such a file, and the end of the key that
 /// the plan then names.
 fn examples() -> Vec<(String, String, &'static str)> {
@@ -266,6 +276,10 @@ fn examples() -> Vec<(String, String, &'static str)> {
         ("upstream.tenants", edited("\"one\", ", ""), "tenants"),
         ("upstream.home_region.from", edited("/region", "/country"), "home_region"),
         ("upstream.home_region.values", edited(", \"uk\"", ""), "home_region"),
+        // Users whom `missing` has taken so far leave, unless their value is listed.
+        ("upstream.home_region.otherwise", otherwise("[]"), "home_region"),
+        ("upstream.home_region.otherwise.from", otherwise("[]"), "home_region"),
+        ("upstream.home_region.otherwise.values", otherwise("['DE']"), "home_region"),
         ("upstream.home_region.missing", edited("missing = \"here\", ", ""), "home_region"),
         (
             "upstream.home_region.services",
@@ -297,6 +311,11 @@ fn examples() -> Vec<(String, String, &'static str)> {
             "resource.provider_subject_until",
             resource("tenant = \"one\"\nsector = \"shop\"\nprovider_subject_until = 2027-06-30"),
             "provider_subject_until",
+        ),
+        (
+            "resource.service_subject",
+            resource("tenant = \"one\"\nsubject = \"provider\"\nservice_subject = \"provider\""),
+            "service_subject",
         ),
         ("resource.subject", resource("subject = \"lowercase\""), "].subject"),
         ("client", BASE.split_once("[[client]]\nid = \"blocked\"").unwrap().0.to_owned(), "client"),
@@ -385,6 +404,18 @@ fn changes_that_lose_nothing_need_no_consent() {
     ] {
         assert_eq!(changes(&text, &ActiveBlocks::default()), [], "nothing is blocked: {text}");
     }
+}
+
+#[test]
+fn a_further_home_claim_needs_consent_only_if_users_leave() {
+    let found = |old: &str, new: &str| {
+        IrreversibleChange::between(&compiled(old), &compiled(new), &blocks()).len()
+    };
+    let [few, more] = ["['DE']", "['DE', 'FR']"].map(otherwise);
+    assert_eq!((found(&few, &more), found(&more, &few)), (0, 1));
+    assert_eq!(found(&few, &few.replace("/country", "/site")), 1);
+    let [without, with] = [BASE, few.as_str()].map(|text| text.replace("missing = \"here\", ", ""));
+    assert_eq!((found(&without, &with), found(&with, &without)), (0, 1));
 }
 
 #[test]

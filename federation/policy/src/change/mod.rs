@@ -4,7 +4,9 @@
 //! in plain words.
 
 mod algorithm;
+mod gateways;
 mod irreversible;
+mod moves;
 mod sentences;
 
 use std::collections::BTreeSet;
@@ -20,7 +22,9 @@ use sentences::restrictions;
 
 pub use crate::permit::{Permit, Topic};
 pub use algorithm::AlgorithmChange;
+pub use gateways::outdated_gateways;
 pub use irreversible::{ActiveBlocks, AffectedData, Count, IrreversibleChange};
+pub use moves::later_moves;
 pub(crate) use sentences::{node_permits, permits};
 
 /// The effect of replacing one policy by another.

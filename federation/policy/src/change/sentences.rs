@@ -16,7 +16,7 @@ use crate::{
         Admin, ArchiveContent, ArchiveTarget, AuditArchive, CompiledConfig, KeyLocation,
         UpstreamFetch, UpstreamIntrospection,
     },
-    gateway::{GatewayHost, GatewayRequirements},
+    gateway::{GatewayRequirements, Route},
     operator::Role,
     permit::{Permit, Topic},
     region_policy::{RegionPolicy, Resource, TokenForm},
@@ -132,6 +132,16 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     for region in &policy.stand_ins {
         let text = format!("{region} may serve the users of {}", policy.region);
         sentences.push((Topic::Border, text + ", and keeps records of them"));
+    }
+    if let Some(gateway) = &policy.gateway {
+        for (region, jurisdiction) in &gateway.forwarded_by {
+            let text = format!(
+                "the gateway of {region} ({jurisdiction}) may forward requests of this region's users to \
+                 {}, and reads their tokens and bodies",
+                gateway.address
+            );
+            sentences.push((Topic::Border, text));
+        }
     }
     if let Some(after) = policy.failover_after {
         let region = &policy.region;
@@ -293,7 +303,8 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topi
         for source in sources(policy, claim) {
             sentences.push((Topic::Claim, format!("{source} is released to {id} as `{claim}`")));
         }
-        for import in policy.imports.values().filter(|import| import.claims.contains(claim)) {
+        let imports = policy.imports.values().filter(|_| resource.subject != SubjectForm::Provider);
+        for import in imports.filter(|import| import.claims.contains(claim)) {
             let text = format!("`{claim}` of users from {} is released to {id}", import.from);
             sentences.push((Topic::Claim, text));
         }
@@ -345,6 +356,12 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) 
     }
     if resource.subject != SubjectForm::Provider {
         say(format!("{id} can link its users with other services of the sector `{sector}`"));
+    }
+    if resource.azp {
+        say(format!("{id} learns which application got the user's global token (`azp`)"));
+    }
+    if resource.keeps_service_subject {
+        say(format!("{id} gets the ids that service accounts have at the provider as `sub`"));
     }
     if let Some(ids) = &resource.provider_ids {
         let how = ids.last_day().map_or_else(
@@ -448,27 +465,32 @@ fn clients(policy: &RegionPolicy, sentences: &mut Vec<(Topic, String)>) {
                 "everything that connects from {proxy} can act as the gateway `{id}`, without its key"
             ));
         }
-        client.hosts.iter().for_each(|host| say(passage(policy, client, host)));
+        client.routes.iter().for_each(|route| say(passage(policy, client, route)));
         if client.grants != [Grant::ClientCredentials] {
             subjects(client, say);
         }
     }
 }
 
-/// Describes the requests to a host that a gateway lets through.
-fn passage(policy: &RegionPolicy, gateway: &Client, host: &GatewayHost) -> String {
-    let GatewayRequirements { resource, scopes, roles, swap } = &host.requirements;
-    let resource = policy.resource(resource).map_or(resource, |found| &found.id);
+/// Describes the requests on a route that a gateway lets through.
+fn passage(policy: &RegionPolicy, gateway: &Client, route: &Route) -> String {
+    let GatewayRequirements { resource, scopes, roles, swap, border } = &route.requirements;
     let scopes = scopes.iter().map(|scope| format!(", the scope `{scope}`"));
     let roles = roles.iter().map(|role| format!(", the role `{role}`"));
     // Their order in the file has no meaning.
     let needs: BTreeSet<String> = scopes.chain(roles).collect();
     let needs: String = needs.into_iter().collect();
+    let requests = format!("`{}` lets requests to {}{}", gateway.id, route.host, route.path);
+    if let Some(border) = border {
+        return format!(
+            "{requests} cross the border to {} for {}, with a token for {resource} there{needs}. That \
+             region receives the secret in {:?}",
+            border.to, border.purpose, border.secret_file
+        );
+    }
+    let resource = policy.resource(resource).map_or(resource, |found| &found.id);
     let global = if *swap { ", also by exchanging a global token" } else { "" };
-    format!(
-        "`{}` lets requests to {} through with a token for {resource}{needs}{global}",
-        gateway.id, host.name
-    )
+    format!("{requests} through with a token for {resource}{needs}{global}")
 }
 
 /// Describes who can authenticate as a client, in one sentence for each credential.

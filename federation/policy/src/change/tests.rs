@@ -159,9 +159,9 @@ fn keys_that_widen_access_have_a_sentence() {
         (client, "", "refresh_for = '8h'", "`orders-gateway` refreshes tokens for 28800 s"),
         (
             "id     = \"orders-api\"",
-            "host = [{ name = 'Shop.example', resource = 'orders', roles = ['a'] }]",
-            "host = [{ name = 'Shop.example', resource = 'orders', roles = ['b'] }]",
-            "to shop.example through with a token for https://api.eu.example/orders, the role `b`",
+            "route = [{ host = 'Shop.example', resource = 'orders', roles = ['a'] }]",
+            "route = [{ host = 'Shop.example', resource = 'orders', roles = ['b'] }]",
+            "to shop.example/ through with a token for https://api.eu.example/orders, the role `b`",
         ),
         (provider, "", "scopes = 'policy'", "give every scope"),
         (provider, "", "identity_assertions = true", "identity assertions of"),

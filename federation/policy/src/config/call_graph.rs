@@ -28,6 +28,8 @@ pub(super) fn check(
 ) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     let lengths = lengths(tables);
+    let ids = tables.resources.iter().map(|(_, resource)| &resource.id).chain(&tables.unread);
+    let ids: Vec<&str> = ids.map(String::as_str).collect();
     for (table, resource) in &tables.resources {
         known(
             &tables.references(table.exchange_as.items()),
@@ -37,7 +39,7 @@ pub(super) fn check(
         );
         let mut seen = BTreeSet::new();
         for of in table.calls.items() {
-            let Some(call) = read(of) else { continue };
+            let Some(call) = read(of, &ids) else { continue };
             if !seen.insert(call.to.clone()) {
                 report.error(&of.to.location, "two calls have the same target", None);
             }

@@ -23,15 +23,17 @@ pub(super) struct CallTable {
     pub(super) scopes: Key<Map<List<String>>>,
 }
 
-/// Reads the calls of one `[[resource]]` table. The module `call_graph` reports errors.
-pub(super) fn compile(tables: &[At<CallTable>]) -> Vec<Call> {
-    tables.iter().filter_map(read).collect()
+/// Reads the calls of one `[[resource]]` table. `resources` are the ids of all resources of the file. The
+/// module `call_graph` reports errors.
+pub(super) fn compile(tables: &[At<CallTable>], resources: &[&str]) -> Vec<Call> {
+    tables.iter().filter_map(|table| read(table, resources)).collect()
 }
 
-pub(super) fn read(table: &At<CallTable>) -> Option<Call> {
+pub(super) fn read(table: &At<CallTable>, resources: &[&str]) -> Option<Call> {
     let to = table.to.string()?;
-    // The id of a resource is a URI, so it is never the name of a region.
-    let to = RegionId::new(&to).map_or(Callee::Resource(to), Callee::Region);
+    // A resource may have the name of a region, also of one that joins later. The call then stays here.
+    let region = RegionId::new(&to).ok().filter(|_| !resources.contains(&to.as_str()));
+    let to = region.map_or(Callee::Resource(to), Callee::Region);
     let scopes = table.scopes.entries().map(|(name, gives)| (name.clone(), strings(gives)));
     Some(Call { to, scopes: scopes.collect() })
 }

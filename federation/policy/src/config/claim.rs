@@ -13,9 +13,11 @@ use super::{
 use crate::{
     claims::Pointer,
     naming::meant,
+    provider_ids::PROVIDER_SUBJECT_CLAIM,
     residency::{
-        ClaimAction, ClaimClass, ClaimRule, Coarsening, RuleRequirement, Selector, Separator,
-        ValueBounds, ValueKind, is_linking_claim, is_protocol_claim,
+        ClaimAction, ClaimClass, ClaimRule, Coarsening, ITEMS_MAX, NESTING_MAX, RuleRequirement,
+        Selector, Separator, ValueBounds, ValueKind, claim_path, is_linking_claim,
+        is_protocol_claim, nested_pointer,
     },
 };
 
@@ -38,7 +40,8 @@ pub(super) struct ClaimTable {
     /// "rename": releases it unchanged under the name in `to`. "drop": releases nothing.
     /// "pseudonymise": releases an HMAC that links only tokens of the same person.
     pub(super) action: Required<Action>,
-    /// Name of the released claim. By default its original name.
+    /// Name of the released claim. By default its original name, without the objects around it. A pointer
+    /// such as "/realm_access/roles" writes a member of an object, and is the claim's name in this file.
     #[schemars(transform = Mark::Label)]
     pub(super) to: Key<String>,
     /// Requirement under which the rule applies.
@@ -51,8 +54,9 @@ pub(super) struct ClaimTable {
     /// Maximum length of a text that is released unchanged, in bytes.
     #[schemars(range(min = 1, max = 1024), extend("default" = 256))]
     pub(super) bytes_max: Key<u32>,
-    /// Maximum number of elements that are released.
-    #[schemars(range(min = 1, max = 256), extend("default" = 64))]
+    /// Maximum number of elements that are released. The rule drops a longer list, and the token is issued
+    /// without the claim. With 2000, no array is too long, and the size limit of the token decides.
+    #[schemars(range(min = 1, max = ITEMS_MAX), extend("default" = 64))]
     pub(super) items_max: Key<u32>,
     /// The service always gets an array, also if the provider sends a single value without one. The
     /// action applies to each element, or to the member of each element that a pointer names.
@@ -113,6 +117,7 @@ pub(super) fn compile(
     let from = from?;
     let selector = selector?;
     check_selector(table, &action, &selector, report);
+    check_releases(table, &action, &from, &selector, report);
     check_linking(table, &action, &from, &selector, report);
     check_email(table, &action, &from, report);
     let to = to(table, &action, &from, report)?;
@@ -241,7 +246,7 @@ fn to(
 ) -> Option<String> {
     let own = from.first().map(Pointer::last_member);
     let given = table.to.text();
-    if let Some(problem) = naming_problem(action, own, given.as_ref()) {
+    if let Some(problem) = naming_problem(action, from.first(), given.as_ref()) {
         report.error(&table.to.location, problem.0, Some(problem.1.to_owned()));
         return None;
     }
@@ -250,10 +255,16 @@ fn to(
     if *action == ClaimAction::Drop {
         return Some(to);
     }
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"_-.:/".contains(&b);
+    let is_nested = to.starts_with('/');
+    let plain = |b: u8| {
+        b.is_ascii_alphanumeric() || b"_-.:/".contains(&b) || (is_nested && b"~@".contains(&b))
+    };
     if to.len() > NAME_BYTES_MAX || !to.bytes().all(plain) {
         let message = format!("`{to}` cannot be a claim's name: use letters, digits, _ - . : /");
         report.error(location, message, Some("name it with `to`".to_owned()));
+        return None;
+    }
+    if !check_nested(&to, location, report) {
         return None;
     }
     // A rule could otherwise put a value of the provider's token into `cnf`, `act` or `scope`.
@@ -265,20 +276,54 @@ fn to(
     Some(to)
 }
 
+/// Reports a name that begins like that of a nested claim, and is none. Returns whether the name is valid.
+fn check_nested(name: &str, location: &Location, report: &mut Report<'_>) -> bool {
+    let is_valid = !name.starts_with('/')
+        || nested_pointer(name)
+            .is_some_and(|at| at.members().first().is_some_and(|at| at != PROVIDER_SUBJECT_CLAIM));
+    if !is_valid {
+        let message = format!("`{name}` begins with a slash, but cannot be a nested claim");
+        let hint = format!(
+            "write a plain name such as \"roles\", or a pointer with 2 to {NESTING_MAX} members such as \
+             \"/realm_access/roles\". The first has no `~`, and is not `{PROVIDER_SUBJECT_CLAIM}`"
+        );
+        report.error(location, message, Some(hint));
+    }
+    is_valid
+}
+
+/// Reports the claims of one token that cannot all be in it, because one would be inside another.
+pub(super) fn check_layout(names: &[At<String>], report: &mut Report<'_>) {
+    for name in names.iter().filter(|name| name.value.starts_with('/')) {
+        check_nested(&name.value, &name.location, report);
+        let path = claim_path(&name.value);
+        let is_around = |other: &&At<String>| {
+            other.value != name.value && path.starts_with(&claim_path(&other.value))
+        };
+        if let Some(outer) = names.iter().find(is_around) {
+            let message = format!("`{}` would be inside the claim `{}`", name.value, outer.value);
+            let hint = "remove one of the two, or give one another name in `to`".to_owned();
+            report.error(&name.location, message, Some(hint));
+        }
+    }
+}
+
 fn naming_problem(
     action: &ClaimAction,
-    own: Option<&str>,
+    source: Option<&Pointer>,
     given: Option<&At<String>>,
 ) -> Option<(&'static str, &'static str)> {
+    let is_own =
+        |name: &str| source.is_some_and(|at| [at.last_member(), at.as_str()].contains(&name));
     match (action, given) {
         (ClaimAction::Rename, None) => Some(("`rename` needs a name", "write to = \"name\"")),
-        (ClaimAction::Keep, Some(to)) if own != Some(to.value.as_str()) => {
+        (ClaimAction::Keep, Some(to)) if !is_own(&to.value) => {
             Some(("`keep` keeps the claim's own name", "write action = \"rename\""))
         }
         (ClaimAction::Drop, Some(_)) => {
             Some(("a dropped claim cannot have a new name", "remove `to`"))
         }
-        (ClaimAction::Constant(_), None) if own.is_none() => {
+        (ClaimAction::Constant(_), None) if source.is_none() => {
             Some(("a constant without `from` needs a name", "write to = \"name\""))
         }
         _ => None,
@@ -296,6 +341,54 @@ fn check_selector(
     if let Some(key) = table.selectors().first().filter(|_| whole && *selector != Selector::Whole) {
         let message = format!("`{}` applies to the claim as a whole", action.as_str());
         report.error(&key.location, message, Some(format!("remove `{}`", key.name)));
+    }
+}
+
+/// Returns a member that a rule can read instead, if providers send an object at this location: Keycloak's
+/// roles, and the address of OpenID Connect Core section 5.1.1.
+fn member_of_object(at: &Pointer) -> Option<String> {
+    let members: Vec<&str> = at.members().iter().map(String::as_str).collect();
+    match members.as_slice() {
+        ["realm_access"] | ["resource_access", _] => Some(format!("{at}/roles")),
+        ["resource_access"] => Some(format!("{at}/CLIENT/roles")),
+        ["address"] => Some(format!("{at}/country")),
+        _ => None,
+    }
+}
+
+/// Refuses a rule that can never release anything. Its service would miss the claim only in production.
+fn check_releases(
+    table: &At<ClaimTable>,
+    action: &ClaimAction,
+    from: &[Pointer],
+    selector: &Selector,
+    report: &mut Report<'_>,
+) {
+    if matches!(action, ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop) {
+        return;
+    }
+    let kind = table.r#type.cloned();
+    match selector {
+        Selector::Keys | Selector::Split(_) if kind.is_some_and(|kind| kind != ValueKind::Text) => {
+            let message =
+                "the rule can never release anything: `keys` and `split` yield only texts";
+            report.error(&table.r#type.location, message, Some("remove `type`".to_owned()));
+        }
+        // With `type`, the file says that this provider sends something else than an object.
+        Selector::Each(None) | Selector::Split(_) | Selector::Whole if kind.is_none() => {
+            let members: Option<Vec<String>> = from.iter().map(member_of_object).collect();
+            let Some(member) = members.and_then(|members| members.into_iter().next()) else {
+                return;
+            };
+            let message = "the rule can never release anything: the claim is an object, which could \
+                           contain members that no rule names";
+            let hint = format!(
+                "write a rule for each member, such as from = \"{member}\" with to = \"{member}\". If \
+                 your provider sends a text there, write type = \"text\""
+            );
+            report.error(table.source(), message, Some(hint));
+        }
+        Selector::Each(_) | Selector::Keys | Selector::Split(_) | Selector::Whole => {}
     }
 }
 

@@ -9,9 +9,10 @@ use super::{
     client_auth,
     diagnostic::Report,
     files::Files,
-    gateway::{self, HostTable},
+    gateway,
     key::{At, Key, List, Required},
     node::{RateTable, rate},
+    route::{self, RouteTable},
     scalar::{Name, Period},
     schema::Mark,
     upstream_ids::{self, IdLists},
@@ -56,10 +57,15 @@ pub(super) struct ClientTable {
     pub(super) tenant: Key<Name>,
     /// The client's request rate. By default limits.rate.
     pub(super) rate: Key<RateTable>,
-    /// For a gateway that names a service by the host of a request: what each host requires. It asks
-    /// at `/verify/-`, or over gRPC without `query`. Requests to other hosts are refused. The sender
-    /// chooses the host, so list several services only if the gateway routes by it.
-    pub(super) host: Key<List<HostTable>>,
+    /// For a gateway: the service behind a host and a path, and what its requests need. `exequatur config
+    /// export` writes the gateway's file from these tables. The gateway names a route in its question,
+    /// or asks at `/verify/-` for the route of the request's host. The sender chooses the host, so list
+    /// several services only if the gateway routes by it.
+    pub(super) route: Key<List<RouteTable>>,
+    /// For a gateway: the origins of browser applications, such as `https://app.example`. The exported
+    /// gateway answers their preflights, and lets them read its refusals. None by default.
+    #[schemars(transform = Mark::NotInCopy)]
+    pub(super) origins: Key<List<String>>,
     /// For a gateway with a certificate: the IP addresses of proxies in front of the node, such as
     /// its sidecar, that verify the certificate and describe it in `X-Forwarded-Client-Cert`. The
     /// node then compares only `uri_name` or the digest, so everything that can send this header from
@@ -78,7 +84,8 @@ pub(super) fn compile(
 ) -> Option<Client> {
     let id = client_id(table, report);
     let auth = table.auth.at().and_then(|auth| client_auth::compile(auth, files, report));
-    let hosts = gateway::hosts(&table.host, report);
+    let routes = route::compile(&table.route, report);
+    let origins = gateway::origins(&table.origins, report);
     let forwarders = gateway::forwarders(&table.certificate_forwarded_by, auth.as_ref(), report);
     let id = id?;
     let upstream_ids = upstream_ids::compile(&table.upstream_ids, &id, report);
@@ -95,7 +102,8 @@ pub(super) fn compile(
         refresh_for: refresh_for(table, report),
         tenant: table.tenant.string(),
         rate: rate(&table.rate).unwrap_or(default_rate),
-        hosts,
+        routes,
+        origins,
         certificate_forwarded_by: forwarders,
         id: ClientId::new(&id),
     })

@@ -440,7 +440,7 @@ fn full_example_parses_as_written() {
     assert_eq!(gateway.acts_as, ActorMode::Delegate);
     let home = &policy.upstreams["https://login.example.com/realms/global"].home;
     assert_eq!(home.services, ServicesHome::Here);
-    assert!(matches!(&home.people, UserHome::Claim { map, .. } if map.len() == 4));
+    assert!(matches!(&home.people, UserHome::Claim { claims, .. } if claims[0].map.len() == 4));
 }
 
 #[test]
@@ -733,22 +733,127 @@ certificate_forwarded_by = ["::ffff:127.0.0.6"]
 "#;
 
 #[test]
-fn a_host_at_which_a_valid_token_would_be_refused_is_an_error() {
-    let host = |keys: &str| complaints(&format!("{GATEWAY}[[client.host]]\n{keys}\n"));
-    let second = "name = 'a'\nresource = 'orders'\n[[client.host]]\nresource = 'urn:a:orders'";
+fn a_route_at_which_a_valid_token_would_be_refused_is_an_error() {
+    let route = |keys: &str| complaints(&format!("{GATEWAY}[[client.route]]\n{keys}\n"));
+    let second = "host = 'a'\nresource = 'orders'\n[[client.route]]\nresource = 'urn:a:orders'";
     for (keys, expected) in [
-        ("name = '*.a'\nresource = 'orders'", "`*.a` is not a host name"),
-        ("name = 'a'\nresource = 'order'", "`order` is not a resource of this region"),
-        ("name = 'a'\nresource = 'urn:a:bank'", "`edge` may not verify tokens for `urn:a:bank`"),
-        ("name = 'a'\nresource = 'orders'\nscopes = ['write']", "`write` is not a scope of"),
-        ("name = 'a'\nresource = 'orders'\nroles = [' ']", "a role is blank"),
-        ("name = 'a'\nresource = 'orders'\nswap = true", "`swap` needs a client that may exchange"),
-        (format!("{second}\nname = 'A'").as_str(), "the client lists the host `a` twice"),
-        (format!("{second}\nname = 'a:1'\nroles = ['b']").as_str(), "`a:1` and `a` differ only"),
+        ("host = '*.a'\nresource = 'orders'", "`*.a` is not a host name"),
+        ("host = 'a'\nresource = 'order'", "`order` is not a resource of this region"),
+        ("host = 'a'\nresource = 'urn:a:bank'", "`edge` may not verify tokens for `urn:a:bank`"),
+        ("host = 'a'\nresource = 'orders'\nscopes = ['write']", "`write` is not a scope of"),
+        ("host = 'a'\nresource = 'orders'\nroles = [' ']", "a role is blank"),
+        ("host = 'a'\nresource = 'orders'\nswap = true", "`swap` needs a client that may exchange"),
+        ("host = 'a'\npath = '/b/../c'\nresource = 'orders'", "`/b/../c` is not the path of"),
+        ("host = 'a'\npath = '/b/*'\nresource = 'orders'", "`/b/*` is not the path of"),
+        ("host = 'a'\nservice = 'http://b/c'\nresource = 'orders'", "this is not an origin"),
+        ("host = 'a'\nresource = 'orders'\noauth2_proxy = {}", "oauth2-proxy sends the provider's"),
+        (format!("{second}\nhost = 'A'").as_str(), "the client lists the route `a/` twice"),
+        (format!("{second}\nhost = 'a:1'\nroles = ['b']").as_str(), "`a:1` and `a` differ only"),
     ] {
-        let found = host(keys);
+        let found = route(keys);
         assert!(found.iter().any(|message| message.starts_with(expected)), "{keys}: {found:?}");
     }
+}
+
+#[test]
+fn a_route_with_a_border_needs_a_transfer_that_has_its_scopes() {
+    let route = "[[client.route]]\nhost = 'a'\nresource = 'reports'\nscopes = ['read']\n\
+                 border = { to = 'us-east', purpose = 'billing', secret_file = 'us' }\n";
+    let transfer = "[[transfer]]\nid = 'us'\nto = 'us-east'\nclients = { edge = 'eu' }\n\
+                    purposes = ['billing']\nowner = 'privacy'\nlegal_basis = { code = 'contract' }\n\
+                    limits = { expires = 2027-06-30 }\n";
+    let exchanging = GATEWAY.replace("grants = []", "grants = ['token-exchange']");
+    for (tables, expected) in [
+        (format!("{GATEWAY}{route}{transfer}"), "`edge` may not exchange tokens"),
+        (format!("{exchanging}{route}"), "no `[[transfer]]` lets `edge` take users to `us-east`"),
+        (format!("{exchanging}{route}{transfer}"), "`read` is not a scope of the transfer `us`"),
+    ] {
+        let found = complaints(&tables);
+        assert!(found.iter().any(|message| message.starts_with(expected)), "{found:?}");
+    }
+    let region = format!("{REGION_FILE}{UPSTREAM}{exchanging}{route}");
+    let content = crate::content::RevisionContent { region, files: BTreeMap::new() };
+    let copied = StandInCopy::new(&content).tables["client"][0]["route"][0]["border"].to_string();
+    assert!(copied.contains("purpose") && !copied.contains("billing"), "{copied}");
+}
+
+#[test]
+fn a_gateway_forwards_only_to_homes_that_name_its_region_and_jurisdiction() {
+    let gateways = |forwarded_by: &str, jurisdiction: &str| {
+        let mut document = federation();
+        let (_, home) =
+            document.regions.iter_mut().find(|(id, _)| id.as_str() == "us-east").unwrap();
+        let gateway = serde_json::json!({
+            "address": "https://us.api.example",
+            "forwarded_by": { forwarded_by: jurisdiction },
+        });
+        home.roles.gateway = Some(serde_json::from_value(gateway).unwrap());
+        let compiled = compiled_with(&format!("{REGION_FILE}{UPSTREAM}"), &document.canonical());
+        compiled.unwrap().policy.gateways.into_values().collect::<Vec<_>>()
+    };
+    assert_eq!(gateways("eu-central", "EU"), ["https://us.api.example"]);
+    assert_eq!(gateways("eu-central", "US"), [""; 0]);
+    assert_eq!(gateways("eu-west", "EU"), [""; 0]);
+}
+
+#[test]
+fn a_plan_asks_for_an_export_if_the_gateway_chooses_otherwise() {
+    let route = "[[client.route]]\nhost = 'a'\nresource = 'orders'\nservice = 'http://a'\n";
+    let policy = |more: &str| compiled(&format!("{GATEWAY}{route}{more}")).policy;
+    let narrower = format!("{route}path = '/admin/'");
+    for (more, warnings) in [("roles = ['a']", 0), ("path = '/a/'", 1), (narrower.as_str(), 1)] {
+        let found = crate::change::outdated_gateways(&policy(""), &policy(more));
+        assert_eq!(found.len(), warnings, "{more}");
+    }
+}
+
+#[test]
+fn the_address_of_a_gateway_is_an_origin_with_tls() {
+    for address in ["http://eu.api.example", "https://eu.api.example/a", "https://a.example;b"] {
+        let keys =
+            format!("gateway = {{ address = '{address}', forwarded_by = {{ us-east = 'US' }} }}");
+        let region = REGION_FILE.replace("[listen]", &format!("{keys}\n[listen]"));
+        assert!(compiled_with(&region, FEDERATION).is_err(), "{address}");
+        assert!(!crate::federation::RegionGateway::is_address(address), "{address}");
+    }
+}
+
+#[test]
+fn a_rule_that_can_never_release_anything_or_has_no_place_in_a_token_is_an_error() {
+    let rule = |keys: &str| format!("[[claim]]\nclass = 'entitlement'\n{keys}\n");
+    let renamed = |to: &str| rule(&format!("from = '/roles'\naction = 'rename'\nto = '{to}'"));
+    let never = "the rule can never release anything";
+    let both = "[[resource]]\nid = 'api'\nclaims = ['a', '/a/b']";
+    for (tables, expected) in [
+        (rule("from = '/realm_access'\naction = 'keep'"), never),
+        (rule("from = '/resource_access/api'\naction = { map = { a = 'a' } }"), never),
+        (rule("from = '/roles'\naction = 'keep'\nsplit = 'comma'\ntype = 'flag'"), never),
+        (renamed("/roles"), "`/roles` begins with a slash, but cannot be a nested claim"),
+        (renamed("/a/b/c/d/e"), "`/a/b/c/d/e` begins with a slash"),
+        (renamed("/provider_sub/a"), "`/provider_sub/a` begins with a slash"),
+        (renamed("/cnf/jkt"), "`/cnf/jkt` is a claim of the protocol"),
+        (
+            format!("{}{}{both}", renamed("a"), renamed("/a/b")),
+            "`/a/b` would be inside the claim `a`",
+        ),
+    ] {
+        let found = complaints(&tables);
+        assert!(found.iter().any(|message| message.starts_with(expected)), "{tables}: {found:?}");
+    }
+    for keys in ["from = '/resource_access'\nkeys = true", "from = '/address'\ntype = 'text'"] {
+        compiled(&rule(&format!("{keys}\naction = 'keep'")));
+    }
+}
+
+#[test]
+fn a_call_to_a_resource_with_the_name_of_a_region_stays_here() {
+    let tables =
+        "[[resource]]\nid = 'a'\ncalls = [{ to = 'us-east' }]\n[[resource]]\nid = 'us-east'\n";
+    let calls = &compiled(tables).policy.resources["a"].calls;
+    assert_eq!(calls[0].to, Callee::Resource("us-east".to_owned()));
+    let content =
+        crate::content::RevisionContent { region: tables.to_owned(), files: BTreeMap::new() };
+    assert_eq!(StandInCopy::new(&content).tables["resource"][0]["calls"][0]["to"], "us-east");
 }
 
 #[test]
@@ -788,16 +893,16 @@ fn a_plan_says_what_the_address_of_a_proxy_can_do() {
 }
 
 #[test]
-fn a_stand_in_gets_the_hosts_of_a_gateway_but_trusts_none_of_its_proxies() {
-    let host = "[[client.host]]\nname = 'shop.example'\nresource = 'orders'\n";
+fn a_stand_in_gets_the_routes_of_a_gateway_but_trusts_none_of_its_proxies() {
+    let host = "[[client.route]]\nhost = 'shop.example'\nresource = 'orders'\n";
     let region = format!("{REGION_FILE}{UPSTREAM}{GATEWAY}{host}");
     let policy = compiled_with(&region, FEDERATION).unwrap().policy;
     let gateway = &policy.clients[&ClientId::new("edge")];
     assert_eq!(gateway.certificate_forwarded_by, [std::net::IpAddr::from([127, 0, 0, 6])]);
-    assert_eq!(gateway.hosts[0].name.to_string(), "shop.example");
+    assert_eq!(gateway.routes[0].name(), "shop.example/");
     let content = crate::content::RevisionContent { region, files: BTreeMap::new() };
     let copied = &StandInCopy::new(&content).tables["client"][0];
-    assert_eq!(copied["host"][0]["name"], "shop.example");
+    assert_eq!(copied["route"][0]["host"], "shop.example");
     assert_eq!(copied.get("certificate_forwarded_by"), None);
 }
 

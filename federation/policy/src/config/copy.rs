@@ -63,6 +63,8 @@ impl StandInCopy {
         let certificates = certificates.unwrap_or(false);
         let mut selection = Selection { named: &content.files, files: BTreeMap::new() };
         let mut tables = selection.root(file);
+        let resources = tables.get("resource").and_then(Value::as_array).into_iter().flatten();
+        let ids: Vec<Value> = resources.filter_map(|table| table.get("id").cloned()).collect();
         let resources = tables.get_mut("resource").and_then(Value::as_array_mut);
         for resource in resources.into_iter().flatten().filter_map(Value::as_table_mut) {
             // JSON has no dates. `Selection::value` reads the text back.
@@ -72,7 +74,9 @@ impl StandInCopy {
                 }
             }
             // A stand-in has no borders, so calls to other regions are left out.
-            let is_region = |to: &Value| to.as_str().is_some_and(|to| RegionId::new(to).is_ok());
+            let is_region = |to: &Value| {
+                !ids.contains(to) && to.as_str().is_some_and(|to| RegionId::new(to).is_ok())
+            };
             let calls = resource.get_mut("calls").and_then(Value::as_array_mut);
             calls
                 .into_iter()

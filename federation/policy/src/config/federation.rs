@@ -25,8 +25,8 @@ use super::{
 };
 use crate::{
     federation::{
-        DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile,
-        RegionRoles, Users,
+        DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway,
+        RegionProfile, RegionRoles, Users,
     },
     naming::meant,
 };
@@ -55,6 +55,11 @@ pub(super) struct RegionTable {
     /// Lets the other regions evacuate this one to a stand-in without an operator, when it is lost.
     /// The stand-in must approve that. Off by default.
     pub(super) failover: Key<FailoverTable>,
+    /// Lets the gateways of other regions forward requests of this region's users to its own, so that all
+    /// regions can share one API host. Such a request passes through the other region, with its token and
+    /// its body. Off by default.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) gateway: Key<GatewayTable>,
     /// Maximum round-trip time to a node of another region, in milliseconds: the 99.9th percentile and a
     /// reserve of a tenth. A node times Raft by the highest value of all regions, from its next start on.
     #[schemars(range(min = 1, max = RTT_MS_MAX), extend("default" = 250), transform = Scope::Operational)]
@@ -69,6 +74,15 @@ pub(super) struct RegionTable {
     /// Whether a node of this region is preferred as Raft leader.
     #[schemars(extend("default" = false), transform = Scope::Operational)]
     pub(super) prefer_leader: Key<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GatewayTable {
+    /// Where other gateways reach that of this region, such as `https://eu.api.example`.
+    address: Required<String>,
+    /// The regions whose gateways may forward requests, each with its jurisdiction, as in
+    /// { us-east = "US" }.
+    forwarded_by: Required<Map<String>>,
 }
 
 impl RegionTable {
@@ -218,6 +232,7 @@ impl Federation {
             ca: table.ca.at().and_then(|file| authorities(file, files, report)),
             witness: table.witness.is_true(),
             prefer_leader: table.prefer_leader.is_true(),
+            gateway: table.gateway.get().and_then(|table| self.gateway(table, report)),
         };
         let here = self.here.as_ref()?;
         let SharedRegion { jurisdiction, issuer } = self.described.clone()?;
@@ -238,6 +253,33 @@ impl Federation {
             );
         }
         Some(RegionDescription { number, identity, profile, roles })
+    }
+
+    fn gateway(&self, table: &GatewayTable, report: &mut Report<'_>) -> Option<RegionGateway> {
+        let mut forwarded_by = BTreeMap::new();
+        for (name, text) in table.forwarded_by.entries() {
+            let region = self.region(&text.with(name.clone()), report);
+            let (Some(region), Some(named)) = (region, parsed(text, Jurisdiction::new, report))
+            else {
+                continue;
+            };
+            let known = self.regions.get(&region).map(|other| &other.jurisdiction);
+            if self.here.as_ref() == Some(&region) {
+                let message = "a gateway does not forward requests to itself";
+                report.error(&text.location, message, Some("name other regions".to_owned()));
+            } else if let Some(known) = known.filter(|known| **known != named) {
+                let message = format!(
+                    "`{region}` has the jurisdiction {known}, not {named}, so it forwards no requests"
+                );
+                report.warning(&text.location, message, None);
+            }
+            forwarded_by.insert(region, named);
+        }
+        let text = table.address.at()?;
+        let address = uri::origin(text, report)?;
+        // Tokens travel to this address, so it needs TLS.
+        uri::url(&text.with(address.clone()), report)?;
+        Some(RegionGateway { address, forwarded_by })
     }
 
     /// Returns the stand-ins that have the jurisdiction which the file names.

@@ -1,7 +1,7 @@
 //! `home_region` of an `[[upstream]]`: which of the provider's users and services belong to this
 //! region.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::once};
 
 use exequatur_core::region::RegionId;
 use schemars::JsonSchema;
@@ -10,11 +10,11 @@ use serde::Deserialize;
 use super::{
     diagnostic::Report,
     federation::Federation,
-    key::{At, Key, List},
+    key::{At, Key, List, Required},
 };
 use crate::{
     claims::Pointer,
-    federation::Users,
+    federation::{ClaimValues, Users},
     trust::{ServicesHome, UserHome},
 };
 
@@ -61,13 +61,28 @@ pub(super) struct HomeTable {
     /// The values of that claim whose users belong to this region. A further one needs the approval
     /// of every region. With `[]` and without `from`, no user belongs here.
     pub(super) values: Key<List<String>>,
-    /// Whether users without the claim belong to this region. Only one region can have "here".
+    /// Further claims, such as a country. Each one counts only if the token lacks `from` and all
+    /// earlier ones: a value that no region lists, or that cannot be read, is refused. All regions
+    /// name these claims in the same order, but may leave out the last ones.
+    pub(super) otherwise: Key<List<FurtherClaimTable>>,
+    /// Whether users without any of these claims belong to this region. Only one region can have "here",
+    /// and it must name all claims that the others name. A user who gets a value of another region
+    /// later moves there, with another `sub` and without blocks.
     #[schemars(extend("default" = "refuse"))]
     pub(super) missing: Key<Missing>,
     /// Home region of services: "here" (the region that receives the request), a region's name, or
     /// "refuse".
     #[schemars(extend("default" = "refuse"))]
     pub(super) services: Key<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct FurtherClaimTable {
+    /// The claim, in one of the forms of `home_region.from`. Users must be able neither to edit it, nor
+    /// to leave an earlier one out of their token.
+    pub(super) from: Required<Pointer>,
+    /// The values of that claim whose users belong to this region, or `[]`.
+    pub(super) values: Required<List<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -90,20 +105,42 @@ pub(super) fn users(
             let hint = "write { from = \"/claim\", values = [\"value\"] }".to_owned();
             report.error(&table.location, "`values` and `missing` need `from`", Some(hint));
         }
+        if table.otherwise.is_set {
+            let hint = "write the claim that counts first in `from`, with its `values`".to_owned();
+            report.error(&table.otherwise.location, "`otherwise` needs `from`", Some(hint));
+        }
         return (!table.values.is_set && !is_for_jobs).then_some(Users::All);
     }
     if !table.values.is_set {
         let hint = "write values = [\"value\"] for the users of this region".to_owned();
         report.error(&table.from.location, "`from` needs `values`", Some(hint));
     }
-    warn_of_chosen_home(table, report);
-    let from = table.from.get().filter(|_| missing || !values.is_empty())?.as_str().to_owned();
-    Some(Users::Claim { from, values: values.into_iter().collect(), missing })
+    let further = table.otherwise.items().iter();
+    let further = further.filter_map(|claim| Some((claim.from.at()?, claim.values.strings())));
+    let mut earlier: Vec<&Pointer> = Vec::new();
+    let mut chain = Vec::new();
+    for (from, values) in once((table.from.at()?, values)).chain(further) {
+        warn_of_chosen_home(from, report);
+        check_reached(from, &earlier, report);
+        earlier.push(&from.value);
+        let from = from.value.as_str().to_owned();
+        chain.push(ClaimValues { from, values: values.into_iter().collect() });
+    }
+    Users::from_chain(chain, missing)
+}
+
+/// Reports a claim that no token has without an earlier one, so that it never counts.
+fn check_reached(from: &At<Pointer>, earlier: &[&Pointer], report: &mut Report<'_>) {
+    if let Some(outer) = earlier.iter().find(|outer| from.members().starts_with(outer.members())) {
+        let message =
+            format!("`{}` never counts, because a token with it also has `{outer}`", from.value);
+        let hint = "name another claim, or move these values to the earlier one".to_owned();
+        report.error(&from.location, message, Some(hint));
+    }
 }
 
 /// Warns of a claim with which users could move to a region where their blocks do not apply.
-fn warn_of_chosen_home(table: &HomeTable, report: &mut Report<'_>) {
-    let Some(from) = table.from.get() else { return };
+fn warn_of_chosen_home(At { value: from, location }: &At<Pointer>, report: &mut Report<'_>) {
     let claim = from.members().first().map_or("", String::as_str);
     let (danger, hint) = if EDITABLE.contains(&claim) {
         ("users can usually edit", "use a claim that only administrators can change")
@@ -118,7 +155,7 @@ fn warn_of_chosen_home(table: &HomeTable, report: &mut Report<'_>) {
     };
     let message =
         format!("{danger} `{from}`, and so choose the home region, with its rules and blocks");
-    report.warning(&table.from.location, message, Some(hint.to_owned()));
+    report.warning(location, message, Some(hint.to_owned()));
 }
 
 /// Returns the home of an issuer's users. This region has those that both `own` and the document give

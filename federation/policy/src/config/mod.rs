@@ -63,6 +63,7 @@ mod region;
 mod region_file;
 mod resource;
 mod roles;
+mod route;
 mod scalar;
 mod schema;
 mod secret;

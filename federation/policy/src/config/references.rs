@@ -6,10 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_core::region::RegionId;
 
 use super::{
-    call_graph,
+    call_graph, claim,
     diagnostic::{Location, Report},
     federation::Federation,
-    gateway,
     key::{At, Key},
     resource::ResourceTable,
     scalar::Name,
@@ -111,6 +110,7 @@ fn check_resources(tables: &Tables<'_>, report: &mut Report<'_>) {
             "is not released by any claim rule",
             report,
         );
+        claim::check_layout(table.claims.items(), report);
         known(
             &tables.references(table.introspect_as.items()),
             &clients,
@@ -168,15 +168,7 @@ fn check_numbers<'t>(
 
 fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     let resources: Vec<&str> = tables.resources.iter().map(|(_, r)| r.id.as_str()).collect();
-    let services: Vec<&Resource> = tables.resources.iter().map(|(_, resource)| resource).collect();
     for (table, client) in &tables.clients {
-        gateway::check_hosts(
-            table.host.items(),
-            client,
-            &services,
-            tables.unread.is_empty(),
-            report,
-        );
         let own = tables.resources.iter().filter(|(_, r)| client.resources.contains(&r.id));
         let scopes: Vec<&str> = own.flat_map(|(_, r)| &r.scopes).map(String::as_str).collect();
         known(table.scopes.items(), &scopes, "is not a scope of any of its resources", report);
@@ -199,6 +191,7 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
             "is not released by any claim rule",
             report,
         );
+        claim::check_layout(table.claims.items(), report);
         for (id, value) in table.clients.entries() {
             let text = value.with(id.clone());
             if !tables.unread.contains(id) {

@@ -3,7 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_core::{issuer::stand_in_address, region::RegionId, time::Ttl};
+use exequatur_core::{
+    issuer::stand_in_address,
+    region::{Jurisdiction, RegionId},
+    time::Ttl,
+};
 use exequatur_ledger::freshness::Bounds;
 
 use super::{
@@ -18,7 +22,7 @@ use super::{
     preset::Product,
     provider_ids, proxy, quasi, references,
     region_file::RegionFile,
-    resource, roles,
+    resource, roles, route,
     settings::{Listen, NodeSettings},
     tables::Tables,
     tiebreaker, transfer, upstream, upstream_ids, workload_checks,
@@ -47,6 +51,7 @@ pub(super) fn compile(
     claim::check_targets(&tables.rules, report);
     upstream::check_collisions(&tables.upstreams, federation, report);
     references::check(&tables, here, federation, report);
+    route::check(&tables, files.is_copy, report);
     workload_checks::check(root, &tables, report);
     check_certificates(root, &tables, report);
     warn_of_lasting_logins(&tables, report);
@@ -166,6 +171,8 @@ fn tables<'d>(
 ) -> Tables<'d> {
     let upstreams = compiled(root.upstream.items(), |t| upstream::compile(t, federation, report));
     let names = root.upstream_names();
+    let resource_ids: Vec<&str> =
+        root.resource.items().iter().filter_map(|table| table.id.as_str()).collect();
     let default_rate = root.limits.get().and_then(|limits| node::rate(&limits.rate));
     let default_rate = default_rate.unwrap_or(crate::client::Rate { per_second: 1, burst: 1 });
     let mut tables = Tables {
@@ -177,7 +184,9 @@ fn tables<'d>(
         imports: compiled(root.import.items(), |t| {
             transfer::compile_import(t, here, federation, report)
         }),
-        resources: compiled(root.resource.items(), |t| resource::compile(t, freshness, report)),
+        resources: compiled(root.resource.items(), |t| {
+            resource::compile(t, freshness, &resource_ids, report)
+        }),
         clients: compiled(root.client.items(), |t| {
             upstream_ids::check(&t.upstream_ids, &names, report);
             client::compile(t, default_rate, files, report)
@@ -264,6 +273,8 @@ fn policy(
         jurisdiction: profile.jurisdiction.clone(),
         stand_ins: own.roles.stand_ins.clone(),
         stand_in_addresses: stand_in_addresses(here, own, federation),
+        gateway: own.roles.gateway.clone(),
+        gateways: gateways(here, &profile.jurisdiction, federation),
         serving_stand_in: None,
         issuer: profile.issuer.clone(),
         // The caller sets these two.
@@ -297,6 +308,21 @@ fn policy(
         values: Arc::default(),
         node_permits: Arc::default(),
     }
+}
+
+/// Returns the addresses of the other regions' gateways to which that of `region` may forward requests.
+fn gateways(
+    region: &RegionId,
+    jurisdiction: &Jurisdiction,
+    federation: &Federation,
+) -> BTreeMap<RegionId, String> {
+    let others = federation.others().filter(|(id, _)| federation.regions.contains_key(*id));
+    let permitted = others.filter_map(|(id, other)| {
+        let gateway = other.roles.gateway.as_ref()?;
+        let may_forward = gateway.forwarded_by.get(region) == Some(jurisdiction);
+        may_forward.then(|| (id.clone(), gateway.address.clone()))
+    });
+    permitted.collect()
 }
 
 /// Returns the addresses at which its stand-ins answer for a region.

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     client::ClientId,
     details::{DetailTypes, is_free},
-    region_policy::{RegionPolicy, Resource, TokenForm},
+    region_policy::{RegionPolicy, Resource, TOKEN_BYTES_DEFAULT, TOKEN_BYTES_MAX, TokenForm},
     subject::SubjectForm,
 };
 
@@ -35,7 +35,8 @@ const FALLBACK_BOUNDS: Bounds =
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ResourceTable {
-    /// `resource` of a request and `aud` of its tokens: a URI.
+    /// `resource` of a request and `aud` of its tokens: a URI, or a plain name such as "fin-api".
+    /// Services that share one resource can pass its tokens on to each other.
     #[schemars(transform = Mark::Id)]
     pub(super) id: Required<String>,
     /// A short name for the request parameter `audience`.
@@ -84,6 +85,17 @@ pub(super) struct ResourceTable {
     /// `sub`.
     #[schemars(extend("default" = "base64url"))]
     pub(super) subject: Key<SubjectForm>,
+    /// `sub` of the provider's service accounts. "name": `client:UPSTREAM:ID`, by default. "provider":
+    /// the account's own id at the provider, unless that is its client id. It needs subject = "provider".
+    pub(super) service_subject: Key<ServiceSubject>,
+    /// Whether its tokens have `azp`: the client id of the application that got the global token. Tokens
+    /// for visitors from other regions, and those that a client gets for itself, never have it. False by
+    /// default.
+    pub(super) azp: Key<bool>,
+    /// Size limit of its tokens in bytes. A user whose claims do not fit gets no token. By default 2048,
+    /// and 14336 for the claims of an opaque token. Many servers accept only 8 KiB of headers.
+    #[schemars(range(min = TOKEN_BYTES_DEFAULT, max = TOKEN_BYTES_MAX))]
+    pub(super) token_bytes_max: Key<u32>,
     /// Last day (UTC) on which its tokens get a person's id at the provider as `provider_sub`, beside the
     /// pseudonym in `sub`; at most two years ahead. It is for a service that moves its accounts to
     /// pseudonyms, and needs a `sector` of its own.
@@ -111,6 +123,13 @@ pub(super) struct ResourceTable {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ServiceSubject {
+    Name,
+    Provider,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 pub(super) enum Typ {
     #[serde(rename = "at+jwt")]
     AccessToken,
@@ -135,17 +154,19 @@ impl From<RsaAlgorithm> for Algorithm {
 }
 
 /// Reads one `[[resource]]` table. If the region's freshness bounds are invalid, the resource's
-/// bounds are not checked against them.
+/// bounds are not checked against them. `resources` are the ids of all resources of the file.
 pub(super) fn compile(
     table: &At<ResourceTable>,
     region: Option<&Bounds>,
+    resources: &[&str],
     report: &mut Report<'_>,
 ) -> Option<Resource> {
     let id = table.id.text();
-    if let Some(id) = id.as_ref().filter(|id| !uri::is_resource_uri(&id.value)) {
-        let message = format!("`{}` is not an absolute URI without fragment", id.value);
-        let hint = "write, for example, https://api.example/orders (RFC 8707), and a short name \
-                    in `audience`";
+    if let Some(id) = id.as_ref().filter(|id| !uri::is_resource_id(&id.value)) {
+        let message =
+            format!("`{}` is neither an absolute URI without fragment nor a plain name", id.value);
+        let hint = "write, for example, https://api.example/orders (RFC 8707), or a name of \
+                    letters, digits and - . _ @";
         report.error(&id.location, message, Some(hint.to_owned()));
     }
     for scope in table.scopes.texts().iter().filter(|s| !is_scope_token(&s.value)) {
@@ -172,12 +193,15 @@ pub(super) fn compile(
         claims: table.claims.strings(),
         introspect_as: introspect_as.iter().map(|id| ClientId::new(id)).collect(),
         exchange_as: table.exchange_as.strings().iter().map(|id| ClientId::new(id)).collect(),
-        calls: calls::compile(table.calls.items()),
+        calls: calls::compile(table.calls.items(), resources),
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
         sector: table.sector.string()?,
         subject: table.subject.cloned()?,
         // The module `provider_ids` sets it, because it depends on the upstreams.
         provider_ids: None,
+        keeps_service_subject: keeps_service_subject(table, report),
+        azp: table.azp.is_true(),
+        token_bytes_max: table.token_bytes_max.cloned().and_then(|bytes| bytes.try_into().ok()),
         tenant: table.tenant.string(),
         ttl,
         acr: table.acr.string(),
@@ -185,6 +209,17 @@ pub(super) fn compile(
         require_sender_constraint: table.require_sender_constraint.is_true(),
         freshness: freshness(table, region, report),
     })
+}
+
+/// Reads `service_subject`. Among pseudonyms, an id that the provider chooses could equal that of a person.
+fn keeps_service_subject(table: &At<ResourceTable>, report: &mut Report<'_>) -> bool {
+    let keeps = table.service_subject.get() == Some(&ServiceSubject::Provider);
+    if keeps && table.subject.get() != Some(&SubjectForm::Provider) {
+        let message = "service accounts can keep their ids only where people keep theirs";
+        let hint = "write subject = \"provider\", or remove `service_subject`".to_owned();
+        report.error(&table.service_subject.location, message, Some(hint));
+    }
+    keeps
 }
 
 /// Reads the authorization details that a resource supports.

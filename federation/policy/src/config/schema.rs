@@ -308,8 +308,8 @@ mod tests {
         };
         assert_eq!(
             with(Scope::Operational),
-            "region.federation region.max_rtt_ms region.ca region.witness region.prefer_leader \
-             listen keys store cluster folders admin roles proxy audit status_list limits.connections \
+            "region.federation region.gateway region.max_rtt_ms region.ca region.witness \
+             region.prefer_leader listen keys store cluster folders admin roles proxy audit status_list limits.connections \
              limits.requests_in_flight upstream[].user_api upstream[].ca_file \
              upstream[].bearer_token_file upstream[].introspection.secret_file \
              stand_in[]"

@@ -7,7 +7,7 @@ use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
-use toml_edit::{Array, DocumentMut, InlineTable, Item};
+use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike, Value};
 
 use super::{
     region_file::REGION,
@@ -63,8 +63,8 @@ pub fn shared_rules(text: &str) -> String {
     if rules.len() < text.len() { shared_rules(&rules) } else { rules }
 }
 
-/// Returns [shared rules](shared_rules) for the region whose users have this value. It has no users of a
-/// provider whose `home_region` names no claim.
+/// Returns [shared rules](shared_rules) for the region whose users have this value in the first claim.
+/// It has no users by further claims, and none of a provider whose `home_region` names no claim.
 #[must_use]
 pub fn with_users(rules: &str, value: &str) -> String {
     let Ok(mut rules) = rules.parse::<DocumentMut>() else { return String::new() };
@@ -75,9 +75,27 @@ pub fn with_users(rules: &str, value: &str) -> String {
         let values = Array::from_iter(table.contains_key("from").then_some(value));
         table.insert("values", toml_edit::value(values));
         table.remove("missing");
+        for claim in table.get_mut("otherwise").map(tables_of).unwrap_or_default() {
+            claim.insert("values", toml_edit::value(Array::new()));
+        }
         home.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
     }
     rules.to_string()
+}
+
+/// Returns the tables of an array, in either of the two ways to write it.
+fn tables_of(array: &mut Item) -> Vec<&mut dyn TableLike> {
+    let mut found: Vec<&mut dyn TableLike> = Vec::new();
+    if let Item::ArrayOfTables(tables) = array {
+        for table in tables.iter_mut() {
+            found.push(table);
+        }
+    } else if let Item::Value(Value::Array(values)) = array {
+        for table in values.iter_mut().filter_map(Value::as_inline_table_mut) {
+            found.push(table);
+        }
+    }
+    found
 }
 
 impl Locations<'_> {
@@ -173,6 +191,22 @@ action = { coarsen = \"email-domain\" }
 ";
         assert_eq!(shared_rules(region), shared);
         assert_eq!(shared_rules("no TOML"), "");
+    }
+
+    #[test]
+    fn an_invited_region_gets_the_further_claims_without_their_values() {
+        let start = "[[upstream]]\n[upstream.home_region]\nfrom = '/region'\nvalues = ['eu']\n";
+        let expected =
+            "from = '/region'\nvalues = ['us']\notherwise = [{ from = '/c', values = [] }]";
+        let expected = toml::Value::Table(expected.parse().unwrap());
+        for further in [
+            "missing = 'here'\notherwise = [{ from = '/c', values = ['DE'] }]\n",
+            "[[upstream.home_region.otherwise]]\nfrom = '/c'\nvalues = ['DE']\n",
+        ] {
+            let rules = with_users(&shared_rules(&format!("{start}{further}")), "us");
+            let rules: toml::Table = rules.parse().unwrap();
+            assert_eq!(rules["upstream"][0]["home_region"], expected, "{further}");
+        }
     }
 
     #[test]

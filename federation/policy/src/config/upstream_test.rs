@@ -145,6 +145,27 @@ fn a_home_region_that_users_can_choose_is_a_warning() {
 }
 
 #[test]
+fn further_claims_for_the_home_region_are_checked_like_the_first() {
+    let first = "home_region.from = '/org'\nhome_region.values = ['eu']";
+    let further = |tables: &str| format!("home_region.otherwise = [{tables}]");
+    let country = "{ from = '/country', values = ['DE'] }";
+    let is_warned =
+        |tables: &str| warnings(&[first, &further(tables)]).contains("choose the home region");
+    assert!(is_warned("{ from = '/locale', values = ['de'] }") && !is_warned(country));
+    for (first, tables, error) in [
+        ("", country, "`otherwise` needs `from`"),
+        (first, "{ from = '/country' }", "`values`"),
+        (first, "{ values = ['DE'] }", "`from`"),
+        (first, "{ from = '/org', values = [] }", "`/org` never counts"),
+        (first, "{ from = '/org/country', values = [] }", "also has `/org`"),
+        (first, &format!("{country}, {country}"), "`/country` never counts"),
+    ] {
+        let found = compiled(&[first, &further(tables)]).err().unwrap_or_default();
+        assert!(found.contains(error), "{tables}: {found}");
+    }
+}
+
+#[test]
 fn a_resource_that_a_transfer_hides_is_a_warning() {
     let transfer = "[[transfer]]\nid = 'out'\nto = 'https://api.example'\nclients = { gateway = 'g' }\n\
                     purposes = ['travel']\nowner = 'office'\nlegal_basis.code = 'contract'\n\

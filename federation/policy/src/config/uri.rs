@@ -1,7 +1,7 @@
 //! Reads URLs and URIs in a configuration. They are stored byte for byte.
 
 use super::{diagnostic::Report, key::At};
-use crate::url::{RemoteUrl, UrlError};
+use crate::url::{RemoteUrl, UrlError, normal_origin};
 
 /// Reads a URL without query (RFC 8414 section 2), and reports an unacceptable one.
 pub(super) fn url(text: &At<String>, report: &mut Report<'_>) -> Option<RemoteUrl> {
@@ -11,6 +11,19 @@ pub(super) fn url(text: &At<String>, report: &mut Report<'_>) -> Option<RemoteUr
 /// Reads the URL of a document or an endpoint, which may have a query.
 pub(super) fn endpoint(text: &At<String>, report: &mut Report<'_>) -> Option<RemoteUrl> {
     checked(text, RemoteUrl::configured(&text.value), report)
+}
+
+/// Reads an origin, which may have plain HTTP on any host, and returns its [normal form](normal_origin).
+pub(super) fn origin(text: &At<String>, report: &mut Report<'_>) -> Option<String> {
+    let origin = normal_origin(&text.value);
+    if origin.is_none() {
+        // A URL may contain a password, so the message does not repeat it.
+        let message = "this is not an origin: http or https, a host, and an optional port";
+        let hint = "write, for example, https://app.example or http://127.0.0.1:8080, without a path \
+                    or a wildcard";
+        report.error(&text.location, message, Some(hint.to_owned()));
+    }
+    origin
 }
 
 /// Returns whether a relative path needs no escapes in a URL, and has no empty or dot segments.
@@ -43,6 +56,14 @@ pub(super) fn is_resource_uri(text: &str) -> bool {
     let scheme_ok = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
         && scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
     scheme_ok && !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_graphic() && b != b'#')
+}
+
+/// Returns whether a text can be `aud` of a token: a URI, or a name without a colon (RFC 7519 section 2).
+/// A name has no slash either, because such a text is probably a URL without its scheme.
+pub(super) fn is_resource_id(text: &str) -> bool {
+    let is_name = text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._@".contains(&b));
+    is_name || is_resource_uri(text)
 }
 
 #[cfg(test)]

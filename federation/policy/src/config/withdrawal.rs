@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::copy::StandInCopy;
+use crate::gateway::HostName;
 
 /// The lists of a `[[client]]` that permit more with each item, and nothing by default.
 const CLIENT_LISTS: [&str; 3] = ["grants", "resources", "scopes"];
@@ -66,13 +67,17 @@ impl<'c> Change<'c> {
     fn keeps_client(self, key: &str, old: &Value, new: &Value) -> bool {
         match key {
             "rate" => true,
-            // A new host with a port takes requests from the one without.
-            "host" => {
-                let has_no_port = |host: &Value| {
-                    host.get("name").and_then(Value::as_str).is_some_and(|name| !name.contains(':'))
+            // A new route of a known host takes requests from another one, by its port or its path.
+            "route" => {
+                let host = |route: &Value| {
+                    let host = HostName::parse(route.get("host")?.as_str()?)?;
+                    Some(host.name().to_owned())
                 };
-                contains_all(new, old)
-                    && items(new).iter().all(|host| has_no_port(host) || items(old).contains(host))
+                let is_harmless = |route: &Value| {
+                    items(old).contains(route)
+                        || items(old).iter().all(|earlier| host(earlier) != host(route))
+                };
+                contains_all(new, old) && items(new).iter().all(is_harmless)
             }
             "auth" => {
                 differing(old, new).all(|(key, old, new)| self.keeps_credentials(key, old, new))
@@ -224,7 +229,7 @@ grants = []
             (added("[[upstream]]\nname = 'new'"), "upstream"),
             (added(CLAIM), "claim"),
             (added("scopes = ['read']"), r#"client["batch"].scopes"#),
-            (added("host = [{ name = 'a', resource = 'orders' }]"), r#"client["batch"].host"#),
+            (added("route = [{ host = 'a', resource = 'orders' }]"), r#"client["batch"].route"#),
             (edited(r#""write""#, r#""delete", "write""#), r#"resource["orders"].scopes"#),
             (edited("a.jwks", "ab.jwks"), r#"client["gateway"].auth"#),
             (edited(r#"["one"]"#, r#"["one", "two"]"#), r#"client["job"].auth"#),
@@ -264,10 +269,6 @@ grants = []
         for (new, key) in [
             (edited("old.pem", "new.pem"), "upstream"),
             (edited("a.jwks", "b.jwks"), r#"client["gateway"].auth"#),
-            (
-                format!("{FILE}host = [{{ name = 'a:1', resource = 'orders' }}]"),
-                r#"client["batch"].host"#,
-            ),
             (edited("a.jwks", "https://gateway.example/keys"), r#"client["gateway"].auth"#),
             (edited(r#"["one"]"#, r#"["two"]"#), r#"client["job"].auth"#),
             (edited("claims = ", "acr = 'otp'\nclaims = "), r#"resource["orders"].acr"#),
@@ -284,6 +285,11 @@ grants = []
             (format!("{CLAIM}{FILE}"), "claim"),
         ] {
             assert_eq!(withdrawn(FILE, &new).as_deref(), Some(key), "{new}");
+        }
+        let routed = format!("{FILE}[[client.route]]\nhost = 'a'\n");
+        for narrower in ["host = 'a:1'", "host = 'A'\npath = '/admin/'"] {
+            let new = format!("{routed}[[client.route]]\n{narrower}");
+            assert_eq!(withdrawn(&routed, &new).as_deref(), Some(r#"client["batch"].route"#));
         }
         let guarded = format!("{FILE}{CONDITION}");
         assert_eq!(withdrawn(&guarded, &format!("{guarded}{CLAIM}")).as_deref(), Some("claim"));

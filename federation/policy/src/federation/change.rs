@@ -9,7 +9,8 @@ use exequatur_ledger::membership::fingerprint;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DocumentError, FederationDocument, RegionDescription, RegionProfile, RegionRoles, printable,
+    DocumentError, FederationDocument, RegionDescription, RegionGateway, RegionProfile,
+    RegionRoles, printable,
 };
 use crate::content::Fingerprint;
 
@@ -244,6 +245,14 @@ fn has_known_stand_ins(new: &RegionDescription, known: Option<&RegionDescription
     new.roles.stand_ins.iter().all(is_known)
 }
 
+fn describe_gateway(name: &RegionId, gateway: Option<&RegionGateway>) -> String {
+    let Some(RegionGateway { address, forwarded_by }) = gateway else {
+        return format!("no gateway may forward requests to that of {name}");
+    };
+    let regions: Vec<&str> = forwarded_by.keys().map(RegionId::as_str).collect();
+    format!("the gateways of [{}] may forward users of {name} to {address}", regions.join(", "))
+}
+
 impl FederationDocument {
     /// Describes all differences from an earlier document, which may be several versions back. Without
     /// one, it describes every region. Each sentence is one line of ASCII.
@@ -270,7 +279,10 @@ impl FederationDocument {
                 sentences.extend(lines.iter().map(|line| printable(line)));
             }
             if old.roles != new.roles {
-                let RegionRoles { stand_ins, ca, witness, prefer_leader } = &new.roles;
+                let RegionRoles { stand_ins, ca, witness, prefer_leader, gateway } = &new.roles;
+                if *gateway != old.roles.gateway {
+                    sentences.push(describe_gateway(name, gateway.as_ref()));
+                }
                 let stand_ins: Vec<&str> = stand_ins.iter().map(RegionId::as_str).collect();
                 let ca = ca.as_ref().map(|pem| {
                     format!("the CA with the SHA-256 {}", Fingerprint::new(pem.as_bytes()))

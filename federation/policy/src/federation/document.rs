@@ -21,7 +21,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Users, printable};
-use crate::{claims::Pointer, naming::is_name, url::RemoteUrl};
+use crate::{
+    claims::Pointer,
+    naming::is_name,
+    url::{RemoteUrl, normal_origin},
+};
 
 /// The maximum round-trip time in milliseconds. With this value, a failover takes almost two
 /// minutes.
@@ -89,6 +93,27 @@ pub struct RegionRoles {
     pub witness: bool,
     /// True if the leader should be a node of this region.
     pub prefer_leader: bool,
+    /// The region's gateway, if those of other regions may forward requests to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<RegionGateway>,
+}
+
+/// The gateway to which other regions forward the requests of a region's users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RegionGateway {
+    /// The origin at which other gateways reach it: `https://host[:port]`, or plain HTTP on loopback.
+    pub address: String,
+    /// The regions whose gateways may forward requests. A region may only while it has this jurisdiction.
+    pub forwarded_by: BTreeMap<RegionId, Jurisdiction>,
+}
+
+impl RegionGateway {
+    /// Returns whether a text can be [`Self::address`]. Other regions write it into the files of their
+    /// gateways, and send tokens there.
+    pub(crate) fn is_address(text: &str) -> bool {
+        RemoteUrl::issuer(text).is_ok() && normal_origin(text).is_some_and(|normal| normal == text)
+    }
 }
 
 /// The reason why a text or a change does not give a valid document.
@@ -105,7 +130,8 @@ pub enum DocumentError {
     Shared { one: RegionId, other: RegionId, what: &'static str },
     #[error(
         "`{one}` and `{other}` could have the same users of {provider}: `home_region` of both must \
-         name the same claim and different values, and only one can have `missing = \"here\"`"
+         name the same claims in the same order, with different values. Only one can have \
+         `missing = \"here\"`, and that one must name every claim in `otherwise` of the other"
     )]
     SharedUsers { one: RegionId, other: RegionId, provider: String },
     #[error("`{0}` has joined already, with another number")]
@@ -248,14 +274,14 @@ impl FederationDocument {
     fn fault(&self, name: &RegionId, region: &RegionDescription) -> Option<&'static str> {
         let RegionDescription { profile, roles, .. } = region;
         let is_other = |region: &RegionId| region != name && self.regions.contains_key(region);
-        let mut claims = profile.users.values().filter_map(Users::claim);
+        let mut claims = profile.users.values().flat_map(Users::chain);
         if RemoteUrl::issuer(&profile.issuer).is_err() || profile.issuer.ends_with('/') {
             Some("an issuer that is no https URL, or that ends in a slash")
         } else if region.identity.is_some_and(|key| key.to_public().is_err()) {
             Some("an identity key that is not valid")
         } else if !(1..=RTT_MS_MAX).contains(&profile.max_rtt_ms) {
             Some("a `max_rtt_ms` that is out of range")
-        } else if claims.any(|claim| Pointer::new(claim).is_err()) {
+        } else if claims.any(|claim| Pointer::new(&claim.from).is_err()) {
             Some("a claim for its users that is no JSON Pointer")
         } else if roles.stand_ins.len() > STAND_INS_MAX || !roles.stand_ins.iter().all(is_other) {
             Some("too many stand-ins, or one that is no other region")
@@ -265,6 +291,9 @@ impl FederationDocument {
             Some("users or stand-ins, although it is a tiebreaker")
         } else if roles.stand_ins.iter().any(|stand_in| self.is_tiebreaker(stand_in)) {
             Some("a tiebreaker as its stand-in")
+        } else if roles.gateway.as_ref().is_some_and(|own| !RegionGateway::is_address(&own.address))
+        {
+            Some("a gateway whose address is no https origin")
         } else if region.to_json().len() > DESCRIPTION_BYTES_MAX {
             Some("more than 16 KiB of users and certificates")
         } else {

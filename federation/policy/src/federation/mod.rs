@@ -12,9 +12,10 @@ mod users;
 
 pub use change::DocumentChange;
 pub use document::{
-    DocumentError, FederationDocument, RTT_MS_MAX, RegionDescription, RegionProfile, RegionRoles,
+    DocumentError, FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway, RegionProfile,
+    RegionRoles,
 };
-pub use users::Users;
+pub use users::{ClaimValues, Users};
 
 /// Returns a text of another region in a form that is safe on a terminal: one line of ASCII.
 pub(crate) fn printable(text: &str) -> String {

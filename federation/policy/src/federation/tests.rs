@@ -14,7 +14,7 @@ fn name(text: &str) -> RegionId {
 
 fn claim(from: &str, values: &[&str], missing: bool) -> Users {
     let values = values.iter().map(ToString::to_string).collect();
-    Users::Claim { from: from.to_owned(), values, missing }
+    Users::Claim { from: from.to_owned(), values, otherwise: Vec::new(), missing }
 }
 
 fn profile(region: &str, edit: impl FnOnce(&mut RegionProfile)) -> DocumentChange {

@@ -13,7 +13,7 @@ use exequatur_core::{
 };
 use serde_json::{Map, Value};
 
-use super::TransferPurpose;
+use super::{ITEMS_MAX, TransferPurpose};
 use crate::{
     claims::{RegionalClaims, UNREADABLE_CLAIM, elements},
     client::id_number,
@@ -22,8 +22,6 @@ use crate::{
 
 /// The maximum length in bytes of a text from another region. It equals the default of claim rules.
 const TEXT_BYTES_MAX: usize = 256;
-/// The maximum number of elements of an array from another region.
-const ITEMS_MAX: usize = 64;
 
 /// A compiled `[[import]]` rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,7 +198,7 @@ mod tests {
         };
         let payload = json!({
             "roles": ["reader"], "adult": true, "email": "a@b.example", "long": "x".repeat(257),
-            "deep": [{"email": "a@b.example"}], "many": vec![1; 65], "nothing": null,
+            "deep": [{"email": "a@b.example"}], "many": vec![1; ITEMS_MAX + 1], "nothing": null,
         });
         let taken = rule.take(payload.as_object().unwrap());
         assert!(taken.unreadable().iter().eq(["deep", "long", "many", "nothing"]));

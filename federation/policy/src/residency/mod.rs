@@ -11,12 +11,17 @@ mod step;
 mod transfer;
 
 pub use import::{AcceptedTransfer, ClaimedTransfer, ImportRule};
-pub use names::{PRIVATE_PREFIX, is_linking_claim, is_protocol_claim};
+pub(crate) use names::{NESTING_MAX, nested_pointer};
+pub use names::{
+    PRIVATE_PREFIX, claim_path, is_linking_claim, is_protocol_claim, nest, outermost_member,
+};
 pub use project::{Explanation, Projection, ProjectionFault, ProjectionInput, explain, project};
-pub use purpose::{PURPOSE_TYPE, TransferPurpose, UnknownDetails, requested_purpose};
+pub use purpose::{
+    PURPOSE_TYPE, TransferPurpose, UnknownDetails, purpose_parameter, requested_purpose,
+};
 pub use rule::{
-    ClaimAction, ClaimClass, ClaimRule, Coarsening, Join, RuleRequirement, Selector, Separator,
-    ValueBounds, ValueKind,
+    ClaimAction, ClaimClass, ClaimRule, Coarsening, ITEMS_MAX, Join, RuleRequirement, Selector,
+    Separator, ValueBounds, ValueKind,
 };
 pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};
 pub(crate) use transfer::last_day;

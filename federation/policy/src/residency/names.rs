@@ -1,4 +1,16 @@
-//! Names of claims that rules must not write, and of claims that must not be released unchanged.
+//! Names of claims: those that rules must not write, those that must not be released unchanged, and
+//! those that stand for a member of an object.
+//!
+//! A name such as `/realm_access/roles` is one name for rules, conditions, transfers, border grants and
+//! records. It becomes an object only in the token that a service reads. So no object is ever released as
+//! a whole, and each of its members has its own rule, class and approval.
+
+use serde_json::{Map, Value};
+
+use crate::claims::Pointer;
+
+/// The maximum number of members in the name of a nested claim.
+pub(crate) const NESTING_MAX: usize = 4;
 
 /// The prefix of private claims, which only regions can read.
 pub const PRIVATE_PREFIX: &str = "exq";
@@ -87,9 +99,49 @@ const LINKING: [&str; 36] = [
     "xms_st",
 ];
 
-/// Returns whether only the protocol may write a claim with this name.
+/// Returns the name of a nested claim as a pointer, or `None` for another name. The outermost member has
+/// no escape, so that it is a part of the text.
+pub(crate) fn nested_pointer(name: &str) -> Option<Pointer> {
+    let (outermost, _) = name.strip_prefix('/')?.split_once('/')?;
+    let pointer = Pointer::new(name).ok()?;
+    (pointer.members().len() <= NESTING_MAX && !outermost.contains('~')).then_some(pointer)
+}
+
+/// Returns the members under which a token has the claim with this name, outermost first. That is one
+/// member, unless the name is a JSON Pointer such as `/realm_access/roles`.
+#[must_use]
+pub fn claim_path(name: &str) -> Vec<String> {
+    nested_pointer(name).map_or_else(|| vec![name.to_owned()], |pointer| pointer.members().to_vec())
+}
+
+/// Returns the first member of [`claim_path`].
+#[must_use]
+pub fn outermost_member(name: &str) -> &str {
+    nested_pointer(name).and_then(|_| name.split('/').nth(1)).unwrap_or(name)
+}
+
+/// Returns claims as a service reads them: each at its [path](claim_path). A file in which one claim would
+/// be inside another does not compile.
+#[must_use]
+pub fn nest<'c>(claims: impl IntoIterator<Item = (&'c String, &'c Value)>) -> Map<String, Value> {
+    let mut nested = Map::new();
+    for (name, value) in claims {
+        let mut path = claim_path(name);
+        let Some(last) = path.pop() else { continue };
+        let object = path.into_iter().try_fold(&mut nested, |object, member| {
+            object.entry(member).or_insert_with(|| Map::new().into()).as_object_mut()
+        });
+        if let Some(object) = object {
+            object.insert(last, value.clone());
+        }
+    }
+    nested
+}
+
+/// Returns whether only the protocol may write a claim with this name, or the object that it is in.
 #[must_use]
 pub fn is_protocol_claim(name: &str) -> bool {
+    let name = outermost_member(name);
     PROTOCOL.contains(&name) || name.starts_with(PRIVATE_PREFIX)
 }
 
@@ -119,6 +171,23 @@ mod tests {
         for name in ["iss", "sub", "scope", "cnf", "status", "active", "exq", "exq_home"] {
             assert!(is_protocol_claim(name), "{name}");
         }
-        assert!(!is_protocol_claim("roles"));
+        for name in ["/cnf/jkt", "/act/sub", "/exq/a"] {
+            assert!(is_protocol_claim(name), "{name}");
+        }
+        assert!(!is_protocol_claim("roles") && !is_protocol_claim("/realm_access/sub"));
+    }
+
+    #[test]
+    fn pointers_become_objects_and_other_names_stay() {
+        let flat = serde_json::json!({
+            "/access/a~1b/roles": ["x"],
+            "/access/c/roles": ["y"],
+            "https://app.example/roles": ["z"],
+        });
+        let expected = serde_json::json!({
+            "access": { "a/b": { "roles": ["x"] }, "c": { "roles": ["y"] } },
+            "https://app.example/roles": ["z"],
+        });
+        assert_eq!(Value::Object(nest(flat.as_object().unwrap())), expected);
     }
 }

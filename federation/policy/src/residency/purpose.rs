@@ -49,6 +49,12 @@ impl TransferPurpose {
     }
 }
 
+/// Returns the parameter `authorization_details` that requests a purpose.
+#[must_use]
+pub fn purpose_parameter(purpose: &str) -> String {
+    json!([{ "type": PURPOSE_TYPE, "purpose": purpose }]).to_string()
+}
+
 /// Returns the purpose that the parameter `authorization_details` requests, or `None` if it
 /// requests none.
 ///

@@ -5,11 +5,16 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_verify::jose::JSON_VALUES_MAX;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::claims::Pointer;
+
+/// The highest `items_max` of a rule. A global token has fewer JSON values, so a rule with this limit
+/// never drops an array.
+pub const ITEMS_MAX: usize = JSON_VALUES_MAX;
 
 /// A compiled `[[claim]]` rule.
 #[derive(Clone, Debug)]

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use exequatur_platform::{error_chain::with_causes, private_file};
 use exequatur_policy::config::{ProxySettings, UpstreamFetch};
 use http::HeaderValue;
 use tokio::io::AsyncReadExt as _;
@@ -120,6 +121,17 @@ pub async fn read_bearer_token(file: &Path) -> Result<HeaderValue, FetchError> {
     })?;
     value.set_sensitive(true);
     Ok(value)
+}
+
+/// Reads a private file with one line of text. The error names the file, and has nothing of its content.
+pub(super) async fn read_secret(file: &Path) -> Result<Zeroizing<String>, String> {
+    let bytes = read_file(file, TOKEN_BYTES_MAX).await.map_err(|error| error.to_string())?;
+    let bytes = Zeroizing::new(bytes);
+    private_file::check(file).map_err(|error| with_causes(&error))?;
+    let text = str::from_utf8(bytes.trim_ascii()).ok();
+    let text = text.filter(|text| !text.is_empty() && !text.contains('\n'));
+    let text = text.ok_or_else(|| format!("`{}` must contain one line of text", file.display()))?;
+    Ok(Zeroizing::new(text.to_owned()))
 }
 
 /// Reads a regular file of at most `limit` bytes, within the time of a fetch.

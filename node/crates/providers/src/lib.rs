@@ -6,6 +6,7 @@
 //! while its last valid keys are fresh enough. After that, the result is "unavailable", never
 //! "invalid". Other modules decide what a key may verify.
 
+mod border;
 mod credentials;
 mod discovery;
 mod egress;
@@ -24,6 +25,7 @@ mod user_api;
 
 pub use exequatur_policy::url::{RemoteUrl, UrlError};
 
+pub use border::{BorderClient, Redemption, RedemptionError};
 pub use discovery::{DiscoveryError, IssuerMetadata, discover, fetch_metadata};
 pub use egress::{Egress, EgressError, read_bearer_token};
 pub use exequatur_platform::net::roots::{RootsError, TrustRoots};

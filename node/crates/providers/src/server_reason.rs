@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use exequatur_core::refusal::RefusalId;
 use exequatur_verify::jose::parse_object;
 use serde_json::Value;
 
@@ -22,6 +23,8 @@ pub struct ServerReason {
     code: Option<Box<str>>,
     /// The first of Microsoft Entra's `error_codes`, which tells an expired secret from a wrong one.
     number: Option<u32>,
+    /// The `error_id` of another region.
+    pub(super) error_id: Option<RefusalId>,
 }
 
 impl ServerReason {
@@ -34,6 +37,8 @@ impl ServerReason {
             challenge.split_once("error=\"").and_then(|(_, rest)| rest.split('"').next());
         Self {
             code: in_body.chain(in_header).find(|code| is_code(code)).map(Box::from),
+            error_id: RefusalId::catalogue()
+                .find(|id| body.get("error_id").is_some_and(|said| said == id.as_str())),
             number: body
                 .pointer("/error_codes/0")
                 .and_then(|number| u32::try_from(number.as_u64()?).ok()),

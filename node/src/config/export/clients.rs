@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_core::region::RegionId;
 use exequatur_policy::{
     config::CompiledConfig,
-    trust::{Marker, ServicesHome, Upstream, UserHome},
+    trust::{HomeClaim, Marker, ServicesHome, Upstream, UserHome},
 };
 use serde_json::{Value, json};
 
@@ -39,15 +40,7 @@ fn home_region(upstream: &Upstream) -> Value {
     let mut rule = match &upstream.home.people {
         UserHome::Fixed(region) => json!({ "fixed": region.as_str() }),
         UserHome::Nowhere => json!({ "from": "/sub", "map": {} }),
-        UserHome::Claim { from, map, missing } => {
-            let map = map.iter().map(|(value, region)| (value.as_str(), region.as_str()));
-            let members =
-                [("from", json!(from.as_str())), ("map", json!(map.collect::<BTreeMap<_, _>>()))];
-            members
-                .into_iter()
-                .chain(missing.as_ref().map(|region| ("missing", json!(region))))
-                .collect()
-        }
+        UserHome::Claim { claims, missing } => by_claims(claims, missing.as_ref()),
     };
     // Under the other settings, all regions give a service the same answer.
     if let ServicesHome::Region(region) = &upstream.home.services
@@ -61,6 +54,20 @@ fn home_region(upstream: &Upstream) -> Value {
         members.insert("services".to_owned(), services);
     }
     rule
+}
+
+/// Returns the rule of the first claim, which contains that of the next one in `otherwise`.
+///
+/// Only the last rule has `missing`. So a library that does not know `otherwise` sends no token without
+/// the first claim, where it would else send it to the wrong region.
+fn by_claims(claims: &[HomeClaim], missing: Option<&RegionId>) -> Value {
+    let Some((HomeClaim { from, map }, later)) = claims.split_first() else { return Value::Null };
+    let if_absent = if later.is_empty() {
+        missing.map(|region| ("missing", json!(region)))
+    } else {
+        Some(("otherwise", by_claims(later, missing)))
+    };
+    [("from", json!(from.as_str())), ("map", json!(map))].into_iter().chain(if_absent).collect()
 }
 
 /// Returns a marker in the form that client libraries evaluate.
@@ -123,6 +130,22 @@ mod tests {
             },
         });
         assert_eq!(federation(&compiled), expected);
+    }
+
+    #[test]
+    fn only_the_last_claim_names_the_region_for_users_without_claims() {
+        let mut files = RegionFiles::example("us-east");
+        let mut document: Value = serde_json::from_str(&files.federation).unwrap();
+        let users = &mut document["regions"]["eu-central"]["profile"]["users"][GLOBAL]["claim"];
+        users["missing"] = json!(true);
+        users["otherwise"] = json!([{ "from": "/country", "values": ["DE"] }]);
+        files.federation = document.to_string();
+        let rule = &federation(&files.compile())["home_regions"][GLOBAL];
+        assert_eq!((&rule["from"], rule.get("missing")), (&json!("/home_region"), None));
+        assert_eq!(
+            rule["otherwise"],
+            json!({ "from": "/country", "map": { "DE": "eu-central" }, "missing": "eu-central" })
+        );
     }
 
     #[test]

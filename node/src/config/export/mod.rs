@@ -1,15 +1,20 @@
 //! `exequatur config export`: writes files that follow from the configuration.
 
 mod clients;
+mod gateway;
 mod haproxy;
+mod host;
 mod resource;
 mod revision;
 mod service;
 
 use clap::{Args, Subcommand};
 
+use self::gateway::Proxy;
 pub(crate) use self::revision::write_revision;
-use crate::{CliError, Output, in_force::RulesArguments};
+use crate::{CliError, Exit, Output, in_force::RulesArguments};
+
+const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Debug, Args)]
 #[command(
@@ -39,6 +44,10 @@ pub(crate) struct Export {
 enum OtherFile {
     /// Write the configuration of the region's balancer, which also switches to a stand-in.
     Haproxy(haproxy::Balancer),
+    /// Write a gateway for nginx, which protects the services of a client's routes.
+    Nginx(gateway::Gateway),
+    /// Write a gateway for Envoy, which protects the services of a client's routes.
+    Envoy(gateway::Gateway),
     /// Write the metadata of a service, or compare it with what the service publishes.
     Resource(resource::Metadata),
     /// Replace this machine's region file, and the public files that it names, by a revision.
@@ -56,6 +65,8 @@ impl Export {
         match &self.other {
             None => clients::write(&self.rules, output),
             Some(OtherFile::Haproxy(balancer)) => balancer.run(output),
+            Some(OtherFile::Nginx(gateway)) => gateway.run(Proxy::Nginx, output),
+            Some(OtherFile::Envoy(gateway)) => gateway.run(Proxy::Envoy, output),
             Some(OtherFile::Resource(metadata)) => metadata.run(output),
             Some(OtherFile::Revision(revision)) => revision.run(output),
             Some(OtherFile::Spring(spring)) => spring.run(output),
@@ -63,4 +74,8 @@ impl Export {
             Some(OtherFile::Kafka(kafka)) => kafka.run(output),
         }
     }
+}
+
+fn refusal(reason: &str) -> CliError {
+    CliError::new(Exit::Local, format_args!("nothing was exported: {reason}"))
 }

@@ -14,7 +14,12 @@ use exequatur_policy::{
 };
 use exequatur_verify::jose::VerifiableAlgorithm;
 
-use super::{provider::Provider, sample::Sample, trial::TokenUse};
+use super::{
+    provider::Provider,
+    sample::Sample,
+    shape::{RouteArgument, Shape},
+    trial::TokenUse,
+};
 
 /// The maximum number of claims that are named in a comment.
 const CLAIMS_SHOWN_MAX: usize = 40;
@@ -47,6 +52,8 @@ pub(super) struct Draft<'a> {
     pub(super) state: &'static str,
     /// The hash of the client's secret.
     pub(super) secret: SecretHash,
+    /// The routes of the gateway, if regional tokens are to keep the shape of the token.
+    pub(super) routes: Option<&'a [RouteArgument]>,
 }
 
 impl Draft<'_> {
@@ -85,13 +92,26 @@ impl Draft<'_> {
     pub(super) fn region_file(&self) -> String {
         let mut file = self.node_part();
         file.push_str(&self.upstream_part());
-        file.push_str(&self.rules_part());
-        file.push_str(&self.parties_part());
+        file.extend(match self.shape() {
+            Some(shape) => [shape.rules_part(), shape.parties_part(&self.secret)],
+            None => [self.rules_part(), self.parties_part()],
+        });
         file
+    }
+
+    /// Returns the shape of the token, if regional tokens are to keep it.
+    pub(super) fn shape(&self) -> Option<Shape<'_>> {
+        let (sample, routes) = self.sample.zip(self.routes)?;
+        Some(Shape { sample, preset: self.provider.preset, token_use: self.token_use, routes })
     }
 
     fn node_part(&self) -> String {
         let Self { region, jurisdiction, state, .. } = self;
+        let algorithm = self.shape().and_then(|shape| shape.algorithm()).map(|algorithm| {
+            let line = format!("access_token = {{ algorithm = \"{}\" }}", algorithm.as_str());
+            commented(&line, "as the provider signs") + "\n"
+        });
+        let algorithm = algorithm.unwrap_or_default();
         format!(
             r#"# The region {region}, for development on one machine. `exequatur config explain KEY` explains a key,
 # and `exequatur config check` finds mistakes. Paths are relative to this file's directory.
@@ -109,7 +129,7 @@ plain_http = true                                # in place of plain_http
 [keys]                                           # in production: provider = "pkcs11"
 provider = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
-
+{algorithm}
 [store]                                          # several machines: postgres://…
 url = "sqlite:{state}region.db"
 
@@ -476,12 +496,12 @@ upstream_ids = {upstream_ids}
 }
 
 /// Returns a line with a comment in the column of the others.
-fn commented(line: &str, comment: &str) -> String {
+pub(super) fn commented(line: &str, comment: &str) -> String {
     format!("{line:<48} # {comment}")
 }
 
 /// Returns a line that the token and the metadata do not prove, with the reason for it.
-fn guessed(line: &str, reason: &str) -> String {
+pub(super) fn guessed(line: &str, reason: &str) -> String {
     commented(line, &format!("GUESS: {reason}"))
 }
 

@@ -7,12 +7,13 @@ mod invited;
 mod product;
 mod provider;
 mod sample;
+mod shape;
 mod trial;
 
 use std::{
     fs::{OpenOptions, Permissions},
     io::{self, Write as _},
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -36,6 +37,7 @@ use self::{
     draft::{Draft, JWKS_NAME, TOKEN_NAME},
     provider::Provider,
     sample::Sample,
+    shape::{RouteArgument, Shape},
     trial::TokenUse,
 };
 use crate::{
@@ -56,6 +58,9 @@ const SYSTEM_STATE: &str = "/var/lib/exequatur/";
 const SYSTEM_AUTHORITIES: &str = "provider-ca.pem";
 /// The mode of the installed service's configuration. It contains no secret.
 const SYSTEM_MODE: u32 = 0o644;
+/// The file with the secret of the gateway, for `config export`. It is not in the folder of
+/// secrets, because a node needs only the hash.
+const GATEWAY_SECRET: &str = "gateway.secret";
 /// The warning for an issuer whose metadata lists only unknown or symmetric algorithms.
 const UNVERIFIABLE: &str = "the issuer lists no signature algorithm that a region can verify: \
                             configure it to sign with one that `exequatur config explain \
@@ -70,16 +75,19 @@ The command fetches the provider's keys as a node would, and tries the token wit
 writes nothing if it cannot fetch the keys (exit code 2), or if the token would be refused (exit
 code 3). It obeys HTTPS_PROXY and NO_PROXY.
 
+With --keep-shape, services need no other change than the issuer and the URL of its keys. Regional
+tokens then have the token's audience, application, scopes and algorithm, and its roles and groups in
+their places, but no claim about the person. The file has a gateway that replaces the provider's
+tokens, and the gateway's secret is written to gateway.secret. Use the token of a person with many roles.
+
 With --invite, the file has the providers and claim rules of the other region, and the certificates of
 their `ca_file` are written next to it. Use this to choose an HSM or a database before `exequatur init
 --invite`, which otherwise writes the same files. Compare the fingerprint that it prints with that of
 `exequatur region invite`.
 
-Example:
+Examples:
   exequatur config new --token token.txt --name eu-central
-  exequatur config check
-  exequatur init
-  exequatur run")]
+  exequatur config new --token token.txt --keep-shape --route api.example/orders/=http://127.0.0.1:8080")]
 pub(crate) struct New {
     /// The identity provider's issuer, exactly as in `iss` of its tokens. With --token, the URL below
     /// which the provider publishes its metadata, if that is not the issuer.
@@ -96,6 +104,13 @@ pub(crate) struct New {
     /// files then have its preset, issuer, audience and client.
     #[arg(long, value_name = "FILE")]
     token: Option<PathBuf>,
+    /// Give regional tokens the shape of the token, for services that keep their code.
+    #[arg(long, requires = "token", conflicts_with = "invite")]
+    keep_shape: bool,
+    /// A host, optionally with a path, and the service to which the gateway passes its requests. Can
+    /// be repeated.
+    #[arg(long, value_name = "HOST[/PATH]=URL", requires = "keep_shape", value_parser = RouteArgument::parse)]
+    route: Vec<RouteArgument>,
     /// Configure the installed service: write to /etc/exequatur, and put keys and database into
     /// /var/lib/exequatur.
     #[arg(long, conflicts_with = "to")]
@@ -138,8 +153,13 @@ struct NewOutput<'a> {
     /// How the file accepts the token. Null without one.
     token_accepted_as: Option<TokenUse>,
     warnings: Vec<String>,
-    /// Null if the client is a workload, which needs no secret.
+    /// Null if the client is a workload, which needs no secret, or if a file has the secret.
     client_secret: Option<&'a str>,
+    client_secret_file: Option<PathBuf>,
+    #[serde(skip)]
+    client: &'static str,
+    #[serde(skip)]
+    has_routes: bool,
     #[serde(skip)]
     token_use: TokenUse,
     #[serde(skip)]
@@ -155,7 +175,9 @@ impl New {
         let file = to.join(HERE);
         let authorities = self.ca_file.as_ref().filter(|_| self.system);
         let authorities = authorities.map(|_| to.join(SYSTEM_AUTHORITIES));
-        if let Some(file) = std::iter::once(&file).chain(&authorities).find(|file| file.exists()) {
+        let secret_file = self.keep_shape.then(|| to.join(GATEWAY_SECRET));
+        let mut files = std::iter::once(&file).chain(&authorities).chain(&secret_file);
+        if let Some(file) = files.find(|file| file.exists()) {
             let way_out = if self.system {
                 "edit it, or remove it first"
             } else {
@@ -185,6 +207,7 @@ impl New {
             now: self.at.map_or_else(|| seams.clock.now(), UnixTime::from_seconds),
             state: self.state(),
             secret: SecretHash::compute(draw(seams.entropy.as_ref())?, &secret),
+            routes: self.keep_shape.then_some(self.route.as_slice()),
         };
         let (keys, of_token) = try_out(&mut draft, fetcher)?;
         std::fs::create_dir_all(to).map_err(|e| CliError::unwritten(to, e))?;
@@ -199,6 +222,9 @@ impl New {
                 link(&target, &path).map_err(|error| CliError::unwritten(&path, error))?;
             }
         }
+        if let Some(file) = &secret_file {
+            write_secret(file, &secret).map_err(|e| CliError::unwritten(file, e))?;
+        }
         let written = write_new(&file, draft.region_file().as_bytes(), self.system);
         written.map_err(|e| CliError::unwritten(&file, e))?;
         let written = NewOutput {
@@ -208,8 +234,11 @@ impl New {
             keys,
             token_accepted_as: sample.as_ref().map(|_| draft.token_use),
             warnings: [warnings(&draft), of_token].concat(),
-            client_secret: (draft.token_use != TokenUse::ClientAssertion)
+            client_secret: (draft.token_use != TokenUse::ClientAssertion && !self.keep_shape)
                 .then_some(secret.as_str()),
+            client_secret_file: secret_file,
+            client: draft.shape().map_or("gateway", |shape| shape.client_id()),
+            has_routes: draft.shape().is_some_and(|shape| shape.has_routes()),
             token_use: draft.token_use,
             system: self.system,
         };
@@ -286,6 +315,11 @@ fn try_out(
     draft: &mut Draft<'_>,
     fetcher: Arc<dyn DocumentFetcher>,
 ) -> Result<(usize, Vec<String>), CliError> {
+    if draft.routes.is_some() && draft.token_use == TokenUse::ClientAssertion {
+        let text = "no file was written, because --keep-shape needs a token that services receive, and \
+                    this one authenticates a job: leave out that option";
+        return Err(CliError::new(Exit::Local, text));
+    }
     if let (Some((at, None)), Some(_)) = (draft.owner(), draft.sample) {
         let text = format_args!(
             "no file was written, because the token has no `{at}`, which tells your jobs from those \
@@ -359,7 +393,17 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
     let one_kind = (draft.provider.preset == Some("dex")).then(|| {
         "the access tokens and ID tokens of dex cannot be told apart, so the file accepts each as the other".to_owned()
     });
-    [unverifiable, lifetime, audience, unaddressed, personal, bound, one_kind]
+    let unrouted = draft.shape().filter(|shape| !shape.has_routes()).map(|_| {
+        "a gateway replaces only access tokens, and this is an ID token, so the file has no routes: \
+         the application must exchange it itself, with the secret in gateway.secret"
+            .to_owned()
+    });
+    let overage = draft.shape().filter(Shape::hides_groups).map(|_| {
+        "this user has too many groups for the provider's token, so the file has no rule for `/groups`: \
+         if services read that claim, start from another user's token, and see `node/docs/entra.md`"
+            .to_owned()
+    });
+    [unverifiable, lifetime, audience, unaddressed, personal, bound, one_kind, unrouted, overage]
         .into_iter()
         .flatten()
         .collect()
@@ -368,6 +412,9 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
 impl NewOutput<'_> {
     fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(out, "wrote {}", self.file.display())?;
+        if let Some(file) = &self.client_secret_file {
+            writeln!(out, "wrote {}, the secret of the client `{}`", file.display(), self.client)?;
+        }
         match (self.preset, self.token_accepted_as) {
             (Some(preset), _) => {
                 writeln!(out, "the issuer looks like `{preset}`, so the file uses that preset")?;
@@ -396,23 +443,42 @@ impl NewOutput<'_> {
         if let Some(secret) = self.client_secret {
             writeln!(out, "the client `gateway` has this secret; it is shown only once:")?;
             writeln!(out, "  {secret}")?;
+            if self.token_accepted_as.is_some() {
+                writeln!(
+                    out,
+                    "regional tokens will have another audience and no roles: for services that must \
+                     keep their code, remove the file and add --keep-shape"
+                )?;
+            }
         }
         let is_id_token = self.token_use == TokenUse::IdToken;
         let options = if is_id_token { " --subject-token-type id_token" } else { "" };
-        write_next_steps(&self.file, self.system, options, out)
+        let secret_file = self.client_secret_file.as_deref().filter(|_| self.has_routes);
+        write_next_steps(&self.file, self.system, options, secret_file, out)
     }
 }
 
-/// Writes the commands that follow. `options` are those of `exequatur config try`.
+/// Writes the commands that follow. `options` are those of `exequatur config try`. `secret_file` is
+/// that of a gateway with routes.
 fn write_next_steps(
     region_file: &Path,
     system: bool,
     options: &str,
+    secret_file: Option<&Path>,
     out: &mut dyn io::Write,
 ) -> io::Result<()> {
     writeln!(out, "read the file, edit what is marked CHANGE and check each GUESS; then run:")?;
+    let export = secret_file.map(|file| {
+        format!(
+            "exequatur config export nginx --secret-file {} --write gateway.conf",
+            file.display()
+        )
+    });
     if system {
         writeln!(out, "  sudo -u exequatur exequatur init")?;
+        if let Some(export) = export {
+            writeln!(out, "  sudo {export}")?;
+        }
         return writeln!(out, "  sudo systemctl enable --now exequatur");
     }
     // Commands find the file in the current directory by themselves.
@@ -422,6 +488,9 @@ fn write_next_steps(
     writeln!(out, "  exequatur config check{config}")?;
     writeln!(out, "  exequatur config try TOKEN_FILE{options}{config}")?;
     writeln!(out, "  exequatur init{config}")?;
+    if let Some(export) = export {
+        writeln!(out, "  {export}{config}")?;
+    }
     writeln!(out, "  exequatur run{config}")
 }
 
@@ -433,6 +502,16 @@ fn write_new(path: &Path, contents: &[u8], system: bool) -> io::Result<()> {
         file.set_permissions(Permissions::from_mode(SYSTEM_MODE))?;
     }
     file.write_all(contents)
+}
+
+/// Writes a secret to a new file that only its owner can read.
+fn write_secret(path: &Path, secret: &str) -> io::Result<()> {
+    OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?
+        .write_all(secret.as_bytes())
 }
 
 /// Makes a file available in the folder of secrets. It is linked and not copied, because others renew it.

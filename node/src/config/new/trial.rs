@@ -84,7 +84,15 @@ pub(super) fn decide(
     let client = policy.clients.values().next().ok_or_else(no_client)?;
     let subject = Ok(sample.token.clone());
     let keys = Some(Arc::clone(keys));
-    let facts = RehearsalFacts { now, subject, keys, pairwise: &pairwise, network: None, via: &[] };
+    let facts = RehearsalFacts {
+        now,
+        subject,
+        keys,
+        pairwise: &pairwise,
+        algorithm: compiled.settings.keys.algorithm,
+        network: None,
+        via: &[],
+    };
     let rehearsal = rehearse(policy, client, &request, facts);
     rehearsal.outcome?;
     Ok(rehearsal.admitted.map(|subject| subject.warnings).unwrap_or_default())

@@ -1,6 +1,7 @@
 //! `exequatur config try TOKEN_FILE`: shows offline what the region's rules do to a real token: every
 //! claim, every rule, and the response to the client. Nothing is fetched, recorded or issued.
 
+mod comparison;
 mod found;
 mod report;
 
@@ -50,6 +51,9 @@ before you apply it, add --from-file. The token stays on this machine.
 
 This command does not check revocations, and checks the signature only with --jwks. Pseudonyms in
 the output are examples, made with a temporary key. Exit code 3 if the exchange would be refused.
+
+It shows the provider's token and the regional one side by side, and names what a service that has
+read the former will miss. Values about the person are hidden, unless the regional token has them.
 
 The token of a job is tried as the client assertion of the client that it authenticates.
 
@@ -222,8 +226,10 @@ impl Try {
         // out of its output.
         let throw_away = draw(seams.entropy.as_ref())?;
         let now = self.at.map_or_else(|| seams.clock.now(), UnixTime::from_seconds);
+        let algorithm = rules.configured.compiled.settings.keys.algorithm;
         let attempt = Attempt {
             policy,
+            algorithm,
             client,
             token: read.as_ref().ok(),
             is_assertion: asserted.is_some(),
@@ -233,7 +239,8 @@ impl Try {
         let pairwise = PairwiseKey::new(&throw_away);
         let network = self.network.map(CallerAddress::new);
         let subject = read.clone();
-        let facts = RehearsalFacts { now, subject, keys, pairwise: &pairwise, network, via: &via };
+        let pairwise = &pairwise;
+        let facts = RehearsalFacts { now, subject, keys, pairwise, algorithm, network, via: &via };
         let rehearsal = rehearse(policy, client, &request, facts);
         let arrived = there.as_ref().zip(rehearsal.outcome.as_ref().ok());
         let arrived = arrived.map(|(there, grant)| BorderDecision {

@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     border_preview::ServicePreview,
     rehearsal::{AdmittedSubject, Rehearsal},
-    token::UnsignedToken,
+    token::{TokenKind, UnsignedToken},
 };
 use exequatur_policy::{
     client::Client,
@@ -18,15 +18,20 @@ use exequatur_policy::{
     residency::{ClaimOutcome, DropCause, Step},
 };
 use exequatur_server::facade::ErrorBody;
-use exequatur_verify::jose::UnverifiedJws;
+use exequatur_verify::jose::{Algorithm, UnverifiedJws};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::found;
+use super::{
+    comparison::{self, MissingClaim, Row, TokenPair},
+    found,
+};
 
 /// The simulated exchange.
 pub(super) struct Attempt<'a> {
     pub(super) policy: &'a RegionPolicy,
+    /// The region's default algorithm for access tokens.
+    pub(super) algorithm: Algorithm,
     pub(super) client: &'a Client,
     /// The token, if it can be read.
     pub(super) token: Option<&'a UnverifiedJws>,
@@ -70,6 +75,13 @@ pub(super) struct Report<'a> {
     /// Claims that are not in the token, only in introspection responses.
     #[serde(skip_serializing_if = "Option::is_none")]
     held: Option<Map<String, Value>>,
+    /// What a service finds in the provider's token, and not in this one. Only an access token for a
+    /// global token has this member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<Vec<MissingClaim>>,
+    /// Both tokens side by side, if `missing` is there.
+    #[serde(skip)]
+    rows: Option<Vec<Row>>,
     #[serde(skip)]
     form: &'static str,
     refusal: Option<RefusalReport<'a>>,
@@ -151,10 +163,13 @@ impl<'a> Report<'a> {
         rehearsal: &'a Rehearsal,
         arrived: Option<&'a BorderDecision<'a>>,
     ) -> Self {
-        let Attempt { policy, client, token: presented, is_assertion, with_keys, now } = *attempt;
+        let Attempt { policy, client, token: presented, is_assertion, with_keys, now, .. } =
+            *attempt;
         let admitted = rehearsal.admitted.as_ref();
         let token = rehearsal.outcome.as_ref().ok();
         let refused = rehearsal.outcome.as_ref().err();
+        let claims = token.map(payload);
+        let (rows, missing) = compare(attempt, rehearsal, claims.as_ref()).unzip();
         Self {
             decision: if token.is_some() { "authorized" } else { "refused" },
             signature: Signature::from_rehearsal(with_keys, rehearsal),
@@ -167,7 +182,9 @@ impl<'a> Report<'a> {
             rules: admitted.map(|a| effects(a, token)).unwrap_or_default(),
             conditions: conditions(policy, rehearsal),
             form: token.map(|token| token.form.as_str()).unwrap_or_default(),
-            claims: token.map(payload),
+            claims,
+            missing,
+            rows,
             held: token
                 .filter(|token| token.form == TokenForm::Wrapped)
                 .and_then(UnsignedToken::to_stored),
@@ -231,11 +248,32 @@ impl<'a> Report<'a> {
             writeln!(out, "  {policy:<24} {effect}")?;
         }
         match (&self.claims, &self.refusal) {
-            (Some(claims), _) => print_issued_token(self.form, claims, self.held.as_ref(), out)?,
+            (Some(claims), _) => self.write_token(claims, out)?,
             (None, Some(refused)) => refused.write(self.now, out)?,
             (None, None) => {}
         }
         self.beyond.as_ref().map_or(Ok(()), |beyond| beyond.write(out))
+    }
+
+    fn write_token(&self, claims: &Map<String, Value>, out: &mut dyn Write) -> io::Result<()> {
+        let what = match (self.form == TokenForm::Opaque.as_str(), &self.rows) {
+            (true, _) => "the token is opaque; its introspection response",
+            (false, Some(_)) => "the two tokens",
+            (false, None) => "the token",
+        };
+        writeln!(
+            out,
+            "\n{what}, without `exq`, `jti`, `status` and `txn`; pseudonyms are examples"
+        )?;
+        match &self.rows {
+            Some(rows) => comparison::write_rows(rows, out)?,
+            None => write_members(claims, out)?,
+        }
+        if let Some(held) = &self.held {
+            writeln!(out, "\nonly in introspection responses")?;
+            write_members(held, out)?;
+        }
+        self.missing.as_ref().map_or(Ok(()), |missing| comparison::write_missing(missing, out))
     }
 }
 
@@ -314,7 +352,8 @@ impl ShownEffect<'_> {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let line = self.line.map_or_else(|| "no rule".to_owned(), |line| format!("line {line}"));
         let claim = if self.claim.is_empty() { "(none)" } else { self.claim };
-        write!(out, "  {line:<9} {claim:<24} ")?;
+        // The name is from the token, and must not begin a line of its own.
+        write!(out, "  {line:<9} {:<24} ", claim.escape_debug().to_string())?;
         if let Some(cause) = &self.cause {
             return writeln!(out, "{:<24} dropped: {cause}", self.action);
         }
@@ -357,28 +396,22 @@ pub(super) fn remedy(refusal: &Refusal) -> String {
     format!("{}{option}", refusal.id.remedy())
 }
 
-fn print_issued_token(
-    form: &str,
-    claims: &Map<String, Value>,
-    held: Option<&Map<String, Value>>,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let what = if form == TokenForm::Opaque.as_str() {
-        "the token is opaque; its introspection response"
-    } else {
-        "the token"
-    };
-    writeln!(out, "\n{what}, without `exq`, `jti`, `status` and `txn`; pseudonyms are examples")?;
-    for (name, value) in claims {
-        writeln!(out, "  {name:<18} {value}")?;
-    }
-    if let Some(held) = held {
-        writeln!(out, "\nonly in introspection responses")?;
-        for (name, value) in held {
-            writeln!(out, "  {name:<18} {value}")?;
-        }
-    }
-    Ok(())
+fn write_members(members: &Map<String, Value>, out: &mut dyn Write) -> io::Result<()> {
+    members.iter().try_for_each(|(name, value)| writeln!(out, "  {name:<18} {value}"))
+}
+
+/// Compares a global token with the access token that a service would get for it.
+fn compare(
+    attempt: &Attempt<'_>,
+    rehearsal: &Rehearsal,
+    payload: Option<&Map<String, Value>>,
+) -> Option<(Vec<Row>, Vec<MissingClaim>)> {
+    let regional = rehearsal.outcome.as_ref().ok();
+    let regional = regional.filter(|token| token.kind == TokenKind::AccessToken)?;
+    let resource = attempt.policy.resources.get(&regional.audience)?;
+    let algorithm = resource.algorithm.unwrap_or(attempt.algorithm);
+    let pair = TokenPair { provider: attempt.token?, regional, payload: payload?, algorithm };
+    Some((pair.rows(), pair.missing(&rehearsal.admitted.as_ref()?.explanation.steps)))
 }
 
 /// Returns the conditions that restrict the token, with their effects.

@@ -74,6 +74,8 @@ pub struct Plan {
     pub tls: bool,
     /// Whether the first region's issuer leads to [`TestLab::balancer_address`], where the test starts one.
     pub balancer: bool,
+    /// True if each issuer is the address of its region's first node. With `tls`, it always is.
+    pub reachable_issuers: bool,
     /// Whether the first region has its keys in SoftHSM.
     pub hsm: bool,
     /// A node whose directory is a small file system of its own, and its size.
@@ -90,6 +92,7 @@ impl Plan {
         networks: false,
         tls: false,
         balancer: false,
+        reachable_issuers: false,
         hsm: false,
         small_disk: None,
         max_rtt_ms: None,
@@ -253,6 +256,9 @@ impl TestLab {
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
         file.max_rtt_ms = self.plan.max_rtt_ms.unwrap_or(file.max_rtt_ms);
+        if self.plan.reachable_issuers {
+            file.issuer = format!("http://{}", file.public);
+        }
         if self.plan.tls {
             file.tls = true;
             file.issuer = format!("https://{}", file.public);

@@ -8,7 +8,6 @@ use std::{
 };
 
 use exequatur_dev::kit::{KitError, write_private};
-use exequatur_platform::net::loopback::free_port;
 
 use super::replaced;
 
@@ -20,8 +19,11 @@ pub const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 const QUERY: &str = "resource=orders&scope=orders:read";
 /// The address of the service in the recipes.
 const SERVICE: &str = "127.0.0.1:8080";
-/// The address at which nginx calls itself in its recipe.
-pub const NGINX_RELAY: &str = "127.0.0.1:8481";
+/// The question of the exported recipes. The laboratory's regions have no routes, so a gateway names
+/// the conditions itself.
+const ROUTE: &str = "route=orders.example.com/";
+/// The pattern for the host of that route. The laboratory's clients call addresses.
+const ROUTE_HOST: &str = r"(?i:orders\.example\.com)";
 /// The host of the region in the recipes.
 const HOST: &str = "eu.id.example";
 
@@ -54,7 +56,7 @@ pub struct GatewayFiles {
 }
 
 impl GatewayFiles {
-    /// Returns a file of a proxy's recipe, such as `verify.conf` of `nginx`.
+    /// Returns a file of a proxy's recipe, such as `exequatur.conf` of `nginx`.
     ///
     /// # Errors
     /// The source tree of this program no longer has the file.
@@ -75,6 +77,8 @@ impl GatewayFiles {
     /// The file cannot be written.
     pub fn write(&self, name: &str, text: &str) -> Result<String, KitError> {
         let mut text = text
+            .replace(ROUTE, QUERY)
+            .replace(ROUTE_HOST, "[^/:]+")
             .replace(QUERY, self.query.as_deref().unwrap_or(QUERY))
             .replace("Basic CREDENTIALS", &format!("Basic {}", self.credentials))
             .replace(SYSTEM_AUTHORITIES, &self.authority);
@@ -95,25 +99,15 @@ impl GatewayFiles {
     }
 
     /// Writes the files of nginx, and returns the command that runs it in the foreground.
-    /// `directives` are further ones for the `server` of the service.
+    /// `directives` are further ones for the `http` context.
     ///
     /// # Errors
     /// A file cannot be read or written, or the recipe lacks a text that is replaced.
     pub fn nginx(&self, listen: SocketAddr, directives: &str) -> Result<Command, KitError> {
-        let copy = |name: &str| self.write(name, &self.read("nginx", name)?);
-        let relay = [(NGINX_RELAY, free_port().map_err(KitError::Listen)?.to_string())];
-        let upstreams = replaced(&self.read("nginx", "verify.conf")?, &relay)?;
-        let upstreams = self.write("verify.conf", &upstreams)?;
-        copy("verify.server")?;
-        copy("verify.location")?;
-        let own = [
-            ("listen 80;", format!("listen {listen}; {directives}")),
-            // Both files are in the folder of `nginx.conf`.
-            ("include conf.d/", "include ".to_owned()),
-        ];
-        let server = replaced(&self.read("nginx", "orders.conf")?, &own)?;
-        let server = self.write("orders.conf", &server)?;
-        nginx_including(&self.directory, &[upstreams.into(), server.into()])
+        let own = [("listen 0.0.0.0:80;", format!("listen {listen};"))];
+        let text = replaced(&self.read("nginx", "exequatur.conf")?, &own)?;
+        let file = self.write("exequatur.conf", &format!("{directives}\n{text}"))?;
+        nginx_including(&self.directory, &[file.into()])
     }
 }
 

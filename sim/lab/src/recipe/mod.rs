@@ -11,7 +11,7 @@ use exequatur_dev::kit::KitError;
 
 pub use self::{
     balancer::{BALANCED_HOST, Balancer, BalancerSetup, Machine, Route, Serving},
-    gateway::{GatewayFiles, Issuer, NGINX_RELAY, SYSTEM_AUTHORITIES, nginx_including},
+    gateway::{GatewayFiles, Issuer, SYSTEM_AUTHORITIES, nginx_including},
 };
 
 /// The guides in the source tree from which this program was built.

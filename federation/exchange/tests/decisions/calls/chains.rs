@@ -16,7 +16,7 @@ use exequatur_policy::{
     client::ClientId,
     subject::{PairwiseKey, Subject},
 };
-use exequatur_verify::jose::UnverifiedJws;
+use exequatur_verify::jose::{Algorithm, UnverifiedJws};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -261,6 +261,7 @@ fn rehearsal_of_a_call_matches_the_decision() {
             subject,
             keys: None,
             pairwise: &pairwise,
+            algorithm: Algorithm::Es256,
             network: None,
             via: &via,
         };

@@ -9,6 +9,7 @@ mod conditions;
 mod identity_assertions;
 mod properties;
 mod provider_ids;
+mod shapes;
 
 use std::{
     cell::{Cell, RefCell},

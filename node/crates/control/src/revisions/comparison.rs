@@ -11,7 +11,7 @@ use exequatur_ledger::PolicyVersion;
 use exequatur_membership::{LoadedConfig, Sources, first_error};
 use exequatur_policy::{
     agreement::{Keeping, Terms},
-    change::{ActiveBlocks, AlgorithmChange, IrreversibleChange},
+    change::{ActiveBlocks, AlgorithmChange, IrreversibleChange, later_moves, outdated_gateways},
     config::{CompiledConfig, ConfigValues, SourceFile, with_limits_table},
     federation::FederationDocument,
     region_policy::RegionPolicy,
@@ -247,6 +247,8 @@ impl PlanFacts {
             lost.and_then(|lost| undone_lost(lost, self.minimum_revision, &self.revisions, new));
         let algorithm_changes = AlgorithmChange::between(old, new);
         plan.warnings = self.warnings(change, &algorithm_changes);
+        plan.warnings.extend(later_moves(new).into_iter().filter(|_| has_changes));
+        plan.warnings.extend(outdated_gateways(&old.policy, &new.policy));
         if has_changes && !change.is_rollback {
             add_undone(&mut plan, history, values, change.matched);
         }

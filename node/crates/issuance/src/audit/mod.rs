@@ -35,7 +35,7 @@ pub use log::{
 };
 pub use personal::{PersonalReadError, read_personal_parts};
 pub use refusals::{
-    COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
+    Allowances, COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
 pub use writer::{
     AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,

@@ -19,6 +19,9 @@ pub const RECORDS_MAX: u32 = 5;
 /// The maximum number of kinds. Events of further kinds are counted together.
 pub const KINDS_MAX: usize = 4_096;
 
+/// The maximum number of applications with an allowance of their own, for each kind of event.
+const APPLICATIONS_MAX: usize = 256;
+
 /// The kind for events beyond [`KINDS_MAX`].
 const OTHER: CounterKey = CounterKey::Stranger("other");
 
@@ -43,11 +46,25 @@ pub struct CountedRefusals {
 #[derive(Debug, Default)]
 struct Tally {
     /// The number of events with their own record.
-    recorded: u32,
+    recorded: Allowances,
     /// The number of other events. The times refer to these events.
     count: u64,
     from: UnixTime,
     to: UnixTime,
+}
+
+/// The use of a limit on one kind of event, by application. A gateway is one client, but the refusals of one
+/// application behind it must not hide those of the others.
+#[derive(Debug, Default)]
+pub struct Allowances(BTreeMap<Option<u32>, u32>);
+
+impl Allowances {
+    /// Returns the number of events that an application has used. Events without an application share one
+    /// number, also with the applications beyond the first 256.
+    pub fn used_by(&mut self, application: Option<u32>) -> &mut u32 {
+        let has_room = self.0.len() < APPLICATIONS_MAX || self.0.contains_key(&application);
+        self.0.entry(application.filter(|_| has_room)).or_default()
+    }
 }
 
 /// The number of events of one kind that have no record of their own.
@@ -65,15 +82,15 @@ pub struct RefusalCount {
 
 impl CountedRefusals {
     /// Returns whether an event may have its own record, and reserves this record. Otherwise the
-    /// caller must count the event.
-    pub fn reserve_record(&self, what: &CounterKey) -> bool {
+    /// caller must count the event. Each `application` behind a gateway has its own records.
+    pub fn reserve_record(&self, what: &CounterKey, application: Option<u32>) -> bool {
         let mut tallies = lock(&self.tallies);
         if !tallies.contains_key(what) && tallies.len() >= KINDS_MAX {
             return false;
         }
-        let tally = tallies.entry(what.clone()).or_default();
-        let is_left = tally.recorded < RECORDS_MAX;
-        tally.recorded += u32::from(is_left);
+        let recorded = tallies.entry(what.clone()).or_default().recorded.used_by(application);
+        let is_left = *recorded < RECORDS_MAX;
+        *recorded += u32::from(is_left);
         is_left
     }
 
@@ -196,7 +213,7 @@ mod tests {
     fn send(counted: &CountedRefusals, events: u64, first: u64) -> usize {
         let token = refusal("token");
         let recorded = (first..first + events).filter(|second| {
-            let is_recorded = counted.reserve_record(&token);
+            let is_recorded = counted.reserve_record(&token, None);
             if !is_recorded {
                 counted.count(token.clone(), at(*second));
             }
@@ -209,7 +226,10 @@ mod tests {
     fn each_interval_has_five_records_and_one_with_the_rest() {
         let counted = CountedRefusals::default();
         assert_eq!(send(&counted, 9, 100), 5);
-        assert!(counted.reserve_record(&refusal("introspect")), "another endpoint is another kind");
+        assert!(
+            counted.reserve_record(&refusal("introspect"), None),
+            "another endpoint is another kind"
+        );
         let rest = RefusalCount { what: refusal("token"), count: 4, from: at(105), to: at(108) };
         assert_eq!(all(&counted), [rest]);
         assert_eq!(send(&counted, 5, 110), 5);
@@ -218,12 +238,20 @@ mod tests {
     }
 
     #[test]
+    fn each_application_has_its_own_records_up_to_a_limit() {
+        let counted = CountedRefusals::default();
+        let events = (0..1_000).flat_map(|application| [Some(application); 9]);
+        let recorded = events.filter(|by| counted.reserve_record(&refusal("verify"), *by));
+        assert_eq!(recorded.count(), (APPLICATIONS_MAX + 1) * 5);
+    }
+
+    #[test]
     fn kinds_beyond_the_limit_share_one_row() {
         let counted = CountedRefusals::default();
         for n in 0..KINDS_MAX + 10 {
             let client = ClientId::new(&format!("client-{n}"));
             let kind = CounterKey::Authentication(client, "introspect");
-            assert_eq!(counted.reserve_record(&kind), n < KINDS_MAX);
+            assert_eq!(counted.reserve_record(&kind, None), n < KINDS_MAX);
             counted.count(kind, at(1));
         }
         let rows = all(&counted);

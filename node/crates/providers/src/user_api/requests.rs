@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use exequatur_platform::{clock::Clock, error_chain::with_causes, private_file};
+use exequatur_platform::clock::Clock;
 use exequatur_policy::user_api::{
     AccountReport, AccountState, ApiCredential, UnreadableAccount, UserApi,
 };
@@ -13,9 +13,8 @@ use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use crate::{
-    DocumentFetcher, FetchError, FetchRequest, RemoteUrl, ServerReason,
-    credentials::Credentials,
-    egress::{TOKEN_BYTES_MAX, read_file},
+    DocumentFetcher, FetchError, FetchRequest, RemoteUrl, ServerReason, credentials::Credentials,
+    egress::read_secret,
 };
 
 /// The time for which a token of unknown lifetime is used, also one from a file.
@@ -253,16 +252,6 @@ impl Requests {
     /// Reads the credential. It is read for each new token, so a replaced file needs no restart.
     async fn secret(&self) -> Result<Zeroizing<String>, ApiFault> {
         let path = self.directory.join(self.api.credential_use().0);
-        let bytes = read_file(&path, TOKEN_BYTES_MAX)
-            .await
-            .map_err(|error| ApiFault::Secret(error.to_string()))?;
-        let bytes = Zeroizing::new(bytes);
-        private_file::check(&path).map_err(|error| ApiFault::Secret(with_causes(&error)))?;
-        let text = str::from_utf8(bytes.trim_ascii())
-            .ok()
-            .filter(|text| !text.is_empty() && !text.contains('\n'));
-        let fault =
-            || ApiFault::Secret(format!("`{}` must contain one line of text", path.display()));
-        Ok(Zeroizing::new(text.ok_or_else(fault)?.to_owned()))
+        read_secret(&path).await.map_err(ApiFault::Secret)
     }
 }

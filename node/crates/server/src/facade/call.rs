@@ -64,12 +64,18 @@ pub(super) struct Call<'f> {
     /// The genuine token of this region that a service wants to exchange. The record of a refusal
     /// names it.
     pub(super) parent: OnceLock<Arc<RegionalToken>>,
+    /// The number of the application whose request a gateway asks about, once its token is known to be
+    /// genuine. Each application has its own limits on logged and recorded refusals.
+    application: OnceLock<u32>,
     /// The forged token that the request has presented, if any.
     pub(super) forgery: SeenForgery,
     pub(super) started: Duration,
     /// True once an audit record has saved the replay entry of the client's assertion. Saving the
     /// entry again would fail, and the request would be refused as a replay of itself.
     assertion_used: AtomicBool,
+    /// True once the request has the record of a border grant for a gateway. Its refusal then needs a
+    /// record too, or the log would show a success.
+    has_grant: AtomicBool,
 }
 
 impl<'f> Call<'f> {
@@ -89,9 +95,11 @@ impl<'f> Call<'f> {
             now: facade.shared.clock.now(),
             network: parts.extensions.get().and_then(RemotePeer::address).map(CallerAddress::new),
             parent: OnceLock::new(),
+            application: OnceLock::new(),
             forgery: OnceLock::new(),
             started,
             assertion_used: AtomicBool::new(false),
+            has_grant: AtomicBool::new(false),
         }
     }
 
@@ -99,6 +107,23 @@ impl<'f> Call<'f> {
     /// assertion.
     pub(super) fn assertion_is_used(&self) {
         self.assertion_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that the request has the record of a border grant for a gateway.
+    pub(super) fn note_grant(&self) {
+        self.has_grant.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes the application whose request a gateway asks about.
+    pub(super) fn note_application(&self, application: Option<u32>) {
+        if let Some(number) = application {
+            self.application.get_or_init(|| number);
+        }
+    }
+
+    /// Returns the application whose request a gateway asks about, if it is known.
+    pub(super) fn application(&self) -> Option<u32> {
+        self.application.get().copied()
     }
 
     /// Returns the region's policy.
@@ -132,6 +157,7 @@ impl<'f> Call<'f> {
             trace_id: trace.as_ref().map(TraceParent::trace_id),
             endpoint: self.endpoint.name(),
             client,
+            application: self.application(),
         };
         self.facade.memory.refusal_log.add(request, refusal, self.shared.clock.monotonic());
     }
@@ -178,6 +204,7 @@ impl<'f> Call<'f> {
         // Clients repeat such a request for as long as a failover lasts.
         let is_deferred = id == refusal::HOME_REGION_NEEDED;
         let is_counted = is_of_others || is_blocked || is_deferred || id == refusal::OVERLOADED;
+        let is_counted = is_counted && !self.has_grant.load(Ordering::Relaxed);
         let kind = is_counted.then(|| self.counted_refusal(client, id));
         let parent = self.parent.get().map(Arc::as_ref);
         let record = refusal_record(self.now, &self.request_id, name, endpoint, id, parent);
@@ -227,7 +254,9 @@ impl<'f> Call<'f> {
         replay: Option<Replay>,
     ) -> Result<(), RequestRefusal> {
         let SharedState { audit, counted, .. } = self.shared;
-        if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
+        if let Some(kind) =
+            kind.clone().filter(|kind| !counted.reserve_record(kind, self.application()))
+        {
             // The limit applies only to records. An assertion without a replay entry could be used
             // again.
             if let Some(replay) = replay {

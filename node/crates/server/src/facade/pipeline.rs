@@ -83,7 +83,12 @@ pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Req
             } else {
                 render
             };
-            render(&facade.policy.issuer, &refusal, &call.request_id, retry_after_seconds)
+            let mut response =
+                render(&facade.policy.issuer, &refusal, &call.request_id, retry_after_seconds);
+            if endpoint == Endpoint::Verify {
+                gateway::name_home(&facade.policy, &refusal, response.headers_mut());
+            }
+            response
         }
     };
     // RFC 9449 section 8.2: a client that proves a key always gets the nonce for its next proof.

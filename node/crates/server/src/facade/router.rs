@@ -245,7 +245,8 @@ pub fn stack_refusal_response(
     shared.metrics.requests.unanswered(refusal.id);
     let id = id.map(RequestId::to_string).unwrap_or_default();
     let endpoint = Endpoint::Unrouted.name();
-    let request = RefusedRequest { id: &id, trace_id: None, endpoint, client: None };
+    let request =
+        RefusedRequest { id: &id, trace_id: None, endpoint, client: None, application: None };
     facade.memory.refusal_log.add(request, &refusal, shared.clock.monotonic());
     render(&facade.policy.issuer, &refusal, &id, why.retry_after_seconds())
 }

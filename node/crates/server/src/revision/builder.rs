@@ -27,8 +27,8 @@ use exequatur_policy::{
     revision::RevisionContent,
 };
 use exequatur_providers::{
-    DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector, IntrospectorError,
-    IssuerSource, KeyAges, KeySets, UrlError, UserApiClient,
+    BorderClient, DocumentFetcher, DuplicateIssuer, Egress, EgressError, Introspector,
+    IntrospectorError, IssuerSource, KeyAges, KeySets, UrlError, UserApiClient,
 };
 use serde_json::json;
 use tokio::sync::watch;
@@ -323,6 +323,7 @@ impl Preparation<'_> {
             keys: Arc::new(self.issuer_keys(policy, providers)?),
             client_keys: Arc::clone(client_keys),
             neighbours: forwards.then(|| self.fetcher(None)).transpose()?,
+            borders: self.border_client(policy)?,
             policy: Arc::clone(&shared),
             faults: Vec::new(),
             expected_homes: BTreeSet::new(),
@@ -330,6 +331,19 @@ impl Preparation<'_> {
             pairwise,
             seal,
         })
+    }
+
+    fn border_client(
+        &self,
+        policy: &RegionPolicy,
+    ) -> Result<Option<Arc<BorderClient>>, EgressError> {
+        let mut routes = policy.clients.values().flat_map(|client| &client.routes);
+        let crosses = routes.any(|route| route.requirements.border.is_some());
+        if !crosses || policy.home_elsewhere().is_some() {
+            return Ok(None);
+        }
+        let secrets = self.configured.folders.secrets.clone();
+        Ok(Some(Arc::new(BorderClient::new(self.fetcher(None)?, secrets))))
     }
 
     fn fetcher(

@@ -6,5 +6,6 @@
 )]
 
 mod bad_input;
+mod many_groups;
 mod recovery;
 mod traces;

@@ -17,9 +17,8 @@ use self::{
     addresses::{Machine, Route, parse_resolver},
     values::Values,
 };
-use crate::{CliError, Exit, Output, in_force::RulesArguments, operator::warn};
-
-const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+use super::{SYSTEM_AUTHORITIES, host::Host, refusal};
+use crate::{CliError, Output, in_force::RulesArguments, operator::warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -129,8 +128,4 @@ fn missing_stand_ins(
     let known = &compiled.policy.stand_in_addresses;
     let is_missing = |name: &&str| !known.keys().any(|region| region.as_str() == *name);
     Ok(named.map(|(name, _)| name).filter(is_missing).map(str::to_owned).collect())
-}
-
-fn refusal(reason: &str) -> CliError {
-    CliError::new(Exit::Local, format_args!("nothing was exported: {reason}"))
 }

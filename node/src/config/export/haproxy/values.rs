@@ -19,7 +19,7 @@ use exequatur_server::facade::Documents;
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde::Serialize;
 
-use super::{Balancer, addresses::Host, refusal};
+use super::{Balancer, Host, refusal};
 use crate::CliError;
 
 const TEMPLATE: &str = include_str!("haproxy.cfg.j2");

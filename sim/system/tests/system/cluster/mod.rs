@@ -57,6 +57,7 @@ mod long {
     mod residency;
     mod roles;
     mod rolling;
+    mod routes_abroad;
     mod rules;
     mod stale;
     mod subjects;

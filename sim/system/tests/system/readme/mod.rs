@@ -38,7 +38,8 @@ const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/stat
 
 /// The pages whose commands need Keycloak. `providers/keycloak.py` and `services/accounts.py` in
 /// `sim/interop` run them.
-const RUN_BY_INTEROP: [&str; 2] = ["node/docs/existing-accounts.md", "node/docs/keycloak.md"];
+const RUN_BY_INTEROP: [&str; 3] =
+    ["node/docs/existing-accounts.md", "node/docs/home-claim.md", "node/docs/keycloak.md"];
 
 /// Tells SoftHSM2 where its slots are.
 const SLOTS: &str = "export SOFTHSM2_CONF=$PWD/softhsm2.conf";
@@ -274,7 +275,9 @@ fn scratch(text: &str) -> TempDir {
         let name = first.strip_prefix("# ").filter(|name| !name.contains([' ', '/']));
         match name {
             // The file contains only the secret, and no other user may read it.
-            Some("pin") => write_private(&directory.path().join("pin"), &lines.join("\n")),
+            Some(name @ ("pin" | "gateway.secret")) => {
+                write_private(&directory.path().join(name), &lines.join("\n"));
+            }
             Some(name) if name.contains('.') => {
                 fs::write(directory.path().join(name), block.lines.join("\n")).unwrap();
             }

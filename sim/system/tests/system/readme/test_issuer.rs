@@ -12,7 +12,7 @@ use super::scratch;
 const PORT: &str = "8500";
 
 /// A command that finds `exequatur-dev` on its path.
-pub(super) fn command(directory: &Path) -> Command {
+fn command(directory: &Path) -> Command {
     let program = programs::exequatur_dev();
     let mut command = Command::new("sh");
     command

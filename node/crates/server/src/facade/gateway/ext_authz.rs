@@ -21,6 +21,7 @@ use self::wire::{
     check_response::HttpResponse as Outcome,
 };
 use super::{
+    HOME,
     forwarded::{FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI},
     request::{AskedByPath, FORWARDED_CERTIFICATE},
 };
@@ -30,6 +31,8 @@ use crate::facade::{call::PROOF, message::credentials::OF_GATEWAY, pipeline, sta
 const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// The context extension that contains the parameters of `/verify`.
 const QUERY: &str = "query";
+/// The context extension with which a gateway says that it forwards requests to other regions.
+const FORWARD: &str = "forward";
 /// Headers of a refusal that Envoy passes on.
 const OF_REFUSAL: [HeaderName; 3] = [CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE];
 /// `OVERWRITE_IF_EXISTS_OR_ADD`: the header replaces the one that the client has sent.
@@ -69,7 +72,9 @@ impl Authorization for ExtAuthz {
         request: Request<wire::CheckRequest>,
     ) -> Result<Response<wire::CheckResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let mut question = question(message.attributes.unwrap_or_default());
+        let attributes = message.attributes.unwrap_or_default();
+        let forwards = attributes.context_extensions.get(FORWARD).is_some_and(|is| is == "true");
+        let mut question = question(attributes);
         // The extensions have the request id, and the address and certificates by which the gateway
         // may authenticate.
         question.extensions_mut().extend(extensions);
@@ -81,7 +86,7 @@ impl Authorization for ExtAuthz {
             }
         }
         let answer = pipeline::serve(&self.0, Endpoint::Verify, question).await;
-        Ok(Response::new(reply(answer).await))
+        Ok(Response::new(reply(answer, forwards).await))
     }
 }
 
@@ -143,8 +148,15 @@ fn header_values(
 
 /// Converts the response of `/verify` into Envoy's message. A refusal is a successful gRPC call
 /// too, so that Envoy passes its status and its challenge on to the client.
-async fn reply(answer: HttpResponse) -> wire::CheckResponse {
+///
+/// Envoy can give only an allowed request another route. So a gateway that `forwards` gets a permission
+/// with the user's home region, and without a subject, which its routes to services require.
+async fn reply(answer: HttpResponse, forwards: bool) -> wire::CheckResponse {
     let (parts, body) = answer.into_parts();
+    if forwards && parts.headers.contains_key(HOME) {
+        let headers = options(&parts.headers, |name| *name == HOME);
+        return response(Code::Ok, Outcome::OkResponse(wire::OkResponse { headers }));
+    }
     if parts.status == StatusCode::OK {
         let headers = options(&parts.headers, |name| {
             *name == AUTHORIZATION || name.as_str().starts_with("exequatur-")
@@ -222,7 +234,7 @@ mod tests {
         lab.confirm();
         let ids = "upstream_ids = [\"gateway\"]";
         let hosts = format!(
-            "{ids}\nhost = [{{ name = 'shop', resource = '{ORDERS}' }}, {{ name = 'bank', resource = '{BANK}' }}]"
+            "{ids}\nroute = [{{ host = 'shop', resource = '{ORDERS}' }}, {{ host = 'bank', resource = '{BANK}' }}]"
         );
         lab.install(files().replace(ids, &hosts).policy(), None);
         let token = lab.token(ORDERS).await;
@@ -236,8 +248,8 @@ mod tests {
             (None, "Shop:8080", &[new], ""),
             (None, "shop", &[old], ""),
             (None, "bank", &[new], "access_token_invalid"),
-            (None, "other", &[new], "gateway_host_unknown"),
-            (None, "", &[new], "gateway_host_unknown"),
+            (None, "other", &[new], "gateway_route_unknown"),
+            (None, "", &[new], "gateway_route_unknown"),
             (Some(""), "shop", &[new], "parameter_missing"),
             (None, "shop", &[new, old], "client_authentication_repeated"),
             (None, "shop", &[new, new], "client_authentication_repeated"),

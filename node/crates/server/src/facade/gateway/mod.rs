@@ -1,6 +1,8 @@
 //! `/verify` and the paths below it: tells a gateway whether it may let a request through, and who has sent
-//! it. With `swap=true`, a global token is exchanged for a regional one in the gateway's name.
+//! it. With `swap=true`, a global token is exchanged for a regional one in the gateway's name. On a route
+//! with a border, it is exchanged for a token of the service's region.
 
+mod border;
 pub(super) mod ext_authz;
 mod forwarded;
 mod request;
@@ -17,12 +19,16 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        CheckedRequirements, Denial, Presentation, claims_regional_issuer, forwarded_url,
-        missing_header, reusable_until,
+        CheckedRequirements, Denial, Presentation, application_of_regional, claims_regional_issuer,
+        forwarded_url, forwarding_home, missing_header, other_home_of_global,
+        other_home_of_regional, reusable_until,
     },
     introspection::Introspection,
 };
-use exequatur_policy::{gateway::GatewayRequirements, region_policy::TokenForm};
+use exequatur_policy::{
+    gateway::GatewayRequirements,
+    region_policy::{RegionPolicy, TokenForm},
+};
 use exequatur_verify::jose::{ProofRequest, base64url, sha256};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION, request::Parts};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -36,8 +42,8 @@ use super::{
         form::Form,
         refused::{RequestRefusal, internal_fault},
     },
-    state::swapped_tokens::SwappedToken,
-    token::{exchange_for_gateway, proofs},
+    state::swapped_tokens::{ServiceToken, SwappedToken},
+    token::{exchange_for_gateway, gather_global_token, proofs},
 };
 
 pub(super) use self::request::{credentials, is_asked_by_path, read_path, url_parameters};
@@ -47,6 +53,8 @@ const CLIENT: HeaderName = HeaderName::from_static("exequatur-client");
 const SCOPE: HeaderName = HeaderName::from_static("exequatur-scope");
 const ROLES: HeaderName = HeaderName::from_static("exequatur-roles");
 const CLAIMS: HeaderName = HeaderName::from_static("exequatur-claims");
+/// The header of a refusal with the region to which the gateway may forward the request.
+const HOME: HeaderName = HeaderName::from_static("exequatur-home");
 
 /// The value of a header in place of an empty one. Several gateways ignore an empty header, and the
 /// service would then get the one that the client has sent.
@@ -80,21 +88,81 @@ pub(super) async fn answer(
     form: &Form,
 ) -> Result<Answer, RequestRefusal> {
     let is_form = !call.is_asked_by_url(parts);
-    let GatewayRequirements { resource, scopes, roles, swap } =
-        request::requirements(client, parts, form, is_form)?;
-    let conditions = CheckedRequirements::new(call.policy(), client, &resource, scopes, roles)?;
-    let sent = if is_form { in_form(parts, form)? } else { in_header(parts)? };
-    // A swapped token is a bearer token, so a request that proves a key is never swapped.
-    let judged = if swap && !sent.is_dpop {
-        exchange_if_global(call, client, &conditions, &sent).await?
-    } else {
-        judge(call, client, &sent, &TokenLookup::find(call, sent.text).await?)?
+    let requirements = request::requirements(client, parts, form, is_form)?;
+    let sent = if is_form { in_form(parts, form) } else { in_header(parts) };
+    match decide(call, client, &requirements, &sent, &parts.headers).await {
+        Ok(TokenVerdict { as_of, mut headers, .. }) => {
+            call.save_replay(client).await?;
+            headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
+            Ok(Answer::Allowed(headers))
+        }
+        Err(refused) => {
+            let Ok(sent) = sent else { return Err(refused) };
+            let other = Box::pin(other_home(call, client, &requirements, &sent, &refused.refusal));
+            Err(other.await.map_or(refused, RequestRefusal::from))
+        }
+    }
+}
+
+async fn decide(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    requirements: &GatewayRequirements,
+    sent: &Result<SentToken<'_>, Refusal>,
+    headers: &HeaderMap,
+) -> Result<TokenVerdict, RequestRefusal> {
+    let GatewayRequirements { resource, scopes, roles, swap, border } = requirements;
+    let policy = call.policy();
+    let conditions = match border {
+        Some(border) => {
+            CheckedRequirements::across(policy, border, resource, scopes.clone(), roles.clone())?
+        }
+        None => CheckedRequirements::new(policy, client, resource, scopes.clone(), roles.clone())?,
     };
-    check(call, &conditions, &judged.token, &sent, &parts.headers)?;
-    call.save_replay(client).await?;
-    let TokenVerdict { as_of, mut headers, .. } = judged;
-    headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
-    Ok(Answer::Allowed(headers))
+    // A wrong question is reported before a missing token, so that a probe without one finds it.
+    let sent = sent.as_ref().map_err(Refusal::clone)?;
+    // A swapped token is a bearer token, so a request that proves a key is never swapped.
+    let judged = if (*swap || border.is_some()) && !sent.is_dpop {
+        exchange_if_global(call, client, &conditions, sent).await?
+    } else {
+        judge(call, client, &conditions, sent, &TokenLookup::find(call, sent.text).await?)?
+    };
+    check(call, &conditions, &judged.token, sent, headers)?;
+    Ok(judged)
+}
+
+/// Returns the refusal that lets the gateway forward a refused request to its user's home region. That
+/// region may serve it, whatever has kept this one from doing so.
+async fn other_home(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    requirements: &GatewayRequirements,
+    sent: &SentToken<'_>,
+    refused: &Refusal,
+) -> Option<Refusal> {
+    let policy = call.policy();
+    if policy.gateways.is_empty() {
+        return None;
+    }
+    if claims_regional_issuer(policy, sent.text) {
+        return other_home_of_regional(policy, sent.text);
+    }
+    let takes_global = (requirements.swap || requirements.border.is_some()) && !sent.is_dpop;
+    // With such a refusal, the exchange has read the token already.
+    let is_read = refused.id.concerns_presented_token() || call.application().is_some();
+    if !takes_global || is_read {
+        return None;
+    }
+    let token = gather_global_token(call, client, sent.text).await.ok()?;
+    other_home_of_global(policy, token, call.now)
+}
+
+/// Adds the region to which the gateway may forward a refused request, if there is one.
+pub(super) fn name_home(policy: &RegionPolicy, refusal: &Refusal, headers: &mut HeaderMap) {
+    let home = forwarding_home(policy, refusal).and_then(|home| home.as_str().try_into().ok());
+    if let Some(home) = home {
+        headers.insert(HOME, home);
+    }
 }
 
 /// Reads the token from the header `Authorization`. Another scheme is for the service.
@@ -109,7 +177,8 @@ fn in_header(parts: &Parts) -> Result<SentToken<'_>, Refusal> {
     let (scheme, text) = text.split_once(' ').ok_or(refusal::ACCESS_TOKEN_MISSING)?;
     // The name of a scheme is case-insensitive (RFC 9110 section 11.1).
     let is_dpop = scheme.eq_ignore_ascii_case("dpop");
-    if !is_dpop && !scheme.eq_ignore_ascii_case("bearer") {
+    // A gateway that builds the header from another one sends the scheme alone if that is missing.
+    if text.trim().is_empty() || (!is_dpop && !scheme.eq_ignore_ascii_case("bearer")) {
         return Err(refusal::ACCESS_TOKEN_MISSING.into());
     }
     Ok(SentToken { text: text.trim(), is_dpop, authorization: value.clone() })
@@ -132,9 +201,16 @@ fn authorization(scheme: &str, token: &str) -> Result<HeaderValue, Refusal> {
 fn judge(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
+    conditions: &CheckedRequirements<'_>,
     sent: &SentToken<'_>,
     found: &TokenLookup,
 ) -> Result<TokenVerdict, RequestRefusal> {
+    call.note_application(found.token().map(|token| application_of_regional(token)));
+    // A regional token cannot be exchanged for a grant in the gateway's name, and must not go abroad itself.
+    if conditions.border().is_some() {
+        let text = "a route with a border accepts only a provider's bearer token";
+        return Err(refusal::ACCESS_TOKEN_INVALID.because(text).into());
+    }
     let (token, as_of) = found.judge(call, client, sent.text)?;
     let headers = headers(&token, sent.authorization.clone())?;
     Ok(TokenVerdict { token, as_of, headers })
@@ -155,7 +231,7 @@ async fn exchange_if_global(
     // A token that claims to be from a region is judged as such, even if it is invalid. Only the
     // tokens of providers are exchanged.
     if found.token().is_some() || claims_regional_issuer(call.policy(), sent.text) {
-        return judge(call, client, sent, &found);
+        return judge(call, client, conditions, sent, &found);
     }
     // Simultaneous requests with the same token take turns, so that they cause one exchange, one
     // audit record and one signature.
@@ -200,8 +276,13 @@ fn cached_verdict(
     key: &[u8; 32],
 ) -> Result<Option<TokenVerdict>, RequestRefusal> {
     let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
-    let found = TokenLookup::from_cached(call.facade, &known.token);
-    let (token, as_of) = found.judge(call, client, "")?;
+    call.note_application(known.application);
+    let (token, as_of) = match &known.token {
+        ServiceToken::Own(own) => {
+            TokenLookup::from_cached(call.facade, own).judge(call, client, "")?
+        }
+        ServiceToken::Abroad(abroad) => border::judge(call, abroad)?,
+    };
     Ok(token.is_active().then(|| TokenVerdict { token, as_of, headers: known.headers.clone() }))
 }
 
@@ -213,6 +294,26 @@ async fn exchange(
     key: [u8; 32],
     global_token: &str,
 ) -> Result<TokenVerdict, RequestRefusal> {
+    // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
+    // erased claims must not enter it again.
+    let generation = call.facade.swapped.generation();
+    let (verdict, swapped) = match conditions.border() {
+        Some(border) => border::cross(call, client, conditions, border, global_token).await?,
+        None => exchange_here(call, client, conditions, global_token).await?,
+    };
+    if let Some(swapped) = swapped.filter(|_| verdict.token.is_active()) {
+        call.facade.swapped.keep(key, swapped, generation);
+    }
+    Ok(verdict)
+}
+
+/// Returns the verdict on a new token of this region, and its entry for the cache.
+async fn exchange_here(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    conditions: &CheckedRequirements<'_>,
+    global_token: &str,
+) -> Result<(TokenVerdict, Option<SwappedToken>), RequestRefusal> {
     let scope = conditions.scope();
     let form = Form::from_iter([
         ("grant_type", GRANT_TOKEN_EXCHANGE),
@@ -221,24 +322,19 @@ async fn exchange(
         ("resource", conditions.resource()),
         ("scope", scope.as_str()),
     ]);
-    // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
-    // erased claims must not enter it again.
-    let generation = call.facade.swapped.generation();
     let issued = exchange_for_gateway(call, client, &form).await?;
     let text = issued.token.as_str();
     let found = TokenLookup::find(call, text).await?;
     let (token, as_of) = found.judge(call, client, text)?;
     let headers = headers(&token, authorization("Bearer", text)?)?;
-    if let Some(regional) = found.token().filter(|_| token.is_active()) {
-        let swapped = SwappedToken {
-            token: Arc::clone(regional),
-            headers: headers.clone(),
-            until: reusable_until(&issued.authorization),
-            is_stored: !matches!(issued.authorization.token.form, TokenForm::Jwt),
-        };
-        call.facade.swapped.keep(key, swapped, generation);
-    }
-    Ok(TokenVerdict { token, as_of, headers })
+    let swapped = found.token().map(|regional| SwappedToken {
+        token: ServiceToken::Own(Arc::clone(regional)),
+        application: call.application(),
+        headers: headers.clone(),
+        until: reusable_until(&issued.authorization),
+        is_stored: !matches!(issued.authorization.token.form, TokenForm::Jwt),
+    });
+    Ok((TokenVerdict { token, as_of, headers }, swapped))
 }
 
 /// Checks the gateway's requirements and, for a token that is bound to a key, the DPoP proof.

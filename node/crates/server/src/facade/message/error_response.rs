@@ -14,16 +14,19 @@ use exequatur_core::{
     oauth::ErrorCode,
     refusal::{self, Hint, Refusal, RefusalId},
 };
-use exequatur_exchange::gateway::Denial;
+use exequatur_exchange::gateway::{Denial, advice};
 use exequatur_platform::telemetry::spans::note_refusal;
 use http::{
-    HeaderValue, StatusCode,
+    HeaderName, HeaderValue, StatusCode,
     header::{CACHE_CONTROL, CONTENT_LANGUAGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 use serde::Serialize;
 
 /// The default time in seconds after which a client may retry.
 pub(crate) const RETRY_AFTER_SECONDS: u32 = 2;
+
+/// The header with the body of a refusal for a gateway. nginx drops that body, but can read a header.
+const ERROR: HeaderName = HeaderName::from_static("exequatur-error");
 
 /// The members of an error response.
 #[derive(Serialize)]
@@ -150,11 +153,16 @@ pub(crate) fn render_denial(
     let error = match denial {
         Denial::Unauthorized(code) => code,
         Denial::Forbidden => ErrorCode::InsufficientScope,
-        Denial::Misconfigured | Denial::Unavailable => refusal.id.code(),
+        Denial::Unavailable => ErrorCode::TemporarilyUnavailable,
+        Denial::Misconfigured => refusal.id.code(),
     };
     let mut body = ErrorBody::new(issuer, refusal, Some(request_id));
     body.error = error.as_str();
+    body.error_description = advice(refusal.id, &body.error_description).into();
     let mut response = respond(refusal.id, denial.status(), &body, retry_after_seconds);
+    if let Some(json) = serde_json::to_string(&body).ok().and_then(|json| json.try_into().ok()) {
+        response.headers_mut().insert(ERROR, json);
+    }
     if matches!(denial, Denial::Unauthorized(_) | Denial::Forbidden)
         && let Ok(challenge) = HeaderValue::try_from(challenge(&body, refusal.id))
     {

@@ -94,6 +94,10 @@ pub struct RevocationEffect {
     /// them, but only that side can count them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub uncounted: Vec<String>,
+    /// The home claim, if `region` takes users who lack it. Such a user moves on getting a value of
+    /// another region, and a block stays behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacked_claim: Option<String>,
 }
 
 /// An error that prevented a revocation.
@@ -376,6 +380,7 @@ impl Facade {
             elsewhere: homes.iter().map(ToString::to_string).collect(),
             served_here: self.served_homes(named),
             uncounted: self.other_sides(now),
+            lacked_claim: revocation::lacked_claim(&self.policy, named).map(ToString::to_string),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The state that all endpoints share: the policy, the keys, and what they keep in memory.
 
 pub(super) mod arrivals;
+pub(super) mod border_traffic;
 mod cache;
 mod counted_signals;
 pub(super) mod documents;
@@ -59,7 +60,7 @@ use exequatur_platform::{
 use exequatur_policy::{
     client::Rate, region_policy::RegionPolicy, subject::PairwiseKey, trust::Upstream,
 };
-use exequatur_providers::{DocumentFetcher, Introspector, KeySets, UserApiClient};
+use exequatur_providers::{BorderClient, DocumentFetcher, Introspector, KeySets, UserApiClient};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
 };
@@ -68,10 +69,11 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use self::{
-    arrivals::ArrivalLog, cache::TokenCache, counted_signals::CountedSignals, documents::Documents,
-    forwarded_logouts::ForwardedLogouts, logout_channels::LogoutChannels, outages::Outages,
-    refusal_log::RefusalLog, seen_logins::SeenLogins, served_clients::ServedClients,
-    swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
+    arrivals::ArrivalLog, border_traffic::BorderTraffic, cache::TokenCache,
+    counted_signals::CountedSignals, documents::Documents, forwarded_logouts::ForwardedLogouts,
+    logout_channels::LogoutChannels, outages::Outages, refusal_log::RefusalLog,
+    seen_logins::SeenLogins, served_clients::ServedClients, swapped_tokens::SwappedTokens,
+    used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
@@ -101,6 +103,9 @@ pub struct Facade {
     /// The keys that clients publish, by URL.
     pub(crate) client_keys: Arc<KeySets>,
     pub(super) neighbours: Option<Arc<dyn DocumentFetcher>>,
+    pub(super) borders: Option<Arc<BorderClient>>,
+    /// The requests that gateways cause at other regions.
+    pub(super) border_traffic: BorderTraffic,
     /// The candidate for the next revision that is being tried.
     pub(crate) trial: Option<Arc<Trial>>,
     /// Signs tokens and responses.
@@ -187,6 +192,8 @@ pub(crate) struct ServedRegion {
     pub(crate) client_keys: Arc<KeySets>,
     /// The HTTP client for other regions, which forwards logouts.
     pub(crate) neighbours: Option<Arc<dyn DocumentFetcher>>,
+    /// The client that redeems border grants, if a gateway has a route with a border.
+    pub(crate) borders: Option<Arc<BorderClient>>,
 }
 
 /// The state that the endpoints share with the tasks of the node, and with the endpoints for other
@@ -268,6 +275,8 @@ impl Facade {
             keys: served.keys,
             client_keys: served.client_keys,
             neighbours: served.neighbours,
+            borders: served.borders,
+            border_traffic: BorderTraffic::default(),
             trial: None,
             rates,
             transmitter_rates,

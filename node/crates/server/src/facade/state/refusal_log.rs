@@ -2,7 +2,8 @@
 //! received.
 //!
 //! Anyone who reaches the node can cause refusals at any rate. So a minute has only a few lines for
-//! each client and cause, and the log then counts the other refusals. A line contains no value of
+//! each client and cause, and the log then counts the other refusals. Behind a gateway, each application
+//! has that many lines, so that a noisy one does not hide the refusals of the others. A line contains no value of
 //! the request.
 
 use std::{
@@ -16,6 +17,7 @@ use std::{
 };
 
 use exequatur_core::refusal::{INTERNAL_FAULT, Refusal, RefusalId};
+use exequatur_issuance::audit::Allowances;
 use exequatur_platform::{sync::lock, telemetry::metrics::Endpoint};
 use exequatur_policy::client::ClientId;
 
@@ -35,6 +37,8 @@ pub(crate) struct RefusedRequest<'a> {
     pub(crate) endpoint: &'static str,
     /// The client, if it has authenticated.
     pub(crate) client: Option<&'a ClientId>,
+    /// The number of the application, if the client is a gateway that asks about a genuine token.
+    pub(crate) application: Option<u32>,
 }
 
 /// The causes that were logged in the last minute.
@@ -49,7 +53,7 @@ pub(crate) struct RefusalLog {
 #[derive(Default)]
 struct Window {
     /// The number of lines by client and cause. The configuration limits the number of causes.
-    lines: BTreeMap<(Option<ClientId>, RefusalId, Cow<'static, str>), u32>,
+    lines: BTreeMap<(Option<ClientId>, RefusalId, Cow<'static, str>), Allowances>,
     /// The number of lines for requests without a valid authentication.
     strangers: u32,
     /// The number of refusals without a line.
@@ -61,7 +65,7 @@ impl RefusalLog {
     /// request of an authenticated client or of a gateway is at fault. Outages of the node are logged
     /// elsewhere.
     pub(crate) fn add(&self, request: RefusedRequest<'_>, refusal: &Refusal, now: Duration) {
-        let RefusedRequest { id: request_id, trace_id, endpoint, client } = request;
+        let RefusedRequest { id: request_id, trace_id, endpoint, client, application } = request;
         // A gateway hides the answer from its operator, who has only the log.
         let needs_line = client.is_some() || endpoint == Endpoint::Verify.name();
         let cause = match &refusal.cause {
@@ -75,7 +79,7 @@ impl RefusalLog {
             if self.ends.load(Ordering::Relaxed) == 0 {
                 self.ends.store(now.saturating_add(WINDOW).as_secs(), Ordering::Relaxed);
             }
-            window.reserve_line(client, refusal.id, cause.clone())
+            window.reserve_line(client, application, refusal.id, cause.clone())
         };
         if !has_line {
             return;
@@ -124,10 +128,12 @@ impl Window {
     fn reserve_line(
         &mut self,
         client: Option<&ClientId>,
+        application: Option<u32>,
         id: RefusalId,
         cause: Cow<'static, str>,
     ) -> bool {
-        let lines = self.lines.entry((client.cloned(), id, cause)).or_default();
+        let lines =
+            self.lines.entry((client.cloned(), id, cause)).or_default().used_by(application);
         // Strangers must not be able to hide a fault of the node. Its causes are few.
         let is_stranger = client.is_none() && id != INTERNAL_FAULT;
         if *lines >= LINES_MAX || (is_stranger && self.strangers >= STRANGERS_LINES_MAX) {
@@ -153,7 +159,7 @@ mod tests {
     const START: Duration = Duration::from_secs(1_000);
 
     fn by<'a>(id: &'a str, client: Option<&'a ClientId>) -> RefusedRequest<'a> {
-        RefusedRequest { id, trace_id: None, endpoint: "token", client }
+        RefusedRequest { id, trace_id: None, endpoint: "token", client, application: None }
     }
 
     #[test]
@@ -184,6 +190,19 @@ mod tests {
         assert!(counted.len() == 1 && counted[0].contains("count=97"), "{counted:?}");
         log.add(by("next", Some(&gateway)), &expired, START + WINDOW);
         assert_eq!(lines.take(), ["refused a request"], "the next minute has lines again");
+    }
+
+    #[test]
+    fn one_application_does_not_use_up_the_lines_of_another() {
+        let log = RefusalLog::default();
+        let lines = LogLines::default();
+        let _listening = lines.listen();
+        let gateway = ClientId::new("gateway");
+        for application in [1; 10].into_iter().chain([2]).map(Some) {
+            let request = RefusedRequest { application, ..by("r", Some(&gateway)) };
+            log.add(request, &SUBJECT_TOKEN_EXPIRED.into(), START);
+        }
+        assert_eq!(lines.take().len(), 4);
     }
 
     #[test]

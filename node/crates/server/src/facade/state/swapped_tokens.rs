@@ -11,7 +11,7 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::token::RegionalToken;
+use exequatur_exchange::{gateway::BorderToken, token::RegionalToken};
 use exequatur_platform::{sync::lock, telemetry::metrics::CacheMeters};
 use http::HeaderMap;
 use lru::LruCache;
@@ -28,13 +28,21 @@ const WAITING_MAX: usize = 512;
 
 /// A regional token for a global one.
 pub(crate) struct SwappedToken {
-    pub(crate) token: Arc<RegionalToken>,
+    pub(crate) token: ServiceToken,
+    /// The number of the application that got the global token.
+    pub(crate) application: Option<u32>,
     /// The headers that pass the token and its claims to a service.
     pub(crate) headers: HeaderMap,
     /// The time from which a new token is needed.
     pub(crate) until: UnixTime,
     /// True if the token is opaque or wrapped, so that its claims are from the database.
     pub(crate) is_stored: bool,
+}
+
+/// The token for a service, by the region that has issued it.
+pub(crate) enum ServiceToken {
+    Own(Arc<RegionalToken>),
+    Abroad(Box<BorderToken>),
 }
 
 /// Regional tokens by gateway, global token, resource and scopes.

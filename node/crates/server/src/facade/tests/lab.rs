@@ -299,6 +299,7 @@ impl Lab {
             keys: Arc::new(keys.unwrap()),
             client_keys: Arc::new(client_keys),
             neighbours: None,
+            borders: None,
         };
         let shared = SharedState {
             audit,

@@ -9,6 +9,7 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     decision::GrantInput,
     foreign::ForeignToken,
+    gateway::application_of_global,
     grants::RegionalSubject,
     requested_grant::RequestedGrant,
     stored_login::{EarlierUse, StoredLogin},
@@ -19,7 +20,7 @@ use exequatur_exchange::{
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Ledger;
 use exequatur_platform::failpoint;
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 use exequatur_providers::IntrospectionError;
 use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 
@@ -100,6 +101,17 @@ impl PresentedTokens {
         matches!(subject.presented, PresentedToken::Verified(_))
     }
 
+    /// Returns the number of the application that got the subject token, if that is known to be genuine.
+    pub(super) fn application(&self, policy: &RegionPolicy) -> Option<u32> {
+        let Self::Tokens(subject, _) = self else { return None };
+        match &subject.presented {
+            PresentedToken::Introspected(Some(token))
+            | PresentedToken::Known(token)
+            | PresentedToken::Verified(token) => application_of_global(policy, token),
+            PresentedToken::Introspected(None) | PresentedToken::Read(_) => None,
+        }
+    }
+
     /// Returns what the decision reads.
     pub(super) fn grant_input(self, ledger: &Ledger) -> GrantInput<'_> {
         match self {
@@ -160,6 +172,15 @@ pub(super) async fn gather_tokens(
         None => None,
     };
     Ok(PresentedTokens::Tokens(Box::new(subject), actor))
+}
+
+/// Collects a provider's token and the keys that verify it, outside of an exchange.
+pub(in crate::facade) async fn gather_global_token(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    text: &str,
+) -> Result<TokenFacts, RequestRefusal> {
+    gather_token(call, client.client().id.as_str(), text, read(call.facade, text)).await
 }
 
 /// Notes a forgery if the `assertion` of a refused request is a forged border grant.

@@ -30,13 +30,13 @@ use exequatur_platform::failpoint;
 use exequatur_policy::region_policy::{RegionPolicy, TokenForm};
 use http::HeaderMap;
 
-pub(super) use self::facts::proofs;
 use self::{
     decision::{Decision, decide},
     facts::{gather, proved_key, random_opaque_token},
     grant_input::{SubjectToken, examine_refused_grant, gather_tokens},
     parameters::{read_request, render},
 };
+pub(super) use self::{facts::proofs, grant_input::gather_global_token};
 use super::{
     call::{Call, audit_refusal, signing_refusal},
     message::{
@@ -110,6 +110,9 @@ async fn issue(
 
     let proved = proved_key(call, client, headers)?;
     let tokens = gather_tokens(call, client, form, &grant, subject).await?;
+    if headers.is_none() {
+        call.note_application(tokens.application(call.policy()));
+    }
     let is_first_seen = tokens.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
     let (facts, indexes) = gather(call, &grant, tokens, proved, keeps_login)?;

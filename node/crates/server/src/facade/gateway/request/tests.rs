@@ -53,18 +53,21 @@ auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["https://shop.example/api", "https://till.example/api"]
 upstream_ids = ["gateway"]
-host = [
-    { name = "shop.example", resource = "shop" },
-    { name = "admin.example", resource = "shop", roles = ["admin"] },
-    { name = "login.example", resource = "shop", swap = true },
-    { name = "till.example:8443", resource = "till" },
+route = [
+    { host = "shop.example", resource = "shop" },
+    { host = "admin.example", resource = "shop", roles = ["admin"] },
+    { host = "login.example", resource = "shop", swap = true },
+    { host = "till.example:8443", resource = "till" },
+    { host = "api.example", resource = "shop" },
+    { host = "api.example", path = "/admin", resource = "shop", roles = ["admin"] },
+    { host = "api.example", path = "/us/", resource = "reports", border = { to = "us-east", purpose = "billing", secret_file = "us" } },
 ]
 [[client]]
 id     = "mesh"
 auth   = { certificate_authority = "ca.pem", uri_name = "spiffe://lab/mesh" }
 grants = []
 certificate_forwarded_by = ["127.0.0.6"]
-host   = [{ name = "shop.example", resource = "shop" }]
+route  = [{ host = "shop.example", resource = "shop" }]
 [[client]]
 id     = "job"
 auth   = { certificate_authority = "ca.pem", uri_name = "spiffe://lab/mesh" }
@@ -267,9 +270,57 @@ async fn every_method_needs_a_valid_token() {
 }
 
 #[tokio::test]
+async fn a_route_is_named_exactly_and_a_host_does_not_select_among_paths() {
+    let shop = Shop::start().await;
+    let ask = |path: &str| {
+        let question = with_secret(shop.below_verify(path)).header(HOST, "api.example");
+        shop.verdict(question.header("authorization", format!("Bearer {}", shop.token)))
+    };
+    for (path, expected) in [
+        ("?route=api.example/", "200 allowed"),
+        ("/route=api.example%2F?/admin/", "200 allowed"),
+        ("?route=api.example/admin/", "403 access_token_role"),
+        ("/route=api.example%2Fadmin%2F?/", "403 access_token_role"),
+        ("?route=api.example/admin", "403 gateway_route_unknown"),
+        ("?route=api.example/other/", "403 gateway_route_unknown"),
+        // The gateway's file is from before a change of the route's border.
+        ("?route=api.example/@us-east", "403 gateway_route_unknown"),
+        ("?route=api.example/us/", "403 gateway_route_unknown"),
+        ("?route=api.example/us/@ap-southeast", "403 gateway_route_unknown"),
+        ("/-?/admin/", "403 gateway_route_unknown"),
+        ("?route=api.example/&swap=true", "500 parameter_not_accepted"),
+        ("?route=api.example/admin/&resource=shop", "500 parameter_not_accepted"),
+        ("?route=api.example/&route=api.example/admin/", "500 parameter_repeated"),
+    ] {
+        assert_eq!(ask(path).await, expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_stand_in_asks_to_repeat_a_request_for_a_border() {
+    let shop = Shop::start_with(serving).await;
+    let question = with_secret(shop.below_verify("?route=api.example/us/@us-east"));
+    let global = format!("Bearer {}", shop.lab.provider_token("2"));
+    assert_eq!(
+        shop.verdict(question.header("authorization", global)).await,
+        "503 home_region_needed"
+    );
+}
+
+#[tokio::test]
+async fn a_refusal_has_its_body_in_a_header_and_speaks_to_a_developer() {
+    let shop = Shop::start().await;
+    let answer = shop.send(shop.by_edge("shop;role=admin")).await;
+    assert_eq!(answer.header("exequatur-error"), answer.body);
+    assert!(answer.member("error_description").contains("A new token helps only"), "{answer:?}");
+    let empty = with_secret(shop.bare("shop;swap=true")).header("authorization", "Bearer ");
+    assert_eq!(shop.verdict(empty).await, "401 access_token_missing");
+}
+
+#[tokio::test]
 async fn only_one_listed_host_selects_a_service() {
     let shop = Shop::start().await;
-    let unknown = "403 gateway_host_unknown";
+    let unknown = "403 gateway_route_unknown";
     let cases: [(&[&str], &str); 12] = [
         (&["shop.example"], "200 allowed"),
         (&["SHOP.example:8080"], "200 allowed"),
@@ -312,10 +363,10 @@ async fn a_stand_in_applies_the_hosts_of_the_home_region_only_below_its_path() {
     // The region that stands in has a gateway with the same id and secret, but another host.
     let mut own = Lab::start().await;
     own.confirm();
-    let tables = TABLES.replace("name = \"shop.example\"", "name = \"own.example\"");
+    let tables = TABLES.replace("host = \"shop.example\"", "host = \"own.example\"");
     own.install(files().append(&tables).add_file("ca.pem", &shop.authority.pem).policy(), None);
     own.facade_mut().stand_ins.push(Arc::clone(&shop.lab.facade));
-    let unknown = (403, "gateway_host_unknown");
+    let unknown = (403, "gateway_route_unknown");
     for (path, host, expected) in [
         ("/for/eu-central/verify/-?/a", "shop.example", (200, "")),
         ("/for/eu-central/verify/resource=shop/a", "own.example", (200, "")),
@@ -543,6 +594,6 @@ async fn nothing_of_a_callers_url_is_logged_recorded_or_answered() {
     let logged = lines.take_with_fields().concat();
     let recorded = format!("{:?}", shop.lab.records("refused").await);
     for text in [seen, logged, recorded] {
-        assert!(text.contains("gateway_host_unknown") && !text.contains(MARKER), "{text}");
+        assert!(text.contains("gateway_route_unknown") && !text.contains(MARKER), "{text}");
     }
 }

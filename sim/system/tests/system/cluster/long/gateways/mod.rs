@@ -4,6 +4,7 @@
 mod failover;
 mod impostor;
 mod recipe;
+mod routes;
 mod setup;
 
 use std::{

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::{CLIENT, HOME, REGIONS, Region, SECRET};
 
-/// What a `server` of nginx may have already. It must not answer in place of the region.
-const FRIENDLY_ERRORS: &str = "error_page 502 = /sorry; location = /sorry { return 200; }";
+/// What the `http` context of nginx may have already. It must not answer in place of the region.
+const FRIENDLY_ERRORS: &str = "error_page 401 403 500 502 =200 /sorry; satisfy any; allow all;";
 
 /// The files of one gateway, and what stands for the addresses in them.
 pub(super) struct Recipe {
@@ -27,7 +27,7 @@ fn credentials((client, secret): (&str, &str)) -> String {
 /// Returns an address as Envoy's file has it.
 fn socket(address: &str) -> String {
     let (host, port) = address.split_once(':').unwrap();
-    format!("address: {host}, port_value: {port} ")
+    format!("address: \"{host}\", port_value: {port} ")
 }
 
 impl Recipe {
@@ -96,7 +96,8 @@ impl Recipe {
     }
 
     pub(super) fn envoy(&self, address: SocketAddr) -> Command {
-        let own = [("address: 0.0.0.0, port_value: 80 ", socket(&address.to_string()))];
+        let shown = socket("0.0.0.0:80");
+        let own = [(shown.as_str(), socket(&address.to_string()))];
         let mut text = replaced(&self.read("envoy", "envoy.yaml"), &own);
         for (shown, real) in self.files.addresses() {
             text = text.replace(&socket(&shown), &socket(&real.to_string()));
