@@ -43,7 +43,7 @@ pub(crate) fn of_resident(
 
 /// Returns the provider's own id of a service account, if its token has one that could be `sub`.
 ///
-/// Many providers write the client id there. Whoever registers a client can often choose that id, and so
+/// Many providers write the client id there. The owner of a client can often choose that id, and so
 /// take a person's (RFC 9700 section 4.15). Such an account keeps its name with the prefix `client:`.
 pub(crate) fn account_id(subject: &AdmittedToken<'_>) -> Option<String> {
     let Party::Service(name) = &subject.party else { return None };

@@ -50,7 +50,7 @@ pub struct ClaimValues {
 impl Users {
     /// Returns the users that a chain of claims selects, or `None` if it selects none.
     ///
-    /// Claims at the end that select nobody are left out, so that the same users compare equal.
+    /// Claims at the end that select no user are left out, so that the same users compare equal.
     pub(crate) fn from_chain(mut chain: Vec<ClaimValues>, missing: bool) -> Option<Self> {
         while !missing && chain.last().is_some_and(|claim| claim.values.is_empty()) {
             chain.pop();
