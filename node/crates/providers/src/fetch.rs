@@ -30,6 +30,9 @@ const REDIRECTS_MAX: usize = 5;
 const ACCEPT: &str = "application/json, application/jwk-set+json";
 /// A SCIM server need only support the second type (RFC 7644 section 3.8).
 const ACCEPT_OF_APIS: &str = "application/json, application/scim+json";
+/// The time for which an unused connection stays open. It is shorter than the usual limits of servers,
+/// because a request fails if the server closes the connection at the same moment.
+const IDLE_MAX: Duration = Duration::from_secs(1);
 const USER_AGENT: &str = concat!("exequatur/", env!("CARGO_PKG_VERSION"));
 
 /// Fetches JSON documents of global issuers.
@@ -168,16 +171,25 @@ impl FetchError {
     }
 }
 
-/// Fetches over HTTP/1.1, with a new connection for each request. Requests are minutes apart, so a
-/// pool would contain only closed connections. It repeats no request.
+/// Fetches over HTTP/1.1. It repeats no request.
 #[derive(Clone, Debug)]
 pub struct HttpFetcher {
-    get: Client,
-    /// It follows only the redirects that keep the method and the body (RFC 9110 section 15.4).
-    post: Client,
+    /// For documents and notices, with a new connection for each request. These requests are minutes
+    /// apart, so a pool would contain only closed connections.
+    single: Clients,
+    /// For questions about a token or a user, of which there can be hundreds in a second. A connection
+    /// for each would triple their round trips, and use up the machine's ports.
+    pooled: Clients,
     proxy: Option<Proxy>,
     token: Option<BearerToken>,
     limits: FetchLimits,
+}
+
+#[derive(Clone, Debug)]
+struct Clients {
+    get: Client,
+    /// It follows only the redirects that keep the method and the body (RFC 9110 section 15.4).
+    post: Client,
 }
 
 impl HttpFetcher {
@@ -195,24 +207,29 @@ impl HttpFetcher {
             (header::ACCEPT, ACCEPT),
             // A small compressed body could expand to a very large one.
             (header::ACCEPT_ENCODING, "identity"),
-            (header::CONNECTION, "close"),
             (header::USER_AGENT, USER_AGENT),
         ];
         let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
         let tls = roots.client_config()?;
-        let client = |follows: fn(StatusCode) -> bool| {
+        let client = |is_pooled: bool, follows: fn(StatusCode) -> bool| {
+            let mut headers = HeaderMap::from_iter(headers.clone());
+            if !is_pooled {
+                headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             let proxies = proxy.iter().map(Proxy::to_client_proxy);
             // `no_proxy` turns off the library's own reading of the environment, so that only
             // `Proxy` decides.
             proxies
                 .fold(Client::builder().no_proxy(), reqwest::ClientBuilder::proxy)
                 .tls_backend_preconfigured(tls.clone())
-                .default_headers(HeaderMap::from_iter(headers.clone()))
+                .default_headers(headers)
                 .http1_only()
                 .redirect(within_the_server(follows))
                 .referer(false)
                 .retry(retry::never())
-                .pool_max_idle_per_host(0)
+                // Callers limit their simultaneous requests, and so the size of a pool.
+                .pool_max_idle_per_host(if is_pooled { usize::MAX } else { 0 })
+                .pool_idle_timeout(IDLE_MAX)
                 .timeout(limits.deadline)
                 // The connector divides this time among the addresses of a host name, so that an
                 // unreachable address leaves time for the next one.
@@ -220,14 +237,18 @@ impl HttpFetcher {
                 .build()
                 .map_err(|error| RootsError::Tls(with_causes(&error)))
         };
-        let get = client(|_| true)?;
-        let post = client(|to| matches!(to.as_u16(), 307 | 308))?;
-        Ok(Self { get, post, proxy, token: None, limits })
+        let clients = |is_pooled: bool| -> Result<Clients, RootsError> {
+            let get = client(is_pooled, |_| true)?;
+            let post = client(is_pooled, |to| matches!(to.as_u16(), 307 | 308))?;
+            Ok(Clients { get, post })
+        };
+        let (single, pooled) = (clients(false)?, clients(true)?);
+        Ok(Self { single, pooled, proxy, token: None, limits })
     }
 
     /// Returns the client that changes no method in a redirect.
     pub(super) fn into_client(self) -> Client {
-        self.post
+        self.single.post
     }
 
     /// Returns a fetcher that sends this token in GET requests to its server.
@@ -242,7 +263,7 @@ impl HttpFetcher {
         address: SocketAddr,
         path: &str,
     ) -> Result<(StatusCode, Bytes), FetchError> {
-        let response = self.send(self.get.get(format!("http://{address}{path}"))).await?;
+        let response = self.send(self.single.get.get(format!("http://{address}{path}"))).await?;
         Ok((response.status(), self.read(response, self.limits.body_bytes_max).await?))
     }
 
@@ -254,7 +275,7 @@ impl HttpFetcher {
     ) -> Result<StatusCode, FetchError> {
         let headers =
             authorization.map(|value| (header::AUTHORIZATION, value)).into_iter().collect();
-        Ok(self.send_to(url, self.get.get(url.as_str()).headers(headers)).await?.status())
+        Ok(self.send_to(url, self.single.get.get(url.as_str()).headers(headers)).await?.status())
     }
 
     /// Sends a form. Returns the status and the body, whatever they are.
@@ -263,12 +284,12 @@ impl HttpFetcher {
         url: &RemoteUrl,
         form: PostForm,
     ) -> Result<(StatusCode, Bytes), FetchError> {
-        let response = self.send_form(url, form).await?;
+        let response = self.send_form(&self.single, url, form).await?;
         Ok((response.status(), self.read(response, self.limits.body_bytes_max).await?))
     }
 
     async fn get_document(&self, url: &RemoteUrl) -> Result<Bytes, FetchError> {
-        let mut request = self.get.get(url.as_str());
+        let mut request = self.single.get.get(url.as_str());
         if let Some(token) = self.token.as_ref().filter(|token| token.server.has_origin_of(url)) {
             // The file is read for each request, because its owner may replace the token at any
             // time, as Kubernetes does.
@@ -293,7 +314,8 @@ impl HttpFetcher {
         url: &RemoteUrl,
         authorization: HeaderValue,
     ) -> Result<Bytes, FetchError> {
-        let request = self.get.get(url.as_str()).header(header::AUTHORIZATION, authorization);
+        let request =
+            self.pooled.get.get(url.as_str()).header(header::AUTHORIZATION, authorization);
         let response = self.send_to(url, request.header(header::ACCEPT, ACCEPT_OF_APIS)).await?;
         // Status 404 of a page to which the server has redirected says nothing about the resource.
         let was_redirected = reqwest::Url::parse(url.as_str()).as_ref() != Ok(response.url());
@@ -306,9 +328,14 @@ impl HttpFetcher {
         self.read_document(response).await
     }
 
-    async fn send_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Response, FetchError> {
+    async fn send_form(
+        &self,
+        clients: &Clients,
+        url: &RemoteUrl,
+        form: PostForm,
+    ) -> Result<Response, FetchError> {
         let PostForm { authorization, body, .. } = form;
-        let request = self
+        let request = clients
             .post
             .post(url.as_str())
             .headers(authorization.map(|v| (header::AUTHORIZATION, v)).into_iter().collect())
@@ -319,7 +346,8 @@ impl HttpFetcher {
 
     async fn post_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Bytes, FetchError> {
         let is_question = form.is_question;
-        let response = self.send_form(url, form).await?;
+        let clients = if is_question { &self.pooled } else { &self.single };
+        let response = self.send_form(clients, url, form).await?;
         match self.require_success(response).await {
             Ok(response) if is_question => self.read_document(response).await,
             Ok(_) => Ok(Bytes::new()),

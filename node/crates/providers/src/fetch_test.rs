@@ -61,6 +61,25 @@ async fn document_is_fetched_with_a_plain_get() {
 }
 
 #[tokio::test]
+async fn questions_share_connections_and_documents_do_not() {
+    const REQUESTS: usize = 10;
+    let form = PostForm { authorization: None, body: bytes::Bytes::new(), is_question: true };
+    let account = FetchRequest::AuthorizedGet(http::HeaderValue::from_static("Bearer a"));
+    for (request, shares) in
+        [(FetchRequest::Post(form), true), (account, true), (FetchRequest::Get, false)]
+    {
+        let server = Server::start().await;
+        server.answer("/doc", Answer::json("{}"));
+        let fetcher = HttpFetcher::new(&TrustRoots::none(), None, PATIENT).unwrap();
+        for _ in 0..REQUESTS {
+            fetcher.fetch(&server.url("/doc"), request.clone()).await.unwrap();
+        }
+        // A pause of the machine can end a shared connection.
+        assert_eq!(server.connections() < REQUESTS, shares);
+    }
+}
+
+#[tokio::test]
 async fn a_request_belongs_to_the_trace_of_the_client() {
     let server = Server::start().await;
     server.answer("/doc", Answer::json("{}"));

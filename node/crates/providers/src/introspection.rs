@@ -32,9 +32,12 @@ use super::{
 /// The time for which a response is cached. A token that its provider has revoked remains valid for
 /// up to this time.
 const BELIEVED: Duration = Duration::from_secs(10);
+/// The maximum number of cached responses of each kind. A token whose response was dropped is
+/// introspected again.
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
-/// The maximum number of tokens that are remembered as active before. Their digests use 6 MiB.
-const PROVEN_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
+/// The maximum number of tokens that are remembered as active before. Their digests use 24 MiB.
+/// Gateways renew their tokens in turn, so with more active users than this, hardly any is remembered.
+const PROVEN_MAX: NonZeroUsize = NonZeroUsize::new(262_144).unwrap();
 /// The maximum length of a client secret.
 const SECRET_BYTES_MAX: usize = 512;
 /// The interval at which the endpoint is checked until it answers.
@@ -92,7 +95,10 @@ pub enum IntrospectorError {
 #[derive(Debug, thiserror::Error)]
 pub enum IntrospectionError {
     /// Too many other requests are waiting for the provider.
-    #[error("{QUESTIONS_MAX} introspection requests are waiting, or half as many for one client")]
+    #[error(
+        "the provider answers too slowly: {QUESTIONS_MAX} introspection requests are waiting, or half \
+         as many for one client, or this one could not be sent within a second"
+    )]
     Busy,
     /// The request failed.
     #[error(transparent)]
@@ -168,7 +174,7 @@ impl Introspector {
             (answers.proven.contains(&digest), answers.generation)
         };
         let questions = if is_proven { &self.proven } else { &self.unproven };
-        let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
+        let _permit = questions.begin(client).await.ok_or(IntrospectionError::Busy)?;
         // The age of a response counts from the request, so that a slow provider does not prolong
         // the time for which a revoked token passes.
         let asked_at = self.clock.monotonic();
@@ -200,6 +206,15 @@ impl Introspector {
         let mut answers = lock(&self.answers);
         answers.generation += 1;
         answers.active.clear();
+    }
+
+    /// Lowers the limits of the cached responses, and of the tokens that were active before.
+    #[cfg(test)]
+    pub(super) fn shrink(&self, responses: NonZeroUsize, proven: NonZeroUsize) {
+        let mut answers = lock(&self.answers);
+        answers.active.resize(responses);
+        answers.inactive.resize(responses);
+        answers.proven.resize(proven);
     }
 
     /// Checks the endpoint with a made-up token until it answers, so that wrong credentials are

@@ -1,13 +1,13 @@
 //! Tests of introspection: the region's credentials, what is asked how often, and what operators
 //! learn about a provider that does not answer.
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use exequatur_exchange::verified::VerifiedToken;
 use exequatur_fixtures::region::RegionFiles;
 use exequatur_platform::clock::testing::HandClock;
 use exequatur_policy::region_policy::RegionPolicy;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::join_all};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -108,21 +108,37 @@ async fn credentials_are_in_the_header_or_in_the_form() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn a_burst_waits_for_the_provider_and_is_not_refused() {
+    let bench = &Bench::new(Pages::closed(), false);
+    bench.answer(true);
+    let user = |n: usize| async move { bench.ask("gateway", &format!("user-{n}")).await };
+    let mut waiting: Vec<_> = (0..60).map(|n| Box::pin(user(n))).collect();
+    assert!(waiting.iter_mut().all(|ask| ask.now_or_never().is_none()));
+    assert_eq!(bench.pages.fetches(), 32, "the others are queued");
+    bench.pages.allow_fetches(60);
+    assert!(join_all(waiting).await.iter().all(|answer| matches!(answer, Ok(Some(_)))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_client_cannot_use_all_introspection_capacity() {
     let bench = &Bench::new(Pages::closed(), false);
     bench.answer(true);
     let junk = |n: usize| async move { bench.ask("loud", &format!("junk-{n}")).await };
-    let mut waiting: Vec<_> = (0..40).map(|n| Box::pin(junk(n))).collect();
+    let mut waiting: Vec<_> = (0..70).map(|n| Box::pin(junk(n))).collect();
     let outcomes: Vec<_> = waiting.iter_mut().map(|ask| ask.now_or_never()).collect();
-    let (begun, refused) = outcomes.split_at(16);
+    let (begun, refused) = outcomes.split_at(64);
     assert!(begun.iter().all(Option::is_none));
     assert!(refused.iter().all(|outcome| matches!(outcome, Some(Err(IntrospectionError::Busy)))));
+    let mut good = Box::pin(bench.ask("other", "good"));
+    assert!((&mut good).now_or_never().is_none(), "it is queued");
+    waiting.truncate(64);
     bench.pages.allow_fetches(100);
-    assert!(bench.ask("other", "good").await.unwrap().is_some());
+    let (_, good) = tokio::join!(join_all(waiting), good);
+    assert!(good.unwrap().is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_tokens_do_not_delay_introspection_of_known_ones() {
     let bench = &Bench::new(Pages::closed(), false);
     bench.answer(true);
@@ -130,13 +146,31 @@ async fn unknown_tokens_do_not_delay_introspection_of_known_ones() {
     assert!(bench.ask("gateway", "good").await.unwrap().is_some());
     bench.clock.pass(Duration::from_secs(10));
     let junk = |n: usize| async move { bench.ask("gateway", &format!("junk-{n}")).await };
-    let mut waiting: Vec<_> = (0..40).map(|n| Box::pin(junk(n))).collect();
+    let mut waiting: Vec<_> = (0..70).map(|n| Box::pin(junk(n))).collect();
     let outcomes: Vec<_> = waiting.iter_mut().map(|ask| ask.now_or_never()).collect();
     assert!(matches!(outcomes.last(), Some(Some(Err(IntrospectionError::Busy)))));
+    let sent = bench.pages.fetches();
     let mut good = Box::pin(bench.ask("gateway", "good"));
-    assert!((&mut good).now_or_never().is_none(), "its provider is asked");
+    assert!((&mut good).now_or_never().is_none());
+    assert_eq!(bench.pages.fetches(), sent + 1, "its provider is asked");
     bench.pages.allow_fetches(100);
     assert!(good.await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_token_for_which_the_caches_had_no_room_is_introspected_again() {
+    for active in [true, false] {
+        let bench = Bench::new(Pages::open(), false);
+        bench.introspector.shrink(NonZeroUsize::new(2).unwrap(), NonZeroUsize::MIN);
+        bench.answer(active);
+        for token in ["a", "b", "c"] {
+            assert_eq!(bench.ask("web", token).await.unwrap().is_some(), active);
+        }
+        bench.answer(!active);
+        for (token, is_cached) in [("b", true), ("c", true), ("a", false)] {
+            assert_eq!(bench.ask("web", token).await.unwrap().is_some() == active, is_cached);
+        }
+    }
 }
 
 #[tokio::test]

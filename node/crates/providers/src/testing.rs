@@ -4,7 +4,10 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use axum::body::Body;
@@ -156,6 +159,7 @@ pub(super) struct Server {
 struct Site {
     answers: Mutex<BTreeMap<String, Answer>>,
     requests: Mutex<Vec<Request<()>>>,
+    connections: AtomicUsize,
 }
 
 impl Server {
@@ -205,6 +209,11 @@ impl Server {
         self.site.answers.lock().unwrap().insert(path.to_owned(), answer);
     }
 
+    /// Returns the number of connections so far.
+    pub(super) fn connections(&self) -> usize {
+        self.site.connections.load(Ordering::Relaxed)
+    }
+
     /// Returns the requests so far, without bodies.
     pub(super) fn requests(&self) -> Vec<Request<()>> {
         self.site.requests.lock().unwrap().clone()
@@ -214,6 +223,7 @@ impl Server {
 async fn accept(listener: TcpListener, tls: Option<TlsAcceptor>, site: Arc<Site>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
+        site.connections.fetch_add(1, Ordering::Relaxed);
         connections.spawn(connection(stream, tls.clone(), Arc::clone(&site)));
     }
 }

@@ -378,3 +378,27 @@ async fn each_preset_sends_the_documented_requests() {
         assert_eq!(bench.pages.last_form().map(|form| form.body), body.map(Into::into));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_user_for_whose_answer_there_was_no_room_is_asked_for_again() {
+    let bench = Bench::keycloak(ISSUER);
+    lock(&bench.client.answers).resize(NonZeroUsize::new(2).unwrap());
+    for id in ["a", "b", "c"] {
+        bench.set(id, true);
+        assert_eq!(bench.state(id).await, Some(Active));
+        bench.set(id, false);
+    }
+    for (id, state) in [("b", Active), ("c", Active), ("a", Disabled)] {
+        assert_eq!(bench.state(id).await, Some(state), "{id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_that_cannot_wait_has_no_answer_and_operators_learn_why() {
+    let bench = Bench::keycloak(ISSUER);
+    let others = bench.client.waiting.try_acquire_many(WAITING_MAX.try_into().unwrap()).unwrap();
+    assert!(matches!(bench.facts("ada").await, AccountFacts::Unanswered(_)));
+    bench.require_fault("too many refreshes wait for it");
+    drop(others);
+    assert_eq!(bench.state("ada").await, Some(Active));
+}
