@@ -27,14 +27,20 @@ impl SignatureCache {
     /// Creates an empty table.
     #[must_use]
     pub fn new() -> Self {
+        Self::with_slots(SLOTS)
+    }
+
+    /// Creates an empty table whose size is a multiple of [`WAYS`].
+    fn with_slots(count: usize) -> Self {
         // The operating system allocates zeroed memory only when it is first written.
-        Self { slots: vec![[0; 32]; SLOTS] }
+        Self { slots: vec![[0; 32]; count] }
     }
 
     /// Remembers a token that this machine signed.
     pub fn remember(&mut self, token: &SignedToken) {
         let digest = sha256(token.as_str().as_bytes());
-        if let Some(slots) = self.slots.get_mut(slots(&digest)) {
+        let range = slots(&digest, self.slots.len());
+        if let Some(slots) = self.slots.get_mut(range) {
             slots.rotate_right(1);
             slots.iter_mut().take(1).for_each(|newest| *newest = digest);
         }
@@ -44,7 +50,10 @@ impl SignatureCache {
     #[must_use]
     pub fn recognise<'a>(&self, jws: &'a UnverifiedJws) -> Option<GenuineJws<'a>> {
         let digest = jws.digest();
-        self.slots.get(slots(&digest))?.contains(&digest).then_some(GenuineJws(jws))
+        self.slots
+            .get(slots(&digest, self.slots.len()))?
+            .contains(&digest)
+            .then_some(GenuineJws(jws))
     }
 }
 
@@ -68,9 +77,9 @@ impl fmt::Debug for SignatureCache {
     }
 }
 
-fn slots(digest: &[u8; 32]) -> Range<usize> {
+fn slots(digest: &[u8; 32], count: usize) -> Range<usize> {
     let [.., high, low] = *digest;
-    let first = usize::from(u16::from_be_bytes([high, low])) / WAYS * WAYS;
+    let first = usize::from(u16::from_be_bytes([high, low])) % count / WAYS * WAYS;
     first..first + WAYS
 }
 
@@ -99,6 +108,13 @@ mod tests {
         assert!(recognised(&signed, &token(1, 1)));
         assert!(!recognised(&signed, &token(2, 1)), "another payload");
         assert!(!recognised(&signed, &token(1, 2)), "another signature");
+    }
+
+    #[test]
+    fn overfilled_cache_recognises_the_newest_tokens_and_no_others() {
+        let mut signed = SignatureCache::with_slots(WAYS);
+        (0..20).for_each(|subject| signed.remember(&token(subject, 1)));
+        assert!((0..40).filter(|subject| recognised(&signed, &token(*subject, 1))).eq(12..20));
     }
 
     #[test]

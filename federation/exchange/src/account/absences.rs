@@ -58,12 +58,19 @@ impl Absence {
 ///
 /// Losing them, as at a restart, only delays a confirmation. Confirmed absences are kept too, so that
 /// they count if a fault reaches one user after the other.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Absences {
     /// Each absence, and the time at which it is forgotten.
     known: BTreeMap<[u8; 32], (Absence, UnixTime)>,
     /// True if too many users have been absent together.
     is_held: bool,
+    capacity: usize,
+}
+
+impl Default for Absences {
+    fn default() -> Self {
+        Self { known: BTreeMap::new(), is_held: false, capacity: ABSENCES_MAX }
+    }
 }
 
 impl Absences {
@@ -102,7 +109,7 @@ impl Absences {
         let since = earlier.and_then(|(absence, _)| absence.since).unwrap_or(now);
         let absence =
             Absence { state, at: now, since: (can_confirm && !self.is_held).then_some(since) };
-        if self.known.len() < ABSENCES_MAX {
+        if self.known.len() < self.capacity {
             self.known.insert(account, (absence, remembered_until(api, now)));
         }
         AccountFacts::Absent(absence)
@@ -143,4 +150,36 @@ impl Absences {
 
 const fn remembered_until(api: &UserApi, now: UnixTime) -> UnixTime {
     now.plus(api.confirm_after).plus(MEMORY)
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_fixtures::region::RegionFiles;
+
+    use super::*;
+
+    const ISSUER: &str = "https://id.example/realms/a";
+
+    #[test]
+    fn an_absence_without_room_is_reported_but_neither_remembered_nor_confirmed() {
+        let table = format!(
+            "[[upstream]]\nname = 'a'\npreset = 'keycloak'\nissuer = '{ISSUER}'\naudience = ['a']\n\
+             user_api = {{ client_id = 'eu', secret_file = 'secret' }}\n"
+        );
+        let upstream = RegionFiles::minimal().append(&table).policy().upstreams.remove(ISSUER);
+        let api = upstream.unwrap().user_api.unwrap();
+        let mut absences = Absences { capacity: 8, ..Absences::default() };
+        let first = UnixTime::from_seconds(1_000);
+        let later = first.plus(api.confirm_after);
+        for now in [first, later] {
+            for n in 0..10 {
+                let facts = absences.note(&api, [n; 32], AccountState::Disabled, true, now);
+                let AccountFacts::Absent(absence) = facts else { panic!("{n} can refresh") };
+                assert!(!absence.is_confirmed(&api, first));
+            }
+        }
+        let remembered =
+            (0..10).filter(|n| absences.note_silence(&api, &[*n; 32], later).is_some());
+        assert!(remembered.eq(0..8));
+    }
 }

@@ -121,6 +121,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_backlog_is_answered_together_also_if_it_exceeds_one_statement() {
+        let store = store().await;
+        let lookups = Lookups::new();
+        let turn = lookups.turn.acquire().await.unwrap();
+        let ids = (0..=u8::MAX).rev();
+        let mut waiting: Vec<_> =
+            ids.clone().map(|n| Box::pin(lookups.find(&*store, [n; 32], NOW))).collect();
+        assert!(waiting.iter_mut().all(|lookup| lookup.now_or_never().is_none()));
+        drop(turn);
+        assert_eq!(waiting.remove(0).await, Ok(None));
+        assert!(lock(&lookups.waiting).is_empty());
+        let expected = ids.skip(1).map(|n| Ok((n < 10).then(|| vec![n])));
+        assert!(join_all(waiting).await.into_iter().eq(expected));
+    }
+
+    #[tokio::test]
     async fn cancelled_request_does_not_cancel_other_lookups() {
         let store = store().await;
         let lookups = Lookups::new();

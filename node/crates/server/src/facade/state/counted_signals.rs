@@ -32,3 +32,20 @@ impl CountedSignals {
         lock(&self.0).try_get_or_insert(key, count).copied()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tokens_within_the_rate_displace_others_which_then_count_again() {
+        let signals = CountedSignals(Mutex::new(LruCache::sparse(NonZeroUsize::new(2).unwrap())));
+        let exceeded = Err(RetryAfter { seconds: 1 });
+        let is_remembered = |n: u8| signals.count_once([n; 32], || exceeded).is_ok();
+        for n in 0..3 {
+            assert_eq!(signals.count_once([n; 32], || Ok(())), Ok(()));
+        }
+        assert!(!(3..9).any(is_remembered));
+        assert_eq!([0, 1, 2].map(is_remembered), [false, true, true]);
+    }
+}

@@ -21,32 +21,42 @@ use exequatur_core::{
 use exequatur_exchange::single_use::Replay;
 use exequatur_platform::sync::lock;
 
-/// The maximum number of remembered proofs: 1,000 requests per second for a minute.
-const PROOFS_MAX: usize = 65_536;
+/// The maximum number of remembered proofs: 10,000 requests per second for a minute, in about 40 MiB.
+/// A higher rate shortens the time by which the clock of a client may be slow.
+const PROOFS_MAX: usize = 600_000;
 /// The number of groups of subjects.
 const GROUPS: usize = 1 << u8::BITS;
+
+/// Half of a proof's digest. A collision could only have a proof refused.
+type ProofId = [u8; 16];
 
 /// The digests of used proofs.
 pub(crate) struct UsedProofs {
     table: Mutex<Table>,
+    capacity: usize,
     /// Assigns subjects to groups. It is random, so that no user can choose the group of another.
     groups: RandomState,
 }
 
 struct Table {
-    used: BTreeSet<[u8; 32]>,
+    used: BTreeSet<ProofId>,
     groups: Vec<Group>,
 }
 
 #[derive(Clone, Default)]
 struct Group {
     /// The proofs with their last valid second, the oldest first.
-    proofs: BinaryHeap<Reverse<(UnixTime, [u8; 32])>>,
+    proofs: BinaryHeap<Reverse<(UnixTime, ProofId)>>,
     /// The last valid second of the newest proof that was dropped.
     dropped: Option<UnixTime>,
 }
 
 impl UsedProofs {
+    fn new(capacity: usize) -> Self {
+        let table = Table { used: BTreeSet::new(), groups: vec![Group::default(); GROUPS] };
+        Self { table: Mutex::new(table), capacity, groups: RandomState::new() }
+    }
+
     /// Remembers a proof that came with a token of `subject`.
     ///
     /// # Errors
@@ -66,11 +76,19 @@ impl UsedProofs {
             let text = "`iat` is no later than that of a proof that this node had no room for";
             return Err(refusal::PROOF_INVALID.because(text));
         }
-        if !used.insert(proof.key) {
+        let id: ProofId = proof.key.first_chunk().copied().unwrap_or_default();
+        if !used.insert(id) {
             return Err(proof.refused());
         }
-        group.proofs.push(Reverse((proof.expires, proof.key)));
-        if used.len() > PROOFS_MAX {
+        // Two for each new proof let the table shrink with the rate. Dropping all expired proofs at
+        // once would hold the lock for long.
+        for _ in 0..2 {
+            if group.has_expired_proof(now) {
+                group.drop_oldest(used);
+            }
+        }
+        group.proofs.push(Reverse((proof.expires, id)));
+        if used.len() > self.capacity {
             table.make_room(now);
         }
         Ok(())
@@ -83,37 +101,37 @@ impl UsedProofs {
 }
 
 impl Table {
-    /// Drops the proofs that have expired, or else the oldest one of the largest group.
+    /// Drops a proof that has expired, or else the oldest one of the largest group.
     fn make_room(&mut self, now: UnixTime) {
-        for group in &mut self.groups {
-            while group.proofs.peek().is_some_and(|Reverse((expires, _))| *expires < now) {
-                group.drop_oldest(&mut self.used);
-            }
-            // The group may have been much larger.
-            group.proofs.shrink_to(4 * group.proofs.len());
-        }
-        if self.used.len() > PROOFS_MAX
-            && let Some(largest) = self.groups.iter_mut().max_by_key(|group| group.proofs.len())
-        {
-            largest.drop_oldest(&mut self.used);
+        let groups = self.groups.iter_mut();
+        let loser = groups.max_by_key(|group| (group.has_expired_proof(now), group.proofs.len()));
+        if let Some(group) = loser {
+            group.drop_oldest(&mut self.used);
         }
     }
 }
 
 impl Group {
-    fn drop_oldest(&mut self, used: &mut BTreeSet<[u8; 32]>) {
-        if let Some(Reverse((expires, key))) = self.proofs.pop() {
-            used.remove(&key);
+    fn has_expired_proof(&self, now: UnixTime) -> bool {
+        self.proofs.peek().is_some_and(|Reverse((expires, _))| *expires < now)
+    }
+
+    fn drop_oldest(&mut self, used: &mut BTreeSet<ProofId>) {
+        if let Some(Reverse((expires, id))) = self.proofs.pop() {
+            used.remove(&id);
             // Also for an expired proof: it would be valid again if the clock were set back.
             self.dropped = Some(expires);
+        }
+        // The group may have been much larger.
+        if self.proofs.capacity() > 4 * self.proofs.len() {
+            self.proofs.shrink_to(2 * self.proofs.len());
         }
     }
 }
 
 impl Default for UsedProofs {
     fn default() -> Self {
-        let table = Table { used: BTreeSet::new(), groups: vec![Group::default(); GROUPS] };
-        Self { table: Mutex::new(table), groups: RandomState::new() }
+        Self::new(PROOFS_MAX)
     }
 }
 
@@ -124,6 +142,12 @@ mod tests {
     use super::*;
 
     const NOW: UnixTime = UnixTime::from_seconds(1_000);
+    const CAPACITY: usize = 60;
+
+    fn of_another_group(used: &UsedProofs, subject: &str) -> String {
+        let mut names = (0..).map(|number: u32| number.to_string());
+        names.find(|name| used.group_index(name) != used.group_index(subject)).unwrap()
+    }
 
     fn proof(number: usize, expires: u64) -> Replay {
         let key = sha256(&number.to_be_bytes());
@@ -133,12 +157,12 @@ mod tests {
 
     #[test]
     fn a_flood_does_not_make_a_used_proof_valid_again() {
-        let used = UsedProofs::default();
+        let used = UsedProofs::new(CAPACITY);
         assert!(used.use_up(&proof(0, 1_059), "ada", NOW).is_ok());
-        for number in 1..=PROOFS_MAX {
+        for number in 1..=CAPACITY {
             assert!(used.use_up(&proof(number, 1_060), "ada", NOW).is_ok());
         }
-        assert_eq!(lock(&used.table).used.len(), PROOFS_MAX);
+        assert_eq!(lock(&used.table).used.len(), CAPACITY);
         for old in [proof(0, 1_059), proof(1, 1_060)] {
             assert!(used.use_up(&old, "ada", NOW).is_err());
         }
@@ -147,12 +171,11 @@ mod tests {
 
     #[test]
     fn future_dated_flood_spares_other_proof_groups() {
-        let used = UsedProofs::default();
-        let mut names = (0..).map(|number: u32| number.to_string());
-        let other = names.find(|name| used.group_index(name) != used.group_index("eve")).unwrap();
+        let used = UsedProofs::new(CAPACITY);
+        let other = of_another_group(&used, "eve");
         assert!(used.use_up(&proof(0, 1_060), &other, NOW).is_ok());
-        let flood = (1..PROOFS_MAX + 9).map(|n| used.use_up(&proof(n, 1_120), "eve", NOW));
-        assert_eq!(flood.flatten().count(), PROOFS_MAX);
+        let flood = (1..CAPACITY + 9).map(|n| used.use_up(&proof(n, 1_120), "eve", NOW));
+        assert_eq!(flood.flatten().count(), CAPACITY);
         let replayed = used.use_up(&proof(0, 1_060), &other, NOW);
         assert_eq!(replayed.unwrap_err().id, refusal::PROOF_REPLAYED);
         assert!(used.use_up(&proof(usize::MAX, 1_060), &other, NOW).is_ok());
@@ -160,12 +183,43 @@ mod tests {
 
     #[test]
     fn expired_proofs_make_room_first() {
-        let used = UsedProofs::default();
-        for number in 0..PROOFS_MAX {
-            assert!(used.use_up(&proof(number, 1_000), &number.to_string(), NOW).is_ok());
+        let used = UsedProofs::new(CAPACITY);
+        let other = of_another_group(&used, "ada");
+        assert!(used.use_up(&proof(0, 1_000), &other, NOW).is_ok());
+        let later = UnixTime::from_seconds(1_001);
+        // Ada's group is the largest. If it lost a proof, it would refuse the last of these.
+        for number in 1..=CAPACITY + 1 {
+            assert!(used.use_up(&proof(number, 1_060), "ada", later).is_ok());
+        }
+    }
+
+    #[test]
+    fn the_table_shrinks_with_the_rate() {
+        let used = UsedProofs::new(CAPACITY);
+        for number in 0..20 {
+            assert!(used.use_up(&proof(number, 1_000), "ada", NOW).is_ok());
         }
         let later = UnixTime::from_seconds(1_001);
-        assert!(used.use_up(&proof(usize::MAX, 1_001), "ada", later).is_ok());
-        assert_eq!(lock(&used.table).used.len(), 1);
+        for number in 20..30 {
+            assert!(used.use_up(&proof(number, 1_060), "ada", later).is_ok());
+        }
+        assert_eq!(lock(&used.table).used.len(), 10);
+        assert!(used.use_up(&proof(0, 1_000), "ada", NOW).is_err(), "the clock was set back");
+    }
+
+    #[test]
+    fn ten_times_the_rate_refuses_only_proofs_of_slow_clocks() {
+        let used = UsedProofs::new(CAPACITY);
+        let rate = CAPACITY / 6;
+        let mut numbers = 0..;
+        for second in 1_000..1_030 {
+            let now = UnixTime::from_seconds(second);
+            let mut send = |slow: u64| {
+                used.use_up(&proof(numbers.next().unwrap(), second + 60 - slow), "ada", now).is_ok()
+            };
+            assert!((0..rate).all(|_| send(0)));
+            assert!(send(3));
+            assert!(second < 1_010 || !send(10));
+        }
     }
 }
