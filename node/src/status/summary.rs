@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use exequatur_admin_api::model::{
     ArchiveOverview, ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview,
-    TransmitterOverview, TrialOverview,
+    TrafficOverview, TransmitterOverview, TrialOverview,
 };
 use exequatur_admin_api::status::text::{
     describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
@@ -73,6 +73,9 @@ pub(super) fn write(
     let name = name.unwrap_or_default();
     writeln!(out, "\nthis is {name}node {} of {}", status.node, printable(&status.region))?;
     write_faults(out, &overview.faults)?;
+    for line in overview.traffic.iter().flat_map(TrafficOverview::describe) {
+        writeln!(out, "{line}")?;
+    }
     overview.agreements.iter().try_for_each(|open| write_open(open, out))?;
     overview
         .configuration

@@ -416,6 +416,59 @@ pub struct Overview {
     pub archives: Vec<ArchiveOverview>,
     /// The erasures of persons that are not complete.
     pub erasures: ErasureOverview,
+    /// The present traffic of that node alone, or `None` in the first seconds after its start.
+    pub traffic: Option<TrafficOverview>,
+}
+
+/// What one machine has answered in about the last minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficOverview {
+    /// The time that the counts cover, in milliseconds. It is shorter in the node's first minute.
+    pub window_ms: u64,
+    /// The endpoints that had requests, by the name that they have in metrics.
+    pub endpoints: BTreeMap<String, EndpointTraffic>,
+    /// The cache of swapped tokens and checked regional tokens.
+    pub cache: CacheOverview,
+}
+
+/// The recent requests of one endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EndpointTraffic {
+    /// Their number, with the refused ones.
+    pub requests: u64,
+    /// The numbers of the refused ones, by error id.
+    pub refusals: BTreeMap<String, u64>,
+    /// Their response times. Requests that no endpoint has answered have none.
+    pub latency: Option<Latency>,
+}
+
+/// Response times inside the node. Each is the upper limit of a histogram's bucket in microseconds, or
+/// `None` if the time is above all limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Latency {
+    /// The time within which half of the requests were answered.
+    pub median_micros: Option<u32>,
+    /// The time within which 99 % of the requests were answered.
+    pub p99_micros: Option<u32>,
+}
+
+/// The recent use and the present size of a machine's cache of tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CacheOverview {
+    /// The number of recent lookups that found a valid entry.
+    pub hits: u64,
+    /// The number of recent lookups that found none.
+    pub misses: u64,
+    /// The number of entries that were recently removed for lack of room.
+    pub evictions: u64,
+    /// The present number of entries.
+    pub entries: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// The size in bytes above which entries are evicted.
+    pub capacity_bytes: u64,
+    /// True if entries were evicted during at least half of the last minute.
+    pub is_too_small: bool,
 }
 
 /// The erasures of persons that are not complete, in an overview.
@@ -641,6 +694,8 @@ pub struct NodeSummary {
     pub stand_in_faults: BTreeMap<String, BTreeSet<StandInFault>>,
     /// True if its disk has no space for entries of the ledger.
     pub is_disk_full: bool,
+    /// True if its cache of tokens keeps evicting entries for lack of room.
+    pub is_cache_too_small: bool,
     /// The regions whose users it serves now.
     pub serves_for: BTreeSet<String>,
     /// What has reached it at its address for each region that it is a stand-in for.

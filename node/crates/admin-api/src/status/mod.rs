@@ -9,6 +9,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod traffic;
 mod verdict;
 
 pub use self::{
@@ -16,5 +17,6 @@ pub use self::{
     outlook::{Outlook, due_evacuation},
     page::Observation,
     step::{Action, NextStep, Place},
+    traffic::TrafficWindow,
     verdict::Verdict,
 };

@@ -18,7 +18,7 @@ use super::{
         describe_region, format_duration, format_seconds, quorum, role, warnings, write_open,
     },
 };
-use crate::model::{OpenAgreement, Overview, RegionOverview};
+use crate::model::{OpenAgreement, Overview, RegionOverview, TrafficOverview};
 
 /// The age in seconds from which an observation says nothing about the present.
 const OUTDATED_SECONDS: u64 = 30;
@@ -84,6 +84,7 @@ impl Observation {
             "drawing": Drawing::new(overview),
             "regions": overview.regions.iter().map(|region| self.region(region)).collect::<Value>(),
             "borders": overview.borders,
+            "traffic": overview.traffic.as_ref().map(TrafficOverview::page_values),
             "keys": overview.signing_keys,
             "revision": revision.map(|revision| json!({ "number": revision.number, "at": revision.at })),
             "trial": trial.filter(|trial| trial.withdrawn.is_none()).map(|trial| json!({

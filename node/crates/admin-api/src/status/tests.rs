@@ -20,11 +20,12 @@ use super::{
     degradation::tests::{healthy_status, voter},
     due_evacuation,
     text::{describe_balancer, describe_node, describe_region, warnings, write_open},
+    traffic::tests::busy,
 };
 use crate::model::{
     Arrivals, BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview,
-    NodeSummary, OpenAgreement, Overview, RegionLoss, RegionOverview, Subject, TrialOverview,
-    TrialPart, WaitingRequest,
+    KeyOverview, NodeSummary, OpenAgreement, Overview, RegionLoss, RegionOverview, Subject,
+    TrafficOverview, TrialOverview, TrialPart, WaitingRequest,
 };
 
 const NOW: UnixTime = UnixTime::from_seconds(1_000);
@@ -1051,6 +1052,62 @@ fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
     let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
     for text in ["Something needs attention", request, border, "if eu is lost: us takes over"] {
         assert!(page.contains(text), "{text} is missing in {page}");
+    }
+}
+
+#[test]
+fn a_small_cache_is_a_warning_on_every_machine_and_degrades_nothing() {
+    let verdict = |scene: &Scene| Verdict::new(&scene.status, &scene.overview, NOW);
+    let scene = Scene::seen_by("us-1", |scene| {
+        scene.summary("eu-3").is_cache_too_small = true;
+        scene.summary("eu-2").is_cache_too_small = true;
+    });
+    assert_eq!(verdict(&scene), verdict(&Scene::seen_by("us-1", |_| {})));
+    let expected = "the cache of tokens is too small on eu-2, eu-3, so it keeps evicting valid tokens: \
+                    raise `limits.cache_mib` and the memory limit there and restart the node, or add \
+                    machines to eu";
+    assert_eq!(warnings(&scene.overview, NOW), [expected]);
+    let Scene { status, overview } = scene;
+    let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
+    assert!(page.contains("raise <code>limits.cache_mib</code>"), "{page}");
+}
+
+#[test]
+fn the_page_shows_the_traffic_of_its_own_machine() {
+    let idle = TrafficOverview { window_ms: 6_000, ..TrafficOverview::default() };
+    let of_gateway = [
+        "<dt>Requests a second</dt><dd>33</dd>",
+        "<td>1 %</td><td>≤ 50 µs</td><td>≤ 3.2 ms</td>",
+        "<tr><td>20</td><td><code>home_region_elsewhere</code></td><td>verify</td>",
+        "<tr class=\"bad\"><td>20</td><td><code>overloaded</code></td><td>unrouted</td>",
+        "<dt>Cache hits</dt><dd>97 %</dd>",
+        "<dd>2.8 of 224 MiB</dd>",
+    ];
+    for (traffic, texts) in [
+        (None, &["The node has just started"][..]),
+        (Some(idle), &["The last 6 s on this machine alone", "<dt>Cache hits</dt><dd>–</dd>"][..]),
+        (Some(busy()), &of_gateway[..]),
+    ] {
+        let Scene { status, overview } = Scene::seen_by("eu-2", |_| {});
+        let overview = Overview { traffic, ..overview };
+        let page = Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap();
+        for text in texts.iter().copied().chain(["Traffic of eu-2"]) {
+            assert!(page.contains(text), "{text} is missing in {page}");
+        }
+    }
+}
+
+#[test]
+fn the_page_has_ids_only_behind_a_fold() {
+    let Scene { status, overview } = Scene::seen_by("eu-1", |scene| {
+        let purpose = "access_token".to_owned();
+        let key = KeyOverview { purpose, kid: "the-id-of-a-key".to_owned(), rotation_due: None };
+        scene.overview.signing_keys.push(key);
+    });
+    let page = Observation { at: NOW, status, overview }.to_html(NOW, true).unwrap();
+    let (shown, folded) = page.split_once("<details>").unwrap();
+    for value in ["the-id-of-a-key".to_owned(), id("eu-2")] {
+        assert!(folded.contains(&value) && !shown.contains(&value), "{value} in {page}");
     }
 }
 

@@ -92,8 +92,8 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     printable(&parts.join("; "))
 }
 
-/// Returns what needs attention about failovers and borders although no line of a region shows it: requests
-/// that wait, further stand-ins that are not ready, and borders that expire.
+/// Returns what needs attention although no line of a region shows it: requests that wait, further
+/// stand-ins that are not ready, borders that expire, and caches that are too small.
 #[must_use]
 pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
     let mut found = Vec::new();
@@ -121,7 +121,24 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
     found.extend(
         migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
     );
+    found.extend(overview.regions.iter().filter_map(|home| describe_small_caches(home, overview)));
     found.iter().map(|warning| printable(warning)).collect()
+}
+
+/// Names the machines of a region whose cache of tokens is too small, with the next step.
+fn describe_small_caches(region: &RegionOverview, overview: &Overview) -> Option<String> {
+    let small = region.nodes.iter().filter_map(|(node, summary)| {
+        summary.as_ref().filter(|summary| summary.is_cache_too_small).map(|_| node)
+    });
+    let small: Vec<&String> = small.collect();
+    (!small.is_empty()).then(|| {
+        format!(
+            "the cache of tokens is too small on {}, so it keeps evicting valid tokens: raise \
+             `limits.cache_mib` and the memory limit there and restart the node, or add machines to {}",
+            labels(small, &overview.names()),
+            region.region
+        )
+    })
 }
 
 /// Says for each stand-in of the region `own` when a drill last proved that the balancer reaches it. No node

@@ -10,8 +10,11 @@ use std::{
     time::Duration,
 };
 
-use exequatur_admin_api::model::{
-    Arrivals, ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview,
+use exequatur_admin_api::{
+    model::{
+        Arrivals, ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview, TrafficOverview,
+    },
+    status::TrafficWindow,
 };
 use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, outage, waiting_requests};
@@ -40,7 +43,8 @@ use crate::{
     revision::ActiveRevision,
 };
 
-/// The interval at which the metrics and the health check of other regions are updated.
+/// The interval at which the metrics and the health check of other regions are updated, and at which
+/// this machine's traffic is read.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// The time without an answer after which operators see a region as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -69,6 +73,7 @@ pub(crate) struct FederationWatch {
     pub(crate) contacts: Arc<RegionContacts>,
     /// The last name of each member's machine, by node id. A lost region reports no names.
     names: Mutex<BTreeMap<String, MachineName>>,
+    traffic: Mutex<TrafficWindow>,
 }
 
 impl FederationWatch {
@@ -96,6 +101,7 @@ impl FederationWatch {
             started_at: clock.now(),
             contacts: RegionContacts::new(Arc::clone(clock)),
             names: Mutex::default(),
+            traffic: Mutex::default(),
         });
         // Consensus must not keep the parts of a node that stops.
         let source = Arc::downgrade(&watch);
@@ -116,10 +122,12 @@ impl FederationWatch {
         let failed = self.health.faults().into_iter().filter(|fault| !fault.is_met);
         let checkpoint = &state.metrics.checkpoints;
         let covered = checkpoint.records.get().unsigned_abs();
+        let is_cache_too_small = lock(&self.traffic).is_cache_too_small();
         let mut summary = NodeSummary {
             revision: self.announcement.borrow().and_then(|announcement| announcement.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
             is_disk_full: self.consensus.disk_shortage().is_some(),
+            is_cache_too_small,
             unanchored_records: state.audit.head().size.saturating_sub(anchored),
             checkpoint_records: (covered > 0).then_some(covered),
             checkpoint_cosignatures: checkpoint.cosignatures.get().unsigned_abs(),
@@ -158,6 +166,11 @@ impl FederationWatch {
             summary.stand_in_faults.insert(home, other.stand_in_readiness());
         }
         summary
+    }
+
+    /// Returns this machine's traffic in the last minute. Other nodes do not get it.
+    pub(crate) fn traffic(&self) -> Option<TrafficOverview> {
+        lock(&self.traffic).overview()
     }
 
     fn answer(&self, with_figures: bool) -> Answer {
@@ -246,12 +259,15 @@ impl FederationWatch {
         self.loss(&self.consensus.ledger(), region).is_some()
     }
 
-    /// Keeps the metrics and the health check of silent regions up to date. Never returns.
+    /// Keeps this machine's traffic, and the metrics and the health check of silent regions, up to date.
+    /// Never returns.
     pub(crate) async fn run(self: Arc<Self>, metrics: Arc<Metrics>) -> Infallible {
         let mut due = every(REPORT_EVERY);
         let own = self.consensus.own().region;
         loop {
             due.tick().await;
+            let reading = metrics.read_traffic();
+            lock(&self.traffic).record(self.clock.monotonic(), reading);
             let ledger = self.consensus.ledger();
             let mut silent = Vec::new();
             let others: Vec<_> = ledger

@@ -55,6 +55,7 @@ impl Reporter {
             backup: backups.overview(),
             archives: self.archives(),
             erasures: eraser.overview(),
+            traffic: federation.traffic(),
         }
     }
 

@@ -11,10 +11,13 @@ mod connections;
 mod drills;
 mod failover;
 mod health_checks;
+mod reading;
 mod regions;
 mod requests;
+mod response_times;
 mod spans;
 mod status_lists;
+mod token_cache;
 mod view;
 
 use std::{fmt, sync::atomic::AtomicU64};
@@ -36,13 +39,16 @@ pub use self::connections::ConnectionMeters;
 pub use self::drills::DrillMeters;
 pub use self::failover::{FailoverMeters, GaugeSet};
 pub use self::health_checks::HealthCheckMeters;
+pub use self::reading::{CacheReading, EndpointReading, TrafficReading};
 pub use self::regions::RegionMeters;
 pub use self::requests::{Endpoint, RequestMeters, Tally};
+pub use self::response_times::{RESPONSE_BUCKETS, RESPONSE_MICROS};
 pub use self::spans::SpanMeters;
 pub use self::status_lists::StatusListMeters;
+pub use self::token_cache::TokenCacheMeters;
 pub use self::view::{ProbeMeters, ViewMeters, ViewStateLabel};
 
-/// The upper limit of the first latency bucket, in seconds. Only cache hits are faster.
+/// The upper limit of the first latency bucket of signatures and commits, in seconds.
 const LATENCY_SECONDS_MIN: f64 = 0.000_1;
 
 /// The number of latency buckets. Each is twice as large as the one before. The last one ends at
@@ -93,6 +99,8 @@ pub struct Metrics {
     pub status_lists: StatusListMeters,
     /// The metrics of the export of spans.
     pub spans: SpanMeters,
+    /// The size of the cache of tokens, and its evictions.
+    pub token_cache: TokenCacheMeters,
     /// The lookups by cache.
     caches: Family<CacheLabels, Counter>,
     upstream_fetches: Family<UpstreamLabels, Counter>,
@@ -209,6 +217,7 @@ impl Metrics {
             probes: ProbeMeters::register(r),
             status_lists: StatusListMeters::register(r),
             spans: SpanMeters::register(r),
+            token_cache: TokenCacheMeters::register(r),
             caches: add(r, "cache_lookups", "Cache lookups by cache and result"),
             upstream_fetches: add(r, "upstream_fetches", "Fetches from global issuers by outcome"),
             security_events: add(r, "security_events", "Acknowledged events by upstream and type"),
@@ -439,6 +448,24 @@ mod tests {
     }
 
     #[test]
+    fn response_times_tell_a_check_of_50_microseconds_from_its_neighbours() {
+        let metrics = Metrics::new();
+        for micros in [25, 50, 51, 204_800, 9_795_074] {
+            metrics.requests.answered(Endpoint::Verify, None, Duration::from_micros(micros));
+        }
+        let text = metrics.text().unwrap();
+        let buckets =
+            [("0.000025", 1), ("0.00005", 2), ("0.000075", 3), ("0.2048", 4), ("+Inf", 5)];
+        let buckets = buckets.map(|(limit, count)| {
+            format!(r#"exequatur_request_seconds_bucket{{le="{limit}",endpoint="verify"}} {count}"#)
+        });
+        let sum = r#"exequatur_request_seconds_sum{endpoint="verify"} 10.0"#;
+        for line in buckets.iter().map(String::as_str).chain([sum]) {
+            assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
+        }
+    }
+
+    #[test]
     fn dashboard_metric_names_exist() {
         let metrics = Metrics::new();
         metrics.invariant_violated("I-R1");
@@ -456,6 +483,10 @@ mod tests {
             "exequatur_certificate_not_after_seconds 0",
             "exequatur_peer_certificate_not_after_seconds 0",
             "exequatur_sign_pending 0",
+            "exequatur_token_cache_bytes 0",
+            "exequatur_token_cache_capacity_bytes 0",
+            "exequatur_token_cache_entries 0",
+            "exequatur_token_cache_evictions_total 0",
             "exequatur_audit_records_total 0",
         ] {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");

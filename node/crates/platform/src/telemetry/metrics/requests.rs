@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 use exequatur_core::refusal::{ACCOUNT_IN_DOUBT, HOME_REGION_NEEDED, RefusalId};
 use prometheus_client::{
     encoding::EncodeLabelSet,
-    metrics::{counter::Counter, family::Family, histogram::Histogram},
+    metrics::{counter::Counter, family::Family},
     registry::Registry,
 };
 
-use super::{add, latency};
+use super::{EndpointReading, add, response_times::ResponseTimes};
 use crate::sync::lock;
 
 /// The outcome label of a request that was not refused.
@@ -75,6 +75,22 @@ impl RequestMeters {
         Tally { served: ok.get(), failed: failed.get() + drilled.get() }
     }
 
+    /// Copies the counts of each endpoint, by its name.
+    pub(super) fn read(&self) -> BTreeMap<&'static str, EndpointReading> {
+        let read = |endpoint: Endpoint| {
+            let EndpointMeters { ok, seconds, .. } = self.meters(endpoint);
+            let endpoint = endpoint.name();
+            // A family cannot list its series.
+            let refusals = RefusalId::catalogue().map(RefusalId::as_str).filter_map(|outcome| {
+                let count = self.outcomes.get(&RequestLabels { endpoint, outcome })?.get();
+                Some((outcome, count))
+            });
+            let refusals = refusals.collect();
+            (endpoint, EndpointReading { served: ok.get(), refusals, times: seconds.counts() })
+        };
+        Endpoint::ALL.into_iter().map(read).collect()
+    }
+
     const fn meters(&self, endpoint: Endpoint) -> &EndpointMeters {
         match endpoint {
             Endpoint::Token => &self.token,
@@ -102,7 +118,7 @@ impl RequestMeters {
     /// Counts a finished request. `refusal` is the reason if it was refused.
     pub fn answered(&self, endpoint: Endpoint, refusal: Option<RefusalId>, took: Duration) {
         let meters = self.meters(endpoint);
-        meters.seconds.observe(took.as_secs_f64());
+        meters.seconds.observe(took);
         match refusal {
             None => meters.ok.inc(),
             Some(refusal) => {
@@ -116,7 +132,7 @@ impl RequestMeters {
     /// Counts a request that a drill has refused on purpose. It uses no error budget.
     pub fn refused_by_drill(&self, endpoint: Endpoint, refusal: RefusalId, took: Duration) {
         let meters = self.meters(endpoint);
-        meters.seconds.observe(took.as_secs_f64());
+        meters.seconds.observe(took);
         meters.drilled.inc();
         let labels = RequestLabels { endpoint: endpoint.name(), outcome: refusal.as_str() };
         self.outcomes.get_or_create(&labels).inc();
@@ -138,8 +154,7 @@ impl RequestMeters {
             "Requests with status 500 or more, except those of drills, of accounts in doubt, and those \
              that only a home region could answer",
         );
-        let seconds = Family::new_with_constructor(latency as fn() -> Histogram);
-        registry.register("request_seconds", "Response time by endpoint", seconds.clone());
+        let seconds = add(registry, "request_seconds", "Response time by endpoint");
         let of = |endpoint| EndpointMeters::resolve(&outcomes, &failures, &seconds, endpoint);
         Self {
             token: of(Endpoint::Token),
@@ -160,6 +175,20 @@ impl RequestMeters {
 }
 
 impl Endpoint {
+    const ALL: [Self; 11] = [
+        Self::Token,
+        Self::Introspect,
+        Self::Verify,
+        Self::Revoke,
+        Self::Logout,
+        Self::SecurityEvents,
+        Self::GlobalRevocation,
+        Self::StatusLists,
+        Self::RevocationFeed,
+        Self::Document,
+        Self::Unrouted,
+    ];
+
     /// Returns the name in metrics and records.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -191,7 +220,7 @@ pub struct Tally {
 #[derive(Debug)]
 struct EndpointMeters {
     ok: Counter,
-    seconds: Histogram,
+    seconds: ResponseTimes,
     failed: Counter,
     /// The requests that a drill has refused. No metric of its own shows them.
     drilled: Counter,
@@ -201,7 +230,7 @@ impl EndpointMeters {
     fn resolve(
         outcomes: &Family<RequestLabels, Counter>,
         failures: &Family<EndpointLabels, Counter>,
-        seconds: &Family<EndpointLabels, Histogram, fn() -> Histogram>,
+        seconds: &Family<EndpointLabels, ResponseTimes>,
         endpoint: Endpoint,
     ) -> Self {
         let endpoint = endpoint.name();
