@@ -375,6 +375,16 @@ groups:
           summary: "{{ $labels.instance }} closes connections at its limit"
           runbook: operations.md#requests-are-slow
 
+      # A single burst of tokens evicts some entries too, and leaves the range before the alert fires.
+      - alert: ExequaturCacheTooSmall
+        expr: increase(exequatur_token_cache_evictions_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps evicting valid tokens from its cache"
+          description: "Raise `limits.cache_mib` and the memory limit, and restart the node. Or add machines."
+          runbook: operations.md#the-cache-of-tokens-is-too-small
+
       - alert: ExequaturHandlerPanicked
         expr: increase(exequatur_handler_panics_total[1h]) > 0
         labels: { severity: warning }

@@ -21,7 +21,7 @@ from worker import ADDRESS, PODS
 
 PAGE = TOP / "node/docs/kubernetes.md"
 PASSWORD = "password-of-the-database"
-QUOTA = "requests.cpu=1,requests.memory=1Gi,limits.cpu=8,limits.memory=2Gi"
+QUOTA = "requests.cpu=1,requests.memory=3Gi,limits.cpu=8,limits.memory=4Gi"
 SHRINK_REFUSAL = "the region has 3 pods"
 # Ends a command that waits for pods which never start.
 SECONDS_MAX = 240

@@ -367,7 +367,7 @@ catalogue! {
         "Send it to the endpoint of that region's own metadata.";
     RATE_LIMITED = "rate_limited", 429 TemporarilyUnavailable,
         "The client or the transmitter of security events exceeds its request rate.",
-        "Wait as `Retry-After` says, or raise `rate` of the client or of `security_events`.";
+        "Wait as `Retry-After` says, or raise the limit. The node's log names a client's `rate` or `check_rate`, and a transmitter has `security_events.rate`.";
     OVERLOADED = "overloaded", 503 TemporarilyUnavailable,
         "The node is overloaded.",
         "Repeat the request after `Retry-After`.";

@@ -87,6 +87,10 @@ pub struct Authorization {
     pub(crate) granted: Option<String>,
     /// The names of the conditions that have restricted the token.
     pub conditions: Vec<String>,
+    /// The time from which the same request may be decided differently because the login has grown older, or
+    /// `None` if no limit of its age applies. The token may be valid for longer, but a cache must not
+    /// return it for a new request from then on.
+    pub holds_until: Option<UnixTime>,
     /// The names of the claims that could not be read. No condition that applies reads them.
     pub unreadable: Vec<String>,
 }

@@ -3,9 +3,14 @@
 //! This is the last step that depends on the request, so it sees the scopes, the lifetime and the
 //! claims that the other rules allow. It can only restrict them.
 
-use exequatur_core::refusal::{self, Refusal};
+use exequatur_core::{
+    refusal::{self, Refusal},
+    time::UnixTime,
+};
 use exequatur_policy::{
-    conditions::{ConditionPolicy, Effect, Facts, LoginFacts, Principal, RequestedTarget},
+    conditions::{
+        ConditionPolicy, Conditions, Effect, Facts, LoginFacts, Principal, RequestedTarget,
+    },
     trust::Upstream,
 };
 
@@ -13,7 +18,7 @@ use crate::{
     authorization::{ExchangeOrigin, Origin, TokenContent},
     checks::{
         TokenTarget,
-        authentication::{Floor, Login, methods},
+        authentication::{Floor, Login, methods, too_old_from},
     },
     context::IssueContext,
     foreign::CLOCK_SLACK,
@@ -31,16 +36,25 @@ struct Subject<'a> {
     orders: Vec<&'a [String]>,
 }
 
-/// Restricts a token by the conditions that apply. Also returns their names.
+/// The content of a token after the conditions.
+pub(crate) struct RestrictedContent {
+    pub(crate) content: TokenContent,
+    /// The names of the policies that apply.
+    pub(crate) conditions: Vec<String>,
+    /// The time from which the age of the login may lead to another result.
+    pub(crate) holds_until: Option<UnixTime>,
+}
+
+/// Restricts a token by the conditions that apply.
 pub(crate) fn restrict(
     context: &IssueContext<'_>,
     target: TokenTarget<'_>,
     content: TokenContent,
     origin: &Origin,
-) -> Result<(TokenContent, Vec<String>), Refusal> {
+) -> Result<RestrictedContent, Refusal> {
     let conditions = &context.policy.conditions;
     if conditions.is_empty() {
-        return Ok((content, Vec::new()));
+        return Ok(RestrictedContent { content, conditions: Vec::new(), holds_until: None });
     }
     let subject = Subject::from_origin(context, origin);
     let claims = match origin {
@@ -84,13 +98,29 @@ pub(crate) fn restrict(
         checked.map_err(|refusal| refusal.with_party(name))?;
     }
     let names = applying.iter().map(|policy| policy.name.clone()).collect();
+    let holds_until = holds_until(conditions, &applying, &subject.login, context.now);
     let restricted = applying.into_iter().try_fold(content, |content, policy| {
         apply_effect(context, content, &policy.effect).ok_or_else(|| {
             let text = format!("the policy `{}` leaves no scope", policy.name);
             refusal::CONDITION_NOT_MET.because(text)
         })
     });
-    Ok((restricted?, names))
+    Ok(RestrictedContent { content: restricted?, conditions: names, holds_until })
+}
+
+/// Returns the time at which the login exceeds the `max_age` of a policy that applies, or reaches an age at
+/// which other policies may apply, whichever is first.
+fn holds_until(
+    conditions: &Conditions,
+    applying: &[&ConditionPolicy],
+    login: &Login<'_>,
+    now: UnixTime,
+) -> Option<UnixTime> {
+    let time = login.time?;
+    let limits = applying.iter().filter_map(|policy| policy.effect.max_age);
+    let compared = conditions.next_age_limit(now.since(time));
+    let compared = compared.map(|age| UnixTime::from_seconds(time.seconds().saturating_add(age)));
+    limits.map(|age_max| too_old_from(time, age_max)).chain(compared).min()
 }
 
 /// Shortens the lifetime and removes scopes. Returns `None` if no scope is left.

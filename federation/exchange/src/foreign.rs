@@ -157,6 +157,11 @@ impl ForeignToken {
         ledger.verifying_key(self.source, self.kid, now).is_some()
     }
 
+    /// Returns the key that signed the token.
+    pub(crate) const fn kid(&self) -> KeyThumbprint {
+        self.kid
+    }
+
     /// Returns the region that issued the token.
     #[must_use]
     pub const fn source(&self) -> RegionNumber {

@@ -6,6 +6,7 @@ mod border;
 mod forwarded;
 mod home;
 mod identity;
+mod provider_key;
 mod question;
 
 use exequatur_core::{
@@ -23,15 +24,17 @@ use crate::{
     cause,
     checks::scope,
     failover,
-    introspection::{Introspection, may_ask},
+    introspection::{ActiveClaims, may_ask},
     single_use::Replay,
-    token::{OpaqueToken, OpaqueUse},
+    token::{OpaqueToken, OpaqueUse, TokenId},
 };
 
-pub use advice::{advice, application_of_global, application_of_regional};
+pub(crate) use advice::application_of_regional;
+pub use advice::{advice, application_of_global};
 pub use border::{BorderToken, refusal_of_receiver};
 pub use home::{forwarding_home, other_home_of_global, other_home_of_regional};
 pub use identity::{GatewayEvidence, identify};
+pub use provider_key::ProviderKey;
 pub use question::{PathQuestion, missing_header, of_route, only_client_id, read_swap};
 
 /// The minimum remaining lifetime of a token that a gateway passes on, unless a new token would end
@@ -157,7 +160,7 @@ impl<'policy> CheckedRequirements<'policy> {
         self.scopes.join(" ")
     }
 
-    /// Checks a token against the requirements. `token` is the introspection result for the gateway.
+    /// Checks the claims of a token that is active for the gateway against the requirements.
     /// Returns the replay entry of the request's proof, if there is one. The caller must ensure
     /// that the proof was not used before.
     ///
@@ -165,48 +168,50 @@ impl<'policy> CheckedRequirements<'policy> {
     /// Returns the refusal of the first requirement that the request does not meet.
     pub fn check(
         &self,
-        token: &Introspection,
+        token: &ActiveClaims,
         presented: &Presentation<'_>,
     ) -> Result<Option<Replay>, Refusal> {
-        if let Some(refusal) = token.refusal() {
-            return Err(refusal);
-        }
         // An `[[import]]` limits only the scopes of another region's token, and a gateway need not
         // require any.
-        if token.text("iss") != self.issuer {
+        if token.issuer() != self.issuer {
             return Err(
                 refusal::ACCESS_TOKEN_INVALID.because("`iss` of the token is another region")
             );
         }
         // A gateway may introspect the tokens of several services, so an active token may be for
         // another one.
-        if token.text("aud") != self.resource {
+        if token.audience() != self.resource {
             let text = "`aud` of the token is not the `id` of the `[[resource]]`";
             return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
         }
         let replay = check_binding(token, presented)?;
-        let granted = token.text("scope");
+        let granted = token.scope();
         if self.scopes.iter().any(|scope| !scope::is_named(scope, granted)) {
             let hint = Some(Hint::Scope(self.scope()));
             let text = "`scope` of the token lacks a scope that the gateway requires";
             return Err(Refusal { hint, ..refusal::ACCESS_TOKEN_SCOPE.because(text) });
         }
-        if self.roles.iter().any(|role| token.roles().all(|has| has != role)) {
+        if !self.roles.iter().all(|role| token.has_role(role)) {
             let text = "`roles` of the token lacks a role that the gateway requires";
             return Err(refusal::ACCESS_TOKEN_ROLE.because(text));
         }
         Ok(replay)
     }
 
-    /// Returns the key under which a gateway's regional token for a global token is cached. The
-    /// argument `token` is SHA-256 of the global token.
+    /// Returns the key under which a gateway's regional token for a global token is cached. `token` is
+    /// SHA-256 of the global token, and `situation` has the facts of the request that conditions read.
     #[must_use]
-    pub fn cache_key(&self, gateway: &AuthenticatedClient<'_>, token: &[u8; 32]) -> [u8; 32] {
-        // None of these texts contains a NUL character.
+    pub fn cache_key(
+        &self,
+        gateway: &AuthenticatedClient<'_>,
+        token: &[u8; 32],
+        situation: &str,
+    ) -> [u8; 32] {
         let purpose = self.border.map_or("", |border| &border.purpose);
         let gateway = gateway.client().id.as_str();
-        let names = [gateway, self.issuer, purpose, self.resource, &self.scope()].join("\0");
-        sha256(&[token.as_slice(), names.as_bytes()].concat())
+        let texts = [gateway, self.issuer, purpose, self.resource, &self.scope(), situation];
+        // None of these texts contains a NUL character.
+        sha256(&[token.as_slice(), texts.join("\0").as_bytes()].concat())
     }
 }
 
@@ -232,11 +237,11 @@ pub fn forwarded_url(scheme: &str, host: &str, path: &str) -> Result<String, Ref
 }
 
 fn check_binding(
-    token: &Introspection,
+    token: &ActiveClaims,
     presented: &Presentation<'_>,
 ) -> Result<Option<Replay>, Refusal> {
-    let bound = KeyBinding::from_claims(token.members());
-    match (&bound, presented) {
+    let bound = token.binding();
+    match (bound, presented) {
         (KeyBinding::No, Presentation::Bearer) => Ok(None),
         (KeyBinding::No, Presentation::Dpop { .. }) => {
             let text = "the token was sent as `DPoP`, but it is not bound to a key";
@@ -286,13 +291,24 @@ fn end_of_reuse(issued: &Authorization, expires: UnixTime) -> UnixTime {
     let token = &issued.token;
     let Origin::Exchange(exchanged) = &issued.origin else { return token.issued };
     let ends = exchanged.subject_token.claims().members().get("exp").and_then(numeric_date);
-    // The global token ends then too, so another exchange would yield no longer token.
-    if ends.is_some_and(|ends| ends <= expires) {
-        return expires;
-    }
-    // A short-lived token is used for half of its lifetime.
-    let half = u32::try_from(expires.since(token.issued) / 2).unwrap_or(u32::MAX);
-    expires.minus(SPARE.min(Ttl::from_seconds(half)))
+    // If the global token ends then too, another exchange would yield no longer token.
+    let until = if ends.is_some_and(|ends| ends <= expires) {
+        expires
+    } else {
+        let lifetime = expires.since(token.issued);
+        // A short-lived token is used for half of its lifetime.
+        let used = lifetime - u64::from(SPARE.seconds()).min(lifetime / 2);
+        UnixTime::from_seconds(token.issued.seconds() + used - jitter(&token.id, used))
+    };
+    issued.holds_until.map_or(until, |holds| holds.min(until))
+}
+
+/// Returns the seconds by which a token that could be `used` that long is renewed earlier: up to a
+/// quarter. Otherwise the tokens that fill an empty cache together would all be renewed in the same
+/// second, again and again. The id of a token is random.
+fn jitter(id: &TokenId, used: u64) -> u64 {
+    let digest = sha256(id.as_str().as_bytes());
+    u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()) % (used / 4 + 1)
 }
 
 impl Denial {

@@ -1,6 +1,10 @@
 //! Decides on introspection requests (RFC 7662) and builds the response, signed if requested (RFC
 //! 9701).
 
+mod claims;
+
+use std::{ops::Range, sync::Arc};
+
 use exequatur_core::{
     oauth::TYPS_ACCESS_TOKEN,
     refusal::{self, Refusal, RefusalCause, RefusalId},
@@ -22,12 +26,13 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     authenticate::AuthenticatedClient,
-    binding::{KeyBinding, token_type},
     checks::revocation_check::has_registered_clients,
     foreign::{ForeignToken, KEY_ENDED},
     grants::border_redemption::carried_scopes,
-    token::{HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
+    token::{CompactToken, HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
 };
+
+pub use claims::{ActiveClaims, percent_encode_name};
 
 /// Returns whether a token's member appears in the response. The status reference is omitted,
 /// because it is for offline verifiers, and so are members that are private to the regions.
@@ -57,44 +62,61 @@ const UNSEALED: &str = "the token has no sealed data that this region can read";
 /// 5).
 #[derive(Clone, PartialEq)]
 pub struct Introspection {
-    members: Map<String, Value>,
-    /// The reason why the token is not active. It is not part of the response.
-    cause: Option<&'static str>,
+    /// The error is the reason why the token is not active. It is not part of the response.
+    claims: Result<Arc<ActiveClaims>, &'static str>,
+}
+
+impl ActiveClaims {
+    /// Returns the response about a token of this region, with all its claims.
+    pub(crate) fn of(token: &RegionalToken) -> Self {
+        let answered = token.payload().iter().filter(|(name, _)| is_answered(name));
+        let mut members: Map<String, Value> =
+            answered.map(|(name, value)| (name.clone(), value.clone())).collect();
+        if token.accepted_until() < token.expires() {
+            // Callers keep a response until this time.
+            members.insert("exp".to_owned(), json!(token.accepted_until()));
+        }
+        Self::new(members)
+    }
 }
 
 impl Introspection {
     /// Returns whether the token is active.
     #[must_use]
-    pub fn is_active(&self) -> bool {
-        self.members.get("active") == Some(&Value::Bool(true))
+    pub const fn is_active(&self) -> bool {
+        self.claims.is_ok()
     }
 
     /// Returns whether another time could change the response. A token that is unknown or revoked is
     /// inactive at any time.
     #[must_use]
     pub fn depends_on_clock(&self) -> bool {
-        self.cause.is_none_or(|cause| [EXPIRED, KEY_ENDED, POSTDATED].contains(&cause))
+        matches!(self.claims, Ok(_) | Err(EXPIRED | KEY_ENDED | POSTDATED))
     }
 
-    /// Returns the members of the response.
+    /// Returns the claims of an active token.
+    ///
+    /// # Errors
+    /// The token is not active. The cause of the refusal is for the log, and the caller must not learn
+    /// it (RFC 7662 section 2.2).
+    pub fn claims(&self) -> Result<&ActiveClaims, Refusal> {
+        self.claims.as_deref().map_err(|text| {
+            let cause = RefusalCause::from(*text).at((*text == EXPIRED).then_some("/exp"));
+            refusal::ACCESS_TOKEN_INVALID.because(cause)
+        })
+    }
+
+    /// Returns the response, as the text of a JSON object.
     #[must_use]
-    pub const fn members(&self) -> &Map<String, Value> {
-        &self.members
+    pub fn json(&self) -> &str {
+        self.claims.as_deref().map_or(r#"{"active":false}"#, ActiveClaims::json)
     }
 
-    /// Returns a text member of the response, or an empty text.
+    /// Parses the members of the response.
     #[must_use]
-    pub fn text(&self, name: &str) -> &str {
-        self.members.get(name).and_then(Value::as_str).unwrap_or_default()
-    }
-
-    /// Returns the roles of the subject: the claim `roles` (RFC 9068 section 2.2.3.1), or else
-    /// `realm_access.roles` of a token in Keycloak's shape.
-    pub fn roles(&self) -> impl Iterator<Item = &str> {
-        let of_realm = || self.members.get("realm_access")?.get("roles");
-        let roles = self.members.get("roles").or_else(of_realm);
-        let many = roles.and_then(Value::as_array).into_iter().flatten();
-        roles.into_iter().chain(many).filter_map(Value::as_str)
+    pub fn members(&self) -> Map<String, Value> {
+        // The text was written from an object, and a response without `active` grants nothing.
+        serde_json::from_str(self.json()).unwrap_or_default()
     }
 
     /// Returns the payload of a signed response: `iss`, `aud`, `iat` and the response under
@@ -113,50 +135,31 @@ impl Introspection {
             "aud": caller,
             "iat": now,
             "as_of": as_of,
-            "token_introspection": self.members,
+            "token_introspection": self.members(),
         })
     }
 
-    /// Returns the response for an active token, with all its claims.
-    pub(crate) fn active(token: &RegionalToken) -> Self {
-        let mut members = token.payload().clone();
-        members.retain(|name, _| is_answered(name));
-        if token.accepted_until() < token.expires() {
-            // Callers keep a response until this time.
-            members.insert("exp".to_owned(), json!(token.accepted_until()));
-        }
-        members.insert("active".to_owned(), Value::Bool(true));
-        let token_type = token_type(KeyBinding::from_claims(&members).to());
-        members.insert("token_type".to_owned(), json!(token_type));
-        Self { members, cause: None }
+    /// Returns the response for an active token.
+    pub(crate) fn active(claims: &Arc<ActiveClaims>) -> Self {
+        Self { claims: Ok(Arc::clone(claims)) }
     }
 
     /// Returns the response for a token that is not active. `cause` is for the log.
     #[must_use]
-    pub fn inactive(cause: &'static str) -> Self {
-        let members = Map::from_iter([("active".to_owned(), Value::Bool(false))]);
-        Self { members, cause: Some(cause) }
+    pub const fn inactive(cause: &'static str) -> Self {
+        Self { claims: Err(cause) }
     }
 
     /// Returns the response for a caller that has named its resource, by identifier or short name: a
     /// token for any other resource is not active. Some frameworks never read `aud` of a response.
     #[must_use]
     pub fn restricted_to(self, policy: &RegionPolicy, resource: &str) -> Self {
+        let Ok(claims) = &self.claims else { return self };
         match policy.resource(resource) {
-            _ if !self.is_active() => self,
-            Some(resource) if self.text("aud") == resource.id => self,
+            Some(resource) if claims.audience() == resource.id => self,
             Some(_) => Self::inactive("`aud` is not the `resource` that the request's URL names"),
             None => Self::inactive("`resource` in the request's URL is not a `[[resource]]`"),
         }
-    }
-
-    /// Returns the refusal of a token that is not active. Its cause is for the log, and the caller
-    /// must not learn it (RFC 7662 section 2.2).
-    #[must_use]
-    pub fn refusal(&self) -> Option<Refusal> {
-        let text = self.cause?;
-        let cause = RefusalCause::from(text).at((text == EXPIRED).then_some("/exp"));
-        Some(refusal::ACCESS_TOKEN_INVALID.because(cause))
     }
 }
 
@@ -172,33 +175,35 @@ impl std::fmt::Debug for Introspection {
 pub fn introspect(
     policy: &RegionPolicy,
     caller: &AuthenticatedClient<'_>,
-    token: Option<&RegionalToken>,
+    token: Option<&CompactToken>,
     revocations: &RevocationView,
     now: UnixTime,
 ) -> Introspection {
     let Some(token) = token else { return Introspection::inactive("the token is not known") };
-    let resource = policy.resources.get(token.audience());
+    let resource = policy.resources.get(token.claims.audience());
     // The answer is the same as for an unknown token, so the caller learns nothing about the tokens
     // of other services (RFC 7662 section 2.2).
     if !resource.is_some_and(|resource| may_ask(caller.client(), resource)) {
         return Introspection::inactive(OTHER_AUDIENCE);
     }
     // The removal of a client ends its tokens at once, before its revocation is in the ledger.
-    if !has_registered_clients(policy, token) {
+    let revocable = token.revocable();
+    let ancestors = revocable.as_ref().map(|token| token.ancestors).unwrap_or_default();
+    if !has_registered_clients(policy, token.claims.client_id(), ancestors) {
         let cause = "the client that got the token, or one before it, is no longer registered";
         return Introspection::inactive(cause);
     }
-    if let Some(cause) = inactive_cause(token, &token.revocable(), revocations, now) {
+    if let Some(cause) = inactive_cause(revocable.as_ref(), &token.accepted, revocations, now) {
         return Introspection::inactive(cause);
     }
     // Only a lookup by `jti` could complete it, with which one side could read what the other has
     // stored for any token.
-    if token.signer() != Some(policy.serving_region()) && token.stored_id().is_some() {
+    if token.signer() != Some(policy.serving_region()) && token.is_incomplete {
         return Introspection::inactive(
             "only the other side of a failover has the claims of this wrapped token",
         );
     }
-    Introspection::active(token)
+    Introspection::active(&token.claims)
 }
 
 /// Decides on the response to `caller` about a token of another region. It contains only protocol
@@ -222,7 +227,8 @@ pub fn introspect_foreign(
     if !token.has_valid_key(ledger, now) {
         return Introspection::inactive(KEY_ENDED);
     }
-    if let Some(cause) = inactive_cause(whole, &token.revocable(), revocations, now) {
+    let revocable = whole.sealed().is_ok().then(|| token.revocable());
+    if let Some(cause) = inactive_cause(revocable.as_ref(), &whole.accepted(), revocations, now) {
         return Introspection::inactive(cause);
     }
     // No `[[import]]` accepts details, and the scopes alone may permit more than the token does.
@@ -239,10 +245,7 @@ pub fn introspect_foreign(
     if !scopes.is_empty() {
         members.insert("scope".to_owned(), json!(scopes.join(" ")));
     }
-    members.insert("active".to_owned(), Value::Bool(true));
-    members
-        .insert("token_type".to_owned(), json!(token_type(KeyBinding::from_claims(&members).to())));
-    Introspection { members, cause: None }
+    Introspection::active(&Arc::new(ActiveClaims::new(members)))
 }
 
 /// Returns the response about a text that is not a valid token of this region. `read` is the parsed
@@ -272,24 +275,23 @@ pub fn introspect_unknown(
     })
 }
 
-/// Returns the cause if a token has ended, or may have.
+/// Returns the cause if a token has ended, or may have. `revocable` is `None` if it has no trailer.
 fn inactive_cause(
-    token: &RegionalToken,
-    revocable: &RevocableToken<'_>,
+    revocable: Option<&RevocableToken<'_>>,
+    accepted: &Range<UnixTime>,
     revocations: &RevocationView,
     now: UnixTime,
 ) -> Option<&'static str> {
-    if token.sealed().is_err() {
-        // Without the trailer, nothing shows that a node has issued these claims, and revocations of user,
-        // session and client cannot be checked.
-        Some(UNSEALED)
-    } else if revocations.is_revoked(revocable, now) {
+    // Without the trailer, nothing shows that a node has issued these claims, and revocations of user,
+    // session and client cannot be checked.
+    let Some(revocable) = revocable else { return Some(UNSEALED) };
+    if revocations.is_revoked(revocable, now) {
         // This comes before the expiry, because a node with a wrong clock can still say it.
         Some(REVOKED)
-    } else if token.is_postdated(now) {
+    } else if now < accepted.start {
         Some(POSTDATED)
     } else {
-        (token.accepted_until() <= now).then_some(EXPIRED)
+        (accepted.end <= now).then_some(EXPIRED)
     }
 }
 
@@ -314,7 +316,7 @@ fn accepted_scopes<'k>(
 #[must_use]
 pub fn judge_view(
     policy: &RegionPolicy,
-    token: Option<&RegionalToken>,
+    token: Option<&CompactToken>,
     read: Option<&UnverifiedJws>,
     view: &ViewFacts,
 ) -> Freshness {
@@ -324,11 +326,9 @@ pub fn judge_view(
         let data_scope = if elsewhere { DataScope::Border } else { DataScope::Resident };
         return freshness::judge(&policy.freshness, data_scope, view);
     };
-    let resource = policy.resources.get(token.audience());
+    let resource = policy.resources.get(token.claims.audience());
     let bounds = resource.map_or(&policy.freshness, |resource| &resource.freshness);
-    // Another region can revoke users who crossed a border, and a stand-in its own tokens.
-    let is_shared = token.is_of_guest() || token.is_of_stand_in();
-    let data_scope = if is_shared { DataScope::Border } else { DataScope::Resident };
+    let data_scope = if token.is_shared { DataScope::Border } else { DataScope::Resident };
     freshness::judge(bounds, data_scope, view)
 }
 

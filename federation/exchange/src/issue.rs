@@ -13,7 +13,7 @@ use crate::{
     authorization::{Authorization, Origin, TokenContent},
     cause,
     checks::{TokenTarget, authentication},
-    conditions,
+    conditions::{self, RestrictedContent},
     context::IssueContext,
     party::token_subject,
     sealing::Trailers,
@@ -61,7 +61,15 @@ impl IssueContext<'_> {
         // A login stores the scopes from before the conditions, because these apply again at each
         // refresh.
         let granted = self.login.map(|_| content.scope.clone());
-        let (content, conditions) = conditions::restrict(self, target, content, &origin)?;
+        let RestrictedContent { content, conditions, holds_until } =
+            conditions::restrict(self, target, content, &origin)?;
+        let age_max = match target {
+            TokenTarget::Resource(resource) => resource.auth_age_max,
+            TokenTarget::Beyond(_) => None,
+        };
+        let too_old = content.authentication.time.zip(age_max);
+        let too_old = too_old.map(|(login, age_max)| authentication::too_old_from(login, age_max));
+        let holds_until = holds_until.into_iter().chain(too_old).min();
         let (form, typ, audience, client) = match target {
             TokenTarget::Resource(resource) => {
                 (resource.form, resource.typ, resource.id.as_str(), &self.client.client().id)
@@ -140,6 +148,7 @@ impl IssueContext<'_> {
             continuation: None,
             granted,
             conditions,
+            holds_until,
             unreadable,
         })
     }

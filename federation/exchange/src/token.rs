@@ -1,10 +1,12 @@
 //! Tokens of a region: access tokens (RFC 9068) and border grants, both before they are signed and
 //! when they are introspected, revoked or redeemed.
 
+mod compact;
 mod opaque;
+mod packed;
 mod payload;
 
-use std::{fmt, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc};
 
 use exequatur_core::{
     oauth::{TYP_ACCESS_TOKEN, TYP_BORDER_GRANT, TYP_IDENTITY_ASSERTION, TYPS_ACCESS_TOKEN},
@@ -26,12 +28,15 @@ use exequatur_verify::{
 use serde_json::{Map, Value};
 
 use crate::{
+    authorization::Authorization,
     binding::Confirmation,
     seal::{SealKeys, UnsealError},
     signature_cache::GenuineJws,
 };
 
+pub use compact::CompactToken;
 pub use opaque::{OpaqueOrigin, OpaqueToken, OpaqueUse};
+pub use packed::PackedText;
 
 /// Marks a token about which introspection returns more than the token contains.
 const STORED_CLAIM: &str = "exq_stored";
@@ -272,6 +277,20 @@ impl RegionalToken {
         Self::read(jws.jws(), &TYPS_ACCESS_TOKEN, issuer)
     }
 
+    /// Returns the access token that `signer` has just issued, as a lookup of its text would: opened, and
+    /// with its stored claims. That needs no parser, no decryption and no database.
+    #[must_use]
+    pub fn from_issued(issued: &Authorization, signer: RegionNumber) -> Option<Self> {
+        let token = &issued.token;
+        let key = (token.form != TokenForm::Opaque).then(|| issued.key.as_str());
+        let mut made = Self::from_payload(Arc::new(token.to_payload()), key, &token.issuer)?;
+        if token.form == TokenForm::Wrapped {
+            made = made.complete(token.to_stored()?);
+        }
+        let made = Self { signer: Some(signer), sealed: Ok(issued.trailer.clone()), ..made };
+        (token.kind == TokenKind::AccessToken).then_some(made)
+    }
+
     fn verify_typ(jws: &UnverifiedJws, keys: &JwkSet, typs: &[&str], issuer: &str) -> Option<Self> {
         // A region's own keys always have `kid` and `alg`, so the header does not choose the
         // algorithm.
@@ -459,11 +478,13 @@ impl RegionalToken {
         self.expires.min(issued_at(&self.payload).unwrap_or_default().plus(STAND_IN_TTL_MAX))
     }
 
-    /// Returns whether a stand-in has dated the token later than its clock can be. The limit on the
-    /// lifetime counts from `iat`, so a later one would prolong it.
-    pub(crate) fn is_postdated(&self, now: UnixTime) -> bool {
-        let is_ahead = |issued: UnixTime| issued.since(now) > CLOCKS_APART_MAX;
-        self.is_of_stand_in() && issued_at(&self.payload).is_some_and(is_ahead)
+    /// Returns the period in which regions accept the token. It has a beginning only if a stand-in has
+    /// issued the token: the limit on the lifetime counts from `iat`, so one that is later than the
+    /// stand-in's clock can be would prolong it.
+    pub(crate) fn accepted(&self) -> Range<UnixTime> {
+        let issued = issued_at(&self.payload).filter(|_| self.is_of_stand_in()).unwrap_or_default();
+        let from = issued.seconds().saturating_sub(CLOCKS_APART_MAX);
+        UnixTime::from_seconds(from)..self.accepted_until()
     }
 
     /// Returns the token's status list index.

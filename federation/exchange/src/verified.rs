@@ -101,6 +101,11 @@ impl VerifiedToken {
         end.map_or(expires, |end| numeric_date(end).unwrap_or_default().min(expires))
     }
 
+    /// Returns the key that has verified the signature, if one was checked.
+    pub(crate) fn signing_key(&self) -> Option<&PublicKey> {
+        self.verified_by.as_ref().map(|(key, _)| key)
+    }
+
     /// Returns `typ` of the header.
     pub(crate) fn typ(&self) -> Option<&str> {
         self.typ.as_deref()

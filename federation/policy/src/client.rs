@@ -88,8 +88,10 @@ pub struct Client {
     pub refresh_for: Option<Ttl>,
     /// The client's tenant, if any. The client then gets tokens only for users of that tenant.
     pub tenant: Option<String>,
-    /// The client's request rate limit.
+    /// The limit on the client's requests that cost a signature or a write to the database.
     pub rate: Rate,
+    /// The limit on its checks of tokens, which cost neither.
+    pub check_rate: Rate,
     /// The routes by which the client, as a gateway, may name a service.
     pub routes: Vec<Route>,
     /// The origins of the browser applications whose preflights the exported gateway answers.
@@ -389,8 +391,7 @@ impl SecretHash {
     /// Returns the hash of a secret under a salt.
     #[must_use]
     pub fn compute(salt: [u8; 16], secret: &str) -> Self {
-        let mut input = Zeroizing::new(salt.to_vec());
-        input.extend_from_slice(secret.as_bytes());
+        let input = Zeroizing::new([&salt, secret.as_bytes()].concat());
         Self { salt, hash: sha256(&input) }
     }
 

@@ -43,7 +43,7 @@ pub const EVENT_TYPES: [(&str, &str, EventEffect); 17] = [
 ];
 
 /// An upstream's own effect for some events.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectRule {
     /// A name of [`EVENT_TYPES`].
     pub event: &'static str,

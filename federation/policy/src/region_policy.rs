@@ -108,6 +108,8 @@ pub struct RegionPolicy {
     /// The SHA-256 digest of the region's configuration without machine settings, and of
     /// the federation document. It identifies the policy in audit records.
     pub digest: [u8; 32],
+    /// The SHA-256 digest of the federation document with which the policy was compiled.
+    pub federation_digest: [u8; 32],
     /// The values from which the policy and the node's settings were compiled.
     pub values: Arc<ConfigValues>,
     /// What the node's settings and the copies of other regions' files permit, for comparisons.
@@ -155,7 +157,7 @@ impl TokenForm {
 }
 
 /// A service that accepts this region's tokens.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resource {
     /// The identifier: `resource` of a request and `aud` of a token.
     pub id: String,

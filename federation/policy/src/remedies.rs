@@ -1,7 +1,7 @@
 //! What to change at a provider after a refusal, in the words of the provider's own console.
 
 /// The remedies for one product. Each text follows the cause of a refusal, and may be empty.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Remedies {
     /// The token lacks the region's audience.
     pub audience: &'static str,

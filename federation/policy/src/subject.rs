@@ -68,6 +68,13 @@ impl PairwiseKey {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
     }
 
+    /// Returns whether both keys give the same pseudonyms.
+    #[must_use]
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        // The library does not reveal a key. This label has no other use, so the digest is no secret.
+        self.digest(&["key check"]) == other.digest(&["key check"])
+    }
+
     /// Returns the `sub` of a user for the services of a sector: 43 characters of base64url.
     #[must_use]
     pub fn subject(&self, sector: &str, subject: &Subject<'_>) -> String {

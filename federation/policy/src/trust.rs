@@ -27,7 +27,7 @@ use crate::{
 
 /// An exact issuer whose tokens a region accepts. An `[[upstream]]` becomes one `Upstream` for
 /// each tenant and alias.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upstream {
     /// The name in rules and records.
     pub name: String,
@@ -85,7 +85,7 @@ pub struct Upstream {
 
 /// The sender of security events (OpenID Shared Signals Framework 1.0) and of requests for Global
 /// Token Revocation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transmitter {
     /// The exact `iss` of its tokens.
     pub issuer: String,
@@ -123,7 +123,7 @@ pub enum SubjectFormat {
 }
 
 /// The audience and the age of a provider's token that authenticates a client.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssertionRules {
     /// The values of `aud` that are accepted in place of the region's issuer.
     pub audience: Vec<String>,
@@ -178,7 +178,7 @@ impl Upstream {
 }
 
 /// The locations of data in a provider's tokens. Every pointer is a JSON Pointer into the payload.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// The `typ` header values of an access token, in lower case and without `application/`.
     pub access_typ: Vec<String>,
@@ -440,7 +440,7 @@ impl fmt::Display for Marker {
 }
 
 /// The home regions of an upstream's users and services.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeRegion {
     /// The home region of users.
     pub people: UserHome,
@@ -449,7 +449,7 @@ pub struct HomeRegion {
 }
 
 /// The home region of users.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserHome {
     /// All users of the upstream have the same home region.
     Fixed(RegionId),
@@ -466,7 +466,7 @@ pub enum UserHome {
 }
 
 /// A claim that names home regions.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeClaim {
     /// The location of the claim.
     pub from: Pointer,

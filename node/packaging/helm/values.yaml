@@ -139,9 +139,10 @@ networkPolicy:
   extraIngress: []
 
 # For each container. See "Sizing" in node/docs/production.md, and add twice the size of the ledger to the memory.
+# The request holds a full cache of tokens with the default of `limits.cache_mib`. The limit leaves room for the load.
 resources:
-  requests: { cpu: 100m, memory: 128Mi }
-  limits: { cpu: "2", memory: 512Mi }
+  requests: { cpu: 100m, memory: 448Mi }
+  limits: { cpu: "2", memory: 1Gi }
 
 # The volume with a pod's copy of the ledger. Kubernetes refuses later changes.
 storage:

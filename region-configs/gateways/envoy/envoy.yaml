@@ -131,7 +131,10 @@ static_resources:
                 # Without `authority`, Envoy sends the cluster's name, by which no proxy before the region routes.
                 envoy_grpc: { cluster_name: region, authority: "eu.id.example" }
                 timeout: 5s
-                initial_metadata: [{ key: exequatur-authorization, value: "Basic CREDENTIALS" }]
+                initial_metadata:
+                - { key: exequatur-authorization, value: "Basic CREDENTIALS" }
+                # A balancer chooses the machine by this header, because it does not read the question.
+                - { key: exequatur-affinity, value: "%REQ(dpop?authorization):4096%" }
           - name: after
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua

@@ -80,6 +80,7 @@ MISTAKES = {
     "admin.service.type=ClusterIP": "set `admin.enabled`",
     "tracing.endpoint=https://eu:secret@collector.example": "/tracing/endpoint",
     "balancer.config=global": "export it with --",
+    "resources.limits.memory=256Mi": "needs at least 448Mi",
     "fullnameOverride=Tokens": "must begin with a letter",
 }
 

@@ -95,6 +95,8 @@ pub struct ClientTable<'a> {
     pub auth: String,
     /// A limit such as [`RATE`], or `None` for the default.
     pub rate: Option<&'a str>,
+    /// The same for checks. A lab that is formed with the program of 0.3.0 leaves the key out.
+    pub check_rate: Option<&'a str>,
     /// Its grant types. With `token-exchange`, it presents the tokens of [`AUTHORIZED_PARTY`], and
     /// acts as their subject.
     pub grants: &'a [&'a str],
@@ -120,6 +122,7 @@ impl<'a> ClientTable<'a> {
             id,
             auth,
             rate: None,
+            check_rate: None,
             grants: &["token-exchange"],
             resource: Some(RESOURCE),
             scopes: &[],
@@ -134,6 +137,9 @@ impl Display for ClientTable<'_> {
         writeln!(f, "auth         = {{ {} }}", self.auth)?;
         if let Some(rate) = self.rate {
             writeln!(f, "rate         = {rate}")?;
+        }
+        if let Some(rate) = self.check_rate {
+            writeln!(f, "check_rate   = {rate}")?;
         }
         writeln!(f, "grants       = {:?}", self.grants)?;
         if let Some(resource) = self.resource {
@@ -212,8 +218,8 @@ pub fn service_tables(
     };
     let orders = service(RESOURCE, BILLING);
     let billing = service(BILLING, RESOURCE);
-    let mut client =
-        ClientTable { rate: Some(RATE), ..ClientTable::with_secret(id, client.hash()) };
+    let usual = ClientTable::with_secret(id, client.hash());
+    let mut client = ClientTable { rate: Some(RATE), check_rate: Some(RATE), ..usual };
     let mut rest = String::new();
     if let Some(borders) = borders {
         client.grants = &["token-exchange", "jwt-bearer"];

@@ -26,6 +26,7 @@ tests:
       - { series: 'exequatur_sign_failures_total{instance="eu1"}', values: "0+7x30" }
       - { series: 'exequatur_sign_overloads_total{instance="eu1"}', values: "0x30" }
       - { series: 'exequatur_connections_refused_total{instance="eu1", listener="public"}', values: "0+1x30" }
+      - { series: 'exequatur_token_cache_evictions_total{instance="eu1"}', values: "0+500x30" }
       - { series: 'exequatur_handler_panics_total{instance="eu1"}', values: "0 1x29" }
       # This series begins with the first violation.
       - { series: 'exequatur_invariant_violations_total{instance="eu1", id="I-R1"}', values: "_x9 1x20" }
@@ -80,6 +81,7 @@ tests:
           - { labels: '{alertname="ExequaturLatencyBudgetBurn"}', value: 1 }
           - { labels: '{alertname="ExequaturKeyAccessBudgetBurn"}', value: 1 }
           - { labels: '{alertname="ExequaturConnectionsRefused"}', value: 1 }
+          - { labels: '{alertname="ExequaturCacheTooSmall"}', value: 1 }
           - { labels: '{alertname="ExequaturHandlerPanicked"}', value: 1 }
           - { labels: '{alertname="ExequaturInvariantViolated"}', value: 1 }
           - { labels: '{alertname="ExequaturCertificateExpires"}', value: 1 }
@@ -197,6 +199,18 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="ExequaturCheckpointsLackCosignatures", severity="info"}', value: 1 }
+
+  - name: evictions that go on are a warning, and those of a burst are none
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_token_cache_evictions_total{instance="small"}', values: "0+500x30" }
+      - { series: 'exequatur_token_cache_evictions_total{instance="burst"}', values: "0x26 90000x3" }
+      - { series: 'exequatur_token_cache_evictions_total{instance="restarted"}', values: "0+500x20 0x9" }
+    promql_expr_test:
+      - expr: count by (alertname, instance, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ExequaturCacheTooSmall", instance="small", severity="warning"}', value: 1 }
 
   - name: a healthy node
     interval: 1m

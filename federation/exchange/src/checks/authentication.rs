@@ -98,6 +98,11 @@ pub(crate) fn unreadable_claims(
     all.into_iter().filter_map(|(name, is_unreadable)| is_unreadable.then_some(name))
 }
 
+/// Returns the first time at which [`Floor::check`] finds a login older than `age_max`.
+pub(crate) const fn too_old_from(login: UnixTime, age_max: Ttl) -> UnixTime {
+    login.plus(age_max).plus(Ttl::from_seconds(1))
+}
+
 fn time(members: &Map<String, Value>) -> Option<UnixTime> {
     members.get("auth_time").and_then(trust::login_time)
 }

@@ -64,7 +64,7 @@ pub(crate) fn check_token(
         RevocationStatus::Blocked => return Err(refusal::SUBJECT_BLOCKED.into()),
         RevocationStatus::LoggedOut => return Err(login_revoked()),
     }
-    if !has_registered_clients(policy, token) {
+    if !has_registered_clients(policy, token.client_id(), revocable.ancestors) {
         let text = "the client that got the token, or one before it, is no longer registered";
         return Err(refusal::SUBJECT_TOKEN_REVOKED.because(text));
     }
@@ -77,13 +77,16 @@ pub(crate) fn check_token(
 
 /// Returns whether the client that got a token is registered, and those that got the tokens from
 /// which it was derived. Clients of other regions are not known here.
-pub(crate) fn has_registered_clients(policy: &RegionPolicy, token: &RegionalToken) -> bool {
+pub(crate) fn has_registered_clients(
+    policy: &RegionPolicy,
+    client_id: &str,
+    ancestors: &[Ancestor],
+) -> bool {
     let is_registered = |ancestor: &Ancestor| {
         ancestor.client.region != Some(policy.region_number)
             || policy.client_numbers.contains(&ancestor.client.number)
     };
-    policy.clients.contains_key(&ClientId::new(token.client_id()))
-        && token.revocable().ancestors.iter().all(is_registered)
+    policy.clients.contains_key(&ClientId::new(client_id)) && ancestors.iter().all(is_registered)
 }
 
 /// Returns the refusal of a login that has ended. The user can log in again.

@@ -128,8 +128,7 @@ pub fn application_of_global(policy: &RegionPolicy, token: &VerifiedToken) -> Op
 }
 
 /// Returns that number for a token of this region.
-#[must_use]
-pub fn application_of_regional(token: &RegionalToken) -> u32 {
+pub(crate) fn application_of_regional(token: &RegionalToken) -> u32 {
     let application = token.payload().get("azp").and_then(Value::as_str);
     id_number(application.unwrap_or_else(|| token.client_id()))
 }

@@ -4,12 +4,15 @@
 //! The gateway uses the other region's token for many requests, so the home region judges it again for
 //! each. That needs no call: revocations and keys of all regions are in the ledger.
 
+use std::sync::Arc;
+
 use exequatur_core::{
     refusal::{self, Refusal, RefusalId},
+    region::RegionNumber,
     time::UnixTime,
 };
 use exequatur_ledger::{
-    Ledger,
+    KeyThumbprint, Ledger,
     freshness::{self, DataScope, ViewFacts},
     revocation::{RevocableToken, RevocationView},
     trailer::{ClientReference, Trailer},
@@ -21,14 +24,18 @@ use super::{CheckedRequirements, Denial, end_of_reuse};
 use crate::{
     authorization::Authorization,
     foreign::{ForeignToken, ForeignTokenError, KEY_ENDED},
-    introspection::{EXPIRED, Introspection, REVOKED},
+    introspection::{ActiveClaims, EXPIRED, Introspection, REVOKED},
     token::TokenKind,
 };
 
 /// The token that another region has issued for a border grant of this one.
 #[derive(Clone)]
 pub struct BorderToken {
-    token: ForeignToken,
+    claims: Arc<ActiveClaims>,
+    /// The region that has issued the token, its key, and the token's index in its lists.
+    source: RegionNumber,
+    kid: KeyThumbprint,
+    status: StatusReference,
     /// What this region knows of the trailer that the other one has sealed for itself: its client, and a
     /// position that is not later than the token's.
     trailer: Trailer,
@@ -84,7 +91,10 @@ impl BorderToken {
             ClientReference { region: Some(token.source()), number: grant.token.client.number() };
         let expires = token.token().expires().min(until);
         Ok(Self {
-            token,
+            claims: Arc::new(ActiveClaims::of(token.token())),
+            source: token.source(),
+            kid: token.kid(),
+            status: token.token().status(),
             trailer: Trailer { position: grant.trailer.position, client, ..Trailer::default() },
             grant_status: grant.token.status,
             grant_trailer: grant.trailer.clone(),
@@ -97,6 +107,12 @@ impl BorderToken {
     #[must_use]
     pub const fn reusable_until(&self) -> UnixTime {
         self.reusable_until
+    }
+
+    /// Returns the memory that the value takes, in bytes, without the allocator's overhead.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>() + self.claims.bytes()
     }
 
     /// Judges the token by the revocations of both regions. `view` is the age of `revocations`.
@@ -115,21 +131,21 @@ impl BorderToken {
         if !revocations.serves(policy.region_number) {
             return Err(refusal::REGION_OUT_OF_SERVICE.into());
         }
-        if !revocations.serves(self.token.source()) {
+        if !revocations.serves(self.source) {
             return Err(refusal::TARGET_REGION_CLOSED.into());
         }
         // The grant stands for the user, the login, the gateway and the transfer rule.
         let grant = RevocableToken::from_trailer(self.grant_status, &self.grant_trailer);
-        let token = RevocableToken::from_trailer(self.token.token().status(), &self.trailer);
-        let token = RevocableToken { issuer: Some(self.token.source()), ..token };
-        Ok(if !self.token.has_valid_key(ledger, now) {
+        let token = RevocableToken::from_trailer(self.status, &self.trailer);
+        let token = RevocableToken { issuer: Some(self.source), ..token };
+        Ok(if ledger.verifying_key(self.source, self.kid, now).is_none() {
             Introspection::inactive(KEY_ENDED)
         } else if revocations.is_revoked(&grant, now) || revocations.is_revoked(&token, now) {
             Introspection::inactive(REVOKED)
         } else if self.expires <= now {
             Introspection::inactive(EXPIRED)
         } else {
-            Introspection::active(self.token.token())
+            Introspection::active(&self.claims)
         })
     }
 }

@@ -16,6 +16,7 @@ use std::fmt;
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    constant_time::verify_slices_are_equal,
     hkdf::{HKDF_SHA256, Salt},
     hmac,
 };
@@ -137,6 +138,14 @@ impl ReaderKey {
         Some(LessSafeKey::new(UnboundKey::from(key)))
     }
 }
+
+impl PartialEq for ReaderKey {
+    fn eq(&self, other: &Self) -> bool {
+        verify_slices_are_equal(self.secret.as_slice(), other.secret.as_slice()).is_ok()
+    }
+}
+
+impl Eq for ReaderKey {}
 
 impl fmt::Debug for ReaderKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

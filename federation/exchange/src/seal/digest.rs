@@ -147,6 +147,15 @@ fn derived(key: &hmac::Key, purpose: &[u8]) -> Zeroizing<[u8; 32]> {
     bytes
 }
 
+impl PartialEq for DigestKey {
+    fn eq(&self, other: &Self) -> bool {
+        // The library does not reveal `mac`, from which the key of trailers is derived.
+        self.trailer == other.trailer
+    }
+}
+
+impl Eq for DigestKey {}
+
 impl fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DigestKey(redacted)")

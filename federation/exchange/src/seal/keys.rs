@@ -23,7 +23,7 @@ pub const SEALED_CLAIM: &str = "exq";
 pub const SEALED_READER_BYTES: usize = ((BLOCK_BYTES * 4).div_ceil(3) + 3) * 4 / 3 + 1;
 
 /// Keys of one purpose by their version, at least one.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versions<K> {
     newest: (KeyVersion, K),
     older: BTreeMap<KeyVersion, K>,
@@ -32,7 +32,7 @@ pub struct Versions<K> {
 }
 
 /// The keys of a region.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealKeys {
     /// The region's number.
     pub region: RegionNumber,

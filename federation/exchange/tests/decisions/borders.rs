@@ -19,7 +19,7 @@ use exequatur_exchange::{
     revocation::{RevocationMode, RevocationTarget, RevokedParty, order},
     seal::DigestKey,
     single_use::Replay,
-    token::RegionalToken,
+    token::{CompactToken, RegionalToken},
 };
 use exequatur_fixtures::region::RegionFiles;
 use exequatur_ledger::{
@@ -393,7 +393,8 @@ fn a_stale_view_stops_transfers_in_both_directions() {
     assert_eq!(regions.ask().with_view(stale).refusal(), "view_stale");
     let redeemed = regions.redeem_as("support", &regions.grant(), |ask| ask.view = stale);
     assert_eq!(refused(redeemed), "view_stale");
-    let known = judge_view(&regions.us.policy, Some(&regions.token()), None, &stale);
+    let token = CompactToken::new(&regions.token());
+    let known = judge_view(&regions.us.policy, Some(&token), None, &stale);
     assert_eq!(known, Freshness::Stale, "home may have ended it");
 }
 

@@ -5,6 +5,7 @@ use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
     introspection::introspect,
     single_use::Replay,
+    token::CompactToken,
 };
 use exequatur_ledger::revocation::RevocationView;
 use exequatur_verify::jose::KeyId;
@@ -34,7 +35,7 @@ fn issued_token_is_bound_to_the_proved_key() {
     assert_eq!(ask.payload()["cnf"], json!({"jkt": "k-1"}));
     assert_eq!(ask.decide().unwrap().replays, [key("k-1").replay.unwrap()]);
     let caller = world.client("orders-api");
-    let token = ask.issued();
+    let token = CompactToken::new(&ask.issued());
     let answer =
         introspect(&world.policy, &caller, Some(&token), &RevocationView::default(), world.now);
     assert_eq!(answer.members()["token_type"], "DPoP");

@@ -1,6 +1,9 @@
 //! Tests of conditions in decisions: they restrict a token, and never widen it.
 
-use exequatur_core::{refusal::Hint, time::UnixTime};
+use exequatur_core::{
+    refusal::Hint,
+    time::{Ttl, UnixTime},
+};
 use exequatur_policy::conditions::CallerAddress;
 use proptest::prelude::*;
 use serde_json::json;
@@ -102,6 +105,38 @@ fn step_up_challenge_follows_rfc_9470() {
     }
     // Without an address the policy cannot be evaluated.
     assert_eq!(world.ask(&ada()).refusal(), "condition_not_met");
+}
+
+#[test]
+fn a_decision_holds_until_the_login_reaches_a_limit_of_its_age() {
+    let all = "forbid (principal, action, resource)";
+    let login = |age: u64| with(&ada(), &json!({"auth_time": NOW - age}));
+    for (policies, age, expected) in [
+        (format!("@lifetime(\"1m\") {all};"), 100, None),
+        (format!("@max_age(\"5m\") {all};"), 100, Some(201)),
+        (format!("@max_age(\"5m\") {all};"), 300, Some(1)),
+        (format!("@max_age(\"5m\") {all}; @max_age(\"2m\") {all};"), 100, Some(21)),
+        (format!("@max_age(\"5m\") {all} when {{ principal is Client }};"), 100, None),
+        (format!("{all} when {{ context.authentication.age >= 150 }};"), 100, Some(50)),
+        (format!("{all} when {{ context.authentication.age < 50 }};"), 100, None),
+    ] {
+        let world = with_policy(&policies);
+        let until = world.ask(&login(age)).decide().unwrap().holds_until;
+        let left = until.map(|until| until.since(UnixTime::from_seconds(NOW)));
+        assert_eq!(left, expected, "{policies}");
+        if let Some(left) = left {
+            assert_eq!(world.ask(&login(age + left - 1)).refusal(), "", "{policies}");
+            assert_ne!(world.ask(&login(age + left)).refusal(), "", "{policies}");
+        }
+    }
+}
+
+#[test]
+fn a_decision_holds_until_the_login_is_too_old_for_the_resource() {
+    let mut world = World::new();
+    world.policy.resources.get_mut(ORDERS).unwrap().auth_age_max = Some(Ttl::from_seconds(300));
+    let decided = world.ask(&with(&ada(), &json!({"auth_time": NOW - 100}))).decide().unwrap();
+    assert_eq!(decided.holds_until, Some(UnixTime::from_seconds(NOW + 201)));
 }
 
 proptest! {

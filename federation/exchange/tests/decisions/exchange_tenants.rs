@@ -1,6 +1,6 @@
 //! Tests the tenants of a provider, which have separate issuers and are never mixed.
 
-use exequatur_exchange::introspection::introspect;
+use exequatur_exchange::{introspection::introspect, token::CompactToken};
 use exequatur_ledger::revocation::RevocationView;
 use serde_json::{Value, json};
 
@@ -64,6 +64,7 @@ fn tenant_client_introspects_only_its_own_tenant() {
     for (resource, one_may) in [("tenant = \"one\"", true), ("", false)] {
         let world = bound("", resource);
         let token = world.ask(&staff("one")).by_client("one").to(&[], &[]).issued();
+        let token = CompactToken::new(&token);
         let active = |caller: &str| {
             let caller = world.client(caller);
             introspect(&world.policy, &caller, Some(&token), &view, world.now).is_active()

@@ -6,7 +6,9 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::Moment,
 };
-use exequatur_exchange::{introspection::judge_view, record::authorization_record};
+use exequatur_exchange::{
+    introspection::judge_view, record::authorization_record, token::CompactToken,
+};
 use exequatur_ledger::freshness::{Freshness, ViewCompleteness, ViewFacts};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
@@ -93,8 +95,8 @@ fn staleness_bounds_come_from_service_or_region() {
         let text = signed_by(issuer, &json!({"typ": "at+jwt"}), &json!({"iss": issuer}));
         UnverifiedJws::parse(&text).unwrap()
     };
-    let judged = |token, read: Option<&UnverifiedJws>, seconds| {
-        judge_view(&world.policy, token, read, &view_aged(seconds))
+    let judged = |token: Option<_>, read: Option<&UnverifiedJws>, seconds| {
+        judge_view(&world.policy, token.map(CompactToken::new).as_ref(), read, &view_aged(seconds))
     };
     let is_local = |freshness| matches!(freshness, Freshness::Local { .. });
     assert_eq!(judged(Some(&orders), None, 19), Freshness::Fresh);

@@ -1,5 +1,7 @@
 //! Tests the requirements that gateways set for requests, and what a refusal means for a gateway.
 
+use std::collections::BTreeSet;
+
 use exequatur_core::{
     oauth::ErrorCode,
     refusal::{self, Hint, Refusal, RefusalId},
@@ -7,7 +9,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     gateway::{CheckedRequirements, Denial, Presentation, claims_regional_issuer, reusable_until},
     introspection::introspect,
-    token::RegionalToken,
+    token::{CompactToken, RegionalToken},
 };
 use exequatur_ledger::revocation::RevocationView;
 use exequatur_verify::jose::ProofRequest;
@@ -38,8 +40,9 @@ fn check(
 ) -> Result<(), Refusal> {
     let gateway = world.client("orders-api");
     let view = RevocationView::default();
-    let token = introspect(&world.policy, &gateway, token, &view, world.now);
-    conditions(world, ORDERS, scopes, roles)?.check(&token, presented).map(drop)
+    let token = token.map(CompactToken::new);
+    let token = introspect(&world.policy, &gateway, token.as_ref(), &view, world.now);
+    conditions(world, ORDERS, scopes, roles)?.check(token.claims()?, presented).map(drop)
 }
 
 #[test]
@@ -84,14 +87,14 @@ fn a_token_of_another_region_does_not_pass() {
     let world = World::new();
     let gateway = world.client("orders-api");
     let view = RevocationView::default();
-    let token = world.ask(&ada()).issued();
+    let token = CompactToken::new(&world.ask(&ada()).issued());
     let token = introspect(&world.policy, &gateway, Some(&token), &view, world.now);
     let mut there = world.policy.clone();
     for (issuer, passes) in [(ISSUER, true), (US_ISSUER, false)] {
         there.issuer = issuer.to_owned();
         let conditions =
             CheckedRequirements::new(&there, &gateway, ORDERS, vec![], vec![]).unwrap();
-        let found = conditions.check(&token, &Presentation::Bearer);
+        let found = conditions.check(token.claims().unwrap(), &Presentation::Bearer);
         assert_eq!(found.is_ok(), passes, "{issuer}: {found:?}");
     }
 }
@@ -181,7 +184,17 @@ fn cached_exchange_is_renewed_before_expiry() {
         let issued = world.ask(&with(&ada(), &json!({"exp": expires}))).decide().unwrap();
         reusable_until(&issued).seconds() - NOW
     };
-    assert_eq!(until(NOW + 3_500), 270, "the token lives for 300 s");
+    assert!((203..=270).contains(&until(NOW + 3_500)), "the token lives for 300 s");
     assert_eq!(until(NOW + 300), 300, "so does the global token");
     assert_eq!(until(NOW + 20), 20);
+}
+
+#[test]
+fn tokens_that_were_made_together_are_renewed_apart_and_never_later() {
+    let world = World::new();
+    let claims = with(&ada(), &json!({"exp": NOW + 3_500}));
+    let until = |byte| reusable_until(&world.ask(&claims).with_random_byte(byte).decide().unwrap());
+    let seconds: BTreeSet<u64> = (0..64).map(|byte| until(byte).seconds() - NOW).collect();
+    assert!(seconds.len() > 30, "{seconds:?}");
+    assert!(seconds.iter().all(|second| (203..=270).contains(second)), "{seconds:?}");
 }

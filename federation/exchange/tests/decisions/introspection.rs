@@ -6,7 +6,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     foreign::{ForeignToken, ForeignTokenError},
     introspection::{Introspection, introspect, introspect_foreign},
-    token::RegionalToken,
+    token::{CompactToken, RegionalToken},
 };
 use exequatur_ledger::{
     KeyPurpose,
@@ -27,11 +27,18 @@ use super::{
 };
 
 fn answer(world: &World, caller: &str, token: Option<&RegionalToken>) -> Introspection {
-    introspect(&world.policy, &world.client(caller), token, &RevocationView::default(), world.now)
+    let token = token.map(CompactToken::new);
+    introspect(
+        &world.policy,
+        &world.client(caller),
+        token.as_ref(),
+        &RevocationView::default(),
+        world.now,
+    )
 }
 
 fn is_only_inactive(answer: &Introspection) -> bool {
-    Value::Object(answer.members().clone()) == json!({"active": false}) && !answer.is_active()
+    Value::Object(answer.members()) == json!({"active": false}) && !answer.is_active()
 }
 
 #[test]
@@ -40,7 +47,7 @@ fn audience_service_gets_the_token_claims() {
     let ask = world.ask(&ada());
     let answer = answer(&world, "orders-api", Some(&ask.issued()));
     assert!(answer.is_active());
-    let members = Value::Object(answer.members().clone());
+    let members = Value::Object(answer.members());
     let mut expected = with(&ask.payload(), &json!({"active": true, "token_type": "Bearer"}));
     expected
         .as_object_mut()
@@ -81,7 +88,8 @@ fn a_revoked_token_is_inactive() {
     pending.add_token(revocation);
     let view = RevocationView::alone(Arc::new(pending));
     let caller = world.client("orders-api");
-    let answer = introspect(&world.policy, &caller, Some(&token), &view, world.now);
+    let answer =
+        introspect(&world.policy, &caller, Some(&CompactToken::new(&token)), &view, world.now);
     assert!(is_only_inactive(&answer));
 }
 
@@ -109,7 +117,7 @@ fn signed_response_targets_the_caller_with_distinct_type() {
     assert_eq!(names, BTreeSet::from(["as_of", "aud", "iat", "iss", "token_introspection"]));
     assert_eq!(payload["as_of"], json!(NOW - 2));
     assert_eq!((&payload["iss"], &payload["aud"]), (&json!(ISSUER), &json!("orders-api")));
-    assert_eq!(payload["token_introspection"], Value::Object(answer.members().clone()));
+    assert_eq!(payload["token_introspection"], Value::Object(answer.members()));
 }
 
 /// Other tokens that a key of the region signed are not accepted as access tokens.
@@ -178,7 +186,7 @@ fn a_token_of_another_region_counts_only_for_the_approved_resources_and_scopes()
         let ledger = &ledger.ledger;
         let view = &world.revocations;
         let answer = introspect_foreign(policy, &caller, &token, ledger, view, world.now);
-        (answer.is_active(), answer.text("scope").to_owned())
+        (answer.is_active(), answer.claims().map_or("", |claims| claims.scope()).to_owned())
     };
     assert_eq!(answer(&abroad), (true, "orders:read".to_owned()));
     for (approved, is_active, scope) in [

@@ -10,7 +10,7 @@ use exequatur_exchange::{
     seal::{
         DigestKey, KeyVersion, ReaderKey, SEALED_READER_BYTES, SealKeys, UnsealError, Versions,
     },
-    token::RegionalToken,
+    token::{CompactToken, RegionalToken},
 };
 use exequatur_ledger::{
     revocation::RevocationView,
@@ -228,8 +228,13 @@ fn responses_contain_no_private_members() {
     let payload = sealed_again(&world.policy, &payload, &trailer, &[]);
     let token = returned(&world, &payload, &seal_keys(&world.policy));
     let caller = world.client("orders-api");
-    let answer =
-        introspect(&world.policy, &caller, Some(&token), &RevocationView::default(), world.now);
+    let answer = introspect(
+        &world.policy,
+        &caller,
+        Some(&CompactToken::new(&token)),
+        &RevocationView::default(),
+        world.now,
+    );
     assert!(answer.is_active());
     let private = |name: &&String| name.starts_with("exq") || *name == "status";
     assert_eq!(answer.members().keys().find(private), None);
@@ -259,8 +264,10 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
     ];
     let caller = world.client("orders-api");
     let view = RevocationView::default();
-    let is_active =
-        |token| introspect(&world.policy, &caller, Some(&token), &view, world.now).is_active();
+    let is_active = |token| {
+        introspect(&world.policy, &caller, Some(&CompactToken::new(&token)), &view, world.now)
+            .is_active()
+    };
     assert!(is_active(returned(&world, &payload, &seal)));
     for (change, keys, expected) in cases {
         let token = returned(&world, &with(&payload, &change), keys);
@@ -280,7 +287,8 @@ fn a_signer_cannot_change_add_or_remove_any_claim() {
     let judged = |change: &Value| {
         let changed = with(&payload, change);
         let token = returned(&world, &changed, &seal);
-        let answer = introspect(&world.policy, &caller, Some(&token), &view, world.now);
+        let answer =
+            introspect(&world.policy, &caller, Some(&CompactToken::new(&token)), &view, world.now);
         let fault = Forgery::find(&token).map(|forgery| forgery.fault);
         (answer.is_active(), opened_abroad(&changed).is_ok(), fault)
     };

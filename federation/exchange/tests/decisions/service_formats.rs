@@ -3,7 +3,7 @@
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
-    decision::GrantInput, introspection::introspect, request::ExchangeRequest,
+    decision::GrantInput, introspection::introspect, request::ExchangeRequest, token::CompactToken,
 };
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 use serde_json::{Value, json};
@@ -29,7 +29,13 @@ fn a_service_gets_the_typ_that_it_requires_and_may_introspect_the_token() {
     assert_eq!((typ(ORDERS), typ(BANK)), ("JWT".to_owned(), "at+jwt".to_owned()));
     let token = world.ask(&ada()).issued();
     let service = world.client("orders-api");
-    let answer = introspect(&world.policy, &service, Some(&token), &world.revocations, world.now);
+    let answer = introspect(
+        &world.policy,
+        &service,
+        Some(&CompactToken::new(&token)),
+        &world.revocations,
+        world.now,
+    );
     assert!(answer.is_active());
     assert_eq!(answer.members()["sub"], token.payload()["sub"]);
 }

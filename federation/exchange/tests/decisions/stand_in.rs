@@ -15,7 +15,7 @@ use exequatur_exchange::{
         NotRevocableError, RevocationMode, RevocationTarget, RevokeDecision, RevokedParty, order,
         revoke,
     },
-    token::{OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
+    token::{CompactToken, OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_ledger::{
     Command, Outcome, Revoke, RevokeRegion,
@@ -63,7 +63,8 @@ fn altered(by: &World, claims: &Value, change: impl FnOnce(&mut Trailer)) -> Val
 
 fn judged(reader: &World, token: &RegionalToken, seconds_later: u64) -> Introspection {
     let now = UnixTime::from_seconds(NOW + seconds_later);
-    introspect(&reader.policy, &reader.client("orders-api"), Some(token), &reader.revocations, now)
+    let token = CompactToken::new(token);
+    introspect(&reader.policy, &reader.client("orders-api"), Some(&token), &reader.revocations, now)
 }
 
 /// Returns whether the tokens of the home region and of the stand-in are active after a change of the
@@ -129,9 +130,9 @@ fn each_side_accepts_the_tokens_of_both_and_shows_only_the_home_region() {
     for (by, reader) in sides.iter().flat_map(|by| sides.iter().map(move |reader| (by, reader))) {
         let answer = judged(reader, &issued(by, reader), 0);
         assert!(answer.is_active());
-        assert_eq!(answer.text("iss"), ISSUER);
-        let private =
-            answer.members().keys().filter(|name| name.starts_with("exq") || *name == "status");
+        assert_eq!(answer.claims().unwrap().issuer(), ISSUER);
+        let members = answer.members();
+        let private = members.keys().filter(|name| name.starts_with("exq") || *name == "status");
         let expected = by.policy.home_elsewhere().map(|_| "exq_home");
         assert_eq!(private.map(String::as_str).collect::<Vec<_>>(), Vec::from_iter(expected));
     }

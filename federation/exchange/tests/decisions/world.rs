@@ -323,7 +323,16 @@ impl<'w> TestRequest<'w> {
         let authorization = self.decide().unwrap_or_else(|refusal| panic!("{refusal:?}"));
         let jws = UnverifiedJws::parse(&signed_as_issued(&authorization)).unwrap();
         let seal = seal_keys(&self.world.policy);
-        RegionalToken::verify(&jws, &jwks(&[ISSUER]), ISSUER).unwrap().open(&seal)
+        let read = RegionalToken::verify(&jws, &jwks(&[ISSUER]), ISSUER).unwrap().open(&seal);
+        // A gateway's token is not read from its text, so both ways must agree for every token.
+        let is_complete = read.stored_id().is_none();
+        if let Some(made) =
+            RegionalToken::from_issued(&authorization, seal.region).filter(|_| is_complete)
+        {
+            assert_eq!((made.payload(), made.signer()), (read.payload(), read.signer()));
+            assert!(made.sealed() == read.sealed(), "the trailers differ");
+        }
+        read
     }
 }
 

@@ -39,6 +39,8 @@ const REVERSIBLE: &str = "
     client.auth.required_claims.starts_with client.auth.secret_hash_file
     client.auth.secret_sha256 client.auth.subject client.auth.subject_prefix
     client.auth.upstream client.auth.uri_name client.bound_subject client.grants client.rate
+    client.check_rate client.check_rate.burst client.check_rate.per_second
+    limits.check_rate limits.check_rate.burst limits.check_rate.per_second
     client.rate.burst client.rate.per_second client.resources client.scopes
     client.certificate_forwarded_by client.origins client.route client.route.border
     client.route.border.purpose client.route.border.secret_file client.route.border.to
@@ -126,7 +128,8 @@ const NOT_IN_A_REVISION: &str = "
     keys.transit.approle.secret_id_file keys.transit.ca_file keys.transit.kubernetes
     keys.transit.kubernetes.mount keys.transit.kubernetes.role
     keys.transit.kubernetes.token_file keys.transit.mount keys.transit.namespace
-    keys.transit.token_file limits.connections limits.requests_in_flight listen listen.admin
+    keys.transit.token_file limits.cache_mib
+    limits.connections limits.requests_in_flight listen listen.admin
     listen.mtls listen.operations listen.operations_hosts listen.operations_public listen.peer
     listen.plain_http
     listen.public listen.tls listen.tls.certificate listen.tls.private_key store

@@ -3,6 +3,7 @@
 //! Every key whose value differs is named, with both values. Changes of access also get a sentence
 //! in plain words.
 
+mod additions;
 mod algorithm;
 mod gateways;
 mod irreversible;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use exequatur_core::time::UnixTime;
 
 use super::{
-    CallerAddress, Effect, Facts, Vocabulary,
+    CallerAddress, Effect, Facts, FleetingFact, Vocabulary,
     cedar::{self, Evaluation},
 };
 
@@ -112,25 +112,40 @@ impl Conditions {
     }
 
     /// Describes what the policies read of the facts that can differ between two requests with the
-    /// same token. If the texts are equal, the policies decide both requests alike. A text can
-    /// contain the caller's address, so only a digest of it may be stored.
+    /// same token, apart from the time. If the texts are equal, the policies decide both requests alike,
+    /// until [`Self::constant_until`] or [`Self::next_age_limit`] is reached. A text can contain the
+    /// caller's address, so only a digest of it may be stored.
     #[must_use]
-    pub fn situation(
-        &self,
-        now: UnixTime,
-        network: Option<CallerAddress>,
-        view_age: Option<u64>,
-    ) -> String {
+    pub fn situation(&self, network: Option<CallerAddress>, view_age: Option<u64>) -> String {
         let Some(reads) = self.evaluation.as_ref().map(Evaluation::reads) else {
             return String::new();
         };
-        let limits_age = self.policies.iter().any(|policy| policy.effect.max_age.is_some());
-        let constant =
-            if limits_age || reads.has_login_age() { Some(1) } else { reads.time_step() };
-        let time = constant.map(|seconds| now.seconds() / seconds);
         let network = network.filter(|_| reads.contains("network")).map(|address| address.0);
         let view_age = view_age.filter(|_| reads.contains("view_age"));
-        format!("{time:?} {network:?} {view_age:?}")
+        format!("{network:?} {view_age:?}")
+    }
+
+    /// Returns the first time after `now` at which the policies see another time, such as the next full
+    /// hour. Returns `None` if they do not read it. The limits of a login's age, which differ between users,
+    /// are not included: see [`Self::next_age_limit`] and [`Effect::max_age`].
+    #[must_use]
+    pub fn constant_until(&self, now: UnixTime) -> Option<UnixTime> {
+        let step = self.evaluation.as_ref()?.reads().constant_seconds()?;
+        let start = now.seconds() - now.seconds() % step;
+        Some(UnixTime::from_seconds(start.saturating_add(step)))
+    }
+
+    /// Returns the next age of a login, in seconds, at which a policy that compares it with a number can
+    /// get another result.
+    #[must_use]
+    pub fn next_age_limit(&self, age: u64) -> Option<u64> {
+        self.evaluation.as_ref()?.reads().next_age_limit(age)
+    }
+
+    /// Returns the policies that read a fleeting fact, each with that fact.
+    pub(crate) fn fleeting(&self) -> impl Iterator<Item = (&ConditionPolicy, FleetingFact)> {
+        let facts = self.evaluation.iter().flat_map(|evaluation| &evaluation.fleeting);
+        self.policies.iter().zip(facts).filter_map(|(policy, fact)| Some((policy, (*fact)?)))
     }
 
     /// Returns the schema of the region's policies in Cedar's syntax, for editors and other tools.

@@ -305,40 +305,100 @@ fn a_released_value_of_another_type_refuses() {
     }
 }
 
+fn when(condition: &str) -> String {
+    format!("forbid (principal, action, resource) when {{ {condition} }};")
+}
+
 #[test]
 fn a_situation_has_only_the_facts_that_policies_read() {
-    let when =
-        |condition: &str| format!("forbid (principal, action, resource) when {{ {condition} }};");
-    let whole = "context.time == { hour: 1, minute: 2, unix: 3, weekday: 4 }";
-    for (policy, expected) in [
-        (when("context.client == Client::\"orders-gateway\""), ""),
-        (when("context.authentication.class == Class::\"urn:example:pwd\""), ""),
-        (when("context.time.weekday == 7"), "day"),
-        (when("context.time.hour == 7"), "hour day"),
-        (when("context.time.minute == 7"), "minute hour day"),
-        (when("context.time.unix > 7"), "second minute hour day"),
-        (when(whole), "second minute hour day"),
-        (when("context.authentication.age > 7"), "second minute hour day"),
-        ("@max_age(\"1h\") forbid (principal, action, resource);".into(), "second minute hour day"),
-        (when("context.network.isLoopback()"), "network"),
-        (when("context.view_age > 7"), "view"),
+    for (condition, expected) in [
+        ("context.client == Client::\"orders-gateway\"", ""),
+        ("context.time.unix > 7", ""),
+        ("context.network.isLoopback()", "network"),
+        ("context.view_age > 7", "view"),
     ] {
-        let conditions = conditions(&policy).conditions;
-        let seen = |later: u64, address: [u8; 4], view_age| {
-            let now = UnixTime::from_seconds(SATURDAY + later);
-            conditions.situation(now, Some(CallerAddress::new(address.into())), Some(view_age))
+        let conditions = conditions(&when(condition)).conditions;
+        let seen = |address: [u8; 4], view_age| {
+            conditions.situation(Some(CallerAddress::new(address.into())), Some(view_age))
         };
-        let before = seen(0, [10, 1, 2, 3], 2);
-        let changes = [
-            ("second", seen(1, [10, 1, 2, 3], 2)),
-            ("minute", seen(60, [10, 1, 2, 3], 2)),
-            ("hour", seen(3_600, [10, 1, 2, 3], 2)),
-            ("day", seen(7_200, [10, 1, 2, 3], 2)),
-            ("network", seen(0, [192, 0, 2, 7], 2)),
-            ("view", seen(0, [10, 1, 2, 3], 3)),
-        ];
+        let before = seen([10, 1, 2, 3], 2);
+        let changes = [("network", seen([192, 0, 2, 7], 2)), ("view", seen([10, 1, 2, 3], 3))];
         let other = changes.iter().filter(|(_, after)| *after != before).map(|(name, _)| *name);
-        assert_eq!(other.collect::<Vec<_>>().join(" "), expected, "{policy}");
+        assert_eq!(other.collect::<Vec<_>>().join(" "), expected, "{condition}");
+    }
+}
+
+#[test]
+fn facts_are_constant_until_the_end_of_the_shortest_step_that_is_read() {
+    let now = UnixTime::from_seconds(SATURDAY + 10);
+    for (policy, expected) in [
+        (when("context.authentication.class == Class::\"urn:example:pwd\""), None),
+        ("@max_age(\"1h\") forbid (principal, action, resource);".to_owned(), None),
+        (when("context.authentication.age > 7"), None),
+        (when("context.time.weekday == 7"), Some(5_390)),
+        (when("context.time.weekday == 7 && context.time.hour == 7"), Some(1_790)),
+        (when("context.time.minute == 7"), Some(50)),
+        (when("context.time.unix > 7"), Some(1)),
+        (when("context.time == { hour: 1, minute: 2, unix: 3, weekday: 4 }"), Some(1)),
+        (when("context.authentication.age + 1 > 7"), Some(1)),
+        (when("context.authentication.age > context.view_age"), Some(1)),
+        (when("[7].contains(context.authentication.age)"), Some(1)),
+        (when("{ login: context.authentication }.login.age > 7"), Some(1)),
+    ] {
+        let until = conditions(&policy).conditions.constant_until(now);
+        assert_eq!(until.map(|until| until.since(now)), expected, "{policy}");
+    }
+}
+
+#[test]
+fn a_comparison_of_the_age_has_the_same_result_until_the_next_limit() {
+    let claims = claims(&json!({}));
+    let usual = facts(&claims);
+    let mut compared = ["<", "<=", ">", ">=", "==", "!="]
+        .map(|operator| format!("context.authentication.age {operator} 3"))
+        .to_vec();
+    compared.push("3 < context.authentication.age".to_owned());
+    for condition in compared {
+        let conditions = conditions(&when(&condition)).conditions;
+        let result = |age: u64| {
+            let authentication = LoginFacts { age: Some(age), ..usual.authentication };
+            conditions.applying(&Facts { authentication, ..usual }).unwrap().len()
+        };
+        assert_eq!(conditions.next_age_limit(0), Some(3), "{condition}");
+        assert_eq!(conditions.next_age_limit(4), None, "{condition}");
+        for age in 0..6 {
+            let mut ages = age..conditions.next_age_limit(age).unwrap_or(9);
+            assert!(ages.all(|later| result(later) == result(age)), "{condition} at {age}");
+        }
+    }
+}
+
+#[test]
+fn a_fleeting_fact_causes_a_warning_if_a_gateway_can_swap() {
+    let readers = "introspect_as = [\"orders-api\"";
+    let with_gateway = REGION.replacen(readers, &format!("{readers}, \"orders-gateway\""), 1);
+    let warning = |region: &str, condition: &str| {
+        let policy = when(condition);
+        let text = format!("{region}\n[[condition]]\nid = 'test'\npolicies = '{policy}'\n");
+        let source = SourceFile { name: "x.toml".to_owned(), text };
+        let document = crate::config::tests::federation();
+        let compiled = compile(&source, Some(&document), &|_| Ok(JWKS.into())).unwrap();
+        let mut messages = compiled.warnings.into_iter().map(|found| found.message);
+        messages.find(|message| message.starts_with("`test/1` reads"))
+    };
+    for (condition, expected) in [
+        ("context.time.unix > 7", "in every second"),
+        ("context.time.minute > 7", "in every minute"),
+        ("context.authentication.age + 1 > 7", "the age of the login"),
+        ("context.view_age > 7", "`context.view_age`"),
+    ] {
+        let found = warning(&with_gateway, condition).unwrap();
+        assert!(found.contains(expected) && found.contains("`orders-gateway`"), "{found}");
+    }
+    assert_eq!(warning(REGION, "context.time.unix > 7"), None);
+    // These are what the hints suggest.
+    for condition in ["context.time.hour > 7", "context.authentication.age > 3600"] {
+        assert_eq!(warning(&with_gateway, condition), None, "{condition}");
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     files::Files,
     gateway,
     key::{At, Key, List, Required},
-    node::{RateTable, rate},
+    node::{CheckRateTable, LimitsTable, RateTable, check_rate, rate},
     route::{self, RouteTable},
     scalar::{Name, Period},
     schema::Mark,
@@ -55,8 +55,11 @@ pub(super) struct ClientTable {
     pub(super) refresh_for: Key<Period>,
     /// The only tenant whose users it can get tokens for.
     pub(super) tenant: Key<Name>,
-    /// The client's request rate. By default limits.rate.
+    /// The rate of the client's requests that cost a signature or a record, on each node. By
+    /// default limits.rate.
     pub(super) rate: Key<RateTable>,
+    /// The rate of the client's checks of tokens, on each node. By default `limits.check_rate`.
+    pub(super) check_rate: Key<CheckRateTable>,
     /// For a gateway: the service behind a host and a path, and what its requests need. `exequatur config
     /// export` writes the gateway's file from these tables. The gateway names a route in its question,
     /// or asks at `/verify/-` for the route of the request's host. The sender chooses the host, so list
@@ -75,10 +78,10 @@ pub(super) struct ClientTable {
     pub(super) certificate_forwarded_by: Key<List<String>>,
 }
 
-/// Reads one `[[client]]` table. `default_rate` applies to clients without their own rate.
+/// Reads one `[[client]]` table. `limits` has the rates of clients without their own.
 pub(super) fn compile(
     table: &At<ClientTable>,
-    default_rate: Rate,
+    limits: &Key<LimitsTable>,
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Option<Client> {
@@ -89,6 +92,12 @@ pub(super) fn compile(
     let forwarders = gateway::forwarders(&table.certificate_forwarded_by, auth.as_ref(), report);
     let id = id?;
     let upstream_ids = upstream_ids::compile(&table.upstream_ids, &id, report);
+    let limits = limits.get();
+    let rate = rate(&table.rate).or_else(|| rate(&limits?.rate));
+    let check_rate = check_rate(&table.check_rate).or_else(|| check_rate(&limits?.check_rate));
+    // A rate is missing only if `[limits]` has an error, which is reported there.
+    let [rate, check_rate] =
+        [rate, check_rate].map(|rate| rate.unwrap_or(Rate { per_second: 1, burst: 1 }));
     Some(Client {
         auth: auth?,
         grants: table.grants.values(),
@@ -101,7 +110,8 @@ pub(super) fn compile(
         bound_subject: table.bound_subject.cloned()?,
         refresh_for: refresh_for(table, report),
         tenant: table.tenant.string(),
-        rate: rate(&table.rate).unwrap_or(default_rate),
+        rate,
+        check_rate,
         routes,
         origins,
         certificate_forwarded_by: forwarders,

@@ -132,8 +132,8 @@ fn compile_without(
     let mut values = files.values.into_inner();
     compiled.files = values.add_document(&region.text);
     compiled.warnings = report.into_diagnostics();
-    compiled.policy.digest =
-        sha256(&[values.digest(), compiled.federation.policy().digest.0].concat());
+    compiled.policy.federation_digest = compiled.federation.policy().digest.0;
+    compiled.policy.digest = sha256(&[values.digest(), compiled.policy.federation_digest].concat());
     compiled.policy.rules_digest = values.rules_digest();
     compiled.policy.values = Arc::new(values);
     compiled.policy.node_permits = Arc::new(node_permits(&compiled));

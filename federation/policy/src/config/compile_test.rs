@@ -202,6 +202,7 @@ fn a_short_file_gets_sensible_defaults() {
     let local_max = Ttl::from_seconds(3_600);
     assert_eq!(policy.freshness.on_stale, OnStale::Local { stale_ttl, local_max });
     assert!(settings.limits.connections > 0 && settings.limits.requests_in_flight > 0);
+    assert_eq!(settings.limits.cache_mib, 256);
     let upstream = &policy.upstreams["https://login.example.com/realms/global"];
     assert_eq!(upstream.clock_slack, Ttl::from_seconds(5));
     assert_eq!(upstream.scopes, ScopeRule::FromToken(BTreeMap::new()));
@@ -474,6 +475,28 @@ fn a_rule_reads_its_selector_bounds_and_condition() {
 }
 
 #[test]
+fn each_rate_of_a_client_has_its_own_default() {
+    let tables = r#"
+        [limits]
+        check_rate = { per_second = 7 }
+        [[client]]
+        id   = "usual"
+        auth = { secret_hash_file = "hashes" }
+        grants = []
+        [[client]]
+        id   = "own"
+        auth = { secret_hash_file = "hashes" }
+        grants = []
+        check_rate = { burst = 9 }
+    "#;
+    let policy = compiled(tables).policy;
+    let [usual, own] = ["usual", "own"].map(|id| &policy.clients[&ClientId::new(id)]);
+    assert_eq!(usual.check_rate, Rate { per_second: 7, burst: 100_000 });
+    assert_eq!(own.check_rate, Rate { per_second: 50_000, burst: 9 });
+    assert_eq!([usual.rate, own.rate], [Rate { per_second: 3000, burst: 6000 }; 2]);
+}
+
+#[test]
 fn a_client_reads_its_secret_rate_and_names() {
     let tables = r#"
         [[resource]]
@@ -489,7 +512,8 @@ fn a_client_reads_its_secret_rate_and_names() {
     let policy = compiled(tables).policy;
     let client = &policy.clients[&ClientId::new("batch")];
     assert!(matches!(&client.auth, ClientAuth::Secret { hashes } if hashes.len() == 2));
-    assert_eq!(client.rate, Rate { per_second: 5, burst: 2000 });
+    assert_eq!(client.rate, Rate { per_second: 5, burst: 6000 });
+    assert_eq!(client.check_rate, Rate { per_second: 50_000, burst: 100_000 });
     assert_eq!(client.upstream_ids, UpstreamIds::Listed(vec!["batch".to_owned()]));
     assert_eq!(client.acts_as, ActorMode::Subject);
 }

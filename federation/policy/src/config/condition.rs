@@ -13,7 +13,10 @@ use super::{
     schema::Mark,
     tables::Tables,
 };
-use crate::conditions::{AttributeType, Conditions, Finding, Source, Vocabulary};
+use crate::{
+    client::{Client, Grant},
+    conditions::{AttributeType, Conditions, Finding, FleetingFact, Source, Vocabulary},
+};
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ConditionTable {
@@ -83,7 +86,59 @@ pub(super) fn compile(
             report.error(location, message, hint);
         }
     }
+    let mut clients = tables.clients.iter().map(|(_, client)| client);
+    if conditions.fleeting().next().is_some()
+        && let Some(gateway) = clients.find(|client| may_swap(client, tables))
+    {
+        for (policy, fact) in conditions.fleeting() {
+            let id = policy.name.split('/').next().unwrap_or_default();
+            let mut found = sources.iter().zip(&locations);
+            let Some((_, (location, _))) = found.find(|(source, _)| source.id == id) else {
+                continue;
+            };
+            let (read, renewal, hint) = describe(fact);
+            let message = format!(
+                "`{}` reads {read}, so a gateway that swaps tokens, such as `{}`, causes an exchange, a \
+                 signature and an audit record for each active user {renewal}, whatever service the \
+                 policy is about",
+                policy.name, gateway.id
+            );
+            report.warning(location, message, Some(hint.to_owned()));
+        }
+    }
     conditions
+}
+
+/// Returns whether a client is a gateway that swaps tokens. One without routes asks for that in its own file,
+/// so only its permissions show it.
+fn may_swap(client: &Client, tables: &Tables<'_>) -> bool {
+    if !client.routes.is_empty() {
+        let mut required = client.routes.iter().map(|route| &route.requirements);
+        return required.any(|required| required.swap || required.border.is_some());
+    }
+    client.grants.contains(&Grant::TokenExchange)
+        && tables.resources.iter().any(|(_, resource)| {
+            client.resources.contains(&resource.id) && resource.introspect_as.contains(&client.id)
+        })
+}
+
+/// Returns the name of a fact, how often it makes a gateway renew its tokens, and what to write instead.
+const fn describe(fact: FleetingFact) -> (&'static str, &'static str, &'static str) {
+    const COARSER_TIME: &str = "read only `context.time.hour` or `context.time.weekday`";
+    match fact {
+        FleetingFact::LoginAge => (
+            "the age of the login other than in a comparison with a number",
+            "in every second",
+            "write `context.authentication.age > 3600`, or use `@max_age(\"1h\")`",
+        ),
+        FleetingFact::Minute => ("the minute of the time", "in every minute", COARSER_TIME),
+        FleetingFact::Second => ("the time to the second", "in every second", COARSER_TIME),
+        FleetingFact::ViewAge => (
+            "`context.view_age`",
+            "and each value of that age",
+            "set `max_staleness` and `on_stale` of the `[[resource]]` instead",
+        ),
+    }
 }
 
 /// Collects the names that policies can use.

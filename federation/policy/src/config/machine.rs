@@ -169,7 +169,8 @@ burst = 1
     #[test]
     fn machine_settings_are_the_documented_keys() {
         let expected = "listen keys.provider keys.software keys.pkcs11 keys.transit keys.aws_kms \
-                        keys.access_token.signing store cluster folders admin limits.connections limits.requests_in_flight";
+                        keys.access_token.signing store cluster folders admin limits.connections \
+                        limits.requests_in_flight limits.cache_mib";
         assert_eq!(machine_keys().join(" "), expected);
     }
 

@@ -227,18 +227,40 @@ pub(super) struct LimitsTable {
     #[schemars(range(min = 1, max = 100_000), extend("default" = 1024))]
     #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
     pub(super) requests_in_flight: Key<u32>,
-    /// Request rate of clients without `rate` in their own table.
+    /// Memory for the cache of swapped and checked tokens, in MiB. The default holds 100,000 users.
+    #[schemars(range(min = 1, max = 65_536), extend("default" = 256))]
+    #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
+    pub(super) cache_mib: Key<u32>,
+    /// Rate of a client's requests that cost a signature or a record, on each node, unless the
+    /// client has its own `rate`. It limits all requests but checks, and a gateway's exchanges.
     #[schemars(extend("default" = {}))]
     pub(super) rate: Key<RateTable>,
+    /// Rate of a client's checks on each node, unless the client has its own `check_rate`. A check
+    /// is a request to `/verify`, or to `/introspect` for an unsigned response.
+    #[schemars(extend("default" = {}))]
+    pub(super) check_rate: Key<CheckRateTable>,
 }
 
+// The defaults let one machine renew the tokens of 100,000 users, also those of a stand-in, which
+// are used for 68 to 90 s. That takes 1,270 exchanges a second, and twice as many in the waves that
+// follow a start with an empty cache.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct RateTable {
     /// Average number of requests per second.
-    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 1000))]
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 3000))]
     pub(super) per_second: Key<u32>,
     /// Maximum number of requests in a burst.
-    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 2000))]
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 6000))]
+    pub(super) burst: Key<u32>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct CheckRateTable {
+    /// Average number of checks per second.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 50_000))]
+    pub(super) per_second: Key<u32>,
+    /// Maximum number of checks in a burst.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 100_000))]
     pub(super) burst: Key<u32>,
 }
 
@@ -470,12 +492,19 @@ pub(super) fn limits(
     let limits = EndpointLimits {
         connections: table.connections.cloned()?,
         requests_in_flight: table.requests_in_flight.cloned()?,
+        cache_mib: table.cache_mib.cloned()?,
     };
     Some((limits, ttl))
 }
 
 /// Reads the key `rate` of a table.
 pub(super) fn rate(key: &Key<RateTable>) -> Option<Rate> {
+    let table = key.get()?;
+    Some(Rate { per_second: table.per_second.cloned()?, burst: table.burst.cloned()? })
+}
+
+/// Reads the key `check_rate` of a table.
+pub(super) fn check_rate(key: &Key<CheckRateTable>) -> Option<Rate> {
     let table = key.get()?;
     Some(Rate { per_second: table.per_second.cloned()?, burst: table.burst.cloned()? })
 }

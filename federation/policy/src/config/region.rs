@@ -173,8 +173,6 @@ fn tables<'d>(
     let names = root.upstream_names();
     let resource_ids: Vec<&str> =
         root.resource.items().iter().filter_map(|table| table.id.as_str()).collect();
-    let default_rate = root.limits.get().and_then(|limits| node::rate(&limits.rate));
-    let default_rate = default_rate.unwrap_or(crate::client::Rate { per_second: 1, burst: 1 });
     let mut tables = Tables {
         upstreams,
         rules: compiled(root.claim.items(), |t| claim::compile(t, &names, report)),
@@ -189,7 +187,7 @@ fn tables<'d>(
         }),
         clients: compiled(root.client.items(), |t| {
             upstream_ids::check(&t.upstream_ids, &names, report);
-            client::compile(t, default_rate, files, report)
+            client::compile(t, &root.limits, files, report)
         }),
         unread: Vec::new(),
     };
@@ -305,6 +303,7 @@ fn policy(
         own_digest: [0; 32],
         rules_digest: [0; 32],
         digest: [0; 32],
+        federation_digest: [0; 32],
         values: Arc::default(),
         node_permits: Arc::default(),
     }

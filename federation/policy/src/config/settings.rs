@@ -487,6 +487,8 @@ pub struct EndpointLimits {
     pub connections: u32,
     /// The maximum number of concurrent requests.
     pub requests_in_flight: u32,
+    /// The budget of the cache of tokens, in MiB.
+    pub cache_mib: u32,
 }
 
 /// The settings to fetch the keys of a global issuer.

@@ -15,6 +15,8 @@ use crate::gateway::HostName;
 const CLIENT_LISTS: [&str; 3] = ["grants", "resources", "scopes"];
 /// The same lists of a `[[resource]]`.
 const RESOURCE_LISTS: [&str; 4] = ["scopes", "claims", "introspect_as", "exchange_as"];
+/// The rate limits of `[limits]` and of a `[[client]]`.
+const RATES: [&str; 2] = ["rate", "check_rate"];
 
 /// A copy and the one that follows it.
 #[derive(Clone, Copy)]
@@ -53,7 +55,7 @@ impl StandInCopy {
                 // A condition only forbids.
                 "condition" => contains_all(old, new),
                 "claim" => change.only_adds_claims(items(old), items(new)),
-                "limits" => differing(old, new).all(|(key, ..)| key == "rate"),
+                "limits" => differing(old, new).all(|(key, ..)| RATES.contains(&key)),
                 // A stand-in accepts no border grants for the home region.
                 "import" => true,
                 _ => false,
@@ -66,7 +68,7 @@ impl StandInCopy {
 impl<'c> Change<'c> {
     fn keeps_client(self, key: &str, old: &Value, new: &Value) -> bool {
         match key {
-            "rate" => true,
+            _ if RATES.contains(&key) => true,
             // A new route of a known host takes requests from another one, by its port or its path.
             "route" => {
                 let host = |route: &Value| {
@@ -255,6 +257,8 @@ grants = []
         for new in [
             format!("{FILE}rate = {{ per_second = 1 }}"),
             format!("{FILE}[limits]\nrate = {{ per_second = 1 }}"),
+            format!("{FILE}check_rate = {{ per_second = 1 }}"),
+            format!("{FILE}[limits]\ncheck_rate = {{ per_second = 1 }}"),
             format!("{FILE}[limits]\nconnections = 5"),
             format!("{FILE}[audit]\nkeep = '30d'"),
             format!("{FILE}[keys.access_token]\nalgorithm = 'ES256'"),

@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::client::{ClientId, id_number};
 
 /// A compiled `[[transfer]]` rule.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferRule {
     /// The id of the rule.
     pub id: String,

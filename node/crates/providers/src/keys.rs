@@ -139,6 +139,15 @@ impl KeySets {
         Ok(next)
     }
 
+    /// Returns whether these key sets have the issuers of `earlier` and no others, each taken over
+    /// unchanged by [`Self::successor`].
+    #[must_use]
+    pub fn has_sources_of(&self, earlier: &Self) -> bool {
+        let mut pairs = self.issuers.values().zip(earlier.issuers.values());
+        self.issuers.len() == earlier.issuers.len()
+            && pairs.all(|(issuer, before)| Arc::ptr_eq(issuer, before))
+    }
+
     fn with_signal(
         sources: impl IntoIterator<Item = IssuerSource>,
         freshness: KeyAges,

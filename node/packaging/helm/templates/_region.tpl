@@ -95,6 +95,16 @@
 {{- if and (ne (int .Values.replicas) 1) .Values.shrinkGuard.singlePod }}
   {{- fail "`replicas` is 3, but `shrinkGuard.singlePod` is true: set it to false" }}
 {{- end }}
+{{- /* The cache fills with the users, so a limit that is too low would end the pods at the busiest time. */}}
+{{- $memory := ((.Values.resources).limits).memory | default "" | toString }}
+{{- if regexMatch `^[0-9.]+[MG]i$` $memory }}
+  {{- $limit := mulf (regexFind `^[0-9.]+` $memory) (hasSuffix "Gi" $memory | ternary 1024 1) | int }}
+  {{- $cache := ($rules.limits).cache_mib | default 256 | int }}
+  {{- $needed := add 128 (div (mul $cache 5) 4) }}
+  {{- if lt $limit $needed }}
+    {{- fail (printf "`resources.limits.memory` is %s, but a node with a cache of %d MiB needs at least %dMi: raise it, or lower `limits.cache_mib` in `rules`" $memory $cache $needed) }}
+  {{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "exequatur.machineSettings" -}}
@@ -192,10 +202,10 @@ anchor = "/var/lib/exequatur/cluster.anchor"
 {{ include "exequatur.machineSettings" . }}
 {{- end }}
 
-{{/* A digest of what a node reads only at its start. Three such settings are in the rules. */}}
+{{/* A digest of what a node reads only at its start. Four such settings are in the rules. */}}
 {{- define "exequatur.machineDigest" -}}
 {{- $rules := fromToml .Values.rules }}
-{{- $limits := pick ($rules.limits | default dict) "connections" "requests_in_flight" }}
+{{- $limits := pick ($rules.limits | default dict) "connections" "requests_in_flight" "cache_mib" }}
 {{- $signing := dig "keys" "access_token" "signing" "" $rules }}
 {{- $authorities := list .Values.database.ca (.Values.transit).ca (.Values.awsKms).ca .Values.admin.clientCa .Values.tracing.ca }}
 {{- /* EKS reads the role from the annotations of the service account only when it admits a pod. */}}

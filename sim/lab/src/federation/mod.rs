@@ -370,6 +370,9 @@ fn create_nodes(
     let region = |index: usize| setup.names.get(index).ok_or("a stand-in names an unknown region");
     let home = region(STAND_IN.0)?;
     let stand_in = region(STAND_IN.1)?;
+    // The program of 0.3.0 refuses the key. Its `rate` limits checks too.
+    let explained = Command::new(program).args(["config", "explain", "limits.check_rate"]).output();
+    let knows_check_rate = explained.is_ok_and(|output| output.status.success());
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
         let upstream = setup.upstream.as_deref().unwrap_or(parties.provider.issuer());
@@ -380,6 +383,10 @@ fn create_nodes(
         file.max_rtt_ms = MAX_RTT_MS;
         let usual = || service_tables(&parties.client, readers, setup.borders.then_some(borders));
         file.tables = setup.tables.clone().unwrap_or_else(usual);
+        if !knows_check_rate {
+            let lines = file.tables.split_inclusive('\n');
+            file.tables = lines.filter(|line| !line.starts_with("check_rate ")).collect();
+        }
         if setup.signals {
             let audience = kit::AUDIENCE;
             let tables = &file.tables;

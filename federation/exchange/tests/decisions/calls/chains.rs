@@ -10,6 +10,7 @@ use exequatur_exchange::{
     record::authorization_record,
     rehearsal::{RehearsalFacts, rehearse},
     seal::DigestKey,
+    token::CompactToken,
 };
 use exequatur_ledger::{Mode, StatusTarget, Target};
 use exequatur_policy::{
@@ -169,7 +170,7 @@ fn a_chain_ends_when_its_first_client_is_no_longer_registered() {
     let token = regions.chain(&[("orders-api", NOTES)]).unwrap();
     let judged = |region: &Region| {
         let world = &region.world;
-        let found = region.find(&token);
+        let found = region.find(&token).map(|token| CompactToken::new(&token));
         let caller = world.client("notes-api");
         let answer =
             introspect(&world.policy, &caller, found.as_ref(), &world.revocations, world.now);

@@ -27,6 +27,7 @@ use exequatur_issuance::{
 use exequatur_ledger::freshness::ViewFacts;
 use exequatur_platform::{
     net::listener::RemotePeer,
+    rate::RetryAfter,
     telemetry::{metrics::Endpoint, trace::TraceParent},
 };
 use exequatur_policy::{client::ClientId, conditions::CallerAddress, region_policy::RegionPolicy};
@@ -46,6 +47,12 @@ pub(super) const PROOF: HeaderName = HeaderName::from_static("dpop");
 
 /// The header with the nonce for the next proof.
 pub(super) const PROOF_NONCE: HeaderName = HeaderName::from_static("dpop-nonce");
+
+/// The causes of `rate_limited`, which name the key to raise.
+const ABOVE_RATE: &str = "the client exceeds its rate of requests that cost a signature or a \
+                          record: raise `rate` of the client, or `limits.rate` if it has none";
+const ABOVE_CHECK_RATE: &str = "the client exceeds its rate of checks: raise `check_rate` of the \
+                                client, or `limits.check_rate` if it has none";
 
 /// A request in the pipeline.
 pub(super) struct Call<'f> {
@@ -76,6 +83,8 @@ pub(super) struct Call<'f> {
     /// True once the request has the record of a border grant for a gateway. Its refusal then needs a
     /// record too, or the log would show a success.
     has_grant: AtomicBool,
+    /// True once the request has counted against the client's `rate`.
+    has_used_rate: AtomicBool,
 }
 
 impl<'f> Call<'f> {
@@ -100,7 +109,28 @@ impl<'f> Call<'f> {
             started,
             assertion_used: AtomicBool::new(false),
             has_grant: AtomicBool::new(false),
+            has_used_rate: AtomicBool::new(false),
         }
+    }
+
+    /// Counts the request against the client's `check_rate`.
+    pub(super) fn use_check_rate(
+        &self,
+        client: &AuthenticatedClient<'_>,
+    ) -> Result<(), RequestRefusal> {
+        let checked = self.facade.check_rates.check(client.client().id.as_str());
+        checked.map_err(|wait| rate_limited(ABOVE_CHECK_RATE, wait))
+    }
+
+    /// Counts the request against the client's `rate`, unless it has counted before. This precedes
+    /// each signature, and each write to the database that a client can repeat at will.
+    pub(super) fn use_rate(&self, client: &AuthenticatedClient<'_>) -> Result<(), RequestRefusal> {
+        if !self.has_used_rate.load(Ordering::Relaxed) {
+            let checked = self.facade.rates.check(client.client().id.as_str());
+            checked.map_err(|wait| rate_limited(ABOVE_RATE, wait))?;
+            self.has_used_rate.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Notes that an audit record of this request has saved the replay entry of the client's
@@ -205,6 +235,9 @@ impl<'f> Call<'f> {
         let is_deferred = id == refusal::HOME_REGION_NEEDED;
         let is_counted = is_of_others || is_blocked || is_deferred || id == refusal::OVERLOADED;
         let is_counted = is_counted && !self.has_grant.load(Ordering::Relaxed);
+        // A check has counted only against `check_rate`, which permits far more requests than the
+        // log should get records.
+        let is_counted = is_counted || self.use_rate(client).is_err();
         let kind = is_counted.then(|| self.counted_refusal(client, id));
         let parent = self.parent.get().map(Arc::as_ref);
         let record = refusal_record(self.now, &self.request_id, name, endpoint, id, parent);
@@ -279,6 +312,11 @@ impl<'f> Call<'f> {
         }
         Ok(())
     }
+}
+
+fn rate_limited(cause: &'static str, wait: RetryAfter) -> RequestRefusal {
+    let refusal = refusal::RATE_LIMITED.because(cause);
+    RequestRefusal { refusal, ..RequestRefusal::after(refusal::RATE_LIMITED, wait) }
 }
 
 /// Returns a nonce for the next DPoP proof or client attestation proof.

@@ -23,7 +23,10 @@ use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
 use serde_json::{Map, Value};
 use tokio::time::sleep;
 
-use super::{message::refused::RequestRefusal, state::Facade};
+use super::{
+    message::refused::RequestRefusal,
+    state::{Facade, cache::Retention},
+};
 
 /// The maximum time that a request waits for the ledger. The node probes its view every 2 s at least.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
@@ -41,7 +44,7 @@ impl From<StoredTokenError> for RequestRefusal {
 }
 
 /// Finds a token of this issuer that a client has sent. A signed token must have been signed by this node, or its
-/// signature must verify or have been verified before; its key must still be valid. An opaque token
+/// signature must verify; its key must still be valid. An opaque token
 /// must have been issued in this region.
 pub(super) async fn find(
     facade: &Facade,
@@ -62,12 +65,14 @@ pub(super) async fn find_opaque(
     sender: LookupSender,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let digest = sha256(text.as_bytes());
-    if let Some(known) = facade.tokens.find(&digest) {
+    let cache = &facade.caches.opaque;
+    let now = facade.shared.clock.now();
+    if let Some(known) = cache.find(&digest, now) {
         return Ok(Some(known));
     }
     // Take the generation before the query, so that claims which are erased meanwhile are not
     // cached.
-    let generation = facade.tokens.generation();
+    let retention = Retention::of_verified(now, true, cache.generation());
     let stored = find_stored(facade, digest, sender).await?;
     // A stand-in stores the tokens of all its issuers in one database.
     let issuer = facade.policy.issuer.as_str();
@@ -75,7 +80,7 @@ pub(super) async fn find_opaque(
     let token = stored.and_then(|stored| RegionalToken::from_stored(&stored, issuer));
     let Some(token) = token else { return Ok(None) };
     let token = Arc::new(token.open(&facade.seal));
-    facade.tokens.keep_stored(&digest, &token, generation);
+    cache.keep_if_reused(&digest, &token, retention);
     Ok(Some(token))
 }
 
@@ -83,21 +88,13 @@ pub(super) async fn find_opaque(
 /// of the other side of a failover stays as it is.
 pub(super) async fn add_stored_claims(
     facade: &Facade,
-    text: &str,
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     // The other side chooses its `jti`, and could name that of any token in this database.
     let id = token.stored_id().filter(|_| token.signer() == Some(facade.seal.region));
     let Some(id) = id else { return Ok(Some(token)) };
-    // Take the generation before the query, so that claims which are erased meanwhile are not
-    // cached.
-    let generation = facade.tokens.generation();
-    let Some(stored) = find_stored(facade, id, LookupSender::Stranger).await? else {
-        return Ok(None);
-    };
-    let token = Arc::new(Arc::unwrap_or_clone(token).complete(stored));
-    facade.tokens.keep_stored(&sha256(text.as_bytes()), &token, generation);
-    Ok(Some(token))
+    let stored = find_stored(facade, id, LookupSender::Stranger).await?;
+    Ok(stored.map(|stored| Arc::new(Arc::unwrap_or_clone(token).complete(stored))))
 }
 
 /// Finds the login of a refresh token. A text of another form causes no lookup.
@@ -134,36 +131,14 @@ pub(super) async fn find_stored(
     facade.shared.stored_tokens.find(id, past, sender).await
 }
 
-/// Returns the token, and the parsed text unless the cache had the token.
+/// Returns the token, and the parsed text.
 pub(super) fn find_signed(
     facade: &Facade,
     text: &str,
     forgery: &SeenForgery,
 ) -> (Option<Arc<RegionalToken>>, Option<UnverifiedJws>) {
-    let digest = sha256(text.as_bytes());
-    if let Some(known) = facade.tokens.find(&digest) {
-        return (with_valid_key(facade, known), None);
-    }
     let read = UnverifiedJws::parse(text).ok();
-    (read.as_ref().and_then(|jws| verify(facade, jws, &digest, forgery)), read)
-}
-
-/// Finds a signed token of this region as [`find`] does, after its text was parsed.
-pub(super) fn find_parsed(
-    facade: &Facade,
-    jws: &UnverifiedJws,
-    forgery: &SeenForgery,
-) -> Option<Arc<RegionalToken>> {
-    let digest = jws.digest();
-    match facade.tokens.find(&digest) {
-        Some(known) => with_valid_key(facade, known),
-        None => verify(facade, jws, &digest, forgery),
-    }
-}
-
-/// Returns a token that was verified before, unless its key is no longer valid.
-fn with_valid_key(facade: &Facade, known: Arc<RegionalToken>) -> Option<Arc<RegionalToken>> {
-    (key_owner(facade, known.key()?).ok() == known.signer()).then_some(known)
+    (read.as_ref().and_then(|jws| find_parsed(facade, jws, forgery)), read)
 }
 
 /// Returns the region that owns a valid key for this issuer's access tokens.
@@ -209,11 +184,10 @@ pub(super) async fn catch_up_with_key(
     Ok(key_owner(facade, kid).is_ok())
 }
 
-/// Verifies a signed token with the keys of this issuer, and caches it.
-fn verify(
+/// Finds a signed token of this issuer as [`find`] does, after its text was parsed.
+pub(super) fn find_parsed(
     facade: &Facade,
     jws: &UnverifiedJws,
-    digest: &[u8; 32],
     forgery: &SeenForgery,
 ) -> Option<Arc<RegionalToken>> {
     // The key is looked up even for a token that this node remembers, because it may have been
@@ -231,9 +205,7 @@ fn verify(
         note_if_incomplete(facade, jws, (key.owner, &keys()), &TYPS_ACCESS_TOKEN, forgery);
         return None;
     };
-    let token = open_signed(facade, token, key.owner, forgery)?;
-    facade.tokens.keep(digest, &token);
-    Some(token)
+    open_signed(facade, token, key.owner, forgery)
 }
 
 /// Opens the trailer of a token that a key of `signer` has signed. Returns `None` if the token is forged,

@@ -42,4 +42,7 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{ServedRegion, SharedState, forgetting::forget_personal_data};
+pub(crate) use state::{
+    ServedRegion, SharedState, cache::CacheMemory, forgetting::forget_personal_data,
+    swapped_tokens::PendingExchanges,
+};

@@ -177,8 +177,13 @@ impl<'f> Call<'f> {
         self.facade.count_arrival();
         // The rate is checked after the authentication, so that a party that knows only a client's
         // id cannot use up its rate.
-        if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {
-            let refused = RequestRefusal::after(refusal::RATE_LIMITED, wait);
+        let limited = if self.is_check(&client, parts) {
+            self.use_check_rate(&client)
+        } else {
+            self.use_rate(&client)
+        };
+        if let Err(refused) = limited {
+            self.log(Some(&client.client().id), &refused.refusal);
             self.shared.counted.count(self.counted_refusal(&client, refused.refusal.id), self.now);
             return Err(refused);
         }
@@ -192,8 +197,10 @@ impl<'f> Call<'f> {
                 return Err(self.record_refusal(&client, id.into()).await);
             }
         }
+        // A request's future is as large as its largest branch, and is copied several times. So the
+        // branches that checks do not take are boxed.
         let outcome = match self.endpoint {
-            Endpoint::Token => token::answer(self, &client, &parts.headers, &form).await,
+            Endpoint::Token => Box::pin(token::answer(self, &client, &parts.headers, &form)).await,
             Endpoint::Introspect => introspect::answer(self, &client, parts, &form).await,
             Endpoint::Verify => {
                 let outcome = gateway::answer(self, &client, parts, &form).await;
@@ -201,9 +208,11 @@ impl<'f> Call<'f> {
                 self.facade.count_verdict(&client.client().id, refused);
                 outcome
             }
-            Endpoint::Revoke => revoke::answer(self, &client, &form).await,
-            Endpoint::StatusLists => offline::lists(self, &client).await,
-            Endpoint::RevocationFeed => offline::feed(self, &client, &parts.headers).await,
+            Endpoint::Revoke => Box::pin(revoke::answer(self, &client, &form)).await,
+            Endpoint::StatusLists => Box::pin(offline::lists(self, &client)).await,
+            Endpoint::RevocationFeed => {
+                Box::pin(offline::feed(self, &client, &parts.headers)).await
+            }
             Endpoint::Document
             | Endpoint::GlobalRevocation
             | Endpoint::Logout
@@ -215,6 +224,15 @@ impl<'f> Call<'f> {
             Ok(answer) => Ok(answer),
             Err(refused) => Err(self.record_refusal(&client, refused).await),
         }
+    }
+
+    /// Returns whether the request only asks about a token, so that its answer needs neither a
+    /// signature nor a write to the database. A gateway's exchange is limited when it happens.
+    fn is_check(&self, client: &AuthenticatedClient<'_>, parts: &Parts) -> bool {
+        let is_unsigned = self.endpoint == Endpoint::Verify
+            || (self.endpoint == Endpoint::Introspect && !introspect::wants_signed(&parts.headers));
+        // Credentials that work only once cost a replay entry in each request.
+        is_unsigned && client.replay().is_none()
     }
 
     /// Counts the client or gateway that a silent drill refuses, so that the drill's report shows

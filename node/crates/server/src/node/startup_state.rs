@@ -27,7 +27,7 @@ use exequatur_store::{AuthenticatedStore, NoteFiles, RowKey, Store};
 
 use super::{Machine, StartError, anchoring::AnchorTask};
 use crate::{
-    facade::SharedState,
+    facade::{CacheMemory, PendingExchanges, SharedState},
     revision::{PreparedRevision, RevisionBuilder, RevisionSettings},
 };
 
@@ -78,6 +78,8 @@ impl EarlyParts {
         // Stored tokens are encrypted with this region's own keys, even for users of other regions.
         let keys = self.prepared.own.seal.clone();
         let entropy = || Arc::clone(&seams.entropy);
+        let limits = self.prepared.configured.compiled.settings.limits;
+        let cache_bytes = u64::from(limits.cache_mib) * 1024 * 1024;
         SharedState {
             audit: opened.audit.clone(),
             counted: Arc::default(),
@@ -90,6 +92,8 @@ impl EarlyParts {
             revocations: Arc::clone(&opened.revocations),
             view_age,
             presence: Arc::default(),
+            cache_memory: Arc::new(CacheMemory::new(cache_bytes, metrics.token_cache.clone())),
+            pending_exchanges: Arc::new(PendingExchanges::new(limits.requests_in_flight)),
             outbox: Some(opened.outbox.clone()),
             logout_channels: Arc::default(),
             indexes: Arc::new(StatusIndexes::new(&opened.list, entropy())),

@@ -252,10 +252,12 @@ impl FacadeParts {
             let mut known = earlier.into_iter().flat_map(Facade::stand_ins).map(Arc::as_ref);
             let earlier = known.find(|stand_in| stand_in.policy().region == served.policy.region);
             let copy = prepared.copies.get(&served.policy.region)?;
-            Some(Arc::new(build(served, self.issuance_gate.standing_in_for(*copy), earlier)))
+            let facade = build(served, self.issuance_gate.standing_in_for(*copy), earlier);
+            Some(Arc::new(facade.continuing(earlier)))
         };
         let stand_ins = prepared.stand_ins.iter().filter_map(stand_in).collect();
-        build(&prepared.own, self.issuance_gate.clone(), earlier).with(stand_ins, trial)
+        let facade = build(&prepared.own, self.issuance_gate.clone(), earlier);
+        facade.with(stand_ins, trial).continuing(earlier)
     }
 }
 

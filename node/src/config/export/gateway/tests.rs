@@ -123,3 +123,17 @@ fn a_fixed_address_keeps_the_name_that_tls_checks() {
     assert!(text.contains("server 10.0.0.10:443;"), "{text}");
     assert!(text.contains("proxy_ssl_name eu-central.id.example;"), "{text}");
 }
+
+#[test]
+fn a_gateway_with_several_addresses_of_the_region_chooses_by_the_token() {
+    let first = ["--resolve", "eu-central.id.example=10.0.0.11"];
+    let both = [first, ["--resolve", "eu-central.id.example=10.0.0.12"]];
+    for (proxy, line) in
+        [(Proxy::Nginx, "hash $exq_affinity consistent;"), (Proxy::Envoy, "lb_policy: RING_HASH")]
+    {
+        for (options, count) in [(first.as_slice(), 0), (both.as_flattened(), 1)] {
+            let [text, _] = export(proxy, &policy(ROUTE), options).unwrap();
+            assert_eq!(text.matches(line).count(), count, "{text}");
+        }
+    }
+}

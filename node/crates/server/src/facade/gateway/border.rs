@@ -10,19 +10,20 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    gateway::{BorderToken, CheckedRequirements, refusal_of_receiver},
+    gateway::{BorderToken, CheckedRequirements, ProviderKey, refusal_of_receiver},
     introspection::Introspection,
 };
 use exequatur_issuance::issuer::SignedAuthorization;
 use exequatur_platform::clock::within;
 use exequatur_policy::{gateway::RouteBorder, residency::purpose_parameter};
 use exequatur_providers::{Redemption, RedemptionError};
+use zeroize::Zeroizing;
 
-use super::{TokenVerdict, authorization, headers};
+use super::NewToken;
 use crate::facade::{
     call::Call,
     message::{form::Form, refused::RequestRefusal},
-    state::swapped_tokens::{ServiceToken, SwappedToken},
+    state::swapped_tokens::ServiceToken,
     token::exchange_for_gateway,
 };
 
@@ -30,14 +31,14 @@ use crate::facade::{
 /// otherwise blame it.
 const REDEMPTION_MAX: Duration = Duration::from_secs(3);
 
-/// Returns the verdict on a new token of the service's region, and its entry for the cache.
+/// Returns a new token of the service's region.
 pub(super) async fn cross(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     conditions: &CheckedRequirements<'_>,
     border: &RouteBorder,
     global_token: &str,
-) -> Result<(TokenVerdict, Option<SwappedToken>), RequestRefusal> {
+) -> Result<NewToken, RequestRefusal> {
     let traffic = &call.facade.border_traffic;
     let clock = &call.shared.clock;
     let service = [conditions.issuer(), conditions.resource()];
@@ -55,27 +56,24 @@ pub(super) async fn cross(
     let grant = exchange_for_gateway(call, client, &form).await?;
     call.note_grant();
     let redeemed = redeem(call, conditions, border, &grant).await;
-    let (abroad, authorization) =
+    let (abroad, text) =
         redeemed.inspect_err(|refused| traffic.note(service, refused, clock.monotonic()))?;
-    let (token, as_of) = judge(call, &abroad)?;
-    let headers = headers(&token, authorization)?;
-    let swapped = SwappedToken {
+    Ok(NewToken {
         until: abroad.reusable_until(),
         token: ServiceToken::Abroad(Box::new(abroad)),
-        application: call.application(),
-        headers: headers.clone(),
+        text: text.as_str().to_owned(),
         is_stored: false,
-    };
-    Ok((TokenVerdict { token, as_of, headers }, Some(swapped)))
+        provider_key: ProviderKey::of_exchange(&grant.authorization),
+    })
 }
 
-/// Returns the other region's token for a grant, and the header that passes it on.
+/// Returns the other region's token for a grant, and its text.
 async fn redeem(
     call: &Call<'_>,
     conditions: &CheckedRequirements<'_>,
     border: &RouteBorder,
     grant: &SignedAuthorization,
-) -> Result<(BorderToken, http::HeaderValue), Refusal> {
+) -> Result<(BorderToken, Zeroizing<String>), Refusal> {
     let client = call.facade.borders.as_ref().ok_or_else(|| {
         refusal::INTERNAL_FAULT.because("the node has no client for other regions' token endpoints")
     })?;
@@ -102,7 +100,7 @@ async fn redeem(
     let now = call.shared.clock.now();
     let grant = &grant.authorization;
     let token = BorderToken::accept(&text, grant, conditions, call.policy(), &view.ledger, now)?;
-    Ok((token, authorization("Bearer", &text)?))
+    Ok((token, text))
 }
 
 /// Returns what the region knows of another region's token now, and the time up to which all revocations

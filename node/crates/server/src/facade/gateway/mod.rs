@@ -19,11 +19,12 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        CheckedRequirements, Denial, Presentation, application_of_regional, claims_regional_issuer,
+        CheckedRequirements, Denial, Presentation, ProviderKey, claims_regional_issuer,
         forwarded_url, forwarding_home, missing_header, other_home_of_global,
         other_home_of_regional, reusable_until,
     },
-    introspection::Introspection,
+    introspection::{Introspection, percent_encode_name},
+    token::{CompactToken, PackedText, RegionalToken},
 };
 use exequatur_policy::{
     gateway::GatewayRequirements,
@@ -31,7 +32,6 @@ use exequatur_policy::{
 };
 use exequatur_verify::jose::{ProofRequest, base64url, sha256};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION, request::Parts};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use self::forwarded::{FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI};
 use super::{
@@ -42,7 +42,10 @@ use super::{
         form::Form,
         refused::{RequestRefusal, internal_fault},
     },
-    state::swapped_tokens::{ServiceToken, SwappedToken},
+    state::{
+        cache::Retention,
+        swapped_tokens::{ServiceToken, SwappedToken},
+    },
     token::{exchange_for_gateway, gather_global_token, proofs},
 };
 
@@ -76,8 +79,19 @@ struct TokenVerdict {
     token: Introspection,
     /// The time up to which all revocations are known.
     as_of: UnixTime,
-    /// The headers for the service, except the time.
-    headers: HeaderMap,
+    /// The header that passes the token on to the service.
+    authorization: HeaderValue,
+}
+
+/// The token that an exchange has yielded.
+struct NewToken {
+    token: ServiceToken,
+    text: String,
+    /// The time from which the next token is needed.
+    until: UnixTime,
+    /// True if the token is opaque or wrapped, so that its claims are in the database.
+    is_stored: bool,
+    provider_key: Option<ProviderKey>,
 }
 
 /// Decides whether a gateway may pass a request on, and returns the headers for the service.
@@ -91,10 +105,9 @@ pub(super) async fn answer(
     let requirements = request::requirements(client, parts, form, is_form)?;
     let sent = if is_form { in_form(parts, form) } else { in_header(parts) };
     match decide(call, client, &requirements, &sent, &parts.headers).await {
-        Ok(TokenVerdict { as_of, mut headers, .. }) => {
+        Ok(verdict) => {
             call.save_replay(client).await?;
-            headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
-            Ok(Answer::Allowed(headers))
+            Ok(Answer::Allowed(headers(verdict)?))
         }
         Err(refused) => {
             let Ok(sent) = sent else { return Err(refused) };
@@ -189,15 +202,14 @@ fn in_form<'r>(parts: &Parts, form: &'r Form) -> Result<SentToken<'r>, Refusal> 
     let text = form.optional("token")?.ok_or(refusal::ACCESS_TOKEN_MISSING)?;
     let is_dpop = parts.headers.contains_key(&PROOF);
     let scheme = if is_dpop { "DPoP" } else { "Bearer" };
-    Ok(SentToken { text, is_dpop, authorization: authorization(scheme, text)? })
+    Ok(SentToken { text, is_dpop, authorization: authorization(format!("{scheme} {text}"))? })
 }
 
-fn authorization(scheme: &str, token: &str) -> Result<HeaderValue, Refusal> {
-    let value = HeaderValue::try_from(format!("{scheme} {token}"));
-    value.map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))
+fn authorization(text: String) -> Result<HeaderValue, Refusal> {
+    HeaderValue::try_from(text).map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))
 }
 
-/// Judges a token that is not exchanged, and prepares the headers for the service.
+/// Judges a token that is not exchanged.
 fn judge(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -205,15 +217,14 @@ fn judge(
     sent: &SentToken<'_>,
     found: &TokenLookup,
 ) -> Result<TokenVerdict, RequestRefusal> {
-    call.note_application(found.token().map(|token| application_of_regional(token)));
+    call.note_application(found.token().map(CompactToken::application));
     // A regional token cannot be exchanged for a grant in the gateway's name, and must not go abroad itself.
     if conditions.border().is_some() {
         let text = "a route with a border accepts only a provider's bearer token";
         return Err(refusal::ACCESS_TOKEN_INVALID.because(text).into());
     }
     let (token, as_of) = found.judge(call, client, sent.text)?;
-    let headers = headers(&token, sent.authorization.clone())?;
-    Ok(TokenVerdict { token, as_of, headers })
+    Ok(TokenVerdict { token, as_of, authorization: sent.authorization.clone() })
 }
 
 /// Returns the regional token for a global one. A regional token passes unchanged.
@@ -223,28 +234,46 @@ async fn exchange_if_global(
     conditions: &CheckedRequirements<'_>,
     sent: &SentToken<'_>,
 ) -> Result<TokenVerdict, RequestRefusal> {
-    let key = conditions.cache_key(client, &decision_digest(call, sent.text));
-    if let Some(judged) = cached_verdict(call, client, &key)? {
-        return Ok(judged);
+    let caches = &call.facade.caches;
+    let digest = sha256(sent.text.as_bytes());
+    let key = conditions.cache_key(client, &digest, &situation(call));
+    if let Some(verdict) = active_verdict(call, client, caches.swapped.probe(&key, call.now))? {
+        return Ok(verdict);
     }
-    let found = TokenLookup::find(call, sent.text).await?;
-    // A token that claims to be from a region is judged as such, even if it is invalid. Only the
-    // tokens of providers are exchanged.
-    if found.token().is_some() || claims_regional_issuer(call.policy(), sent.text) {
+    let known = caches.regional.probe(&digest, call.now);
+    if let Some(found) = known.and_then(|known| TokenLookup::from_known(call.facade, known)) {
         return judge(call, client, conditions, sent, &found);
     }
-    // Simultaneous requests with the same token take turns, so that they cause one exchange, one
-    // audit record and one signature.
-    let turn = call.facade.swapped.turn(key).ok_or(refusal::OVERLOADED)?;
+    // A token that claims to be from a region is judged as such, even if it is invalid. Only the
+    // tokens of providers are exchanged.
+    if claims_regional_issuer(call.policy(), sent.text) {
+        return judge(call, client, conditions, sent, &TokenLookup::find(call, sent.text).await?);
+    }
+    Box::pin(exchange_in_turn(call, client, conditions, key, sent.text)).await
+}
+
+/// Exchanges a global token. Simultaneous requests with the same token take turns, so that they cause one
+/// exchange, one audit record and one signature.
+async fn exchange_in_turn(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    conditions: &CheckedRequirements<'_>,
+    key: [u8; 32],
+    global_token: &str,
+) -> Result<TokenVerdict, RequestRefusal> {
+    let caches = &call.facade.caches;
+    let turn = call.shared.pending_exchanges.turn((caches.partition, key));
+    let turn = turn.ok_or(refusal::OVERLOADED)?;
     let mut refused = turn.begin().await;
     if let Some(refused) = &*refused {
         return Err(refused.clone());
     }
     // The request before this one may have exchanged the token.
-    if let Some(judged) = cached_verdict(call, client, &key)? {
-        return Ok(judged);
+    if let Some(verdict) = active_verdict(call, client, caches.swapped.find(&key, call.now))? {
+        return Ok(verdict);
     }
-    let outcome = Box::pin(exchange(call, client, conditions, key, sent.text)).await;
+    turn.give_way().await;
+    let outcome = Box::pin(exchange(call, client, conditions, &key, global_token)).await;
     turn.end();
     // The requests that wait share a refusal of the token. They do not share a fault of this
     // request alone.
@@ -254,36 +283,49 @@ async fn exchange_if_global(
     outcome
 }
 
-/// Returns a digest of a global token and of everything else that can change the decision about it:
-/// the facts of the request that conditions read. Each revision has a cache of its own.
-fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
-    let mut parts = sha256(global_token.as_bytes()).to_vec();
-    // The subject is not known yet, so a candidate may apply.
-    let other =
-        call.facade.trial.as_ref().filter(|trial| trial.share > 0).map(|trial| &*trial.candidate);
+/// Returns the policy, and a candidate that is tried. The subject is not known yet, so either may apply.
+fn deciding_policies<'f>(call: &Call<'f>) -> impl Iterator<Item = &'f RegionPolicy> {
+    let trial = call.facade.trial.as_ref().filter(|trial| trial.share > 0);
+    std::iter::once(call.policy()).chain(trial.map(|trial| &*trial.candidate))
+}
+
+/// Returns the facts of the request that conditions read, which can change the decision about a global
+/// token. The time is not among them: it ends the entry instead.
+fn situation(call: &Call<'_>) -> String {
     let view_age = call.view().age().map(|age| age.as_secs());
-    for policy in std::iter::once(call.policy()).chain(other) {
-        parts.extend(policy.conditions.situation(call.now, call.network, view_age).bytes());
-    }
-    sha256(&parts)
+    let of = |policy: &RegionPolicy| policy.conditions.situation(call.network, view_age);
+    deciding_policies(call).map(of).collect()
 }
 
 /// Returns the verdict on a cached token, unless that token has expired or was revoked. The caller
 /// then exchanges the global token again, so the policy and the revocations decide anew.
-fn cached_verdict(
+fn active_verdict(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    key: &[u8; 32],
+    known: Option<Arc<SwappedToken>>,
 ) -> Result<Option<TokenVerdict>, RequestRefusal> {
-    let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
+    let Some(known) = known else { return Ok(None) };
     call.note_application(known.application);
-    let (token, as_of) = match &known.token {
+    let Some((token, as_of)) = judge_swapped(call, client, &known.token)? else { return Ok(None) };
+    let Ok(claims) = token.claims() else { return Ok(None) };
+    let Some(text) = known.text.unpack("Bearer ", claims) else { return Ok(None) };
+    Ok(Some(TokenVerdict { token, as_of, authorization: authorization(text)? }))
+}
+
+/// Judges a swapped token by the present revocations, and returns the time up to which these are known.
+/// Returns `None` if the token's key is no longer valid.
+fn judge_swapped(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    token: &ServiceToken,
+) -> Result<Option<(Introspection, UnixTime)>, RequestRefusal> {
+    match token {
         ServiceToken::Own(own) => {
-            TokenLookup::from_cached(call.facade, own).judge(call, client, "")?
+            let found = TokenLookup::from_known(call.facade, Arc::clone(own));
+            found.map(|found| found.judge(call, client, "")).transpose()
         }
-        ServiceToken::Abroad(abroad) => border::judge(call, abroad)?,
-    };
-    Ok(token.is_active().then(|| TokenVerdict { token, as_of, headers: known.headers.clone() }))
+        ServiceToken::Abroad(abroad) => border::judge(call, abroad).map(Some),
+    }
 }
 
 /// Exchanges a global token in the gateway's name, and caches the result if it is active.
@@ -291,29 +333,42 @@ async fn exchange(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     conditions: &CheckedRequirements<'_>,
-    key: [u8; 32],
+    key: &[u8; 32],
     global_token: &str,
 ) -> Result<TokenVerdict, RequestRefusal> {
+    let cache = &call.facade.caches.swapped;
     // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
     // erased claims must not enter it again.
-    let generation = call.facade.swapped.generation();
-    let (verdict, swapped) = match conditions.border() {
+    let since = cache.generation();
+    let NewToken { token, text, until, is_stored, provider_key } = match conditions.border() {
         Some(border) => border::cross(call, client, conditions, border, global_token).await?,
         None => exchange_here(call, client, conditions, global_token).await?,
     };
-    if let Some(swapped) = swapped.filter(|_| verdict.token.is_active()) {
-        call.facade.swapped.keep(key, swapped, generation);
-    }
-    Ok(verdict)
+    // A revocation may have arrived during the exchange.
+    let (judged, as_of) = judge_swapped(call, client, &token)?.ok_or_else(|| {
+        refusal::SIGNING_UNAVAILABLE.because("the key has ended while it signed the token")
+    })?;
+    let packed = PackedText::new(&text, judged.claims()?);
+    let swapped = SwappedToken { token, text: packed, application: call.application() };
+    let changes =
+        deciding_policies(call).filter_map(|policy| policy.conditions.constant_until(call.now));
+    let until = changes.fold(until, UnixTime::min);
+    cache.keep(key, &Arc::new(swapped), Retention { until, is_stored, provider_key, since });
+    Ok(TokenVerdict {
+        token: judged,
+        as_of,
+        authorization: authorization(format!("Bearer {text}"))?,
+    })
 }
 
-/// Returns the verdict on a new token of this region, and its entry for the cache.
+/// Returns a new token of this region. It is made from its authorization, and not read from its text: the
+/// key store has checked the signature already.
 async fn exchange_here(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     conditions: &CheckedRequirements<'_>,
     global_token: &str,
-) -> Result<(TokenVerdict, Option<SwappedToken>), RequestRefusal> {
+) -> Result<NewToken, RequestRefusal> {
     let scope = conditions.scope();
     let form = Form::from_iter([
         ("grant_type", GRANT_TOKEN_EXCHANGE),
@@ -323,18 +378,17 @@ async fn exchange_here(
         ("scope", scope.as_str()),
     ]);
     let issued = exchange_for_gateway(call, client, &form).await?;
-    let text = issued.token.as_str();
-    let found = TokenLookup::find(call, text).await?;
-    let (token, as_of) = found.judge(call, client, text)?;
-    let headers = headers(&token, authorization("Bearer", text)?)?;
-    let swapped = found.token().map(|regional| SwappedToken {
-        token: ServiceToken::Own(Arc::clone(regional)),
-        application: call.application(),
-        headers: headers.clone(),
+    let token = RegionalToken::from_issued(&issued.authorization, call.facade.seal.region)
+        .ok_or_else(|| {
+            refusal::INTERNAL_FAULT.because("the exchange has issued no access token")
+        })?;
+    Ok(NewToken {
+        token: ServiceToken::Own(Arc::new(CompactToken::new(&token))),
+        text: issued.token.as_str().to_owned(),
         until: reusable_until(&issued.authorization),
-        is_stored: !matches!(issued.authorization.token.form, TokenForm::Jwt),
-    });
-    Ok((TokenVerdict { token, as_of, headers }, swapped))
+        is_stored: issued.authorization.token.form != TokenForm::Jwt,
+        provider_key: ProviderKey::of_exchange(&issued.authorization),
+    })
 }
 
 /// Checks the gateway's requirements and, for a token that is bound to a key, the DPoP proof.
@@ -346,7 +400,7 @@ fn check(
     headers: &HeaderMap,
 ) -> Result<(), RequestRefusal> {
     if !sent.is_dpop {
-        conditions.check(token, &Presentation::Bearer)?;
+        conditions.check(token.claims()?, &Presentation::Bearer)?;
         return Ok(());
     }
     let forwarded = |name: HeaderName| {
@@ -370,27 +424,28 @@ fn check(
         now: call.now,
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
+    // A missing header is reported before an inactive token, so that a probe with any text finds it.
+    let token = token.claims()?;
     if let Some(proof) = conditions.check(token, &presented)? {
         // The proof is remembered only after all checks, so that invalid requests take no room in
         // the table.
-        call.facade.memory.proofs.use_up(&proof, token.text("sub"), call.now)?;
+        call.facade.memory.proofs.use_up(&proof, token.subject(), call.now)?;
     }
     Ok(())
 }
 
 /// Returns the headers for the service. Each request has all of them, and none is empty.
-fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, Refusal> {
-    let claims =
-        serde_json::to_vec(token.members()).map_err(internal_fault("encode the claims"))?;
-    let roles: Vec<String> = token.roles().map(percent_encode_name).collect();
+fn headers(verdict: TokenVerdict) -> Result<HeaderMap, Refusal> {
+    let token = verdict.token.claims()?;
     let texts = [
-        (SUBJECT, percent_encode_name(token.text("sub"))),
-        (CLIENT, percent_encode_name(token.text("client_id"))),
-        (SCOPE, token.text("scope").to_owned()),
-        (ROLES, roles.join(",")),
-        (CLAIMS, base64url(&claims)),
+        (SUBJECT, percent_encode_name(token.subject())),
+        (CLIENT, percent_encode_name(token.client_id())),
+        (SCOPE, token.scope().to_owned()),
+        (ROLES, token.encoded_roles().to_owned()),
+        (CLAIMS, base64url(token.json().as_bytes())),
     ];
-    let mut headers = HeaderMap::with_capacity(texts.len() + 2);
+    // The response gets nine more headers, and should not have to grow for them.
+    let mut headers = HeaderMap::with_capacity(texts.len() + 9);
     for (name, text) in texts {
         let text = if text.is_empty() { NOTHING.to_owned() } else { text };
         headers.insert(
@@ -399,14 +454,9 @@ fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMa
                 .map_err(internal_fault("write a header for the service"))?,
         );
     }
-    headers.insert(AUTHORIZATION, authorization);
+    headers.insert(AUTHORIZATION, verdict.authorization);
     // Neither logs nor the compression of HTTP/2 may remember them.
     headers.values_mut().for_each(|value| value.set_sensitive(true));
+    headers.insert(AS_OF, HeaderValue::from(verdict.as_of.seconds()));
     Ok(headers)
-}
-
-/// Percent-encodes a name, so that a header and a list with commas can contain it.
-fn percent_encode_name(name: &str) -> String {
-    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',');
-    utf8_percent_encode(name, ESCAPED).to_string()
 }

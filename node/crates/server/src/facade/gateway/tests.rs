@@ -1,6 +1,8 @@
 //! Tests of the answers to gateways: tokens that are exchanged for them, the audit log, and proofs of
 //! possession.
 
+use std::sync::Arc;
+
 use axum::extract::Request;
 use exequatur_consensus::consensus::SharedLedger;
 use exequatur_core::{
@@ -14,20 +16,20 @@ use exequatur_platform::{
     net::listener::{RemoteOrigin, RemotePeer},
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
-use exequatur_policy::client::ClientId;
+use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
 use exequatur_testkit::{http::Answer, jwt::payload_of, keys::Key};
 use exequatur_verify::{
-    jose::{base64url, sha256},
+    jose::{base64url, from_base64url, sha256},
     status_list::StatusReference,
 };
-use futures_util::future::join3;
+use futures_util::future::{join, join3};
 use http::request::Builder;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::facade::{
     call::fresh_nonce,
     pipeline::serve,
-    state::forgetting::Forget,
+    state::{forgetting::Forget, swapped_tokens::PendingExchanges},
     tests::lab::{Lab, ORDERS, PAYROLL, by_gateway, files, policy, read},
 };
 
@@ -63,7 +65,7 @@ async fn exchanged_tokens_are_forgotten_after_an_erasure() {
     let global_token = lab.provider_token("1");
     let signed = swapped(&lab, ORDERS, &global_token).await;
     let opaque = swapped(&lab, PAYROLL, &global_token).await;
-    lab.facade.forget(Forget::Old);
+    lab.facade.forget(Forget::EndedTokens);
     assert_eq!(swapped(&lab, PAYROLL, &global_token).await, opaque);
     lab.facade.forget(Forget::StoredClaims);
     assert_ne!(swapped(&lab, PAYROLL, &global_token).await, opaque);
@@ -79,11 +81,12 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
     let global_token = lab.provider_token("1");
     let first = swapped(&lab, ORDERS, &global_token).await;
     assert_eq!(payload_of(&first)["aud"], ORDERS);
-    lab.pass(269);
+    lab.pass(202);
     lab.confirm();
     assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
     assert_eq!(swapped(&lab, ORDERS, &first).await, first, "a regional token passes unchanged");
-    lab.pass(1);
+    lab.pass(68);
+    lab.confirm();
     let second = swapped(&lab, ORDERS, &global_token).await;
     assert_ne!(second, first, "it would end in 30 s");
 
@@ -99,14 +102,103 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
     assert!(swapped(&lab, PAYROLL, &global_token).await.starts_with("exq_"));
 }
 
+/// Returns the files with a further line in the table of the resource for orders.
+fn orders_with(line: &str) -> RegionPolicy {
+    let id = format!("id            = \"{ORDERS}\"");
+    files().replace(&id, &format!("{id}\n{line}")).policy()
+}
+
 #[tokio::test]
-async fn after_a_change_of_the_rules_an_earlier_token_is_not_used_again() {
+async fn only_a_revision_that_adds_keeps_the_tokens() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
     let first = swapped(&lab, ORDERS, &global_token).await;
+    let added = "[[resource]]\nid = \"https://added.example\"\n";
+    for next in [policy(), files().append(added).policy()] {
+        lab.install(next, None);
+        assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
+    }
     lab.install(policy(), None);
-    assert_ne!(swapped(&lab, ORDERS, &global_token).await, first);
+    let second = swapped(&lab, ORDERS, &global_token).await;
+    assert_ne!(second, first, "a resource was removed");
+    lab.install(orders_with("ttl = \"200s\""), None);
+    assert_ne!(swapped(&lab, ORDERS, &global_token).await, second);
+}
+
+#[tokio::test]
+async fn a_new_token_and_a_cached_one_have_the_headers_of_one_that_is_read() {
+    for form in ["jwt", "opaque", "wrapped"] {
+        let mut lab = Lab::start().await;
+        lab.install(orders_with(&format!("token = \"{form}\"")), None);
+        lab.confirm();
+        let global_token = lab.provider_token("1");
+        let headers = async |token: &str| {
+            let answer = swap(&lab, ORDERS, token).await;
+            assert_eq!(answer.status, 200, "{form}");
+            let claims = from_base64url(answer.header("exequatur-claims")).unwrap();
+            let texts = ["subject", "client", "scope", "roles"]
+                .map(|name| answer.header(&format!("exequatur-{name}")).to_owned());
+            let claims: Value = serde_json::from_slice(&claims).unwrap();
+            (answer.header("authorization").to_owned(), texts, claims)
+        };
+        let new = headers(&global_token).await;
+        let regional = new.0.strip_prefix("Bearer ").unwrap();
+        for token in [&global_token, regional, regional] {
+            assert_eq!(headers(token).await, new, "{form}");
+        }
+        assert_eq!(lab.introspect(regional).await.json, new.2, "{form}");
+        let lookups = ["swapped_tokens", "regional_tokens"].map(|name| {
+            let meters = lab.facade.shared.metrics.cache(name);
+            [meters.hits.get(), meters.misses.get()]
+        });
+        assert_eq!(lookups, [[1, 1], [2, 1]], "{form}: each request counts once");
+    }
+}
+
+#[tokio::test]
+async fn a_user_with_a_token_passes_while_others_fill_the_room_for_exchanges() {
+    let mut lab = Lab::start().await;
+    lab.facade_mut().shared.pending_exchanges = Arc::new(PendingExchanges::new(2));
+    lab.confirm();
+    let [known, waiting, late] = ["1", "2", "3"].map(|user| lab.provider_token(user));
+    let first = swapped(&lab, ORDERS, &known).await;
+    let (begun, end) = lab.next_signature_fails();
+    let meanwhile = async {
+        begun.await.unwrap();
+        assert_eq!(swap(&lab, ORDERS, &late).await.error(), (503, "overloaded".to_owned()));
+        assert_eq!(swapped(&lab, ORDERS, &known).await, first);
+        end.send(()).unwrap();
+    };
+    join(Box::pin(swap(&lab, ORDERS, &waiting)), Box::pin(meanwhile)).await;
+    swapped(&lab, ORDERS, &late).await;
+}
+
+#[tokio::test]
+async fn a_swapped_token_ends_when_the_provider_withdraws_the_key_of_its_global_token() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let first = swapped(&lab, ORDERS, &global_token).await;
+    let next = Key::named("next").jwk();
+    lab.publish_provider_keys(&[next.clone(), lab.provider.jwk()]).await;
+    lab.facade.forget(Forget::EndedTokens);
+    assert_eq!(swapped(&lab, ORDERS, &global_token).await, first, "a further key ends nothing");
+    lab.publish_provider_keys(&[next]).await;
+    lab.facade.forget(Forget::EndedTokens);
+    assert_ne!(swap(&lab, ORDERS, &global_token).await.status, 200);
+}
+
+#[tokio::test]
+async fn the_default_budget_holds_the_entries_of_100_000_users() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    swapped(&lab, ORDERS, &lab.provider_token("1")).await;
+    lab.facade.shared.cache_memory.report();
+    let meters = &lab.facade.shared.metrics.token_cache;
+    // The lab's budget is 1 MiB, and the default 256 MiB.
+    let users = 256 * meters.capacity_bytes.get() / meters.bytes.get();
+    assert!(users > 120_000, "{users}");
 }
 
 #[tokio::test]

@@ -15,11 +15,11 @@ use exequatur_exchange::{
     introspection::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
-    token::{OpaqueToken, OpaqueUse, RegionalToken},
+    token::{CompactToken, OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_issuance::stored_tokens::LookupSender;
 use exequatur_ledger::{Ledger, freshness::ViewFacts};
-use exequatur_platform::net::is_media_type;
+use exequatur_platform::{net::is_media_type, telemetry::metrics::Endpoint};
 use exequatur_verify::jose::{UnverifiedJws, sha256};
 use http::{HeaderMap, Uri, header::ACCEPT, request::Parts};
 
@@ -32,9 +32,9 @@ use super::{
     message::{
         answer::{Answer, JSON},
         form::Form,
-        refused::{RequestRefusal, internal_fault},
+        refused::RequestRefusal,
     },
-    state::Facade,
+    state::{Facade, cache::Retention},
 };
 
 /// The media type of a signed response (RFC 9701 section 4).
@@ -63,15 +63,13 @@ pub(super) async fn answer(
         Some(resource) => answer.restricted_to(call.policy(), &resource),
         None => answer,
     };
-    if let Some(refusal) = answer.refusal() {
+    if let Err(refusal) = answer.claims() {
         call.log(Some(&client.client().id), &refusal);
     }
     let (media, body) = if is_signed {
         (SIGNED, sign_response(call, client, &answer, as_of).await?)
     } else {
-        let body =
-            serde_json::to_vec(answer.members()).map_err(internal_fault("encode the answer"))?;
-        (JSON, body)
+        (JSON, answer.json().into())
     };
     // Check the view again, because signing may have taken long.
     found.permit(call, &call.view())?;
@@ -92,16 +90,30 @@ pub(super) fn resource_in_url(uri: &Uri) -> Option<String> {
 /// The result of looking up the text of a token.
 pub(super) struct TokenLookup {
     /// The token with all claims that this region has, if it is a valid one of this issuer.
-    token: Option<Arc<RegionalToken>>,
+    token: Option<Arc<CompactToken>>,
     /// The parsed text, if it is no valid token of this region. It may be a token of another
     /// region.
     read: Option<UnverifiedJws>,
 }
 
 impl TokenLookup {
-    /// Finds the token with this text, and loads its stored claims.
+    /// Finds the token with this text, with its stored claims.
     pub(super) async fn find(call: &Call<'_>, text: &str) -> Result<Self, RequestRefusal> {
+        let digest = sha256(text.as_bytes());
+        let known = call.facade.caches.regional.find(&digest, call.now);
+        match known.and_then(|known| Self::from_known(call.facade, known)) {
+            Some(found) => Ok(found),
+            // Most requests are hits, and need not carry the state of a lookup.
+            None => Box::pin(Self::load(call, text, &digest)).await,
+        }
+    }
+
+    /// Verifies a token or reads it from the database, and caches it.
+    async fn load(call: &Call<'_>, text: &str, digest: &[u8; 32]) -> Result<Self, RequestRefusal> {
         let facade = call.facade;
+        // Take the generation before the queries, so that claims which are erased meanwhile are not
+        // cached.
+        let generation = facade.caches.regional.generation();
         let (found, read) = if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
             // A service passes on whatever its callers send, so this lookup must not share the
             // queue of clients.
@@ -124,24 +136,37 @@ impl TokenLookup {
         if let Some(token) = found.as_deref().filter(|token| call.now < token.expires()) {
             failover::check_token(call.policy(), token)?;
         }
+        let is_stored =
+            |token: &RegionalToken| token.key().is_none() || token.stored_id().is_some();
+        let retention =
+            Retention::of_verified(call.now, found.as_deref().is_some_and(is_stored), generation);
         let token = match found {
-            Some(token) => add_stored_claims(facade, text, token).await?,
+            Some(token) => add_stored_claims(facade, token).await?,
             None => None,
         };
         refuse_unreadable(token.as_deref())?;
-        let read = token.is_none().then(|| read.or_else(|| UnverifiedJws::parse(text).ok()));
-        Ok(Self { token, read: read.flatten() })
+        let Some(token) = token else {
+            return Ok(Self {
+                token: None,
+                read: read.or_else(|| UnverifiedJws::parse(text).ok()),
+            });
+        };
+        let token = Arc::new(CompactToken::new(&token));
+        keep(call, digest, &token, retention);
+        Ok(Self { token: Some(token), read: None })
     }
 
-    /// Returns the result for a token that was found before. Its key may have been revoked since.
-    pub(super) fn from_cached(facade: &Facade, token: &Arc<RegionalToken>) -> Self {
-        let is_valid = token.key().is_none_or(|kid| key_owner(facade, kid).is_ok());
-        Self { token: is_valid.then(|| Arc::clone(token)), read: None }
+    /// Returns the result for a token that was found or made before, unless its key is no longer valid.
+    pub(super) fn from_known(facade: &Facade, token: Arc<CompactToken>) -> Option<Self> {
+        let is_valid = token.key().is_none_or(|kid| {
+            key_owner(facade, kid).is_ok_and(|owner| Some(owner) == token.signer())
+        });
+        is_valid.then_some(Self { token: Some(token), read: None })
     }
 
     /// Returns the token, if it is a valid one of this region.
-    pub(super) const fn token(&self) -> Option<&Arc<RegionalToken>> {
-        self.token.as_ref()
+    pub(super) fn token(&self) -> Option<&CompactToken> {
+        self.token.as_deref()
     }
 
     /// Returns what a client may know of the token, and the time up to which all revocations are
@@ -193,6 +218,21 @@ impl TokenLookup {
     }
 }
 
+/// Caches a token of this issuer, at most until it ends.
+fn keep(call: &Call<'_>, digest: &[u8; 32], token: &Arc<CompactToken>, retention: Retention) {
+    let retention = Retention { until: retention.until.min(token.accepted_until()), ..retention };
+    if retention.until <= call.now {
+        return;
+    }
+    let cache = &call.facade.caches.regional;
+    // A gateway asks about each request of a user. Many services ask once, and keep the answer.
+    if call.endpoint == Endpoint::Verify {
+        cache.keep(digest, token, retention);
+    } else {
+        cache.keep_if_reused(digest, token, retention);
+    }
+}
+
 async fn sign_response(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -221,7 +261,8 @@ fn find_foreign(
         call.forgery.get_or_init(|| forgery);
         Ok(Err(FORGED))
     };
-    let found = match facade.foreign.find(&digest) {
+    let cache = &facade.caches.foreign;
+    let found = match cache.find(&digest, call.now) {
         Some(known) => known,
         None => match ForeignToken::verify(read, call.policy(), ledger, call.now) {
             Ok(token) => {
@@ -229,7 +270,8 @@ fn find_foreign(
                 if let Some(forgery) = token.forgery() {
                     return forged(forgery);
                 }
-                facade.foreign.keep(&digest, &token);
+                let retention = Retention::of_verified(call.now, false, cache.generation());
+                cache.keep_if_reused(&digest, &token, retention);
                 token
             }
             Err(ForeignTokenError::Forged(forgery)) => return forged(forgery),
@@ -244,7 +286,7 @@ fn find_foreign(
 
 /// Returns whether the `Accept` header asks for a signed response (RFC 9701 section 4). A wildcard
 /// does not count, because most HTTP clients send `*/*` by default.
-fn wants_signed(headers: &HeaderMap) -> bool {
+pub(super) fn wants_signed(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let mut ranges = accepted.flat_map(|list| list.split(','));
     ranges.any(|range| {

@@ -49,7 +49,7 @@ impl Answer {
         let (media, body, as_of) = match self {
             Self::Allowed(headers) => {
                 let mut response = StatusCode::OK.into_response();
-                response.headers_mut().extend(headers);
+                *response.headers_mut() = headers;
                 return no_store(response);
             }
             Self::Status(status) => return no_store(status.into_response()),

@@ -258,8 +258,8 @@ fn is_identity_encoded<B>(request: &Request<B>) -> bool {
 fn is_open<B>(request: &Request<B>) -> bool {
     let has = |name: &HeaderName| request.headers().contains_key(name);
     let has_credentials = has(&header::AUTHORIZATION) || OF_GATEWAY.iter().any(has);
-    let is_question = has_question_in_path(request) || request.uri().path().ends_with("/verify");
-    reads(request) && !has_credentials && !is_question
+    let is_question = || has_question_in_path(request) || request.uri().path().ends_with("/verify");
+    reads(request) && !has_credentials && !is_question()
 }
 
 /// Returns whether a request may be a gateway's, with its parameters in the path. Such a request

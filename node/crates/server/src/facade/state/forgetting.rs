@@ -1,5 +1,5 @@
 //! Removes personal data from the caches: after an erasure, while the node cannot learn of one, and when
-//! the data is old. A task does this, so requests pay nothing.
+//! the data is old or belongs to an earlier revision. A task does this, so requests pay nothing.
 //!
 //! These caches have claims or ids: the verified global, regional and foreign tokens, the tokens of
 //! gateways, and the answers of a provider's introspection endpoint and user API.
@@ -10,20 +10,22 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_exchange::gateway::ProviderKey;
 use exequatur_platform::clock::{every, within};
 use exequatur_privacy::{ANNOUNCEMENT_INTERVAL, announced_erasure};
 use exequatur_store::Store;
 use tokio::time::Instant;
 
-use super::Facade;
+use super::{Facade, cache::UsedPartition};
 
 /// The time for which one reading of the announcements may take.
 const READING_MAX: Duration = Duration::from_secs(2);
 /// The time for which a node serves stored claims without knowing of erasures. It bridges a failover of
 /// the database.
 const UNINFORMED_MAX: Duration = Duration::from_secs(30);
-/// The interval at which old entries are removed. Verified tokens all go, because verifying them again this
-/// rarely costs less than a time in each entry would.
+/// The interval at which tokens whose entries have ended are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which old answers of providers are removed.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The entries to remove from the caches.
@@ -32,7 +34,9 @@ pub(in crate::facade) enum Forget {
     Everything,
     /// The claims that were read from the database, and may have been erased there.
     StoredClaims,
-    Old,
+    /// The tokens whose entries have ended, and those of earlier revisions and withdrawn keys.
+    EndedTokens,
+    OldAnswers,
 }
 
 /// What a node knows of erasures. Times count from the start of the task.
@@ -40,12 +44,21 @@ pub(in crate::facade) enum Forget {
 struct Watch {
     announced: u64,
     informed_at: Duration,
+    swept_at: Duration,
+    /// The partitions of the caches that were in use at the last sweep.
+    swept_for: Vec<UsedPartition>,
     expired_at: Duration,
 }
 
 impl Watch {
-    /// Returns what is due after a reading. `announced` is `None` if that has failed.
-    fn judge(&mut self, announced: Option<u64>, now: Duration) -> Vec<Forget> {
+    /// Returns what is due after a reading. `announced` is `None` if that has failed. `used` are the
+    /// partitions of the caches that are in use.
+    fn judge(
+        &mut self,
+        announced: Option<u64>,
+        used: Vec<UsedPartition>,
+        now: Duration,
+    ) -> Vec<Forget> {
         let mut due = Vec::new();
         if let Some(announced) = announced {
             self.informed_at = now;
@@ -56,9 +69,16 @@ impl Watch {
         } else if now >= self.informed_at + UNINFORMED_MAX {
             due.push(Forget::StoredClaims);
         }
+        // The tokens of an earlier revision go at once, because the new ones need their room. So do those
+        // under a withdrawn key. One whose exchange was in progress goes with the next sweep.
+        if now >= self.swept_at + SWEEP_INTERVAL || used != self.swept_for {
+            self.swept_at = now;
+            self.swept_for = used;
+            due.push(Forget::EndedTokens);
+        }
         if now >= self.expired_at + EXPIRY_INTERVAL {
             self.expired_at = now;
-            due.push(Forget::Old);
+            due.push(Forget::OldAnswers);
         }
         due
     }
@@ -76,42 +96,58 @@ pub(crate) async fn forget_personal_data(
         ticks.tick().await;
         // Other tasks report a database that fails.
         let read = within(READING_MAX, announced_erasure(store.as_ref())).await;
-        for what in watch.judge(read.ok().and_then(Result::ok), started.elapsed()) {
-            // INVARIANT: take the state after the reading. One that replaces it begins with empty caches,
-            // and fills them from a database in which the erasure is done.
-            active().forget(what);
+        // INVARIANT: take the state after the reading. One that replaces it shares the memory for tokens,
+        // and asks providers after the erasure.
+        let facade = active();
+        let announced = read.ok().and_then(Result::ok);
+        for what in watch.judge(announced, facade.partitions(), started.elapsed()) {
+            facade.forget(what);
         }
+        facade.shared.cache_memory.report();
     }
 }
 
 impl Facade {
     /// Removes entries from the caches, also from those for other regions' users.
     pub(in crate::facade) fn forget(&self, what: Forget) {
-        // INVARIANT: empty this cache before that of gateways, which is filled from it.
-        self.tokens.empty();
+        let memory = &self.shared.cache_memory;
+        let introspectors = self.with_stand_ins().flat_map(|facade| &facade.introspector);
+        let user_apis = self.with_stand_ins().flat_map(|facade| facade.user_apis.values());
         match what {
-            Forget::StoredClaims => self.swapped.forget(|token| token.is_stored),
             Forget::Everything => {
-                self.subjects.empty();
-                self.foreign.empty();
-                self.swapped.forget(|_| true);
-                self.introspector.iter().for_each(|provider| provider.forget_answers());
-                self.user_apis.values().for_each(|api| api.forget_answers());
+                // INVARIANT: the answers go first, because tokens are made from them.
+                introspectors.for_each(|provider| provider.forget_answers());
+                user_apis.for_each(|api| api.forget_answers());
+                memory.forget_all();
             }
-            Forget::Old => {
-                self.subjects.empty();
-                self.foreign.empty();
-                self.swapped.forget_expired(self.shared.clock.now());
-                self.introspector.iter().for_each(|provider| provider.forget_answers());
-                self.user_apis.values().for_each(|api| api.forget_expired());
+            Forget::StoredClaims => memory.forget_stored(),
+            Forget::EndedTokens => memory.sweep(self.shared.clock.now(), &self.partitions()),
+            Forget::OldAnswers => {
+                introspectors.for_each(|provider| provider.forget_answers());
+                user_apis.for_each(|api| api.forget_expired());
             }
         }
-        self.stand_ins.iter().for_each(|other| other.forget(what));
+    }
+
+    fn partitions(&self) -> Vec<UsedPartition> {
+        let used = |facade: &Self| {
+            let keys = |issuer: &String| {
+                facade.keys.current(issuer).map(|keys| ProviderKey::published(issuer, &keys))
+            };
+            let provider_keys = facade.policy.upstreams.keys().filter_map(keys).flatten().collect();
+            UsedPartition { partition: facade.caches.partition, provider_keys }
+        };
+        self.with_stand_ins().map(used).collect()
+    }
+
+    fn with_stand_ins(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.stand_ins.iter().map(Arc::as_ref))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use exequatur_policy::region_policy::RegionPolicy;
     use exequatur_store::NoteRow;
     use exequatur_verify::jose::sha256;
     use tokio::time::sleep;
@@ -126,16 +162,33 @@ mod tests {
             (1, Some(0), &[]),
             (2, Some(7), &[Forget::Everything]),
             (3, Some(7), &[]),
-            (32, None, &[]),
+            (32, None, &[Forget::EndedTokens]),
             (33, None, &[Forget::StoredClaims]),
             (34, None, &[Forget::StoredClaims]),
             (35, Some(8), &[Forget::Everything]),
-            (300, Some(8), &[Forget::Old]),
+            (300, Some(8), &[Forget::EndedTokens, Forget::OldAnswers]),
             (301, Some(8), &[]),
         ];
         for (second, announced, due) in rounds {
-            assert_eq!(watch.judge(announced, Duration::from_secs(second)), due, "{second}");
+            let now = Duration::from_secs(second);
+            assert_eq!(watch.judge(announced, Vec::new(), now), due, "{second}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_tokens_of_an_earlier_revision_go_at_once() {
+        let mut lab = Lab::start().await;
+        let mut watch = Watch::default();
+        let mut due = |lab: &Lab| watch.judge(Some(0), lab.facade.partitions(), Duration::ZERO);
+        due(&lab);
+        assert_eq!(due(&lab), []);
+        lab.install(with_wrapped_orders(), None);
+        assert_eq!(due(&lab), [Forget::EndedTokens]);
+    }
+
+    fn with_wrapped_orders() -> RegionPolicy {
+        let id = format!("id            = \"{ORDERS}\"");
+        files().replace(&id, &format!("{id}\ntoken = \"wrapped\"")).policy()
     }
 
     /// Returns a token that is active only because the cache has its stored claims.
@@ -168,7 +221,8 @@ mod tests {
         let note = NoteRow { name: b"caches".to_vec(), revision: 1, value: Vec::new() };
         assert!(store.replace_note(note, 0).await.unwrap());
         let forgotten = async {
-            while lab.facade.tokens.find(&sha256(token.as_bytes())).is_some() {
+            let cache = &lab.facade.caches.regional;
+            while cache.find(&sha256(token.as_bytes()), lab.facade.shared.clock.now()).is_some() {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -182,9 +236,7 @@ mod tests {
     #[tokio::test]
     async fn a_wrapped_token_ends_when_its_claims_are_forgotten() {
         let mut lab = Lab::start().await;
-        let id = format!("id            = \"{ORDERS}\"");
-        let wrapped = format!("{id}\ntoken = \"wrapped\"");
-        lab.install(files().replace(&id, &wrapped).policy(), None);
+        lab.install(with_wrapped_orders(), None);
         let token = erased_but_cached(&lab, ORDERS).await;
         lab.facade.forget(Forget::StoredClaims);
         assert_inactive(&lab, &token).await;
@@ -195,7 +247,10 @@ mod tests {
         let visited = Lab::start().await;
         let token = erased_but_cached(&visited, PAYROLL).await;
         let mut own = Lab::start().await;
+        own.facade_mut().shared.cache_memory = Arc::clone(&visited.facade.shared.cache_memory);
         own.facade_mut().stand_ins.push(Arc::clone(&visited.facade));
+        own.facade.forget(Forget::EndedTokens);
+        assert_eq!(visited.introspect(&token).await.json["active"], true);
         own.facade.forget(Forget::Everything);
         assert_inactive(&visited, &token).await;
     }

@@ -2,7 +2,8 @@
 
 pub(super) mod arrivals;
 pub(super) mod border_traffic;
-mod cache;
+pub(super) mod cache;
+mod continuity;
 mod counted_signals;
 pub(super) mod documents;
 mod forgeries;
@@ -36,13 +37,7 @@ use exequatur_core::{
     refusal::{self, RefusalId},
     region::RegionId,
 };
-use exequatur_exchange::{
-    foreign::ForeignToken,
-    seal::SealKeys,
-    signals::all_streams,
-    token::{OpaqueOrigin, RegionalToken},
-    verified::VerifiedToken,
-};
+use exequatur_exchange::{seal::SealKeys, signals::all_streams, token::OpaqueOrigin};
 use exequatur_issuance::{
     audit::{AuditLog, CountedRefusals, PersonalKeys},
     issuance_gate::IssuanceGate,
@@ -69,16 +64,24 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use self::{
-    arrivals::ArrivalLog, border_traffic::BorderTraffic, cache::TokenCache,
-    counted_signals::CountedSignals, documents::Documents, forwarded_logouts::ForwardedLogouts,
-    logout_channels::LogoutChannels, outages::Outages, refusal_log::RefusalLog,
-    seen_logins::SeenLogins, served_clients::ServedClients, swapped_tokens::SwappedTokens,
+    arrivals::ArrivalLog,
+    border_traffic::BorderTraffic,
+    cache::{CacheMemory, TokenCaches},
+    counted_signals::CountedSignals,
+    documents::Documents,
+    forwarded_logouts::ForwardedLogouts,
+    logout_channels::LogoutChannels,
+    outages::Outages,
+    refusal_log::RefusalLog,
+    seen_logins::SeenLogins,
+    served_clients::ServedClients,
+    swapped_tokens::PendingExchanges,
     used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
 
 /// The state that the endpoints of a region use, for one revision of the configuration. A request
-/// takes it once. The next revision gets another one, with empty caches.
+/// takes it once. The next revision gets another one.
 pub struct Facade {
     pub(super) policy: Arc<RegionPolicy>,
     pub(super) pairwise: PairwiseKey,
@@ -94,7 +97,10 @@ pub struct Facade {
     pub(super) introspector: Option<Arc<Introspector>>,
     /// The clients for the user APIs of providers, by issuer.
     pub(crate) user_apis: BTreeMap<String, Arc<UserApiClient>>,
+    /// The clients' rates of requests that cost a signature or a write to the database.
     pub(super) rates: ClientRateLimiter,
+    /// The clients' rates of checks, which cost neither.
+    pub(super) check_rates: ClientRateLimiter,
     /// The rates of transmitters, by the issuer of their upstream.
     pub(super) transmitter_rates: ClientRateLimiter,
     pub(super) issuance_gate: IssuanceGate,
@@ -110,14 +116,7 @@ pub struct Facade {
     pub(crate) trial: Option<Arc<Trial>>,
     /// Signs tokens and responses.
     pub(super) issuer: Arc<Issuer>,
-    /// A cache of verified global tokens.
-    pub(super) subjects: TokenCache<VerifiedToken>,
-    /// A cache of verified tokens of this issuer.
-    pub(super) tokens: TokenCache<RegionalToken>,
-    /// A cache of verified tokens of other regions.
-    pub(super) foreign: TokenCache<ForeignToken>,
-    /// The regional tokens that gateways got for the global tokens of others.
-    pub(super) swapped: SwappedTokens,
+    pub(super) caches: TokenCaches,
     pub(super) memory: Arc<Memory>,
     pub(crate) shared: SharedState,
     /// The state for other regions' users, who are served here while their region is out of
@@ -218,6 +217,10 @@ pub(crate) struct SharedState {
     pub(crate) revocations: Arc<SharedView>,
     pub(crate) view_age: Arc<ViewAge>,
     pub(crate) presence: Arc<presence::Presence>,
+    /// The memory for the cached tokens of all regions whose users are served.
+    pub(crate) cache_memory: Arc<CacheMemory>,
+    /// The requests of gateways that wait for a token.
+    pub(crate) pending_exchanges: Arc<PendingExchanges>,
     /// Sends revocations to the federation; `None` in tests that start no consensus.
     pub(crate) outbox: Option<Outbox>,
     /// Whether the logouts of providers arrive.
@@ -248,6 +251,9 @@ impl Facade {
         let SharedState { metrics, clock, .. } = &shared;
         let clients = served.policy.clients.iter().map(|(id, client)| (id.as_str(), client.rate));
         let mut rates = rate_limiter(clients, clock);
+        let clients = served.policy.clients.iter();
+        let mut check_rates =
+            rate_limiter(clients.map(|(id, client)| (id.as_str(), client.check_rate)), clock);
         let transmitters = all_streams(&served.policy)
             .map(|stream| (stream.upstream.issuer.as_str(), stream.transmitter.rate));
         let mut transmitter_rates = rate_limiter(transmitters, clock);
@@ -255,6 +261,7 @@ impl Facade {
             // The limiters continue, so that a new revision does not grant each client another
             // burst.
             rates = rates.continuing(&earlier.rates);
+            check_rates = check_rates.continuing(&earlier.check_rates);
             transmitter_rates = transmitter_rates.continuing(&earlier.transmitter_rates);
             (Arc::clone(&earlier.issuer), Arc::clone(&earlier.memory))
         } else {
@@ -279,13 +286,11 @@ impl Facade {
             border_traffic: BorderTraffic::default(),
             trial: None,
             rates,
+            check_rates,
             transmitter_rates,
             issuance_gate,
             issuer,
-            subjects: TokenCache::new(metrics.cache("subject_tokens")),
-            tokens: TokenCache::new(metrics.cache("regional_tokens")),
-            foreign: TokenCache::new(metrics.cache("foreign_tokens")),
-            swapped: SwappedTokens::new(metrics.cache("swapped_tokens")),
+            caches: shared.cache_memory.partition(metrics),
             memory,
             shared,
             stand_ins: Vec::new(),
@@ -295,6 +300,15 @@ impl Facade {
     /// Adds the states for the users of other regions, and a candidate that is being tried.
     pub(crate) fn with(self, stand_ins: Vec<Arc<Self>>, trial: Option<Arc<Trial>>) -> Self {
         Self { stand_ins, trial, ..self }
+    }
+
+    /// Takes over the cached tokens of the revision before, if they are what this one would issue and
+    /// accept. Otherwise the caches stay empty. The state must be complete, with its candidate.
+    pub(crate) fn continuing(mut self, earlier: Option<&Self>) -> Self {
+        if let Some(earlier) = earlier.filter(|earlier| self.keeps_tokens_of(earlier)) {
+            self.caches = earlier.caches.clone();
+        }
+        self
     }
 
     /// Checks that this is the state of the revision in force, as far as the node knows. An earlier

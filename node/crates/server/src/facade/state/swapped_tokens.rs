@@ -1,62 +1,52 @@
-//! The regional tokens that gateways got for the global tokens of their clients. They are in memory
-//! only. The caller must judge a token by the current revocations each time.
-//!
-//! Many requests with the same global token may come at once. One of them exchanges it, and the
-//! others wait.
+//! The regional tokens that gateways got for the global tokens of their clients, and the requests that wait
+//! for one. The tokens are in one machine's memory only, and are judged by the current revocations at
+//! each use.
 
 use std::{
     collections::HashMap,
-    num::NonZeroUsize,
     sync::{Arc, Mutex},
 };
 
-use exequatur_core::time::UnixTime;
-use exequatur_exchange::{gateway::BorderToken, token::RegionalToken};
-use exequatur_platform::{sync::lock, telemetry::metrics::CacheMeters};
-use http::HeaderMap;
-use lru::LruCache;
-use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
+use exequatur_exchange::{
+    gateway::BorderToken,
+    token::{CompactToken, PackedText},
+};
+use exequatur_platform::sync::lock;
+use tokio::{
+    sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard, Semaphore, SemaphorePermit},
+    task::yield_now,
+};
 
-use super::cache::Generation;
+use super::cache::{Cached, Partition};
 use crate::facade::message::refused::RequestRefusal;
 
-/// The maximum number of cached tokens. With about 8 KiB for each, they use 64 MiB.
-const TOKENS_MAX: NonZeroUsize = NonZeroUsize::new(8_192).unwrap();
-/// The maximum number of requests that wait for exchanges. This is half of the requests that the
-/// node serves simultaneously, so a provider that does not respond leaves capacity for others.
-const WAITING_MAX: usize = 512;
+/// The number of exchanges that begin in one round of the scheduler. See [`ExchangeTurn::give_way`].
+const BEGINNING_MAX: usize = 4;
 
-/// A regional token for a global one.
+/// A regional token for a global one. The headers for the service are made from it at each request.
 pub(crate) struct SwappedToken {
     pub(crate) token: ServiceToken,
+    pub(crate) text: PackedText,
     /// The number of the application that got the global token.
     pub(crate) application: Option<u32>,
-    /// The headers that pass the token and its claims to a service.
-    pub(crate) headers: HeaderMap,
-    /// The time from which a new token is needed.
-    pub(crate) until: UnixTime,
-    /// True if the token is opaque or wrapped, so that its claims are from the database.
-    pub(crate) is_stored: bool,
 }
 
 /// The token for a service, by the region that has issued it.
 pub(crate) enum ServiceToken {
-    Own(Arc<RegionalToken>),
+    Own(Arc<CompactToken>),
     Abroad(Box<BorderToken>),
 }
 
-/// Regional tokens by gateway, global token, resource and scopes.
-pub(crate) struct SwappedTokens {
-    kept: Mutex<KeptTokens>,
-    /// The exchanges in progress.
-    turns: Mutex<HashMap<[u8; 32], Slot>>,
-    meters: CacheMeters,
+/// The requests of gateways that wait for an exchange on this machine. Many requests with the same global
+/// token may come at once. One of them exchanges it, and the others wait.
+pub(crate) struct PendingExchanges {
+    turns: Mutex<HashMap<TurnKey, Slot>>,
+    room: Semaphore,
+    beginning: Semaphore,
 }
 
-struct KeptTokens {
-    generation: Generation,
-    tokens: LruCache<[u8; 32], Arc<SwappedToken>>,
-}
+/// The cache that will hold the token, and the token's key there.
+type TurnKey = (Partition, [u8; 32]);
 
 /// The lock that requests with the same global token take in turn. It holds the refusal of their
 /// exchange, if that has failed.
@@ -64,73 +54,38 @@ type Slot = Arc<AsyncMutex<Option<RequestRefusal>>>;
 
 /// The place of a request among those with the same global token.
 pub(crate) struct ExchangeTurn<'t> {
-    tokens: &'t SwappedTokens,
-    key: [u8; 32],
+    pending: &'t PendingExchanges,
+    key: TurnKey,
     slot: Slot,
+    _room: SemaphorePermit<'t>,
 }
 
-impl SwappedTokens {
-    /// Creates an empty cache.
-    pub(crate) fn new(meters: CacheMeters) -> Self {
-        let tokens = LruCache::sparse(TOKENS_MAX);
-        let kept = Mutex::new(KeptTokens { generation: Generation::default(), tokens });
-        Self { kept, turns: Mutex::default(), meters }
+impl Cached for SwappedToken {
+    fn bytes(&self) -> usize {
+        let token = match &self.token {
+            ServiceToken::Own(own) => own.bytes(),
+            ServiceToken::Abroad(abroad) => abroad.bytes(),
+        };
+        size_of::<Self>() + token + self.text.bytes()
     }
+}
 
-    /// Returns the token under a key, unless a new one is needed.
-    pub(crate) fn find(&self, key: &[u8; 32], now: UnixTime) -> Option<Arc<SwappedToken>> {
-        let found =
-            lock(&self.kept).tokens.get(key).filter(|token| now < token.until).map(Arc::clone);
-        let meter = if found.is_some() { &self.meters.hits } else { &self.meters.misses };
-        meter.inc();
-        found
-    }
-
-    /// Returns the argument for a later call of [`Self::keep`].
-    pub(crate) fn generation(&self) -> Generation {
-        lock(&self.kept).generation
-    }
-
-    /// Caches a token, unless tokens were forgotten since its exchange began.
-    pub(crate) fn keep(&self, key: [u8; 32], token: SwappedToken, began_in: Generation) {
-        let mut kept = lock(&self.kept);
-        if kept.generation == began_in {
-            kept.tokens.put(key, Arc::new(token));
+impl PendingExchanges {
+    /// Lets half of the `requests_in_flight` that the node serves wait for exchanges. The other half stays
+    /// free for users who have a token, while the cache fills or a provider does not respond.
+    pub(crate) fn new(requests_in_flight: u32) -> Self {
+        Self {
+            turns: Mutex::default(),
+            room: Semaphore::new(requests_in_flight.div_ceil(2) as usize),
+            beginning: Semaphore::new(BEGINNING_MAX),
         }
-    }
-
-    /// Forgets the tokens that meet a condition, and those of the exchanges in progress.
-    pub(super) fn forget(&self, condition: impl Fn(&SwappedToken) -> bool) {
-        let mut kept = lock(&self.kept);
-        kept.generation.advance();
-        kept.remove(condition);
-    }
-
-    /// Removes the tokens that have reached the end of their reuse.
-    pub(super) fn forget_expired(&self, now: UnixTime) {
-        lock(&self.kept).remove(|token| token.until <= now);
     }
 
     /// Returns the place of a request that needs a new token, or `None` if too many are waiting.
-    pub(crate) fn turn(&self, key: [u8; 32]) -> Option<ExchangeTurn<'_>> {
-        let mut turns = lock(&self.turns);
-        // The table has one reference to each slot, and each request another one.
-        let waiting: usize = turns.values().map(|slot| Arc::strong_count(slot) - 1).sum();
-        if waiting >= WAITING_MAX {
-            return None;
-        }
-        let slot = Arc::clone(turns.entry(key).or_default());
-        Some(ExchangeTurn { tokens: self, key, slot })
-    }
-}
-
-impl KeptTokens {
-    fn remove(&mut self, condition: impl Fn(&SwappedToken) -> bool) {
-        let found = self.tokens.iter().filter(|(_, token)| condition(token));
-        let keys: Vec<[u8; 32]> = found.map(|(key, _)| *key).collect();
-        for key in keys {
-            self.tokens.pop(&key);
-        }
+    pub(crate) fn turn(&self, key: TurnKey) -> Option<ExchangeTurn<'_>> {
+        let room = self.room.try_acquire().ok()?;
+        let slot = Arc::clone(lock(&self.turns).entry(key).or_default());
+        Some(ExchangeTurn { pending: self, key, slot, _room: room })
     }
 }
 
@@ -141,13 +96,25 @@ impl ExchangeTurn<'_> {
         self.slot.lock().await
     }
 
+    /// Lets the requests that are ready go first.
+    ///
+    /// An exchange takes the processor ten times as long as a check, and the scheduler serves tasks in their
+    /// order. Behind hundreds of exchanges, a check would wait for a large part of a second. So a few
+    /// exchanges begin, the scheduler runs everything else that is ready, and the next few begin. The place is
+    /// not held during the exchange, so a slow provider, key store or region delays no other exchange.
+    pub(crate) async fn give_way(&self) {
+        // The semaphore is never closed.
+        let _place = self.pending.beginning.acquire().await;
+        yield_now().await;
+    }
+
     /// Ends the exchange. Later requests do not get its refusal.
     pub(crate) fn end(&self) {
         self.remove_if(|_| true);
     }
 
     fn remove_if(&self, condition: impl FnOnce(&Slot) -> bool) {
-        let mut turns = lock(&self.tokens.turns);
+        let mut turns = lock(&self.pending.turns);
         let current = turns.get(&self.key);
         // A later request may have put a new slot under the same key, which must stay.
         if current.is_some_and(|slot| Arc::ptr_eq(slot, &self.slot) && condition(slot)) {
@@ -166,48 +133,73 @@ impl Drop for ExchangeTurn<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use exequatur_core::refusal;
     use exequatur_platform::telemetry::metrics::Metrics;
     use futures_util::FutureExt as _;
+    use tokio::task::JoinSet;
 
     use super::*;
+    use crate::facade::state::cache::CacheMemory;
 
-    const KEY: [u8; 32] = [1; 32];
+    fn key(byte: u8) -> TurnKey {
+        let metrics = Metrics::new();
+        (CacheMemory::new(1, metrics.token_cache.clone()).partition(&metrics).partition, [byte; 32])
+    }
 
     #[tokio::test]
     async fn requests_with_one_token_take_turns_and_share_a_refusal() {
-        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
-        let turn = |key| tokens.turn(key).unwrap();
-        let first = turn(KEY);
-        let second = turn(KEY);
+        let pending = PendingExchanges::new(8);
+        let turn = |byte| pending.turn(key(byte)).unwrap();
+        let first = turn(1);
+        let second = turn(1);
         let mut exchanging = first.begin().await;
         assert!(second.begin().now_or_never().is_none(), "the second one waits");
-        assert!(turn([2; 32]).begin().now_or_never().is_some(), "another token does not");
+        assert!(turn(2).begin().now_or_never().is_some(), "another token does not");
         *exchanging = Some(refusal::ACCESS_TOKEN_INVALID.into());
         first.end();
         drop(exchanging);
         assert!(second.begin().await.is_some());
-        assert!(turn(KEY).begin().await.is_none(), "a later request tries again");
+        assert!(turn(1).begin().await.is_none(), "a later request tries again");
     }
 
     #[test]
     fn cancelled_exchange_releases_its_turn() {
-        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
-        let turn = |key| tokens.turn(key).unwrap();
-        let first = turn(KEY);
-        let second = turn(KEY);
+        let pending = PendingExchanges::new(8);
+        let first = pending.turn(key(1)).unwrap();
+        let second = pending.turn(key(1)).unwrap();
         drop(first);
-        assert_eq!(lock(&tokens.turns).len(), 1, "another request waits");
+        assert_eq!(lock(&pending.turns).len(), 1, "another request waits");
         drop(second);
-        assert_eq!(lock(&tokens.turns).len(), 0);
+        assert_eq!(lock(&pending.turns).len(), 0);
     }
 
     #[test]
-    fn a_provider_that_does_not_answer_holds_a_limited_number_of_requests() {
-        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
-        let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| tokens.turn(KEY).unwrap()).collect();
-        assert!(tokens.turn(KEY).is_none() && tokens.turn([2; 32]).is_none());
+    fn exchanges_take_at_most_half_of_the_requests_in_flight() {
+        let pending = PendingExchanges::new(8);
+        let mut waiting: Vec<_> = (0..4).map(|_| pending.turn(key(1)).unwrap()).collect();
+        assert!(pending.turn(key(1)).is_none() && pending.turn(key(2)).is_none());
         drop(waiting.pop());
-        assert!(tokens.turn([2; 32]).is_some(), "there is room again");
+        assert!(pending.turn(key(2)).is_some(), "there is room again");
+    }
+
+    #[tokio::test]
+    async fn a_check_does_not_wait_for_the_exchanges_that_came_before_it() {
+        let pending = Arc::new(PendingExchanges::new(1_024));
+        let begun = Arc::new(AtomicUsize::new(0));
+        let mut requests = JoinSet::new();
+        for key in (0..200).map(key) {
+            let pending = Arc::clone(&pending);
+            let begun = Arc::clone(&begun);
+            requests.spawn(async move {
+                pending.turn(key).unwrap().give_way().await;
+                begun.fetch_add(1, Ordering::Relaxed);
+            });
+        }
+        let counted = Arc::clone(&begun);
+        requests.spawn(async move { assert!(counted.load(Ordering::Relaxed) <= BEGINNING_MAX) });
+        requests.join_all().await;
+        assert_eq!(begun.load(Ordering::Relaxed), 200);
     }
 }

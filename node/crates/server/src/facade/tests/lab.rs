@@ -61,7 +61,10 @@ use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::facade::{
     pipeline::serve,
-    state::{Facade, ServedRegion, SharedState, documents::Documents},
+    state::{
+        Facade, ServedRegion, SharedState, cache::CacheMemory, documents::Documents,
+        swapped_tokens::PendingExchanges,
+    },
 };
 use exequatur_policy::rollout::StopLimits;
 
@@ -189,13 +192,19 @@ impl DocumentFetcher for Jwks {
     }
 }
 
+fn provider_keys(jwks: String, clock: Arc<dyn Clock>) -> Arc<KeySets> {
+    let location = KeyLocation::Url("https://login.example.com/keys".to_owned());
+    let source = IssuerSource::new(GLOBAL, &location, "".as_ref(), Arc::new(Jwks(jwks)));
+    Arc::new(KeySets::new([source.unwrap()], KeyAges::STANDARD, clock).unwrap())
+}
+
 pub(crate) struct Lab {
     pub(crate) facade: Arc<Facade>,
     parts: (ServedRegion, Signers),
     pub(crate) clock: Arc<HandClock>,
     signer: Arc<SlowSigner>,
     failover_signer: Arc<SlowSigner>,
-    provider: Key,
+    pub(crate) provider: Key,
     pub(crate) store: Arc<FaultyStore>,
     _writing: JoinSet<()>,
 }
@@ -269,10 +278,6 @@ impl Lab {
         };
         let held = HeldKeys::from_iter(held).with_failover([failover]);
         let signers = Signers::new(held, ledger.clone(), region, Arc::clone(&time));
-        let fetch = Arc::new(Jwks(provider.jwks()));
-        let keys = KeyLocation::Url("https://login.example.com/keys".to_owned());
-        let keys = IssuerSource::new(GLOBAL, &keys, "".as_ref(), fetch);
-        let keys = KeySets::new([keys.unwrap()], KeyAges::STANDARD, Arc::clone(&time));
         let store = FaultyStore::new().await;
         let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&store);
         let (audit, writer) =
@@ -296,7 +301,7 @@ impl Lab {
             authorities: Arc::default(),
             introspector: None,
             user_apis: [].into(),
-            keys: Arc::new(keys.unwrap()),
+            keys: provider_keys(provider.jwks(), Arc::clone(&time)),
             client_keys: Arc::new(client_keys),
             neighbours: None,
             borders: None,
@@ -317,6 +322,8 @@ impl Lab {
             revocations: Arc::new(SharedView::new(region, ledger)),
             view_age: Arc::new(ViewAge::for_member(Arc::clone(&time))),
             presence: Arc::default(),
+            cache_memory: Arc::new(CacheMemory::new(1024 * 1024, metrics.token_cache.clone())),
+            pending_exchanges: Arc::new(PendingExchanges::new(1_024)),
             outbox: None,
             logout_channels: Arc::default(),
             indexes: Arc::new(StatusIndexes::new(&list(), Arc::<SystemEntropy>::clone(&entropy))),
@@ -345,6 +352,14 @@ impl Lab {
         Arc::get_mut(&mut self.facade).unwrap()
     }
 
+    /// Lets the node fetch these keys from the provider.
+    pub(crate) async fn publish_provider_keys(&mut self, keys: &[Value]) {
+        let jwks = json!({ "keys": keys }).to_string();
+        let keys = provider_keys(jwks, Arc::clone(&self.facade.shared.clock));
+        keys.refresh_due().await;
+        self.facade_mut().keys = keys;
+    }
+
     /// Puts another revision in force, and tries a candidate for a share of the subjects.
     pub(crate) fn install(&mut self, policy: RegionPolicy, trial: Option<(RegionPolicy, u16)>) {
         let (served, signers) = self.parts.clone();
@@ -355,7 +370,7 @@ impl Lab {
         let trial = trial
             .map(|(policy, share)| Arc::new(Trial::new(Arc::new(policy), share, limits, None)));
         let facade = Facade::new(served, gate, signers, shared, Some(&self.facade));
-        self.facade = Arc::new(facade.with(Vec::new(), trial));
+        self.facade = Arc::new(facade.with(Vec::new(), trial).continuing(Some(&self.facade)));
         self.facade.supersede();
     }
 

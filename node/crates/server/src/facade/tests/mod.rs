@@ -11,4 +11,5 @@ pub(crate) mod lab;
 #[expect(dead_code, reason = "the ledger's own tests need more of it")]
 #[path = "../../../../../../federation/ledger/tests/ledger/world.rs"]
 mod ledger;
+mod rates;
 mod room;

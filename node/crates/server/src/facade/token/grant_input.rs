@@ -246,7 +246,7 @@ async fn find_next(
 
 /// Reads a token, unless it was verified before.
 fn read(facade: &Facade, text: &str) -> PresentedToken {
-    match facade.subjects.find(&sha256(text.as_bytes())) {
+    match facade.caches.subjects.find(&sha256(text.as_bytes()), facade.shared.clock.now()) {
         Some(known) => PresentedToken::Known(known),
         None => PresentedToken::Read(UnverifiedJws::parse(text)),
     }

@@ -45,7 +45,7 @@ use super::{
         refused::{RequestRefusal, internal_fault},
     },
     revoke::end_reused,
-    state::Facade,
+    state::{Facade, cache::Retention},
 };
 
 pub(super) async fn answer(
@@ -113,11 +113,15 @@ async fn issue(
     if headers.is_none() {
         call.note_application(tokens.application(call.policy()));
     }
-    let is_first_seen = tokens.is_first_seen();
+    // A gateway comes again only when the new token ends, so its global token is not worth caching.
+    let is_first_seen = headers.is_some() && tokens.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
     let (facts, indexes) = gather(call, &grant, tokens, proved, keeps_login)?;
 
     let Decision { policy, authorization } = decide(call, client, &request, grant, facts)?;
+    // A gateway's question has counted only as a check. Its exchange counts after the decision, so
+    // that strangers cannot use up the gateway's rate with invalid tokens.
+    call.use_rate(client)?;
     // The indexes are assigned before the record is saved. Even a failed save may have reached the
     // database, and two tokens must never share an index.
     indexes.assign(&authorization);
@@ -196,7 +200,10 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
             }
             if first_seen {
                 let token = &exchanged.subject_token;
-                facade.subjects.keep(token.digest(), token);
+                let cache = &facade.caches.subjects;
+                let retention =
+                    Retention::of_verified(facade.shared.clock.now(), false, cache.generation());
+                cache.keep_if_reused(token.digest(), token, retention);
             }
         }
         Origin::Call(_) => {

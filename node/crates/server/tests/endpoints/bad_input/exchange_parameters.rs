@@ -32,7 +32,8 @@ fn rate_limit_applies_per_client() {
     for _ in 0..2 {
         assert_eq!(lab.send(&slow(&lab)).status, 200);
     }
-    let introspection = lab.introspect(MARKER).basic("slow", SECRET);
+    let signed = lab.introspect(MARKER).header("Accept", "application/token-introspection+jwt");
+    let introspection = signed.basic("slow", SECRET);
     for request in [slow(&lab), introspection, lab.revoke(MARKER).basic("slow", SECRET)] {
         let answer = lab.send(&request);
         assert_eq!((answer.status, answer.error_id()), (429, "rate_limited"));

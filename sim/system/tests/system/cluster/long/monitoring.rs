@@ -50,8 +50,16 @@ fn the_page_of_one_region_refreshes_itself_until_it_is_paused() {
     wait_for_page(lab.operations(), HEALTHY);
     let refresh = |path| get(lab.operations(), path).unwrap().header("refresh").to_owned();
     assert_eq!([refresh("/"), refresh("/?paused")], ["5", ""]);
+    // The node's first reading of its metrics may come after a request, so the request is repeated.
+    retry("a refusal on the page", || {
+        lab.send(&lab.exchange("no-token"));
+        let page = get(lab.operations(), "/").unwrap().body;
+        if page.contains("<code>subject_token_malformed</code>") { Ok(()) } else { Err(page) }
+    });
     let text = look_at("1", &format!("http://{}/?paused", lab.operations()));
     assert!(text.contains("one machine: keep a backup"), "{text}");
+    assert!(text.contains("Requests a second"), "{text}");
+    assert!(!text.contains("root of the newest head"), "the fold is closed: {text}");
 }
 
 #[test]

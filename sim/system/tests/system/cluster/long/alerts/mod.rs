@@ -51,6 +51,7 @@ publish_every = "1s"
 
 [limits]
 connections = 8
+cache_mib   = 1
 
 # The node creates the folder of its streams, but not the one above it.
 [folders]
@@ -102,6 +103,7 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     drill.step(&["ExequaturKeyAccessBudgetBurn"], |drill| drill.token(FORGETFUL));
     drill.restart_witnesses(&[]);
     drill.step(&["ExequaturTokenForged"], Drill::forge_token);
+    drill.step(&["ExequaturCacheTooSmall"], Drill::overfill_cache);
     drill.step(&["ExequaturHandlerPanicked"], Drill::cause_internal_fault);
     drill.step(&["ExequaturConnectionsRefused"], Drill::use_up_connections);
     let locked = [
@@ -270,6 +272,22 @@ impl Drill {
         let forged = format!("{input}.{}", base64url(&signature));
         let form = [("token", forged.as_str())];
         self.world.ask_until(HOME, "/introspect", &form, |answer| answer.json["active"] == false);
+    }
+
+    /// Lets the node check more tokens than fit into its cache, which holds fewer than a thousand.
+    fn overfill_cache(&mut self) {
+        let has_evicted = (0..30).any(|_| {
+            for _ in 0..100 {
+                let token = self.token(HOME);
+                let form = [("token", token.as_str())];
+                // An introspected token is cached at its second use.
+                for _ in 0..2 {
+                    self.world.ask_until(HOME, "/introspect", &form, |answer| answer.status == 200);
+                }
+            }
+            self.read().highest("exequatur_token_cache_evictions_total") > 0.0
+        });
+        assert!(has_evicted, "3,000 tokens fit into a cache of 1 MiB");
     }
 
     fn cause_internal_fault(&mut self) {
