@@ -2,7 +2,7 @@
 # Longer logic is in .ci.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-keycloak bench-keys bench-store bench-traces
+BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-gateway bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
 .PHONY: ci version sign push announce mutants advisories bench-build
 .PHONY: verify verify-series verify-status report
@@ -140,6 +140,9 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-audit: ## what archive and retention cost, ten million records verified, one person's found and erased; 40 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
+bench-gateway: ## a gateway's checks for 100,000 users, beside 0.3.0 and oauth2-proxy; half an hour (needs micromamba)
+# The targets of this benchmark are ratios to 0.3.0.
+bench-gateway: BASE ?= 99c79095
 bench-keycloak: ## exchanges and memory beside Keycloak's, and refreshes with its user API; 10 minutes (needs Maven)
 bench-keys: ## keys in PKCS#11 modules and in Vault: sessions, batches, a key that ends under load, a seal (needs micromamba)
 bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token

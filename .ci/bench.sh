@@ -40,6 +40,10 @@ fi
 if [[ $name == federation ]]; then
     .ci/install.sh networks
 fi
+if [[ $name == gateway ]]; then
+    .ci/install.sh postgresql proxies oauth2-proxy
+    command+=(--peer target/oauth2-proxy/bin/oauth2-proxy)
+fi
 if [[ $name == keys ]]; then
     cargo build --release --target-dir target -p exequatur-faulty-hsm
     .ci/install.sh vault

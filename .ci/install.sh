@@ -17,6 +17,7 @@
 # - python: .venv with the pinned packages of sim/system/third-party/python
 # - schemathesis: target/schemathesis with the tester of node/docs/openapi.yaml, for `make test-long`
 # - vault, minio, envoy: Vault and MinIO from conda-forge in target, and Envoy in .venv. Only `make interop` needs them
+# - oauth2-proxy: the peer of `make bench-gateway`, from conda-forge in target
 # - new-postgresql: the version to which `make interop` upgrades a database, from conda-forge in target
 # - java: a JDK 17 or later, and Maven
 # - go: target/go, which is the machine's Go if that is new enough, and otherwise a pinned release
@@ -37,6 +38,7 @@ declare -rA GO_SHA256=(
     [arm64]=02b36b6787b3ac767668f630e2998df45a3b1f9ffee08d1bf3ef6487cd658d99
 )
 readonly VAULT=2.0.1
+readonly OAUTH2_PROXY=7.15.1
 readonly NEW_POSTGRESQL=18.6
 readonly HELM=kubernetes-helm==3.19.0
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
@@ -185,7 +187,7 @@ find_missing() {
                 exit 1
             fi
             ;;
-        python | schemathesis | vault | minio | new-postgresql | envoy | javascript) ;;
+        python | schemathesis | vault | minio | oauth2-proxy | new-postgresql | envoy | javascript) ;;
         *)
             say "unknown: $1"
             exit 2
@@ -362,6 +364,7 @@ for what in "$@"; do
         schemathesis) install_venv target/schemathesis schemathesis.txt ;;
         vault) install_from_conda target/conda "vault==$VAULT" ;;
         minio) install_from_conda target/minio "${MINIO[@]}" ;;
+        oauth2-proxy) install_from_conda target/oauth2-proxy "oauth2-proxy==$OAUTH2_PROXY" ;;
         new-postgresql) install_from_conda target/postgresql "postgresql==$NEW_POSTGRESQL" ;;
         envoy) install_envoy ;;
         go) install_go ;;

@@ -8,7 +8,7 @@ variants = $(or $(shell sed -nE '/enum $(1) \{/,/^\}/ s/^    ([A-Z]\w*).*/\1/p' 
 WORLD_STEPS = $(addprefix worlds/,$(call variants,Kind,sim/worlds/src/world/kind.rs))
 DRILL_STEPS = $(addprefix drills/,$(call variants,Name,sim/drills/src/name.rs))
 TRIAL_STEPS = $(addprefix interop/,$(sort $(basename $(notdir $(wildcard sim/interop/*/*.py)))))
-BENCH_STEPS = $(addprefix bench/,exchange traces keycloak verifiers audit store apply keys federation federation-wan)
+BENCH_STEPS = $(addprefix bench/,exchange gateway traces keycloak verifiers audit store apply keys federation federation-wan)
 
 # What each release's commit needs. The steps that find most faults for their time come first. The first world also
 # builds the libraries of the profile `sim`, for which the 90 minutes of `test-long` have no room.

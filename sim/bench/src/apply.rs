@@ -130,13 +130,18 @@ async fn command(node: &Node, words: &[&str]) -> Result<Value, LabError> {
     Ok(tokio::task::spawn_blocking(run).await??)
 }
 
+/// Adds a client, and waits until it gets a token at every machine.
+pub(super) async fn add_client(node: &Node, places: &[Place], id: &str) -> Result<(), LabError> {
+    let access = ["--resource", RESOURCE, "--grant", "client-credentials", "--scope", SCOPE];
+    let added = command(node, &[&["config", "add-client", id], &access[..]].concat()).await?;
+    wait_for_tokens(places, id, &added).await
+}
+
 /// Makes the four changes of a round. Returns the seconds until the new client had its tokens.
 async fn change(node: &Node, places: &[Place], round: u16) -> Result<f64, LabError> {
     let id = format!("client-{round}");
     let started = Instant::now();
-    let access = ["--resource", RESOURCE, "--grant", "client-credentials", "--scope", SCOPE];
-    let added = command(node, &[&["config", "add-client", &id], &access[..]].concat()).await?;
-    wait_for_tokens(places, &id, &added).await?;
+    add_client(node, places, &id).await?;
     let seconds = started.elapsed().as_secs_f64();
     eprintln!("{id}: {seconds:.2} s");
 

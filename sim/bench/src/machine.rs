@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use exequatur_dev::kit::{self, Node};
 use exequatur_lab::{LabError, federation::DrillLab, load::Histogram, memory::resident_kib};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
@@ -93,6 +94,23 @@ fn for_nodes(lab: &DrillLab, read: impl Fn(u32) -> Option<f64>) -> Result<Series
         Ok(read(process.id()).ok_or_else(failed)?)
     };
     (0..lab.len()).map(value).collect()
+}
+
+/// Returns the sum of those series of a node's metric that have all of these label values.
+pub(super) async fn metric(node: &Node, name: &str, values: &[&str]) -> Result<f64, LabError> {
+    let url = format!("http://{}/metrics", node.file.operations);
+    let text = kit::http_client(None)?.get(url).send().await?.text().await?;
+    let series: Vec<_> = text.lines().filter_map(|line| line.strip_prefix(name)).collect();
+    if series.is_empty() {
+        return Err(format!("the node has no metric `{name}`").into());
+    }
+    let mut sum = 0.0;
+    for (labels, number) in series.iter().filter_map(|line| line.rsplit_once(' ')) {
+        if values.iter().all(|value| labels.contains(&format!("=\"{value}\""))) {
+            sum += number.parse::<f64>()?;
+        }
+    }
+    Ok(sum)
 }
 
 /// Returns the CPU time of a process so far.

@@ -18,6 +18,7 @@ mod audit;
 mod exchange;
 mod federation;
 mod floor;
+mod gateway;
 mod keycloak;
 mod keys;
 mod large_log;
@@ -72,6 +73,9 @@ enum Bench {
     /// Measure three regions: revocations, the time until other regions refuse the token, and the
     /// loss of the leader.
     Federation(federation::Arguments),
+    /// Measure a gateway's checks for many users: their rate beside that of oauth2-proxy, records and
+    /// memory for a user, the warm-up, renewals, a cache that is too small, and latency in nginx.
+    Gateway(gateway::Arguments),
     /// Measure token exchanges and memory beside Keycloak's, and refreshes that depend on its user API.
     Keycloak(keycloak::Arguments),
     /// Measure signing with SoftHSM2, other PKCS#11 libraries and Vault, and count requests that fail
@@ -140,6 +144,7 @@ impl Bench {
             Self::Federation(bench) => {
                 execute(&bench.options, async |run| bench.measure(run).await)
             }
+            Self::Gateway(bench) => execute(&bench.options, async |run| bench.measure(run).await),
             Self::Keycloak(bench) => execute(&bench.options, async |run| bench.measure(run).await),
             Self::Keys(bench) => execute(&bench.options, async |run| bench.measure(run).await),
             Self::Store(bench) => execute(&bench.options, async |run| bench.measure(run).await),

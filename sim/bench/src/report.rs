@@ -36,6 +36,16 @@ impl Report {
         self.0.push(Row { name: name.to_owned(), value: median(new), comparison });
     }
 
+    /// Adds a row that has one value, and no base.
+    pub(super) fn add_value(&mut self, name: &str, value: f64) {
+        self.add(name, &[vec![value]]);
+    }
+
+    /// Adds the rows of another report.
+    pub(super) fn append(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
     /// Returns an object with a member for each row. If there is a base, the objects `base` and
     /// `to_base` follow.
     pub(super) fn to_json(&self) -> Value {

@@ -34,7 +34,7 @@ pub(super) const SETTLED: Duration = Duration::from_secs(LIFETIME + 600 + 2 * 60
 const FILL_MAX: Duration = Duration::from_secs(600);
 
 const SIZE: &str = "SELECT pg_database_size(current_database())";
-const WAL: &str = "SELECT pg_current_wal_insert_lsn() - '0/0'";
+pub(super) const WAL: &str = "SELECT pg_current_wal_insert_lsn() - '0/0'";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {

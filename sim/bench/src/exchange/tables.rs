@@ -40,7 +40,9 @@ impl Variant {
             ClientTable::with_secret(client.id(), client.hash()),
             ClientTable::with_keys(key_client, &keys.to_string_lossy()),
         ];
-        let clients = clients.map(|table| ClientTable { rate: Some(RATE), ..table }.to_string());
+        let clients = clients.map(|table| {
+            ClientTable { rate: Some(RATE), check_rate: Some(RATE), ..table }.to_string()
+        });
         let conditions = match self {
             Self::Plain | Self::Shadow => String::new(),
             Self::Conditions => conditions("roles"),

@@ -1,6 +1,5 @@
 //! A region whose users log in at Keycloak: one node on one core, with its own PostgreSQL server.
 
-use exequatur_dev::kit;
 use exequatur_lab::{
     LabError,
     federation::{DrillLab, Setup},
@@ -10,7 +9,12 @@ use exequatur_lab::{
 };
 
 use super::{realm::USER_READER, server::Keycloak};
-use crate::{CONNECTIONS, Run, TARGET, machine::NODE_CORE, pace::Server, token_field};
+use crate::{
+    CONNECTIONS, Run, TARGET,
+    machine::{self, NODE_CORE},
+    pace::Server,
+    token_field,
+};
 
 /// Another rate limit that is never reached.
 const OTHER_RATE: &str = "{ per_second = 999999, burst = 999999 }";
@@ -105,18 +109,6 @@ impl Region {
 
     /// Returns the sum of those series of a metric that have all of these label values.
     pub(super) async fn metric(&self, name: &str, values: &[&str]) -> Result<f64, LabError> {
-        let url = format!("http://{}/metrics", self.lab.node(0).file.operations);
-        let text = kit::http_client(None)?.get(url).send().await?.text().await?;
-        let series: Vec<_> = text.lines().filter_map(|line| line.strip_prefix(name)).collect();
-        if series.is_empty() {
-            return Err(format!("the node has no metric `{name}`").into());
-        }
-        let mut sum = 0.0;
-        for (labels, number) in series.iter().filter_map(|line| line.rsplit_once(' ')) {
-            if values.iter().all(|value| labels.contains(&format!("=\"{value}\""))) {
-                sum += number.parse::<f64>()?;
-            }
-        }
-        Ok(sum)
+        machine::metric(self.lab.node(0), name, values).await
     }
 }

@@ -315,6 +315,11 @@ impl Connection {
         self.body(head).await
     }
 
+    /// Returns the last response as it was received, with its status line and its header.
+    pub fn response(&self) -> &[u8] {
+        &self.buffer
+    }
+
     async fn body(&mut self, head: ResponseHeader) -> Result<&[u8], LoadError> {
         let whole = head.bytes + head.body_bytes;
         while self.buffer.len() < whole {

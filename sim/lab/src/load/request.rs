@@ -105,8 +105,18 @@ impl SecretClient {
 
     /// Returns a gateway's question about a request with a token.
     pub fn verify(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
+        self.question(target, token, &[])
+    }
+
+    /// Returns the question of a gateway that accepts global tokens too.
+    pub fn swap(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
+        self.question(target, token, &[("swap", "true")])
+    }
+
+    fn question(&self, target: &Target<'_>, token: &str, further: &[(&str, &str)]) -> Vec<u8> {
         let mut query = Serializer::new(String::new());
         query.append_pair("resource", target.resource).append_pair("scope", SCOPE);
+        query.extend_pairs(further);
         format!(
             "GET /verify?{} HTTP/1.1\r\nHost: {}\r\nExequatur-Authorization: {}\r\n\
              Authorization: Bearer {token}\r\n\r\n",
