@@ -40,6 +40,17 @@ pub use question::{PathQuestion, missing_header, of_route, only_client_id, read_
 /// The minimum remaining lifetime of a token that a gateway passes on, unless a new token would end
 /// at the same time. A service may need the token for a while.
 const SPARE: Ttl = Ttl::from_seconds(30);
+/// The same while the node has more exchanges than it can serve. The user would otherwise be refused.
+const SPARE_UNDER_LOAD: Ttl = Ttl::from_seconds(10);
+
+/// The period in which a gateway uses an issued token for further requests with the same global token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reuse {
+    /// The time from which a request gets a new token, if the node has room for the exchange.
+    pub renew_from: UnixTime,
+    /// The time from which the token is not used in any case.
+    pub until: UnixTime,
+}
 
 /// The requirements in a gateway's configuration for the requests to a service.
 #[derive(Clone, Debug)]
@@ -279,28 +290,36 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
     jws.issuer().is_some_and(|issuer| policy.region_issuers.values().any(|known| known == issuer))
 }
 
-/// Returns the time until which a gateway may use an issued token for further requests with the
-/// same global token.
-#[must_use]
-pub fn reusable_until(issued: &Authorization) -> UnixTime {
-    end_of_reuse(issued, issued.token.expires)
-}
+impl Reuse {
+    /// Returns the period for a token of this region.
+    #[must_use]
+    pub fn of(issued: &Authorization) -> Self {
+        Self::before(issued.token.expires, issued)
+    }
 
-/// Returns that time for a token that `expires` then, and that was issued or redeemed for `issued`.
-fn end_of_reuse(issued: &Authorization, expires: UnixTime) -> UnixTime {
-    let token = &issued.token;
-    let Origin::Exchange(exchanged) = &issued.origin else { return token.issued };
-    let ends = exchanged.subject_token.claims().members().get("exp").and_then(numeric_date);
-    // If the global token ends then too, another exchange would yield no longer token.
-    let until = if ends.is_some_and(|ends| ends <= expires) {
-        expires
-    } else {
+    /// Returns the period for a token that `expires` then, and that was issued or redeemed for `issued`.
+    fn before(expires: UnixTime, issued: &Authorization) -> Self {
+        let token = &issued.token;
+        let Origin::Exchange(exchanged) = &issued.origin else {
+            return Self { renew_from: token.issued, until: token.issued };
+        };
+        let ends = exchanged.subject_token.claims().members().get("exp").and_then(numeric_date);
         let lifetime = expires.since(token.issued);
-        // A short-lived token is used for half of its lifetime.
-        let used = lifetime - u64::from(SPARE.seconds()).min(lifetime / 2);
-        UnixTime::from_seconds(token.issued.seconds() + used - jitter(&token.id, used))
-    };
-    issued.holds_until.map_or(until, |holds| holds.min(until))
+        // If the global token ends then too, another exchange would yield no longer token.
+        let seconds = if ends.is_some_and(|ends| ends <= expires) {
+            [lifetime; 2]
+        } else {
+            // A short-lived token is used for half of its lifetime.
+            let [used, under_load] = [SPARE, SPARE_UNDER_LOAD]
+                .map(|spare| lifetime - u64::from(spare.seconds()).min(lifetime / 2));
+            [used - jitter(&token.id, used), under_load]
+        };
+        let [renew_from, until] = seconds.map(|seconds| {
+            let end = UnixTime::from_seconds(token.issued.seconds() + seconds);
+            issued.holds_until.map_or(end, |holds| holds.min(end))
+        });
+        Self { renew_from, until }
+    }
 }
 
 /// Returns the seconds by which a token that could be `used` that long is renewed earlier: up to a

@@ -20,7 +20,7 @@ use exequatur_ledger::{
 use exequatur_policy::{region_policy::RegionPolicy, url::is_same_resource};
 use exequatur_verify::{jose::UnverifiedJws, status_list::StatusReference};
 
-use super::{CheckedRequirements, Denial, end_of_reuse};
+use super::{CheckedRequirements, Denial, Reuse};
 use crate::{
     authorization::Authorization,
     foreign::{ForeignToken, ForeignTokenError, KEY_ENDED},
@@ -43,7 +43,7 @@ pub struct BorderToken {
     grant_trailer: Trailer,
     /// The end of the token, or the earlier one that the grant allows.
     expires: UnixTime,
-    reusable_until: UnixTime,
+    reuse: Reuse,
 }
 
 impl BorderToken {
@@ -99,14 +99,14 @@ impl BorderToken {
             grant_status: grant.token.status,
             grant_trailer: grant.trailer.clone(),
             expires,
-            reusable_until: end_of_reuse(grant, expires),
+            reuse: Reuse::before(expires, grant),
         })
     }
 
-    /// Returns the time until which a gateway may use the token for requests with the same global token.
+    /// Returns the period in which a gateway uses the token for requests with the same global token.
     #[must_use]
-    pub const fn reusable_until(&self) -> UnixTime {
-        self.reusable_until
+    pub const fn reuse(&self) -> Reuse {
+        self.reuse
     }
 
     /// Returns the memory that the value takes, in bytes, without the allocator's overhead.

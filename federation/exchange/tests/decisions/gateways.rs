@@ -7,7 +7,7 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
 };
 use exequatur_exchange::{
-    gateway::{CheckedRequirements, Denial, Presentation, claims_regional_issuer, reusable_until},
+    gateway::{CheckedRequirements, Denial, Presentation, Reuse, claims_regional_issuer},
     introspection::introspect,
     token::{CompactToken, RegionalToken},
 };
@@ -182,18 +182,20 @@ fn cached_exchange_is_renewed_before_expiry() {
     let world = World::new();
     let until = |expires: u64| {
         let issued = world.ask(&with(&ada(), &json!({"exp": expires}))).decide().unwrap();
-        reusable_until(&issued).seconds() - NOW
+        let Reuse { renew_from, until } = Reuse::of(&issued);
+        [renew_from, until].map(|time| time.seconds() - NOW)
     };
-    assert!((203..=270).contains(&until(NOW + 3_500)), "the token lives for 300 s");
-    assert_eq!(until(NOW + 300), 300, "so does the global token");
-    assert_eq!(until(NOW + 20), 20);
+    assert!(matches!(until(NOW + 3_500), [203..=270, 290]), "the token lives for 300 s");
+    assert_eq!(until(NOW + 300), [300; 2], "so does the global token");
+    assert_eq!(until(NOW + 20), [20; 2]);
 }
 
 #[test]
 fn tokens_that_were_made_together_are_renewed_apart_and_never_later() {
     let world = World::new();
     let claims = with(&ada(), &json!({"exp": NOW + 3_500}));
-    let until = |byte| reusable_until(&world.ask(&claims).with_random_byte(byte).decide().unwrap());
+    let until =
+        |byte| Reuse::of(&world.ask(&claims).with_random_byte(byte).decide().unwrap()).renew_from;
     let seconds: BTreeSet<u64> = (0..64).map(|byte| until(byte).seconds() - NOW).collect();
     assert!(seconds.len() > 30, "{seconds:?}");
     assert!(seconds.iter().all(|second| (203..=270).contains(second)), "{seconds:?}");

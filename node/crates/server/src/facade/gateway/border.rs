@@ -59,7 +59,7 @@ pub(super) async fn cross(
     let (abroad, text) =
         redeemed.inspect_err(|refused| traffic.note(service, refused, clock.monotonic()))?;
     Ok(NewToken {
-        until: abroad.reusable_until(),
+        reuse: abroad.reuse(),
         token: ServiceToken::Abroad(Box::new(abroad)),
         text: text.as_str().to_owned(),
         is_stored: false,

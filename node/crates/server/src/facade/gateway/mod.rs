@@ -19,9 +19,9 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        CheckedRequirements, Denial, Presentation, ProviderKey, claims_regional_issuer,
+        CheckedRequirements, Denial, Presentation, ProviderKey, Reuse, claims_regional_issuer,
         forwarded_url, forwarding_home, missing_header, other_home_of_global,
-        other_home_of_regional, reusable_until,
+        other_home_of_regional,
     },
     introspection::{Introspection, percent_encode_name},
     token::{CompactToken, PackedText, RegionalToken},
@@ -87,8 +87,7 @@ struct TokenVerdict {
 struct NewToken {
     token: ServiceToken,
     text: String,
-    /// The time from which the next token is needed.
-    until: UnixTime,
+    reuse: Reuse,
     /// True if the token is opaque or wrapped, so that its claims are in the database.
     is_stored: bool,
     provider_key: Option<ProviderKey>,
@@ -237,10 +236,15 @@ async fn exchange_if_global(
     let caches = &call.facade.caches;
     let digest = sha256(sent.text.as_bytes());
     let key = conditions.cache_key(client, &digest, &situation(call));
-    if let Some(verdict) = active_verdict(call, client, caches.swapped.probe(&key, call.now))? {
+    // A renewal can wait while other users need the exchanges, so a wave of renewals flattens itself.
+    let is_kept = |known: &SwappedToken| {
+        call.now < known.renew_from || call.shared.pending_exchanges.is_crowded()
+    };
+    let known = caches.swapped.probe(&key, call.now, is_kept);
+    if let Some(verdict) = active_verdict(call, client, known)? {
         return Ok(verdict);
     }
-    let known = caches.regional.probe(&digest, call.now);
+    let known = caches.regional.probe(&digest, call.now, |_| true);
     if let Some(found) = known.and_then(|known| TokenLookup::from_known(call.facade, known)) {
         return judge(call, client, conditions, sent, &found);
     }
@@ -269,9 +273,11 @@ async fn exchange_in_turn(
         return Err(refused.clone());
     }
     // The request before this one may have exchanged the token.
-    if let Some(verdict) = active_verdict(call, client, caches.swapped.find(&key, call.now))? {
+    let known = caches.swapped.probe(&key, call.now, |known| call.now < known.renew_from);
+    if let Some(verdict) = active_verdict(call, client, known)? {
         return Ok(verdict);
     }
+    caches.swapped.count_miss();
     turn.give_way().await;
     let outcome = Box::pin(exchange(call, client, conditions, &key, global_token)).await;
     turn.end();
@@ -340,7 +346,7 @@ async fn exchange(
     // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
     // erased claims must not enter it again.
     let since = cache.generation();
-    let NewToken { token, text, until, is_stored, provider_key } = match conditions.border() {
+    let NewToken { token, text, reuse, is_stored, provider_key } = match conditions.border() {
         Some(border) => border::cross(call, client, conditions, border, global_token).await?,
         None => exchange_here(call, client, conditions, global_token).await?,
     };
@@ -349,7 +355,8 @@ async fn exchange(
         refusal::SIGNING_UNAVAILABLE.because("the key has ended while it signed the token")
     })?;
     let packed = PackedText::new(&text, judged.claims()?);
-    let swapped = SwappedToken { token, text: packed, application: call.application() };
+    let Reuse { renew_from, until } = reuse;
+    let swapped = SwappedToken { token, text: packed, renew_from, application: call.application() };
     let changes =
         deciding_policies(call).filter_map(|policy| policy.conditions.constant_until(call.now));
     let until = changes.fold(until, UnixTime::min);
@@ -385,7 +392,7 @@ async fn exchange_here(
     Ok(NewToken {
         token: ServiceToken::Own(Arc::new(CompactToken::new(&token))),
         text: issued.token.as_str().to_owned(),
-        until: reusable_until(&issued.authorization),
+        reuse: Reuse::of(&issued.authorization),
         is_stored: issued.authorization.token.form != TokenForm::Jwt,
         provider_key: ProviderKey::of_exchange(&issued.authorization),
     })

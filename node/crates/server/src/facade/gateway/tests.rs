@@ -166,8 +166,14 @@ async fn a_user_with_a_token_passes_while_others_fill_the_room_for_exchanges() {
     let (begun, end) = lab.next_signature_fails();
     let meanwhile = async {
         begun.await.unwrap();
-        assert_eq!(swap(&lab, ORDERS, &late).await.error(), (503, "overloaded".to_owned()));
+        let overloaded = (503, "overloaded".to_owned());
+        assert_eq!(swap(&lab, ORDERS, &late).await.error(), overloaded);
         assert_eq!(swapped(&lab, ORDERS, &known).await, first);
+        lab.pass(289);
+        lab.confirm();
+        assert_eq!(swapped(&lab, ORDERS, &known).await, first, "its renewal waits");
+        lab.pass(1);
+        assert_eq!(swap(&lab, ORDERS, &known).await.error(), overloaded, "it would end in 10 s");
         end.send(()).unwrap();
     };
     join(Box::pin(swap(&lab, ORDERS, &waiting)), Box::pin(meanwhile)).await;

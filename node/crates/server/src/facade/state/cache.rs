@@ -248,18 +248,29 @@ impl<T: Cached> TokenCache<T> {
 
     /// Returns the token under a digest, unless its entry has ended.
     pub(crate) fn find(&self, digest: &[u8; 32], now: UnixTime) -> Option<Arc<T>> {
-        let found = self.probe(digest, now);
+        let found = self.probe(digest, now, |_| true);
         if found.is_none() {
-            self.meters.misses.inc();
+            self.count_miss();
         }
         found
     }
 
-    /// Does the same for a text that may be a token of another kind, and so counts no miss.
-    pub(crate) fn probe(&self, digest: &[u8; 32], now: UnixTime) -> Option<Arc<T>> {
+    /// Does the same if the token `is_wanted`. The text may be a token of another kind, so this counts no
+    /// miss.
+    pub(crate) fn probe(
+        &self,
+        digest: &[u8; 32],
+        now: UnixTime,
+        is_wanted: impl FnOnce(&T) -> bool,
+    ) -> Option<Arc<T>> {
         let entry = self.table.entries.get(&self.key(digest)).filter(|entry| now < entry.until)?;
+        let token = entry.token.downcast::<T>().ok().filter(|token| is_wanted(token))?;
         self.meters.hits.inc();
-        entry.token.downcast().ok()
+        Some(token)
+    }
+
+    pub(crate) fn count_miss(&self) {
+        self.meters.misses.inc();
     }
 
     /// Returns the value for [`Retention::since`].

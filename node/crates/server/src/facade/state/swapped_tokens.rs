@@ -7,6 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     gateway::BorderToken,
     token::{CompactToken, PackedText},
@@ -27,6 +28,8 @@ const BEGINNING_MAX: usize = 4;
 pub(crate) struct SwappedToken {
     pub(crate) token: ServiceToken,
     pub(crate) text: PackedText,
+    /// The time from which the token is used only while exchanges are [crowded](PendingExchanges::is_crowded).
+    pub(crate) renew_from: UnixTime,
     /// The number of the application that got the global token.
     pub(crate) application: Option<u32>,
 }
@@ -42,6 +45,8 @@ pub(crate) enum ServiceToken {
 pub(crate) struct PendingExchanges {
     turns: Mutex<HashMap<TurnKey, Slot>>,
     room: Semaphore,
+    /// The number of free places below which exchanges are crowded.
+    crowded_below: usize,
     beginning: Semaphore,
 }
 
@@ -74,11 +79,19 @@ impl PendingExchanges {
     /// Lets half of the `requests_in_flight` that the node serves wait for exchanges. The other half stays
     /// free for users who have a token, while the cache fills or a provider does not respond.
     pub(crate) fn new(requests_in_flight: u32) -> Self {
+        let places = requests_in_flight.div_ceil(2) as usize;
         Self {
             turns: Mutex::default(),
-            room: Semaphore::new(requests_in_flight.div_ceil(2) as usize),
+            room: Semaphore::new(places),
+            // By default 64 are taken then, more than a key store that needs 30 ms keeps busy.
+            crowded_below: places - places / 8,
             beginning: Semaphore::new(BEGINNING_MAX),
         }
+    }
+
+    /// Returns whether exchanges arrive faster than they end, so that those which can wait should.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.room.available_permits() < self.crowded_below
     }
 
     /// Returns the place of a request that needs a new token, or `None` if too many are waiting.
