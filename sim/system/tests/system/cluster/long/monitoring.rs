@@ -53,6 +53,8 @@ fn the_page_of_one_region_refreshes_itself_until_it_is_paused() {
     // The node's first reading of its metrics may come after a request, so the request is repeated.
     retry("a refusal on the page", || {
         lab.send(&lab.exchange("no-token"));
+        // A rate needs two readings at different times, and the lab's clock stands still.
+        lab.clock.advance(1);
         let page = get(lab.operations(), "/").unwrap().body;
         if page.contains("<code>subject_token_malformed</code>") { Ok(()) } else { Err(page) }
     });
