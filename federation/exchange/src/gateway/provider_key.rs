@@ -7,8 +7,8 @@ use exequatur_verify::jose::{JwkSet, PublicKey, sha256};
 
 use crate::authorization::{Authorization, Origin};
 
-/// A short digest of a provider and of one of its keys. Nobody but the provider chooses either, so a
-/// collision among its few keys is a matter of chance, and four bytes are enough.
+/// A short digest of a provider and of one of its keys. An attacker cannot choose the keys that a
+/// provider publishes, so a collision among its few keys is a matter of chance, and four bytes are enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProviderKey([u8; 4]);
 

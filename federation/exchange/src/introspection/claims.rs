@@ -95,7 +95,7 @@ impl ActiveClaims {
         self.at(&self.roles)
     }
 
-    /// Returns whether the subject has a role. Nobody has the role with an empty name.
+    /// Returns whether the subject has a role. The result is false for an empty name.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
         let role = percent_encode_name(role);

@@ -147,7 +147,8 @@ impl Reads {
 /// Returns the number with which an expression compares `context.authentication.age`, if it does only that.
 fn compared_age(expression: &Value) -> Option<u64> {
     let sides = COMPARISONS.iter().find_map(|operator| expression.get(*operator))?;
-    let (left, right) = (sides.get("left")?, sides.get("right")?);
+    let left = sides.get("left")?;
+    let right = sides.get("right")?;
     let number = |age: &Value, literal: &Value| {
         let context = owner(owner(age, "age")?, "authentication")?;
         literal.get("Value")?.as_u64().filter(|_| is_variable(context, "context"))

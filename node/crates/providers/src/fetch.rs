@@ -242,7 +242,8 @@ impl HttpFetcher {
             let post = client(is_pooled, |to| matches!(to.as_u16(), 307 | 308))?;
             Ok(Clients { get, post })
         };
-        let (single, pooled) = (clients(false)?, clients(true)?);
+        let single = clients(false)?;
+        let pooled = clients(true)?;
         Ok(Self { single, pooled, proxy, token: None, limits })
     }
 

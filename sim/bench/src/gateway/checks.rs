@@ -145,7 +145,9 @@ impl Checks<'_> {
             connections.push(Connection::open(&self.place).await?);
         }
         let latencies = RefCell::new(Histogram::new()?);
-        let (recorded, next, is_over) = (&latencies, &Cell::new(0_u32), &is_over);
+        let recorded = &latencies;
+        let next = &Cell::new(0_u32);
+        let is_over = &is_over;
         let begins = Instant::now();
         let client = move |connection: Connection| async move {
             let mut kept = Some(connection);

@@ -93,7 +93,8 @@ async fn measure_beside_few(
     let of_few = Region::start(stage, Limits::RAISED).await?;
     let few_checks = of_few.checks(stage, swaps.get(..stage.few()).unwrap_or(swaps));
     few_checks.pass().await?;
-    let (usage, records) = (region.usage()?, region.records().await?);
+    let usage = region.usage()?;
+    let records = region.records().await?;
     let measured = alternate(stage.pace, &[region.checks(stage, swaps), few_checks]).await?;
     let [ours, few] = measured.as_slice() else { return Err("a node was not measured".into()) };
     let exchanges = region.records().await? - records;
