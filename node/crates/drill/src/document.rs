@@ -1,12 +1,13 @@
-//! The parts of a document, and their form in Markdown and in HTML. Texts are plain, except that
-//! backticks enclose a name.
+//! The parts of a document, and their form in Markdown. `report.html` has their form in HTML. Texts are
+//! plain, except that backticks enclose a name.
 
-use std::fmt::Write as _;
-
-/// The texts of cells that HTML colours, each with its class.
-const COLOURED: [(&str, &str); 3] = [("met", "ok"), ("not met", "bad"), ("not tested", "open")];
+use minijinja::{Environment, UndefinedBehavior, value::Serde};
+use serde::Serialize;
+use serde_json::Value;
 
 /// A part of a document.
+#[derive(Serialize)]
+#[serde(tag = "kind", content = "content", rename_all = "snake_case")]
 pub(super) enum Block {
     Heading(&'static str),
     Paragraph(String),
@@ -17,8 +18,8 @@ pub(super) enum Block {
     Facts(Vec<(&'static str, String)>),
     /// The head and the rows.
     Table(Vec<&'static str>, Vec<Vec<String>>),
-    /// Markup that only HTML shows.
-    Charts(String),
+    /// The place of the charts, which only HTML shows.
+    Charts,
 }
 
 impl Block {
@@ -39,57 +40,16 @@ impl Block {
                 let rows: String = rows.iter().map(|cells| row(cells)).collect();
                 format!("| {} |\n|{}\n{rows}", head.join(" | "), "---|".repeat(head.len()))
             }
-            Self::Charts(_) => return String::new(),
+            Self::Charts => return String::new(),
         };
         format!("\n{text}")
     }
-
-    pub(super) fn html(&self) -> String {
-        let mut html = String::new();
-        // Writing to a `String` cannot fail.
-        let _ = match self {
-            Self::Heading(text) => writeln!(html, "<h2>{text}</h2>"),
-            Self::Paragraph(text) => writeln!(html, "<p>{}</p>", inline(text)),
-            Self::Code(text) => writeln!(html, "<pre>{}</pre>", escape_markup(text)),
-            Self::List(items) => {
-                let items: Vec<String> = items.iter().map(|item| inline(item)).collect();
-                writeln!(html, "<ul><li>{}</ul>", items.join("\n<li>"))
-            }
-            Self::Facts(facts) => {
-                let rows =
-                    facts.iter().map(|(name, fact)| format!("<tr><th>{name}<td>{}", inline(fact)));
-                writeln!(html, "<table class=\"facts\">{}</table>", Vec::from_iter(rows).join("\n"))
-            }
-            Self::Table(head, rows) => {
-                let rows = rows
-                    .iter()
-                    .map(|cells| cells.iter().map(|text| cell(text)).collect::<String>());
-                let head = head.join("<th>");
-                let rows = Vec::from_iter(rows).join("\n<tr>");
-                writeln!(html, "<table><thead><tr><th>{head}<tbody>\n<tr>{rows}</table>")
-            }
-            Self::Charts(markup) => writeln!(html, "{markup}"),
-        };
-        html
-    }
 }
 
-fn cell(text: &str) -> String {
-    match COLOURED.iter().find(|(word, _)| *word == text) {
-        Some((_, class)) => format!("<td class=\"{class}\">{text}"),
-        None => format!("<td>{}", inline(text)),
-    }
-}
-
-/// Returns a text as HTML, with `code` in place of backticks.
-fn inline(text: &str) -> String {
-    let parts = text.split('`').map(escape_markup).zip([false, true].into_iter().cycle());
-    parts
-        .map(|(part, is_name)| if is_name { format!("<code>{part}</code>") } else { part })
-        .collect()
-}
-
-/// Returns a text for HTML and XML.
-pub(super) fn escape_markup(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+/// Fills in a template. The extensions `.html` and `.xml` of `name` make the library escape every value.
+pub(super) fn render(name: &str, source: &str, values: &Value) -> Result<String, minijinja::Error> {
+    let mut templates = Environment::new();
+    templates.set_undefined_behavior(UndefinedBehavior::Strict);
+    templates.add_filter("ln", |value: f64| value.ln());
+    Ok(templates.render_named_str(name, source, Serde(values))? + "\n")
 }

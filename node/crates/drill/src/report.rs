@@ -345,14 +345,14 @@ impl Report {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        let html = self.html(charts);
+        let html = self.html(charts).map_err(io::Error::other)?;
         let signed = SignedPart {
             report: self,
             html_sha256: FixedBytes(sha256(html.as_bytes())).to_string(),
         };
         fs::write(&json, serde_json::to_string_pretty(&signed)? + "\n")?;
         fs::write(folder.join("report.md"), self.markdown())?;
-        fs::write(folder.join("junit.xml"), self.junit())?;
+        fs::write(folder.join("junit.xml"), self.junit().map_err(io::Error::other)?)?;
         fs::write(folder.join("report.html"), html)?;
         Ok(ReportFiles { json, statement })
     }

@@ -1,13 +1,12 @@
 //! The report as text: Markdown, HTML, and the XML of JUnit.
 
-use std::fmt::Write as _;
-
 use exequatur_core::time::UnixTime;
+use serde_json::json;
 
 use super::{
     Availability, Charts, ClientFigures, Criterion, GatewayFigures, InterruptedFeature, Line,
-    LiveReport, NODE_LOST, Percentiles, ProbeFigures, Report, Verdict, date,
-    document::{Block, escape_markup},
+    LiveReport, NODE_LOST, Percentiles, ProbeFigures, Report, date,
+    document::{Block, render},
 };
 
 /// Returns a table with its heading, or nothing if it has no rows.
@@ -180,7 +179,7 @@ impl Report {
         )
     }
 
-    fn blocks(&self, charts: Option<&Charts<'_>>) -> Vec<Block> {
+    fn blocks(&self) -> Vec<Block> {
         let live = self.live.as_ref();
         let mut blocks = vec![
             live.map_or_else(|| Block::Paragraph(self.hypothesis.clone()), |live| live.head(self)),
@@ -199,7 +198,7 @@ impl Report {
                 vec![requirement.clone(), finding.clone(), result.to_owned()]
             });
         blocks.extend(section("Criteria", &["Requirement", "Found", "Result"], criteria));
-        blocks.extend(charts.map(|charts| Block::Charts(charts.all())));
+        blocks.push(Block::Charts);
         if !self.not_tested.is_empty() {
             blocks.extend([
                 Block::Heading("What was not tested"),
@@ -248,18 +247,18 @@ impl Report {
     /// Returns the report in Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let body: String = self.blocks(None).iter().map(Block::markdown).collect();
+        let body: String = self.blocks().iter().map(Block::markdown).collect();
         format!("# {}: {}\n{body}", self.title(), self.verdict.word())
     }
 
-    pub(super) fn html(&self, charts: &Charts<'_>) -> String {
-        format!(
-            include_str!("report.html"),
-            title = escape_markup(&self.title()),
-            verdict = self.verdict.word(),
-            class = if self.verdict == Verdict::Pass { "ok" } else { "bad" },
-            body = self.blocks(Some(charts)).iter().map(Block::html).collect::<String>(),
-        )
+    pub(super) fn html(&self, charts: &Charts<'_>) -> Result<String, minijinja::Error> {
+        let values = json!({
+            "title": self.title(),
+            "verdict": self.verdict.word(),
+            "blocks": self.blocks(),
+            "charts": charts.template_values(),
+        });
+        render("report.html", include_str!("report.html"), &values)
     }
 
     fn summary(&self) -> String {
@@ -290,36 +289,13 @@ impl Report {
         )
     }
 
-    pub(super) fn junit(&self) -> String {
-        let failures = self.criteria.iter().filter(|criterion| !criterion.ok).count();
-        let name = &self.drill;
-        let tests = self.criteria.len();
-        let errors = self.invalid_because.len();
-        let mut xml = format!(
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"{name}\" tests=\"{}\" \
-             failures=\"{failures}\" errors=\"{errors}\" time=\"{}\">\n",
-            tests + errors,
-            self.seconds
-        );
-        for Criterion { name: criterion, finding, ok, tested, .. } in &self.criteria {
-            let found = match (ok, tested) {
-                (false, _) => format!("<failure>{}</failure>", escape_markup(finding)),
-                (true, false) => "<skipped/>".to_owned(),
-                (true, true) => String::new(),
-            };
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(
-                xml,
-                "  <testcase classname=\"{name}\" name=\"{criterion}\">{found}</testcase>"
-            );
-        }
-        for reason in &self.invalid_because {
-            let reason = escape_markup(reason);
-            let _ = writeln!(
-                xml,
-                "  <testcase classname=\"{name}\" name=\"validity\"><error>{reason}</error></testcase>"
-            );
-        }
-        xml + "</testsuite>\n"
+    pub(super) fn junit(&self) -> Result<String, minijinja::Error> {
+        let values = json!({
+            "drill": self.drill,
+            "seconds": self.seconds,
+            "criteria": self.criteria,
+            "errors": self.invalid_because,
+        });
+        render("junit.xml", include_str!("junit.xml"), &values)
     }
 }

@@ -244,7 +244,8 @@ fn the_page_says_who_did_what_in_words() {
     let figures = figures();
     let charts = figures.charts();
     assert_eq!(charts.timeline.as_ref().unwrap().requests, [[4, 0, 1], [0, 9, 3]]);
-    let page = figures.report("acme", Some("us-east")).html(&charts);
+    let page = figures.report("acme", Some("us-east")).html(&charts).unwrap();
+    let page = page.replace("&#x2f;", "/");
     for text in [
         "<title>Drill region-loss of eu-central, 2027-01-15: pass</title>",
         "<th>Federation<td>acme",
@@ -261,8 +262,44 @@ fn the_page_says_who_did_what_in_words() {
         assert!(page.contains(text), "{text} is missing in\n{page}");
     }
     assert!(!page.contains('`') && !page.contains("back_s"), "{page}");
-    let unsigned = figures.report("acme", None).html(&charts);
+    let unsigned = figures.report("acme", None).html(&charts).unwrap();
     assert!(unsigned.contains("not signed") && !unsigned.contains("report.jwt"), "{unsigned}");
+}
+
+#[test]
+fn every_chart_is_drawn_and_no_text_becomes_markup() {
+    const MARKUP: &str = "<script>\"";
+    let figures = figures();
+    let traffic = crate::Traffic {
+        region: MARKUP.to_owned(),
+        issued: vec![(0, 0), (4, 4), (4, 1), (4, 0)],
+        slowest_ms: vec![0.2, 10.0, 100.0, 1.0],
+    };
+    let visible = [1, 1, 40].map(Duration::from_millis);
+    let charts = Charts {
+        traffic: vec![traffic],
+        seconds: 4.0,
+        faults: vec![(1.0, 2.0, MARKUP)],
+        visible: Some(&visible),
+        timeline: figures.charts().timeline,
+    };
+    let mut report = figures.report(MARKUP, None);
+    report.drill = MARKUP.to_owned();
+    report.invalid_because.push(MARKUP.to_owned());
+    let page = report.html(&charts).unwrap();
+    assert_eq!(page.matches("<svg").count(), 4, "{page}");
+    for drawn in [
+        r#"<rect class="served" x="307.5" y="5" width="197.0" height="12"/>"#,
+        r#"<rect class="part" x="505.0""#,
+        r#"<rect class="none" x="702.5""#,
+        ",90.0 603.8,0.0 ",
+        ">2 tokens<",
+    ] {
+        assert!(page.contains(drawn), "{drawn} is missing in\n{page}");
+    }
+    for text in [page, report.junit().unwrap()] {
+        assert!(text.contains("&lt;script&gt;&quot;") && !text.contains("<script"), "{text}");
+    }
 }
 
 #[test]
@@ -291,7 +328,7 @@ fn what_was_not_called_is_not_tested() {
     ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
-    assert_eq!(report.junit().matches("<skipped/>").count(), 3);
+    assert_eq!(report.junit().unwrap().matches("<skipped/>").count(), 3);
 }
 
 #[test]
@@ -301,7 +338,7 @@ fn a_drill_without_figures_is_aborted() {
         Figures { drill, region, stand_in, why: NODE_LOST.to_owned(), ..Figures::default() };
     let report = figures.report("acme", None);
     assert_eq!((report.verdict, report.criteria.len()), (Verdict::Aborted, 1));
-    let page = report.html(&figures.charts());
+    let page = report.html(&figures.charts()).unwrap();
     assert!(
         page.contains("Aborted: the node that ran the drill stopped") && !page.contains("<svg")
     );
