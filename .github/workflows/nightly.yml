@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        world: [faults, logouts, drills, one-region, two-regions, new-region, database-failovers, operators, losses, one-address]
+        world: [faults, logouts, drills, one-region, two-regions, new-region, database-failovers, operators, losses, one-address, guarantees]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

@@ -30,6 +30,9 @@ A change that a rollback would not undo needs --allow-irreversible: another issu
 other pseudonyms, a shorter audit period, or a change that ends a stand-in while it serves. The plan
 names each one, and counts what it affects.
 
+A change that would break a guarantee is refused. One that weakens a guarantee needs `exequatur config
+weaken` first, by an operator with the role `privacy`. No flag permits either.
+
 With --shadow or --share, the files become a candidate, and `exequatur status` shows what it decides
 differently. A plain apply ends the trial, and `exequatur config rollback` withdraws the candidate.
 

@@ -7,6 +7,7 @@ mod export;
 mod new;
 mod revisions;
 pub(super) mod try_token;
+mod weaken;
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_policy::config::{KeyDoc, explain, keys, region_schema};
@@ -21,6 +22,7 @@ use self::{
     new::New,
     revisions::{History, Rollback, Show},
     try_token::{Crossing, Try},
+    weaken::Weaken,
 };
 pub(super) use self::{
     check::check_on_node,
@@ -83,6 +85,8 @@ Example:
     Test(Test),
     /// Show what the region's rules do to a real token, offline.
     Try(Try),
+    /// Consent to a change that weakens a guarantee.
+    Weaken(Weaken),
 }
 
 #[derive(Debug, Args)]
@@ -139,6 +143,7 @@ impl Config {
             Self::Schema(schema) => schema.run(output),
             Self::Try(command) => command.run(output),
             Self::Test(test) => test.run(output),
+            Self::Weaken(command) => command.run(output),
         }
     }
 }

@@ -14,7 +14,7 @@ use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
 use exequatur_membership::admin_socket;
 use exequatur_platform::entropy::SystemEntropy;
-use exequatur_policy::operator::Permission;
+use exequatur_policy::{operator::Permission, revision::RevisionContent};
 use exequatur_server::admin::{
     revisions::{GetFederationDocument, GetPlanBasis, PlanRevision},
     status::GetOperator,
@@ -105,10 +105,25 @@ impl Connection {
                 return self.send(&PlanRevision { source });
             }
         };
+        self.plan_here(content, false)
+    }
+
+    /// Compares a content with the revision in force in this process. With `is_rollback`, it is that of an
+    /// earlier revision.
+    pub(crate) fn plan_here(
+        &self,
+        content: RevisionContent,
+        is_rollback: bool,
+    ) -> Result<Plan, CliError> {
         let basis = self.send(&GetPlanBasis {})?;
         let document = self.send(&GetFederationDocument {})?;
         let periods = self.send(&ListProviders {})?.periods;
-        basis.plan(content, document, &periods).map_err(|error| {
+        let plan = if is_rollback {
+            basis.plan_rollback(content, document, &periods)
+        } else {
+            basis.plan(content, document, &periods)
+        };
+        plan.map_err(|error| {
             let exit = if error.cause == Cause::Local { Exit::Local } else { Exit::Refused };
             CliError::new(exit, error.message)
         })

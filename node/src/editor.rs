@@ -10,6 +10,7 @@ use clap::Args;
 use exequatur_admin_api::model::{ApplyOutcome, ApplyRequest, Plan, Source};
 use exequatur_control::SavedRevision;
 use exequatur_membership::{LoadedConfig, Sources, read_text, resolve};
+use exequatur_policy::revision::Succession;
 use exequatur_server::admin::revisions::ApplyRevision;
 
 use crate::{
@@ -37,7 +38,7 @@ pub(crate) struct EditArguments {
 
 /// A change of one file.
 pub(crate) struct Edit {
-    /// The file, as the region file names it; `None` for the region file itself.
+    /// The file, by its path in the revision; `None` for the region file itself.
     pub(crate) file: Option<String>,
     pub(crate) text: String,
     /// What an operator must write into a file that the command does not change.
@@ -105,6 +106,9 @@ impl Edit {
         if !conflicts.is_empty() {
             return Err(CliError::new(Exit::Local, format_findings(&conflicts)));
         }
+        Succession { old: &configured.compiled, new: &changed.compiled }
+            .check_breaches()
+            .map_err(|refusal| CliError::new(Exit::Refused, refusal))?;
         Ok(changed)
     }
 
@@ -245,5 +249,55 @@ impl<'a> Editor<'a> {
             },
             outcome => outcome,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_policy::config::SourceFile;
+
+    use super::*;
+    use crate::Files;
+
+    const REGION: &str = r#"
+        region = { name = "eu-central", jurisdiction = "EU", issuer = "https://eu.id.example" }
+        listen = { plain_http = true }
+        keys = { provider = "software", software = { file = "keys", passphrase_file = "passphrase" } }
+        store = { url = "sqlite:region.db" }
+        [[upstream]]
+        name = "global"
+        issuer = "https://login.example.com"
+        audience = ["https://exequatur.example"]
+        [[claim]]
+        from = "/roles"
+        class = "entitlement"
+        action = "keep"
+        [[claim]]
+        from = "/department"
+        class = "organisation"
+        action = "keep"
+        [[client]]
+        id = "orders-gateway"
+        auth = { private_key_jwt = "https://gateway.example/jwks" }
+        grants = ["token-exchange"]
+    "#;
+
+    #[test]
+    fn an_edit_that_breaks_a_guarantee_is_refused() {
+        let guarded = format!("{REGION}[[never]]\nclaims = ['/department']\noutside = ['EU']\n");
+        let region = SourceFile { name: "region.toml".to_owned(), text: guarded.clone() };
+        let configured = Files::new("region.toml".into()).sources(region, None).compile().unwrap();
+        let refusal = |claim: &str| {
+            let lines = format!(
+                "[[transfer]]\nid = 'out'\nto = 'https://out.example'\njurisdiction = 'US'\n\
+                 clients.orders-gateway = 'ours'\npurposes = ['support']\nclaims = ['{claim}']\n\
+                 legal_basis.code = 'contract'\nlimits.expires = 2099-12-31\nowner = 'privacy-office'\n"
+            );
+            let edit =
+                Edit { file: None, text: format!("{guarded}{lines}"), lines, new_file: None };
+            edit.compile(&configured).err().map(|error| error.to_string())
+        };
+        assert_eq!(refusal("roles"), None);
+        assert!(refusal("department").unwrap().contains("breaks the guarantee"));
     }
 }

@@ -10,6 +10,7 @@ use std::{
 
 use clap::Args;
 use exequatur_control::{
+    SavedRevision,
     recovery::check_no_unfinished_recovery,
     setup::{CeremonyRecord, NewPairwise, check_file_access, check_folders, initialise_key_store},
 };
@@ -20,7 +21,7 @@ use exequatur_membership::{
     check_unused_ledger, has_database, node_id,
 };
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
-use exequatur_policy::config::KeyProvider;
+use exequatur_policy::{config::KeyProvider, revision::Succession};
 use exequatur_server::node::Host;
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
@@ -167,6 +168,11 @@ impl Init {
         let database_exists = runtime.block_on(has_database(&configured, &host))?;
         if !database_exists && !self.renames_every_subject {
             check_unused_ledger(&configured)?;
+            // Only a new region makes its files a revision without an apply.
+            if SavedRevision::read(&configured.state).is_none() {
+                Succession::check_first_breaches(&configured.compiled)
+                    .map_err(|refusal| CliError::new(Exit::Refused, refusal))?;
+            }
         }
         let new_pairwise = if self.renames_every_subject {
             NewPairwise::RenamesEverySubject

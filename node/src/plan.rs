@@ -10,13 +10,15 @@ use clap::Args;
 use exequatur_admin_api::model::{Plan as NodePlan, Source};
 use exequatur_control::SavedRevision;
 use exequatur_membership::LoadedConfig;
-use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_platform::clock::{Clock as _, SystemClock, rfc3339};
 use exequatur_policy::{
     change::{
-        ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, Summary, later_moves,
+        ActiveBlocks, AlgorithmChange, Difference, IrreversibleChange, later_moves,
         outdated_gateways,
     },
     config::{FileContent, KeyDoc, explain},
+    guarantee::weakenings,
+    revision::{Succession, WeakeningConsent},
 };
 use exequatur_server::admin::revisions::GetFederationDocument;
 use serde::Serialize;
@@ -32,7 +34,8 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Sentences describe the main effects. Then each changed key follows, with both values. Hashes of
+The plan says what newly leaves the region, who gains access, and what else changes. Then each changed
+key follows, with both values, except for the defaults of a table that is added or removed. Hashes of
 secrets and the contents of public files appear as SHA-256 fingerprints. Comments, layout and the
 order of tables with `id` or `name` are no change, and files with secrets are not compared.
 
@@ -89,6 +92,9 @@ pub(super) struct FilesPlan {
     ignored_settings: BTreeSet<String>,
     #[serde(skip)]
     pub(super) source: Source,
+    /// The options that select the same files and node.
+    #[serde(skip)]
+    options: String,
 }
 
 /// The comparison of two region files.
@@ -96,6 +102,7 @@ pub(super) struct FilesPlan {
 struct Comparison {
     #[serde(flatten)]
     difference: Difference,
+    weakens: Vec<String>,
     irreversible: Vec<IrreversibleChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -113,8 +120,11 @@ impl Plan {
             // `apply` refuses these changes, so a pipeline must not let them pass.
             let checked = new.policy.check_provider_ids(&old.policy, SystemClock::start().now());
             checked.map_err(|text| CliError::new(Exit::Refused, text))?;
-            let difference = Summary::new(&old.policy).difference(&Summary::new(&new.policy));
+            let checked = Succession { old: &old, new: &new }.check_breaches();
+            checked.map_err(|refusal| CliError::new(Exit::Refused, refusal))?;
+            let difference = Difference::between(Some(&old), &new);
             let comparison = Comparison {
+                weakens: weakenings(&old, &new),
                 irreversible: IrreversibleChange::between(&old, &new, &ActiveBlocks::default()),
                 warnings: AlgorithmChange::between(&old, &new)
                     .iter()
@@ -125,7 +135,8 @@ impl Plan {
                 difference,
             };
             output.result(&comparison, |out| {
-                write_text(&comparison.difference, out)?;
+                write_weakenings(&comparison.weakens, None, out)?;
+                write_text(&comparison.difference, true, out)?;
                 comparison.warnings.iter().try_for_each(|text| writeln!(out, "warning: {text}"))?;
                 write_irreversible(&comparison.irreversible, out)
             })?;
@@ -244,7 +255,7 @@ impl FilesPlan {
             plan.warnings.extend(unsent_files(&configured));
         }
         let ignored_settings = ignored.remove_from(&mut plan);
-        Ok(Self { plan, ignored_settings, source })
+        Ok(Self { plan, ignored_settings, source, options: connection.options() })
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -262,6 +273,18 @@ impl FilesPlan {
         if !self.ignored_settings.is_empty() {
             let keys = Vec::from_iter(self.ignored_settings.iter().map(String::as_str));
             writeln!(out, "machine settings that differ, and are ignored: {}", keys.join(", "))?;
+        }
+        let NodePlan { weakens, weakening_consent, revision, .. } = &self.plan;
+        if !weakens.is_empty() && weakening_consent.is_none() {
+            // A consent is kept with the revision in force.
+            let step = match revision {
+                Some(_) => format!(
+                    "an operator with the role `privacy` must run: exequatur config weaken{} --reason TEXT",
+                    self.options
+                ),
+                None => "apply files that keep the guarantees".to_owned(),
+            };
+            writeln!(out, "before this can be applied, {step}")?;
         }
         Ok(())
     }
@@ -336,6 +359,21 @@ fn unsent_files(configured: &LoadedConfig) -> impl Iterator<Item = String> {
     })
 }
 
+/// Writes the ways in which a change weakens guarantees, and who has consented to them.
+fn write_weakenings(
+    weakens: &[String],
+    consent: Option<&WeakeningConsent>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    if weakens.is_empty() {
+        return Ok(());
+    }
+    writeln!(out, "weakens guarantees, which needs the consent of the role `privacy`:")?;
+    weakens.iter().try_for_each(|sentence| writeln!(out, "  {sentence}"))?;
+    let Some(WeakeningConsent { operator, at, .. }) = consent else { return Ok(()) };
+    writeln!(out, "{operator} has consented to that at {}", rfc3339(*at))
+}
+
 /// Writes what a plan does to the revision in force.
 pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()> {
     let differs = !plan.needs_restart.is_empty() || !plan.other_machines.is_empty();
@@ -347,12 +385,13 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
         (Some(revision), true) => writeln!(out, "compared with revision {revision}:")?,
         (None, _) => writeln!(out, "the node has no revision in force, so everything is new:")?,
     }
+    write_weakenings(&plan.weakens, plan.weakening_consent.as_ref(), out)?;
     let is_unknown =
         plan.undoes_lost.is_some() || plan.irreversible.contains(&IrreversibleChange::unknown());
     if is_unknown && plan.difference.is_empty() {
         writeln!(out, "the differences from the revision in force are unknown")?;
     } else if plan.has_changes {
-        write_text(&plan.difference, out)?;
+        write_text(&plan.difference, !is_unknown, out)?;
     }
     plan.undoes_lost.iter().try_for_each(|lost| writeln!(out, "{lost}"))?;
     if let Some(address) = plan.opens_peer_port {
@@ -389,6 +428,9 @@ pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()>
     }
     if plan.keeps_roles {
         writeln!(out, "keeps the roles in force, because a rollback changes no role")?;
+    }
+    if plan.keeps_guarantees {
+        writeln!(out, "keeps the guarantees in force, because a rollback changes no guarantee")?;
     }
     for period in &plan.kept_periods {
         writeln!(out, "keeps {period}, because a rollback shortens no period")?;

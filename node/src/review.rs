@@ -6,7 +6,7 @@ use std::{io, path::PathBuf};
 use clap::Args;
 use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
-    change::{Count, Difference, IrreversibleChange},
+    change::{Count, Difference, IrreversibleChange, Outflow, Permit},
     config::ChangedValue,
 };
 use serde::Serialize;
@@ -91,23 +91,40 @@ pub(super) fn write_irreversible(
     Ok(())
 }
 
-/// Writes the effect of a change as text.
-pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io::Result<()> {
+/// Writes the effect of a change as text, the most important part first. `is_against_in_force` is false if
+/// the comparison was with an older revision than the one in force.
+pub(super) fn write_text(
+    difference: &Difference,
+    is_against_in_force: bool,
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
     if difference.is_empty() {
         return writeln!(out, "no change");
     }
-    let Difference { permits, forbids, changed, unreadable } = difference;
-    for (title, sentences) in
-        [("this change permits:", permits), ("this change no longer permits:", forbids)]
-    {
-        if !sentences.is_empty() {
-            writeln!(out, "{title}")?;
-        }
-        for permit in sentences {
-            // A name in a sentence must not begin a line of its own.
-            writeln!(out, "  {}", permit.text.replace('\n', "\\n"))?;
-        }
+    let Difference {
+        leaves,
+        no_longer_leaves,
+        new_guarantees,
+        permits,
+        forbids,
+        changed,
+        defaults: _,
+        unreadable,
+    } = difference;
+    write_outflows("newly leaves the region:", leaves, out)?;
+    if !is_against_in_force {
+        writeln!(out, "more may newly leave the region, because the revision in force is unknown")?;
+    } else if leaves.is_empty() && !changed.is_empty() {
+        writeln!(out, "nothing newly leaves the region")?;
     }
+    let (access, rest): (Vec<&Permit>, Vec<&Permit>) =
+        permits.iter().partition(|permit| permit.about.is_access());
+    write_sentences("who gains access:", access.iter().map(|permit| &permit.text), out)?;
+    write_sentences("this change permits:", rest.iter().map(|permit| &permit.text), out)?;
+    write_sentences("new guarantees:", new_guarantees.iter(), out)?;
+    write_outflows("no longer leaves the region:", no_longer_leaves, out)?;
+    let forbidden = forbids.iter().map(|permit| &permit.text);
+    write_sentences("this change no longer permits:", forbidden, out)?;
     write_keys("changed keys:", changed, out)?;
     if difference.only_reorders_scopes() {
         writeln!(out, "only the order of scopes differs, which permits and forbids nothing")?;
@@ -116,6 +133,40 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
         writeln!(out, "not compared, because these files have no readable certificate:")?;
     }
     unreadable.iter().try_for_each(|file| writeln!(out, "  {file}"))
+}
+
+/// Writes sentences below a title, unless there are none.
+fn write_sentences<'t>(
+    title: &str,
+    mut sentences: impl ExactSizeIterator<Item = &'t String>,
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
+    if sentences.len() > 0 {
+        writeln!(out, "{title}")?;
+    }
+    sentences.try_for_each(|text| writeln!(out, "  {}", on_one_line(text)))
+}
+
+/// Writes each receiver with its data below a title, unless there are none.
+fn write_outflows(title: &str, outflows: &[Outflow], out: &mut dyn io::Write) -> io::Result<()> {
+    if !outflows.is_empty() {
+        writeln!(out, "{title}")?;
+    }
+    for Outflow { receiver, path, place, data, .. } in outflows {
+        let place = place.as_ref().map(|place| format!(" ({place})")).unwrap_or_default();
+        writeln!(
+            out,
+            "  {}",
+            on_one_line(&format!("to {receiver}, by the path `{path}`{place}:"))
+        )?;
+        data.iter().try_for_each(|text| writeln!(out, "    {}", on_one_line(text)))?;
+    }
+    Ok(())
+}
+
+/// Escapes line feeds, because a name in a sentence must not begin a line of its own.
+fn on_one_line(text: &str) -> String {
+    text.replace('\n', "\\n")
 }
 
 /// Writes keys with both values below a title, unless there are none.

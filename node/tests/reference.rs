@@ -41,7 +41,7 @@ const GUIDES: [(&str, &str); 27] = [
     ("exequatur region return", "failover.md#bring-a-region-back"),
     ("exequatur node copy-store", "one-region.md#grow"),
     ("exequatur-dev test-issuer", "test-issuer.md#a-test-issuer"),
-    ("exequatur region transfers", "../../federation/docs/cross-border.md#across-borders"),
+    ("exequatur region transfers", "auditors.md#find-out-what-can-leave-a-region"),
 ];
 
 #[test]
@@ -242,12 +242,13 @@ fn meaning(doc: &KeyDoc) -> String {
 /// The path of the table that contains a key, and the key itself.
 fn place(doc: &KeyDoc) -> (&str, &str) {
     let (table, key) = doc.path.rsplit_once('.').unwrap_or(("", doc.path.as_str()));
-    (table, key.trim_end_matches("[]"))
+    (table.trim_end_matches(".NAME"), key.trim_end_matches("[]"))
 }
 
 /// The heading of a table, as it is written in the file.
 fn heading(doc: &KeyDoc) -> String {
-    let name = doc.path.replace("[]", "");
+    let entry = if doc.kind.starts_with("a table of names") { ".NAME" } else { "" };
+    let name = doc.path.replace("[]", "") + entry;
     if doc.path.ends_with("[]") { format!("`[[{name}]]`") } else { format!("`[{name}]`") }
 }
 

@@ -10,7 +10,7 @@ import network
 from component import Component
 from imitation import Imitation
 from process import answers, require, spawn, tail, wait_for
-from region import CLIENT, DEGRADED, ISSUER, RESOURCE, SECRET, TABLES, TOKEN_EXCHANGE, TOKEN_TYPE
+from region import CLIENT, DEGRADED, ISSUER, RESOURCE, SECRET, STAND_IN_ABROAD, TABLES, TOKEN_EXCHANGE, TOKEN_TYPE
 from region import Region, decoded, is_ready
 
 STAND_IN_HOST, STAND_IN_ADDRESS = "us.id.example", "127.0.0.2"
@@ -88,7 +88,7 @@ class Federation:
         self.ask(home, "approve", "us", "--fingerprint", request["fingerprint"], "--yes")
         wait_for("the stand-in", lambda: answers(f"http://{STAND_IN_ADDRESS}:9090/readyz") == 200, process)
         self.ask(home, "region", "move-votes", "--to", "us")
-        self.home.write(region='stand_ins = { us = "US" }')
+        self.home.write(region=STAND_IN_ABROAD)
         self.ask(home, "apply", "--yes", "--allow-irreversible")
         wait_for("the proposal of a stand-in", lambda: self.ask(abroad, "approve")["agreements"], pause=0.5)
         self.ask(abroad, "approve", "eu", "--yes")

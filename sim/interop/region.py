@@ -23,6 +23,11 @@ TOKEN_TYPE = "urn:ietf:params:oauth:token-type:"
 ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 # `status` exits with this code if a check fails.
 DEGRADED = 4
+# The line of `[region]` that names a stand-in in another jurisdiction.
+STAND_IN_ABROAD = (
+    'stand_ins.us = { jurisdiction = "US", legal_basis = { code = "standard-clauses" }, '
+    'owner = "privacy-office", expires = 2099-12-31 }'
+)
 
 REGION = """[region]
 name         = "eu"

@@ -7,6 +7,7 @@ mod carried_keys;
 mod content;
 mod expiry;
 mod gaps;
+mod guarantees;
 mod keys;
 mod layout;
 mod period;
@@ -17,6 +18,9 @@ mod verify;
 pub use carried_keys::{CarriedKeys, KEYS, day_of_keys};
 pub use content::{CONTENT, ContentChange};
 pub use expiry::{BEGUN, EDGES, Edge, head_of};
+pub use guarantees::{
+    GuaranteeCheck, GuaranteeObstacle, PartialGuarantee, RecordedWeakening, RegionGuarantees,
+};
 pub use keys::{AnchoredSize, KeyList, KeyRow, Keys, KeysError, WindowRow};
 pub use layout::{CHECKPOINT, FILE_BYTES_MAX, FilePart, HEADS, LogPath, PROBE, README, Tile};
 pub use period::{

@@ -211,7 +211,7 @@ impl PeriodCheck {
         let Some((borders, heartbeats)) = self.logs.get_mut(log) else { return };
         borders.note(&self.period, seq, at);
         if EventKind::Heartbeat.may_be(json)
-            && let Some(Heartbeat { known_at, logs }) = Heartbeat::read(json)
+            && let Some(Heartbeat { known_at, logs, .. }) = Heartbeat::read(json)
         {
             // No node knows the logs of a time after its own record.
             heartbeats.note(&self.period, known_at.min(at), logs);

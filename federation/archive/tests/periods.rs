@@ -6,9 +6,10 @@ use std::{collections::BTreeMap, ops::Range};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_archive::{
-    ClaimedPeriod, Completeness, FilePart, Findings, KeyList, Keys, Obstacle, PeriodCheck,
+    ClaimedPeriod, Completeness, FilePart, Findings, GuaranteeCheck, GuaranteeObstacle, KeyList,
+    Keys, Obstacle, PartialGuarantee, PeriodCheck,
     PeriodVerdict::{Complete, NotProven, PartlyDeleted},
-    Scope, Tile, Verifier, VerifyError, claimed_period,
+    RegionGuarantees, Scope, Tile, Verifier, VerifyError, claimed_period,
 };
 use exequatur_audit::{Entry, Frontier, LogTile, Salts, TileContent, seal};
 use exequatur_core::time::UnixTime;
@@ -113,6 +114,14 @@ impl Scene {
         Ok((findings, completeness))
     }
 
+    /// Returns the guarantees of the first region in [`PERIOD`].
+    fn guarantees(&self) -> RegionGuarantees {
+        let (findings, completeness) = self.judge(PERIOD).unwrap();
+        let mut check = GuaranteeCheck::default();
+        Verifier::default().verify_each(&self.files, &mut |record| check.note(record)).unwrap();
+        check.decide(&completeness, &findings).remove(0)
+    }
+
     /// Returns the reasons against [`PERIOD`] in the first region.
     fn reasons(&self) -> Vec<String> {
         let region = self.verify(PERIOD).unwrap().regions.remove(0);
@@ -171,6 +180,117 @@ fn pruning(at: u64, of_log: &str, records: Range<u64>, cutoff: u64) -> Value {
 /// Returns a full tile with a token every 10 seconds from the time 0, and further records.
 fn busy(more: &[Value]) -> Vec<Value> {
     (0..256).map(|seq| token(seq * 10)).chain(more.iter().cloned()).collect()
+}
+
+/// Returns a record of a node that serves these guarantees. A heartbeat names the log `A`.
+fn serving(event: &str, at: u64, guarantees: &[&str]) -> Value {
+    let mut record = beat(at, &[A]);
+    record["event"] = json!(event);
+    if !guarantees.is_empty() {
+        record["guarantees"] = json!(guarantees);
+    }
+    record
+}
+
+fn partly(guarantee: &str, times: &[(u64, u64)]) -> PartialGuarantee {
+    let in_force = times.iter().map(|(start, end)| at(*start)..at(*end)).collect();
+    PartialGuarantee { guarantee: guarantee.to_owned(), in_force }
+}
+
+#[test]
+fn a_guarantee_is_in_force_throughout_only_if_no_revision_of_the_period_lacks_it() {
+    let found = Scene::of(&[
+        serving("node_started", 100, &["earlier"]),
+        serving("revision_applied", 500, &["kept", "paused"]),
+        serving("revision_applied", 1_200, &["kept"]),
+        serving("revision_applied", 1_200, &["kept", "paused"]),
+        serving("revision_applied", 1_500, &["added", "kept", "paused"]),
+        serving("revision_applied", 2_010, &["later"]),
+        serving("heartbeat", 2_100, &["later"]),
+    ])
+    .guarantees();
+    assert_eq!(found.cannot_be_said, None);
+    assert_eq!(found.throughout, ["kept"]);
+    assert_eq!(
+        found.partly,
+        [partly("added", &[(1_501, 2_000)]), partly("paused", &[(1_000, 1_200), (1_201, 2_000)])]
+    );
+}
+
+#[test]
+fn every_machine_that_serves_must_have_a_guarantee() {
+    let with_other = |records: &[Value]| {
+        let own = [serving("heartbeat", 900, &["g"]), serving("heartbeat", 2_100, &["g"])];
+        Scene::of(&own).with("eu", B, records, |_| true).guarantees()
+    };
+    let last = serving("heartbeat", 2_100, &["g"]);
+    let before = serving("heartbeat", 900, &[]);
+    let late =
+        with_other(&[before.clone(), serving("revision_applied", 1_300, &["g"]), last.clone()]);
+    assert!(late.throughout.is_empty());
+    assert_eq!(late.partly, [partly("g", &[(1_301, 2_000)])]);
+
+    let start = serving("node_started", 1_300, &["g"]);
+    let stopped = with_other(&[before.clone(), start.clone(), last.clone()]);
+    assert_eq!(stopped.throughout, ["g"]);
+    let issuing = with_other(&[before, token(1_100), start, last]);
+    assert_eq!(issuing.partly, [partly("g", &[(1_101, 2_000)])]);
+}
+
+#[test]
+fn a_change_without_its_record_counts_against_both_guarantees() {
+    let found = Scene::of(&[
+        serving("heartbeat", 900, &["old"]),
+        serving("heartbeat", 1_200, &["old"]),
+        serving("heartbeat", 1_400, &["new"]),
+        serving("heartbeat", 2_100, &["new"]),
+    ])
+    .guarantees();
+    assert_eq!(found.partly, [partly("new", &[(1_401, 2_000)]), partly("old", &[(1_000, 1_200)])]);
+}
+
+#[test]
+fn a_heartbeat_covers_the_beginning_of_a_period_but_a_revision_does_not() {
+    let beginning_with = |event: &str| {
+        let mut log = vec![serving("node_started", 0, &["g"])];
+        log.extend((1..255).map(|seq| token(seq * 4)));
+        log.extend([serving(event, 1_100, &["g"]), serving("heartbeat", 2_100, &["g"])]);
+        Scene::default().with("eu", A, &log, |seq| !(1..200).contains(&seq)).guarantees()
+    };
+    assert_eq!(beginning_with("heartbeat").throughout, ["g"]);
+    let found = beginning_with("revision_applied");
+    assert_eq!(found.cannot_be_said, Some(GuaranteeObstacle::NoRecord));
+    assert!(found.throughout.is_empty() && found.partly.is_empty());
+}
+
+#[test]
+fn no_guarantee_is_named_for_a_period_that_is_not_complete() {
+    let found = Scene::of(&[serving("node_started", 900, &["g"]), token(2_100)]).guarantees();
+    assert_eq!(found.cannot_be_said, Some(GuaranteeObstacle::Incomplete));
+    assert!(found.throughout.is_empty());
+}
+
+#[test]
+fn the_weakenings_of_a_period_are_listed_unless_they_have_failed() {
+    let request = |at: u64, id: &str, outcome: Option<&str>| {
+        let event = if outcome.is_some() { "operator_acted" } else { "operator_acting" };
+        json!({
+            "at": at, "event": event, "request_id": id, "operator": id,
+            "action": "weaken_guarantee", "outcome": outcome,
+        })
+    };
+    let found = Scene::of(&[
+        request(900, "earlier", None),
+        request(1_100, "done", None),
+        request(1_100, "done", Some("done")),
+        request(1_200, "crashed", None),
+        request(1_300, "failed", None),
+        request(1_300, "failed", Some("refused")),
+        beat(2_100, &[A]),
+    ])
+    .guarantees();
+    let operators: Vec<&str> = found.weakenings.iter().map(|one| one.operator.as_str()).collect();
+    assert_eq!(operators, ["done", "crashed"]);
 }
 
 #[test]

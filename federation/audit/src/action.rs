@@ -99,6 +99,8 @@ actions! {
     TakeKey = "take_key";
     /// Let another node lead the ledger.
     TransferLeader = "transfer_leader";
+    /// Consent to a revision that weakens guarantees.
+    WeakenGuarantee = "weaken_guarantee";
     /// Withdraw a request for an evacuation or a return.
     WithdrawRequest = "withdraw_request";
 }

@@ -19,13 +19,17 @@ pub const ORDER_MARGIN: Ttl = Ttl::from_seconds(20);
 pub const HEARTBEAT_INTERVAL_MAX: Ttl = Ttl::from_seconds(240);
 
 /// The content of the event `heartbeat`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// `logs` has every log of the region that began before this time. It is earlier than the record if
     /// the node has not heard from the ledger since.
     pub known_at: UnixTime,
     /// The logs that the region has ever had, by number.
     pub logs: Vec<RegionLog>,
+    /// The guarantees of the configuration that the node serves. [`Self::read`] leaves them out, so that
+    /// they cannot decide whether a period is complete.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    pub guarantees: Vec<String>,
 }
 
 /// A log that a [`Heartbeat`] names.

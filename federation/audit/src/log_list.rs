@@ -220,7 +220,7 @@ impl LogList {
         let logs = self.logs.iter();
         let logs =
             logs.map(|(log, listed)| RegionLog { log: format!("{log:016x}"), ended: listed.end });
-        Heartbeat { known_at, logs: logs.collect() }
+        Heartbeat { known_at, logs: logs.collect(), guarantees: Vec::new() }
     }
 }
 

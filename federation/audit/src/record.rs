@@ -257,6 +257,9 @@ pub enum Event {
         reason: Option<String>,
         /// The first tables and keys that it changes.
         changes: Vec<String>,
+        /// Its guarantees, in one sentence for each claim or class.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        guarantees: Vec<String>,
     },
     /// A node applies another version of the federation document, whether or not this region had to
     /// approve it.
@@ -294,6 +297,9 @@ pub enum Event {
         /// All keys whose signatures others verify, by purpose, the oldest first. Only changes
         /// while no node ran have no other record.
         keys: BTreeMap<&'static str, Vec<KeyId>>,
+        /// The guarantees of the configuration, in one sentence for each claim or class.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        guarantees: Vec<String>,
     },
     /// A key was created, as a replacement or an additional one.
     KeyMade {

@@ -94,6 +94,7 @@ pub fn decide(
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
     let context = &context;
+    failover::check_last_day(context.policy, context.now)?;
     match (asked, grant_input) {
         (RequestedGrant::Exchange(asked), GrantInput::Tokens { subject, actor }) => {
             if asked.actor_type.is_some() != actor.is_some() {

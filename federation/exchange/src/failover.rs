@@ -31,6 +31,16 @@ pub fn check_at_home(policy: &RegionPolicy, what: &str) -> Result<(), Refusal> {
     })
 }
 
+/// Checks that the last day of a stand-in has not passed. Its region drops the copy then, but that needs a
+/// write to the database, which may fail.
+pub(crate) fn check_last_day(policy: &RegionPolicy, now: UnixTime) -> Result<(), Refusal> {
+    let until = policy.serving_stand_in.as_ref().and_then(|stand_in| stand_in.until);
+    if until.is_some_and(|until| until <= now) {
+        return check_at_home(policy, "a token after the stand-in's last day");
+    }
+    Ok(())
+}
+
 /// Checks that a stand-in can serve a token request. This comes before all other checks, because a
 /// copy has no borders, and its clients would seem to lack the grant or the target.
 pub(crate) fn check_request(

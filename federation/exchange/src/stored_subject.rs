@@ -4,14 +4,15 @@
 //! A regional token contains a pseudonym of the person for one service, and no region can derive
 //! the next one from it.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use exequatur_core::{
     refusal::{self, Refusal},
     time::{Ttl, UnixTime},
 };
 use exequatur_policy::{
-    claims::RegionalClaims, region_policy::RegionPolicy, rollout::RulesVersion,
+    claims::RegionalClaims, region_policy::RegionPolicy, revision::Fingerprint,
+    rollout::RulesVersion, trust::Upstream,
 };
 use serde_json::{Map, Value, json};
 
@@ -52,6 +53,11 @@ pub struct StoredSubject {
     pub(crate) claims: RegionalClaims,
     /// All claims that the region releases about the subject. Only conditions read them.
     pub(crate) released: RegionalClaims,
+    /// By name of a regional claim: the digest of the sources that it was made of. An approval and a
+    /// guarantee judge the sources that the name has today, which may be others.
+    pub(crate) sources: BTreeMap<String, String>,
+    /// The digest of the sources of the scope, the login and the names, for the same reason.
+    pub(crate) field_sources: Option<String>,
     /// The methods of the login (`amr`), if they are known. Only conditions read them.
     pub(crate) methods: Option<Vec<String>>,
     /// The targets that the authorization details of the global token leave open.
@@ -81,6 +87,8 @@ impl StoredSubject {
             acting: Vec::new(),
             claims: RegionalClaims::default(),
             released: RegionalClaims::default(),
+            sources: BTreeMap::new(),
+            field_sources: None,
             methods: None,
             reach: Reach::default(),
             calls: 0,
@@ -100,6 +108,54 @@ impl StoredSubject {
         self.may_act = subject.token.claims().members().get("may_act").cloned();
         self.methods = methods(subject.token.claims());
         self
+    }
+
+    /// Adds the claims that the rules of `policy` have released from a token of `upstream`.
+    pub(crate) fn with_released(
+        mut self,
+        policy: &RegionPolicy,
+        upstream: &Upstream,
+        released: RegionalClaims,
+    ) -> Self {
+        // The absence of a claim also tells something about its sources, so every name gets its digest.
+        let all = policy.claim_sources.iter();
+        self.sources = all.map(|(name, claim)| (name.clone(), shortened(claim.digest))).collect();
+        self.field_sources = field_sources(policy, upstream);
+        self.released = released;
+        self
+    }
+
+    /// Returns the subject as a border may see it: without the claims that `policy` makes of other sources
+    /// than they were made of. These are unreadable, so that no condition takes them for absent.
+    pub(crate) fn at_border(&self, policy: &RegionPolicy) -> Self {
+        let is_current = |name: &str| {
+            claim_sources(policy, name)
+                .is_some_and(|digest| self.sources.get(name) == Some(&digest))
+        };
+        let current = |claims: &RegionalClaims| {
+            // A mark on only the claims that the user has would show that they were present.
+            let names = policy.claim_sources.keys().map(String::as_str);
+            let outdated = names.filter(|name| !is_current(name));
+            let unreadable = claims.unreadable().iter().map(String::as_str).chain(outdated);
+            claims.clone().filter(is_current).with_unreadable(unreadable)
+        };
+        Self { claims: current(&self.claims), released: current(&self.released), ..self.clone() }
+    }
+
+    /// Checks that the scope, the login and the names were made of the claims that `policy` makes them of.
+    /// The next token inherits them, and another region can read it.
+    pub(crate) fn check_fields(
+        &self,
+        policy: &RegionPolicy,
+        upstream: &Upstream,
+    ) -> Result<(), Refusal> {
+        if self.field_sources == field_sources(policy, upstream) {
+            return Ok(());
+        }
+        let text = "another region can read the next token, and the way in which scopes, the login or \
+                    names follow from claims has changed since the subject token was issued: begin \
+                    the chain with a new token";
+        Err(refusal::SUBJECT_TOKEN_REVOKED.because(text))
     }
 
     /// Returns the stored facts about the login.
@@ -152,6 +208,8 @@ impl StoredSubject {
             acting,
             claims,
             released,
+            sources,
+            field_sources,
             methods,
             reach,
             calls,
@@ -171,6 +229,8 @@ impl StoredSubject {
             "acting": acting.iter().map(ActingParty::to_stored).collect::<Value>(),
             "claims": claims.to_stored(),
             "released": released.to_stored(),
+            "sources": sources,
+            "field_sources": field_sources,
             "amr": methods,
             "reach": reach.to_stored(),
             "calls": calls,
@@ -211,6 +271,10 @@ impl StoredSubject {
             acting,
             claims: claims("claims")?,
             released: claims("released")?,
+            sources: (stored.get("sources").cloned())
+                .and_then(|sources| serde_json::from_value(sources).ok())
+                .unwrap_or_default(),
+            field_sources: text("field_sources"),
             methods,
             reach: Reach::from_stored(stored.get("reach"))?,
             calls: number("calls")?.try_into().ok()?,
@@ -224,6 +288,19 @@ impl StoredSubject {
                 .ok()?,
         })
     }
+}
+
+/// Returns the first 16 bytes of a digest in hexadecimal. Each token of a chain stores it again.
+fn shortened(digest: Fingerprint) -> String {
+    format!("{:.32}", digest.to_string())
+}
+
+fn claim_sources(policy: &RegionPolicy, name: &str) -> Option<String> {
+    policy.claim_sources.get(name).map(|claim| shortened(claim.digest))
+}
+
+fn field_sources(policy: &RegionPolicy, upstream: &Upstream) -> Option<String> {
+    policy.field_sources.get(&upstream.name).copied().map(shortened)
 }
 
 impl fmt::Debug for StoredSubject {

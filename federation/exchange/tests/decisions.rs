@@ -26,6 +26,7 @@ mod decisions {
     mod exchange_subjects;
     mod exchange_targets;
     mod exchange_tenants;
+    mod flows;
     mod freshness;
     mod gateways;
     mod identity_assertions;

@@ -89,6 +89,12 @@ impl Pointer {
         &self.members
     }
 
+    /// Returns whether `other` is the same location, or one inside this one.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
+        other.members.starts_with(&self.members)
+    }
+
     /// Returns the name of the outermost member.
     fn first_member(&self) -> &str {
         self.members.first().map_or("", String::as_str)

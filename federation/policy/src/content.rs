@@ -21,7 +21,8 @@ pub struct RevisionContent {
     /// The text of the region file. Its machine settings have no effect.
     pub region: String,
     /// The texts of the public files that it names, by their paths as written: clients' keys, hashes
-    /// and certificates, conditions, the authorities of providers, and copies for standing in.
+    /// and certificates, conditions, the authorities of providers, and copies for standing in. The teams'
+    /// files are among them. The path of their folder ends with `/`, and has their names, one a line.
     pub files: BTreeMap<String, String>,
 }
 

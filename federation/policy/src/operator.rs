@@ -32,7 +32,7 @@ pub enum Role {
     Deployer,
     /// May revoke, block, drain, evacuate and run drills.
     Responder,
-    /// May report and erase what is known of one person, and add holds.
+    /// May report and erase what is known of one person, add holds, and consent to weakening a guarantee.
     Privacy,
     /// May export and verify the audit log, without its personal parts.
     Auditor,
@@ -52,7 +52,8 @@ pub enum Permission {
     Deploy,
     /// Taking access away, and moving traffic during an incident or a drill.
     Respond,
-    /// Answering one person's request, and keeping records from deletion.
+    /// Answering one person's request, keeping records from deletion, and consenting to weakening a
+    /// guarantee.
     Privacy,
     /// Reading the audit log without its personal parts.
     Audit,

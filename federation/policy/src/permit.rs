@@ -19,20 +19,32 @@ pub struct Permit {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "PermitTopic")]
 pub enum Topic {
-    /// Personal data that leaves the region.
-    Border,
-    /// Users and data that the region accepts from another region.
-    Import,
-    /// Who may operate the node.
-    Operator,
-    /// Claims that a service gets.
-    Claim,
     /// Requests that a client may make.
     Client,
+    /// Users and data that the region accepts from another region.
+    Import,
+    /// What authenticates a client or a node.
+    Credential,
+    /// Who may operate the node.
+    Operator,
     /// Providers whose tokens are accepted.
     Provider,
-    /// Other rules for a service.
-    Service,
+    /// What a service or a border demands of a user, a login or a token.
+    Requirement,
     /// Requests that a condition restricts.
     Condition,
+    /// The terms on which data leaves the region.
+    Border,
+    /// Claims that a service gets.
+    Claim,
+    /// Other rules for a service.
+    Service,
+}
+
+impl Topic {
+    /// Returns whether its sentences say who has access. These topics precede the others.
+    #[must_use]
+    pub const fn is_access(self) -> bool {
+        !matches!(self, Self::Border | Self::Claim | Self::Service)
+    }
 }

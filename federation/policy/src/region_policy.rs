@@ -12,7 +12,7 @@ use exequatur_core::{
     issuer::stand_in_address,
     refusal::{self, RefusalId},
     region::{Jurisdiction, RegionId, RegionNumber},
-    time::Ttl,
+    time::{Ttl, UnixTime},
 };
 use exequatur_ledger::freshness::{Bounds, OnStale};
 use exequatur_verify::jose::Algorithm;
@@ -23,9 +23,10 @@ use crate::{
     calls::Call,
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
+    content::Fingerprint,
     details::DetailTypes,
     federation::RegionGateway,
-    permit::Permit,
+    flows::ClaimSources,
     provider_ids::ProviderIds,
     residency::{ClaimRule, ImportRule, TransferRule},
     subject::SubjectForm,
@@ -83,6 +84,11 @@ pub struct RegionPolicy {
     pub upstreams: BTreeMap<String, Upstream>,
     /// The claim rules, in the order of the file.
     pub rules: Vec<ClaimRule>,
+    /// The sources of each claim that these rules release, by its regional name.
+    pub claim_sources: Arc<BTreeMap<String, ClaimSources>>,
+    /// By name of a provider: a digest of the sources of all else in a token that follows from claims. That is
+    /// the scope, `acr`, `azp`, the name of a service, and what conditions remove or shorten.
+    pub field_sources: Arc<BTreeMap<String, Fingerprint>>,
     /// The conditions under which tokens are restricted or refused.
     pub conditions: Arc<Conditions>,
     /// The transfer rules, by id.
@@ -112,8 +118,6 @@ pub struct RegionPolicy {
     pub federation_digest: [u8; 32],
     /// The values from which the policy and the node's settings were compiled.
     pub values: Arc<ConfigValues>,
-    /// What the node's settings and the copies of other regions' files permit, for comparisons.
-    pub node_permits: Arc<BTreeSet<Permit>>,
 }
 
 /// A region that applies the policy of another one.
@@ -125,6 +129,8 @@ pub struct ServingStandIn {
     pub number: RegionNumber,
     /// The URL below which it answers for the other region.
     pub address: String,
+    /// The end of its last day, if the approved terms have one.
+    pub until: Option<UnixTime>,
 }
 
 /// The maximum number of other regions that may introspect a token. Each of them makes the token
@@ -246,6 +252,7 @@ impl RegionPolicy {
             region: other.region.clone(),
             number: other.region_number,
             address: stand_in_address(&other.issuer, &self.region),
+            until: None,
         });
         // A balancer cannot pass on a TLS handshake, so these clients connect to the stand-in itself.
         let base = other.certificate_base.as_ref();

@@ -36,6 +36,8 @@ pub struct Upstream {
     /// The issuer that subjects belong to in pseudonyms and revocations, whichever `iss` their
     /// tokens have.
     pub issuer: String,
+    /// `issuer` as the file has it, in which `{tenant}` stands for every tenant.
+    pub declared_issuer: String,
     /// The other values of `iss` for the same subjects.
     pub aliases: Vec<String>,
     /// The tenant, if the upstream has several.

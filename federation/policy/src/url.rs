@@ -163,16 +163,18 @@ impl fmt::Debug for RemoteUrl {
 /// 6.2.3): client libraries change them. A slash after a path counts.
 #[must_use]
 pub fn is_same_resource(one: &str, other: &str) -> bool {
-    fn normal(uri: &str) -> Option<(String, &str)> {
-        let (scheme, rest) = uri.split_once("://")?;
-        let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let scheme = scheme.to_ascii_lowercase();
-        let (_, port) =
-            [("https", ":443"), ("http", ":80")].into_iter().find(|default| default.0 == scheme)?;
-        let host = authority.strip_suffix(port).unwrap_or(authority).to_ascii_lowercase();
-        Some((format!("{scheme}://{host}"), rest.strip_prefix('/').unwrap_or(rest)))
-    }
-    one == other || normal(one).is_some_and(|one| Some(one) == normal(other))
+    one == other || normal_resource(one).is_some_and(|one| Some(one) == normal_resource(other))
+}
+
+/// Returns the origin and the rest of an http or https URI, which are equal for all of its notations.
+pub(crate) fn normal_resource(uri: &str) -> Option<(String, &str)> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let scheme = scheme.to_ascii_lowercase();
+    let (_, port) =
+        [("https", ":443"), ("http", ":80")].into_iter().find(|default| default.0 == scheme)?;
+    let host = authority.strip_suffix(port).unwrap_or(authority).to_ascii_lowercase();
+    Some((format!("{scheme}://{host}"), rest.strip_prefix('/').unwrap_or(rest)))
 }
 
 /// Returns `scheme://host[:port]` in lower case and without a default port (RFC 6454 section 6.2). Returns

@@ -55,17 +55,25 @@ impl ConfigValues {
     /// Returns the keys whose values differ, in the order of their paths.
     #[must_use]
     pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
-        let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
-        let change = |key: &String| {
-            let old = self.0.get(key);
-            let new = new.0.get(key);
-            (old != new).then(|| ChangedValue {
-                key: key.clone(),
-                old: old.cloned(),
-                new: new.cloned(),
-            })
+        let removed = |(key, old): (&String, &String)| ChangedValue {
+            key: key.clone(),
+            old: Some(old.clone()),
+            new: None,
         };
-        keys.into_iter().filter_map(change).collect()
+        let mut earlier = self.0.iter().peekable();
+        let mut changed = Vec::new();
+        for (key, value) in &new.0 {
+            while let Some(entry) = earlier.next_if(|(other, _)| *other < key) {
+                changed.push(removed(entry));
+            }
+            let old = earlier.next_if(|(other, _)| *other == key).map(|(_, old)| old);
+            if old != Some(value) {
+                let new = Some(value.clone());
+                changed.push(ChangedValue { key: key.clone(), old: old.cloned(), new });
+            }
+        }
+        changed.extend(earlier.map(removed));
+        changed
     }
 
     /// Returns the files that both configurations name, and whose content neither knows.

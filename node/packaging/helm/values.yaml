@@ -4,6 +4,8 @@
 rules: ""
 # Public files that a revision carries, such as a `ca_file`, by file name: `--set-file 'files.provider-ca\.pem=ca.pem'`.
 files: {}
+# The folder that `[teams]` of the rules names, by file name: `--set-file 'teams.payments\.toml=teams/payments.toml'`.
+teams: {}
 
 # 1 or 3. A region grows by this value alone. To shrink it, follow "Shrink a region" in the page.
 replicas: 3

@@ -22,7 +22,7 @@ pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<
             .chain(terms.introspection.values().flatten());
         let lists = [
             ("purposes", transfers().flat_map(|transfer| &transfer.purposes).collect()),
-            ("claims", transfers().flat_map(|transfer| &transfer.claims).collect()),
+            ("claims", transfers().flat_map(|transfer| transfer.claims.names()).collect()),
             ("scopes", scopes.collect()),
         ];
         lines += &extend(&mut document, "import", ("from", home.as_str()), &lists);
@@ -109,9 +109,11 @@ mod tests {
 
     #[test]
     fn the_file_gains_what_it_lacks_and_keeps_the_rest() {
+        let source = json!({"from": "/roles", "action": "keep", "definition": "0".repeat(64)});
         let transfer = json!({
-            "clients": {"gateway": "ours", "other": "unknown"}, "purposes": ["support"], "claims": ["roles"],
-            "classes": [], "scopes": [], "ttl": 300, "expires": 1, "legal_basis": "contract",
+            "clients": {"gateway": "ours", "other": "unknown"}, "purposes": ["support"],
+            "claims": {"https://login.example": {"roles": [source]}},
+            "scopes": [], "ttl": 300, "expires": 1, "legal_basis": "contract",
         });
         let stand_in = json!({"algorithms": ["RS256"]});
         let terms = json!({"transfers": {"t": transfer}, "introspection": {"r": ["read"]}, "stand_in": stand_in});
@@ -123,9 +125,13 @@ mod tests {
         {
             let Edit { text, lines, .. } =
                 edit(&format!("{before}{client}"), &home, &terms).unwrap().unwrap();
-            for part in
-                ["# kept", "[\"token-exchange\", \"jwt-bearer\"]", "\"support\"]", "[\"read\"]"]
-            {
+            for part in [
+                "# kept",
+                "[\"token-exchange\", \"jwt-bearer\"]",
+                "\"support\"]",
+                "[\"read\"]",
+                "[\"roles\"]",
+            ] {
                 assert!(text.contains(part), "{part} is missing in\n{text}");
             }
             assert!(!text.contains("RS256"), "a failover key needs no setting: {text}");

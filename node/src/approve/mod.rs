@@ -47,7 +47,7 @@ region's users, issuer or jurisdiction, needs every region, in service or not. T
 approves with `exequatur apply`, and the others with this command. It shows the terms and asks.
 This region also approves how long another one keeps records of its users, and which archives and
 streams get them. The sender of a border approves each stand-in of the receiver, because its
-tokens reach that one in a failover.
+tokens reach that one in a failover. What would break a `[[never]]` of this region can only be rejected.
 
 For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the revision in force, and to
 the region file if that equals the revision. Keys and the stand-in's copy then arrive by themselves.
@@ -169,6 +169,10 @@ impl Approve {
         proposal: &Proposal,
         output: &mut Output<'_>,
     ) -> Result<(), CliError> {
+        if proposal.breach.is_some() {
+            let shown = json!({ "region": region, "proposal": proposal.id, "words": proposal.words, "lines": null, "text": null });
+            return output.result(&shown, |out| write_proposal(proposal, out));
+        }
         let rules = self.edit.rules().load()?;
         let terms = proposal.incoming.as_ref();
         let edit = terms
@@ -221,6 +225,13 @@ impl Approve {
         proposals.min_by_key(|proposal| (proposal.is_rejected, proposal.is_approved))
     }
 
+    /// Says why a guarantee has closed a path to a region. This only explains a refusal, so a node that does
+    /// not answer must not replace that by another error.
+    fn describe_closed_path(&self, region: &RegionId) -> Option<String> {
+        let in_force = self.edit.connection.configuration_in_force().ok()?;
+        in_force.configured.compiled.describe_closed_path(region)
+    }
+
     fn describe_absence(&self, region: &RegionId, open: &[OpenAgreement]) -> String {
         if let Some(id) = &self.proposal {
             format!(
@@ -230,6 +241,8 @@ impl Approve {
             format!(
                 "`{region}` asks to join: get its fingerprint from its operators, and add --fingerprint"
             )
+        } else if let Some(closed) = self.describe_closed_path(region) {
+            format!("nothing can be approved: {closed}")
         } else {
             format!(
                 "nothing waits for an approval with `{region}` at this node. A proposal that another \
@@ -262,6 +275,10 @@ impl Deciding<'_> {
         }
         if is_text {
             output.text(|out| write_proposal(proposal, out))?;
+        }
+        // The node refuses too, but only after the consent below has become a revision.
+        if approves {
+            proposal.check_guarantees().map_err(|reason| CliError::new(Exit::Refused, reason))?;
         }
         if asks {
             confirm(if approves { "Approve this?" } else { "Reject this?" })?;

@@ -21,8 +21,8 @@ names controls of ISO 27001, SOC 2, GDPR and DORA. It needs no file of a region,
 the same figures. --out writes a page with charts, and --output json prints the figures.
 
 The report is about the period for which the bundle was made, unless --from and --to name another.
-It says whether that period is complete. Without any period it counts all records of the bundle, and
-says that completeness was not checked.
+It says whether that period is complete, and which guarantees were in force throughout. Without any
+period it counts all records of the bundle, and says that completeness was not checked.
 
 Exit codes: 0 done, 1 error here, 3 the bundle or one of its logs proves nothing, 4 the report is
 made, but the period is not proven, a bundle without a period has a gap or reports a loss, or a

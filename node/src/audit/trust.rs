@@ -104,6 +104,18 @@ pub(super) fn write_verdict(verdict: &Verdict, out: &mut dyn Write) -> io::Resul
         writeln!(out, "Period:\n  {}", verdict.conclusion.join("\n  "))?;
         writeln!(out, "Proven:\n  {}", verdict.proven.join("\n  "))?;
     }
+    if let Some(guarantees) = &verdict.guarantees {
+        let proviso =
+            if verdict.unconfirmed_keys.is_some() { ", if these keys are genuine" } else { "" };
+        writeln!(out, "Guarantees{proviso}:\n  {}", guarantees.sentences.join("\n  "))?;
+        if !guarantees.not_covered.is_empty() {
+            writeln!(
+                out,
+                "Not covered by any guarantee:\n  {}",
+                guarantees.not_covered.join("\n  ")
+            )?;
+        }
+    }
     if !verdict.key_differences.is_empty() {
         writeln!(out, "Keys that differ:\n  {}", verdict.key_differences.join("\n  "))?;
     }

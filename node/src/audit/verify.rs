@@ -32,6 +32,7 @@ The command needs no file of a region and asks no node. It says what is proven, 
 file, and what no check proves. Exit code 3 if the bundle proves nothing. Exit code 4 if its period,
 or that of --from and --to, is not proven complete. Without any period, exit code 4 if it reports
 a loss, has a gap between its records, or lacks a log. With --log, only that log of the bundle is verified.
+For a complete period, it says which guarantees were in force. They change no exit code.
 
 Each log is judged alone: if one is refused, the others are still printed. An archive carries keys,
 which are compared with those of --keys. Without --keys they are used, and the exit code is 4 at best.

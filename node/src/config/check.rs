@@ -126,10 +126,11 @@ impl Check {
             Ok(configured) => {
                 let mut findings = configured.compiled.warnings.clone();
                 findings.extend(configured.compiled.conflicts.values().cloned());
+                findings.extend(configured.compiled.breach_errors.iter().cloned());
                 let missing = check_named_files(&sources, &configured, false, &mut findings)?;
                 let shared = shared_introspectors(&configured.compiled.policy);
-                findings.extend(locate(&sources.region, shared));
-                self.check_other_regions(&sources, &configured.compiled, &mut findings)?;
+                findings.extend(locate(&sources.region, &configured.content.files, shared));
+                self.check_other_regions(&sources, &configured, &mut findings)?;
                 (findings, missing, Some(configured.compiled))
             }
             Err(findings) => (findings, Vec::new(), None),
@@ -194,9 +195,10 @@ impl Check {
     fn check_other_regions(
         &self,
         sources: &Sources,
-        compiled: &CompiledConfig,
+        configured: &LoadedConfig,
         findings: &mut Vec<Diagnostic>,
     ) -> Result<(), CliError> {
+        let compiled = &configured.compiled;
         for file in &self.other_region {
             let other = Files::new(file.clone()).sources(read(file)?, sources.federation.clone());
             let other = compile(other)?.compiled.policy;
@@ -212,7 +214,7 @@ impl Check {
                 ),
                 ..error("id", id.as_str(), format!("`{file}` has a client with the same id"))
             });
-            findings.extend(locate(&sources.region, found.collect()));
+            findings.extend(locate(&sources.region, &configured.content.files, found.collect()));
         }
         Ok(())
     }
@@ -223,6 +225,11 @@ impl Check {
 pub(crate) fn check_on_node(sources: &Sources) -> Result<Vec<Diagnostic>, CliError> {
     let configured = compile(sources.clone())?;
     let mut findings = configured.compiled.warnings.clone();
+    // A breach closes its path, and keeps no node from starting.
+    for mut breach in configured.compiled.breach_errors.iter().cloned() {
+        breach.severity = Severity::Warning;
+        findings.push(breach);
+    }
     check_named_files(sources, &configured, true, &mut findings)?;
     if findings.iter().any(|finding| finding.severity == Severity::Error) {
         return Err(CliError::new(Exit::Local, format_findings(&findings)));
@@ -254,19 +261,24 @@ fn check_named_files(
     let is_error = |fault: &FileFault| on_node || fault.kind == FileFaultKind::Unusable;
     let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
     let found = errors.iter().map(|fault| error(fault.key, &fault.value, fault.message.clone()));
-    findings.extend(locate(&sources.region, found.collect()));
+    findings.extend(locate(&sources.region, &configured.content.files, found.collect()));
     let expiring = configured.compiled.policy.transfers.values().filter_map(|rule| {
         let message = rule.expiry_warning(now)?;
         Some(ValueFinding { severity: Severity::Warning, ..error("id", &rule.id, message) })
     });
-    findings.extend(locate(&sources.region, expiring.collect()));
+    findings.extend(locate(&sources.region, &configured.content.files, expiring.collect()));
+    let ending = configured.compiled.stand_in_warnings(now).filter_map(|(basis, message)| {
+        let owner = basis.owner.as_ref()?;
+        Some(ValueFinding { severity: Severity::Warning, ..error("owner", owner, message) })
+    });
+    findings.extend(locate(&sources.region, &configured.content.files, ending.collect()));
     let migrating = configured.compiled.policy.resources.values().filter_map(|resource| {
         let fault = resource.migration_fault(now).map(|message| (Severity::Error, message));
         let warning = resource.migration_warning(now).map(|message| (Severity::Warning, message));
         let (severity, message) = fault.or(warning)?;
         Some(ValueFinding { severity, ..error("id", &resource.id, message) })
     });
-    findings.extend(locate(&sources.region, migrating.collect()));
+    findings.extend(locate(&sources.region, &configured.content.files, migrating.collect()));
     let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
     Ok(absent.map(|fault| fault.value).collect())
 }
@@ -330,6 +342,7 @@ fn summary(compiled: &CompiledConfig) -> String {
         (policy.conditions.policies().len(), "condition"),
         (policy.transfers.len(), "transfer"),
         (policy.imports.len(), "import"),
+        (compiled.guarantees.len(), "guarantee"),
     ];
     for (number, noun) in others.into_iter().filter(|(number, _)| *number > 0) {
         text.push_str(&format!(", {}", count_with_noun(number, noun)));

@@ -11,7 +11,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw, draw_alphanumeric};
 use exequatur_policy::{
     client::{ClientAuth, ClientId, SecretHash},
-    config::secret_hash_text,
+    config::{ClientSource, secret_hash_text},
 };
 use exequatur_server::admin::revisions::GetSecretUses;
 use serde::Serialize;
@@ -29,9 +29,8 @@ use crate::{
     run::system_seams,
 };
 
-/// The key with the hashes of a client's secrets, and the key with the file of them.
+/// The key with the hashes of a client's secrets.
 const HASHES: &str = "secret_sha256";
-const HASH_FILE: &str = "secret_hash_file";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -240,9 +239,10 @@ impl RotateSecret {
                 let secret = NewSecret::draw()?;
                 let edit = set_hashes(configured, id, &[old, &secret.1])?;
                 let print = if self.edit.print { " --print" } else { "" };
-                let remarks = vec![format!(
+                let mut remarks = Vec::from_iter(remark_on_team(configured, id));
+                remarks.push(format!(
                     "once the client has it: exequatur config rotate-secret {id} --finish{print}"
-                )];
+                ));
                 target.complete(
                     &edit,
                     EditOutput { remarks, ..EditOutput::new(Some(&secret)) },
@@ -251,7 +251,8 @@ impl RotateSecret {
             }
             ([_, new], true) => {
                 self.require_in_force(&hashes)?;
-                let remarks = vec![self.confirm_unused(configured)?];
+                let mut remarks = vec![self.confirm_unused(configured)?];
+                remarks.extend(remark_on_team(configured, id));
                 let edit = set_hashes(configured, id, &[new])?;
                 target.complete(&edit, EditOutput { remarks, ..EditOutput::default() }, output)
             }
@@ -328,22 +329,21 @@ fn hashes_of(configured: &LoadedConfig, id: &str) -> Option<Vec<String>> {
 
 /// Returns the change that gives a client these hashes.
 fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result<Edit, CliError> {
-    let mut document: DocumentMut = configured.content.region.parse()?;
-    let count = configured.compiled.policy.clients.len();
-    let is_client = |at: &usize| {
-        let client = document.get("client").and_then(|clients| clients.get(*at));
-        client.and_then(|client| client.get("id")).and_then(Item::as_str) == Some(id)
-    };
-    let auth = (0..count)
-        .find(is_client)
-        .and_then(|at| document.get_mut("client")?.get_mut(at)?.get_mut("auth"));
-    let missing =
-        || CliError::new(Exit::Local, format_args!("the region file has no `auth` of `{id}`"));
-    let auth = auth.and_then(Item::as_table_like_mut).ok_or_else(missing)?;
-    if let Some(file) = auth.get(HASH_FILE).and_then(Item::as_str) {
+    let content = &configured.content;
+    let missing = || CliError::new(Exit::Local, format_args!("the files have no `auth` of `{id}`"));
+    let ClientSource { file, index, secret_hash_file } =
+        content.client_source(id).ok_or_else(missing)?;
+    if secret_hash_file.is_some() {
         let text: String = hashes.iter().flat_map(|hash| [hash.as_str(), "\n"]).collect();
-        return Ok(Edit { file: Some(file.to_owned()), lines: text.clone(), text, new_file: None });
+        return Ok(Edit { file: secret_hash_file, lines: text.clone(), text, new_file: None });
     }
+    let text = match &file {
+        Some(file) => content.files.get(file).ok_or_else(missing)?,
+        None => &content.region,
+    };
+    let mut document: DocumentMut = text.parse()?;
+    let auth = document.get_mut("client").and_then(|all| all.get_mut(index)?.get_mut("auth"));
+    let auth = auth.and_then(Item::as_table_like_mut).ok_or_else(missing)?;
     let list = auth.get_mut(HASHES).and_then(Item::as_array_mut).ok_or_else(missing)?;
     let new = Array::from_iter(hashes.iter().copied());
     let lines = format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n");
@@ -351,7 +351,20 @@ fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result
     let decor = list.decor().clone();
     *list = new;
     *list.decor_mut() = decor;
-    Ok(Edit { file: None, text: document.to_string(), lines, new_file: None })
+    let text = document.to_string();
+    // The lines for another file than the region file replace its content.
+    let lines = if file.is_some() { text.clone() } else { lines };
+    Ok(Edit { file, text, lines, new_file: None })
+}
+
+/// Returns a remark if a client is in a team's file, which other regions may include too.
+fn remark_on_team(configured: &LoadedConfig, id: &str) -> Option<String> {
+    let ClientSource { file, secret_hash_file, .. } = configured.content.client_source(id)?;
+    let team = file?;
+    let changed = secret_hash_file.unwrap_or(team);
+    Some(format!(
+        "if other regions read `{changed}` too, their next apply changes this secret there"
+    ))
 }
 
 impl<'a> EditTarget<'a> {

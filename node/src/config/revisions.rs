@@ -1,18 +1,20 @@
 //! `exequatur config history`, `config show` and `config rollback`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use exequatur_admin_api::model::{
     ApplyRequest, Plan, RevisionList, ShownCandidate, ShownRevision, Source,
 };
 use exequatur_platform::clock::rfc3339;
-use exequatur_policy::revision::RevisionHeader;
+use exequatur_policy::revision::{RevisionContent, RevisionHeader};
 use exequatur_server::admin::revisions::{
     GetCandidate, GetFederationDocument, GetRevision, ListRevisions, WithdrawCandidate,
 };
 use serde_json::json;
 
 use crate::{
-    CliError, Format, Output,
+    CliError, Exit, Format, Output,
     apply::{check_complete, describe_share, send, write_outcome},
     connection::Connection,
     operator::warn,
@@ -39,10 +41,11 @@ pub(crate) struct History {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints the region file of a revision, with the machine settings of the node that is asked. With
---output json, the result also has the public files that it names.
+--output json, the result also has the public files that it names, and those of the teams.
 
 Examples:
   exequatur config show 4 > old.toml
+  exequatur config show --team payments
   exequatur config show --candidate
   exequatur config show --federation > federation.json")]
 pub(crate) struct Show {
@@ -52,6 +55,9 @@ pub(crate) struct Show {
     /// Print a candidate instead, by the beginning of its id. The default is the last one that was tried.
     #[arg(long, value_name = "ID", conflicts_with_all = ["revision", "federation"])]
     candidate: Option<Option<String>>,
+    /// Print a team's file in place of the region file, by its name without `.toml`.
+    #[arg(long, value_name = "NAME", conflicts_with = "federation")]
+    team: Option<String>,
     /// Print the federation document instead: what all regions have approved of each other, as JSON.
     #[arg(long, conflicts_with = "revision")]
     federation: bool,
@@ -67,6 +73,9 @@ A second rollback goes further back. `apply` refuses the withdrawn files until t
 
 A rollback shortens no period of `[audit]`: it keeps the longer one. Any other change that cannot be
 undone needs --allow-irreversible.
+
+A rollback keeps the guarantees in force. It is refused if it would break one. If it would weaken one,
+for example by an earlier destination, it needs `exequatur config weaken --rollback REVISION` first.
 
 Examples:
   exequatur config rollback
@@ -135,7 +144,8 @@ impl Show {
         }
         if let Some(id) = &self.candidate {
             let shown: ShownCandidate = self.connection.send(&GetCandidate { id: id.clone() })?;
-            return output.result(&shown, |out| write!(out, "{}", shown.content.region));
+            let text = self.text(&shown.content)?;
+            return output.result(&shown, |out| write!(out, "{text}"));
         }
         let shown: ShownRevision = self.connection.send(&GetRevision { number: self.revision })?;
         if let Some(share) =
@@ -146,7 +156,34 @@ impl Show {
                 describe_share(share)
             ));
         }
-        output.result(&shown, |out| write!(out, "{}", shown.content.region))
+        let text = self.text(&shown.content)?;
+        output.result(&shown, |out| write!(out, "{text}"))
+    }
+
+    /// Returns the selected file. A comment after the region file names the teams, so that it does not pass
+    /// for the whole revision.
+    fn text(&self, content: &RevisionContent) -> Result<String, CliError> {
+        let paths = content.team_files();
+        let teams = paths.iter().filter_map(|path| {
+            Some((path.rsplit('/').next()?.strip_suffix(".toml")?, content.files.get(path)?))
+        });
+        let teams: BTreeMap<&str, &String> = teams.collect();
+        let names = teams.keys().copied().collect::<Vec<_>>().join(", ");
+        let Some(name) = &self.team else {
+            let mut text = content.region.clone();
+            if !teams.is_empty() {
+                text.push_str(&format!(
+                    "\n# `exequatur config show --team NAME` prints the files of these teams: {names}\n"
+                ));
+            }
+            return Ok(text);
+        };
+        teams.get(name.as_str()).copied().cloned().ok_or_else(|| {
+            let known = if teams.is_empty() { "none" } else { names.as_str() };
+            let text =
+                format_args!("the revision has no file of the team `{name}`: it has {known}");
+            CliError::new(Exit::Local, text)
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! `exequatur recover`: finds out what a region has lost, shows the plan, asks, and recovers it.
 
+mod guarantees;
 mod outputs;
 mod quorum;
 mod reach;
@@ -33,7 +34,7 @@ use exequatur_server::node::Host;
 use exequatur_store::{Location, SqliteImage};
 use serde::Serialize;
 
-use self::{quorum::Quorum, storage::MachineStorage};
+use self::{guarantees::RestoredGuarantees, quorum::Quorum, storage::MachineStorage};
 use crate::{
     CliError, Exit, Files, Format, Output,
     backup::BackupInput,
@@ -137,6 +138,9 @@ struct RecoverOutput<'a> {
     /// Present if the machine's files become the next revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     files: Option<&'a Plan>,
+    /// Present if the region continues on this machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guarantees: Option<RestoredGuarantees>,
     /// The places to which the recovered node will write.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     writes_to: Vec<String>,
@@ -469,6 +473,8 @@ impl<'a> RecoverOutput<'a> {
             region: &findings.facts.region,
             plan,
             files: offline.map(|offline| &offline.plan),
+            guarantees: (plan.action == RecoveryAction::Restore)
+                .then(|| RestoredGuarantees::new(findings, plan)),
             writes_to,
             rehearsal,
             writes_region_file,
@@ -496,6 +502,7 @@ impl<'a> RecoverOutput<'a> {
         }
         write_list("the recovery will:", steps, out)?;
         self.files.iter().try_for_each(|files| write_plan(files, out))?;
+        self.guarantees.iter().try_for_each(|guarantees| guarantees.write_text(out))?;
         write_list("the node will write to:", &self.writes_to, out)?;
         if !self.writes_to.is_empty() && !self.rehearsal {
             writeln!(out, "  (if the region still runs, and this is a test, add --rehearse)")?;

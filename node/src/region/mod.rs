@@ -4,7 +4,6 @@
 mod failover;
 mod invite;
 mod move_votes;
-mod onward;
 mod remove;
 mod transfers;
 
@@ -32,7 +31,7 @@ pub(super) enum Region {
     Remove(remove::Remove),
     /// Let the other one of two regions decide.
     MoveVotes(move_votes::MoveVotes),
-    /// List what may cross the region's borders: rules with their legal basis, and stand-ins.
+    /// List the guarantees and all that can leave the region, for a privacy officer.
     Transfers(transfers::Transfers),
 }
 

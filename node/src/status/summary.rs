@@ -165,6 +165,14 @@ fn write_configuration(
         let operator = &header.operator;
         writeln!(out, "revision {number} of {at}, by {operator}")?;
     }
+    if let Some(consent) = &configuration.weakening_consent {
+        let operator = &consent.operator;
+        let end = rfc3339(consent.expires_at());
+        writeln!(
+            out,
+            "{operator} has consented to weakening a guarantee in the next revision, until {end}"
+        )?;
+    }
     for (node, how) in &configuration.other_files {
         writeln!(out, "the files of {} {how}", names.label(node))?;
     }

@@ -7,6 +7,7 @@ use exequatur_lab::harness::{
         exequatur,
         region::{Region, SECOND_CLIENT},
     },
+    files::REGIONS,
     region::REGION,
 };
 use exequatur_testkit::certificate::Authority;
@@ -46,6 +47,26 @@ fn a_changed_key_of_the_region_is_named_with_both_values() {
 }
 
 #[test]
+fn a_plan_leads_with_what_leaves_and_who_gains_access() {
+    let old = Region::new();
+    let with_client = format!("{REGION}{SECOND_CLIENT}");
+    let said = diff(&old, &Region::with(&with_client));
+    let beginning = "nothing newly leaves the region\nwho gains access:\n  `orders-batch` exchanges \
+                     global tokens for https://api.eu.example/orders\n";
+    assert!(said.starts_with(beginning), "{said}");
+    assert!(!said.contains("every tenant") && !said.contains("acts_as"), "{said}");
+
+    let stand_in = with_client.replace("\"EU\"", "\"EU\"\nstand_ins.eu-west = \"EU\"");
+    let new = Region::with(&stand_in);
+    let said = diff(&old, &new);
+    let beginning =
+        "newly leaves the region:\n  to eu-west (EU), by the path `stand-in` (line 4):\n";
+    assert!(said.starts_with(beginning) && said.contains("    the whole global token\n"), "{said}");
+    let said = diff(&new, &old);
+    assert!(said.contains("no longer leaves the region:\n  to eu-west (EU)"), "{said}");
+}
+
+#[test]
 fn a_change_of_what_other_regions_approve_is_named() {
     let old = Region::new();
     let new = Region::new();
@@ -53,7 +74,10 @@ fn a_change_of_what_other_regions_approve_is_named() {
         (REGION.replace("[\"eu\"]", "[\"eu\", \"uk\"]"), "whose /region is \"eu\" or \"uk\""),
         (REGION.replace("127.0.0.1:8443", "127.0.0.1:8444"), "region.issuer"),
         (
-            REGION.replace("\"EU\"", "\"EU\"\nstand_ins.us-east = \"US\""),
+            REGION.replace(
+                "[region]",
+                &format!("[region]\n{}", REGIONS[0].stand_in_line(REGIONS[1])),
+            ),
             "region.stand_ins.us-east",
         ),
     ] {

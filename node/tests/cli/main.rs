@@ -30,9 +30,12 @@ mod service_settings;
 mod stand_in;
 mod status;
 mod subject_requests;
+mod teams;
 mod test_issuer;
 mod token;
+mod transfers;
 mod try_token;
+mod weaken;
 
 use std::{io::Write as _, process::Command};
 

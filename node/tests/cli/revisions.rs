@@ -350,6 +350,26 @@ fn the_schema_for_editors_names_the_region() {
 }
 
 #[test]
+fn starts_revisions_and_heartbeats_record_the_guarantees() {
+    let never = |claim: &str| format!("\n[[never]]\nclaims = ['{claim}']\noutside = ['EU']\n");
+    let first = format!("{REGION}{}\n[audit]\nheartbeat = '1s'\n", never("/email"));
+    let lab = Running::start_in(Region::with(&first));
+    let recorded = |event: &str| {
+        let shown = lab.json(&["audit", "show", "--event", event, "--last", "1"]);
+        shown["records"][0]["record"]["guarantees"].to_string()
+    };
+    assert_eq!(recorded("node_started"), r#"["`/email` never leaves EU"]"#);
+
+    lab.write(&(lab.text() + &never("/name")));
+    let said = lab.run(&["apply", "--yes"]).done();
+    assert!(said.contains("new guarantees:\n  `/name` never leaves EU\n"), "{said}");
+    let both = r#"["`/email` never leaves EU","`/name` never leaves EU"]"#;
+    for event in ["revision_applied", "heartbeat"] {
+        wait_until(event, || recorded(event) == both);
+    }
+}
+
+#[test]
 fn only_the_whole_id_of_a_plan_applies_it() {
     let lab = Running::start();
     lab.write(&format!("{REGION}{CLOSED}"));

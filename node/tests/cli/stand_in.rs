@@ -5,6 +5,7 @@ use exequatur_lab::harness::{
         Answer,
         region::{Region, document},
     },
+    files::REGIONS,
     region::REGION,
 };
 use exequatur_testkit::wait::wait_for;
@@ -19,7 +20,7 @@ fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
             .done()
     };
     let warning = "warning: `orders-gateway` sends its secret to a stand-in";
-    let warned = said("stand_ins.us-east = 'US'");
+    let warned = said(&REGIONS[0].stand_in_line(REGIONS[1]));
     assert!(warned.contains(warning) && warned.contains("only once here"), "{warned}");
     assert!(!said("").contains(warning));
     assert!(said("stand_ins.us-east = 'EU'").contains("has the jurisdiction US, not EU"));

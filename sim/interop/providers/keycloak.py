@@ -17,7 +17,7 @@ from guide import Guide
 from keycloak_realm import LIGHTWEIGHT, OFFLINE, SERVER, Login, Realm, grant, wait_until_after
 from process import SECONDS_MAX, require, run, spawn, wait_for
 from provider import PASSWORD
-from region import RESOURCE, TOKEN_EXCHANGE, TOKEN_TYPE
+from region import RESOURCE, STAND_IN_ABROAD, TOKEN_EXCHANGE, TOKEN_TYPE
 
 INSTALL = TOP / ".ci/keycloak.sh"
 TABLE = "What ends a regional token"
@@ -474,7 +474,7 @@ class Keycloak(Component):
 
     def try_stand_in(self):
         """Each row of that table at the stand-in, after the home region is lost and evacuated."""
-        self.eu.add("[region]", 'stand_ins = { us = "US" }')
+        self.eu.add("[region]", STAND_IN_ABROAD)
         self.eu.apply()
         self.us.run_when_able("approve", "eu", "--yes")
         wait_for("the stand-in", lambda: "is ready to stand in" in self.us.attempt("status").stdout, pause=1)

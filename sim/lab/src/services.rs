@@ -203,8 +203,9 @@ scopes   = ["{SCOPE}"]
     }
 }
 
-/// Returns [`EMAIL_RULE`], both services and their client. `readers` are the other regions that may
-/// introspect this region's tokens.
+/// Returns both services, their client, and [`EMAIL_RULE`] if anything uses its claim. `readers` are the
+/// other regions that may introspect this region's tokens. With any, the tokens have no claims, because
+/// those regions could read them.
 pub fn service_tables(
     client: &SecretClient,
     readers: &[&str],
@@ -212,7 +213,10 @@ pub fn service_tables(
 ) -> String {
     let id = client.id();
     let service = |own: &str, next: &str| {
-        let table = ServiceTable { id: own, ..ServiceTable::orders(id) };
+        let mut table = ServiceTable { id: own, ..ServiceTable::orders(id) };
+        if !readers.is_empty() {
+            table.claims = &[];
+        }
         let calls = borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
         format!("{table}introspect_in = {readers:?}\n{calls}")
     };
@@ -226,7 +230,8 @@ pub fn service_tables(
         // `refresh_for` requires a federation, and a region with borders is in one.
         rest = format!("refresh_for  = \"1h\"\n{}", borders.to_toml(id));
     }
-    format!("{EMAIL_RULE}{orders}{billing}{client}{rest}")
+    let rule = if readers.is_empty() || borders.is_some() { EMAIL_RULE } else { "" };
+    format!("{rule}{orders}{billing}{client}{rest}")
 }
 
 /// Returns the table with which a region consents to introspect the tokens of `home`.

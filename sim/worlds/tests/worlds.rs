@@ -378,6 +378,45 @@ mod long {
         }
     }
 
+    /// I-G2 requires of each world that it has tried every change, and taken every permitted path.
+    #[test]
+    fn no_operator_gets_a_guaranteed_claim_abroad() {
+        let summary = run("guarantees", "1..4", 60);
+        for what in [
+            "I-G1: searched abroad",
+            "I-G1: found within the EU",
+            "I-G2: change refused",
+            "I-G2: approval refused",
+            "I-G2: the neighbour has moved",
+            "I-G2: the US answers for the neighbour",
+        ] {
+            assert!(summary["operations"][what].as_u64() >= Some(1), "{what}: {summary}");
+        }
+    }
+
+    #[test]
+    fn a_guarantee_that_overlooks_one_path_is_detected_on_that_path() {
+        for (mutant, path) in [
+            ("never-omits-assertion", "identity assertion"),
+            ("never-omits-border", "border grant"),
+            ("never-omits-gateway", "gateway"),
+            ("never-omits-introspection", "introspection"),
+            ("never-omits-logout", "forwarded logout"),
+            ("never-omits-onward", "stand-in of a receiver"),
+            ("never-omits-stand-in", "stand-in"),
+        ] {
+            let world = ["run", "--world", "guarantees", "--mutant", mutant, "--seed", "1"];
+            let options = ["--seconds", "10", "--jobs", "1", "--output", "json"];
+            let output = simulator(&[&world[..], &options].concat());
+            let said = String::from_utf8_lossy(&output.stdout);
+            let summary: Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+            let first = &summary["violations"][0];
+            assert_eq!(first["invariant"], "I-G1", "{mutant}: {summary}");
+            let seen = first["seen"].as_str().unwrap();
+            assert!(seen.ends_with(&format!("by the path `{path}`")), "{mutant}: {seen}");
+        }
+    }
+
     #[test]
     fn database_failover_loses_only_logged_records() {
         let summary = run("database-failovers", "1..20", 60);
@@ -392,9 +431,13 @@ mod long {
 
     #[test]
     fn each_seed_is_deterministic() {
-        for (kind, seeds) in
-            [("faults", "1..5"), ("operators", "1..2"), ("losses", "5..6"), ("one-address", "3..3")]
-        {
+        for (kind, seeds) in [
+            ("faults", "1..5"),
+            ("operators", "1..2"),
+            ("losses", "5..6"),
+            ("one-address", "3..3"),
+            ("guarantees", "1..1"),
+        ] {
             let output = simulator(&["meta", "--world", kind, "--seeds", seeds, "--seconds", "20"]);
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }

@@ -231,6 +231,7 @@ fn operator_action<'e>(name: &'e str, target: &'e str, region: &'e str) -> Chang
         Action::Snapshot => (CREATE, "ledger snapshot", target),
         Action::TakeKey => (CREATE, "secret", target),
         Action::TransferLeader => (other("Transfer Leadership"), "node", target),
+        Action::WeakenGuarantee => (other("Weaken"), "guarantee", target),
         Action::WithdrawRequest => (other("Withdraw Request"), "region", first),
     }
 }

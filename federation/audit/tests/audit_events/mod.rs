@@ -63,6 +63,7 @@ pub(crate) const ACTIONS: &[(Action, &str, [&str; 3])] = &[
     (Action::Snapshot, "", ["Create", "ledger snapshot", "ledger snapshot"]),
     (Action::TakeKey, "pairwise", ["Create", "secret", "pairwise"]),
     (Action::TransferLeader, "2316", ["Transfer Leadership", "node", "2316"]),
+    (Action::WeakenGuarantee, "revision 7", ["Weaken", "guarantee", "revision 7"]),
     (Action::WithdrawRequest, "ap-south evacuated", ["Withdraw Request", "region", "ap-south"]),
 ];
 
@@ -299,6 +300,7 @@ fn node_events() -> Vec<Event> {
         Event::Heartbeat(Heartbeat {
             known_at: UnixTime::from_seconds(2),
             logs: vec![RegionLog { log: "2316b439ae664495".to_owned(), ended: None }],
+            guarantees: vec!["`/email` never leaves EU".to_owned()],
         }),
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
         Event::DrillEnded { drill: "hsm", why: "no_quorum", figures: serde_json::Value::Null },
@@ -309,6 +311,7 @@ fn node_events() -> Vec<Event> {
             operator: "login:ops-1".to_owned(),
             reason: None,
             changes: vec!["client[\"billing\"]".to_owned()],
+            guarantees: vec!["`/email` never leaves EU".to_owned()],
         },
         Event::DocumentApplied {
             document_version: 4,
@@ -323,6 +326,7 @@ fn node_events() -> Vec<Event> {
             policy_sha256: "cG9saWN5".to_owned(),
             kid: Some(kid.clone()),
             keys: BTreeMap::from([("access_token", vec![kid.clone()])]),
+            guarantees: vec!["`/email` never leaves EU".to_owned()],
         },
         Event::KeyMade { purpose: "access_token", kid: kid.clone() },
         Event::KeyDestroyed { kid },

@@ -317,7 +317,10 @@ pub(crate) fn issue(
     let context = &IssueContext { login: None, ..*context };
     match asked.target {
         TokenTarget::Resource(resource) => for_service(context, &asked, resource, &parent),
-        TokenTarget::Beyond(crossing) => for_region(context, &asked, crossing, &parent),
+        TokenTarget::Beyond(crossing) => {
+            let subject = subject.at_border(policy);
+            for_region(context, &asked, crossing, &Parent { subject: &subject, ..parent })
+        }
     }
 }
 
@@ -439,6 +442,9 @@ fn for_service(
     let trailers = parent.trailers(context, asked.target)?;
     let scope = parent.scope(context, asked, &resource.scopes)?;
     subject.reach.check_service(resource)?;
+    if let Some(upstream) = parent.upstream.filter(|_| !resource.introspect_in.is_empty()) {
+        subject.check_fields(context.policy, upstream)?;
+    }
     let provider_subject = match identity {
         Some(service) if service.is_service => {
             provider_id::of_service(context, resource, &service.subject, subject.account_id.clone())
@@ -494,6 +500,9 @@ fn for_region(
     // A grant carries no authorization details of the global token, so it would lift the
     // restriction that they express.
     subject.reach.check_border()?;
+    if let Some(upstream) = parent.upstream {
+        subject.check_fields(context.policy, upstream)?;
+    }
     let login = parent.login();
     // Only people cross a border: `permit` refuses services and a client's own token.
     let is_person = matches!(subject.party, KnownParty::Person { .. });

@@ -123,12 +123,9 @@ pub(crate) fn issue(
         };
         let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
         let chain = chain.with_login(&subject, &login);
-        Some(Box::new(StoredSubject {
-            released: projection.claims.clone(),
-            acting,
-            reach,
-            ..chain
-        }))
+        let chain =
+            chain.with_released(context.policy, subject.upstream, projection.claims.clone());
+        Some(Box::new(StoredSubject { acting, reach, ..chain }))
     };
     let provider_subject = match subject.party {
         Party::Person(_) => provider_id::of_resident(context, resource, &token_subject(&subject))?,

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::{
     ledger::region,
+    sealed::with_readers,
     world::{
         FEDERATION, GLOBAL, NOW, PARTNER, REGION, World, ada, batch, jwks, seal_keys, signed_by,
         with,
@@ -35,9 +36,7 @@ fn world() -> World {
 fn world_with(keys: &str) -> World {
     let preset = "preset = \"keycloak\"\n";
     let takes = format!("{preset}logout_audience = [\"eu-central\"]\n{keys}");
-    let region = REGION.replacen(preset, &takes, 1);
-    let named = "introspect_as = [\"orders-api\"]\n";
-    let region = region.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
+    let region = with_readers(&["us-east"]).replacen(preset, &takes, 1);
     World::from_files(&region, FEDERATION)
 }
 

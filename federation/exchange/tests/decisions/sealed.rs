@@ -34,11 +34,17 @@ fn region(number: u16) -> RegionNumber {
     RegionNumber::new(number).unwrap()
 }
 
+/// Returns the region's file in which `readers` may introspect the tokens for orders. These tokens then
+/// have no claims, because the readers would see them.
+pub(crate) fn with_readers(readers: &[&str]) -> String {
+    let claims = "claims        = [\"roles\"]\n";
+    assert!(REGION.contains(claims));
+    REGION.replacen(claims, &format!("introspect_in = {readers:?}\n"), 1)
+}
+
 /// Returns a region of this federation whose tokens for orders may be introspected in `us-east`.
 pub(crate) fn numbered() -> World {
-    let named = "introspect_as = [\"orders-api\"]\n";
-    let region = REGION.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
-    World::from_files(&region, FEDERATION)
+    World::from_files(&with_readers(&["us-east"]), FEDERATION)
 }
 
 /// Returns the claims of Ada's token, with a session.
@@ -192,7 +198,7 @@ fn sealed_data_does_not_link_tokens_of_one_person() {
     let world = numbered();
     let token = |drawn| world.ask(&in_session("s-1")).with_random_byte(drawn);
     let (equal, common) = common_parts(&token(1), &token(2));
-    let shown = ["act", "aud", "client_id", "exp", "iat", "iss", "roles", "scope", "sub"];
+    let shown = ["act", "aud", "client_id", "exp", "iat", "iss", "scope", "sub"];
     assert_eq!(equal, shown);
     assert!(common.is_empty(), "{common:02x?}");
     // The comparison does find equal data: the same token has everything in common.
@@ -321,10 +327,7 @@ fn maximum_readers_leave_room_for_claims() {
             region["profile"]["users"] = serde_json::json!({});
             federation["regions"][name] = region;
         }
-        let named = "introspect_as = [\"orders-api\"]\n";
-        let readers = readers.iter().map(|reader| format!("\"{reader}\"")).collect::<Vec<_>>();
-        let text = format!("{named}introspect_in = [{}]\n", readers.join(", "));
-        let world = World::from_files(&REGION.replacen(named, &text, 1), &federation.to_string());
+        let world = World::from_files(&with_readers(readers), &federation.to_string());
         let ask = world.ask(&in_session("s-1"));
         let authorization = ask.decide();
         let authorization = authorization.unwrap_or_else(|r| panic!("{readers:?}: {r:?}"));

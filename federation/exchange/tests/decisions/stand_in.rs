@@ -327,3 +327,12 @@ fn a_node_waits_for_the_ledger_only_for_a_new_token_of_the_other_side() {
     assert!(!waits(&home, &theirs, 120), "the token has expired");
     assert!(!waits(&home, &with(&theirs, &json!({"iss": US_ISSUER})), 0));
 }
+
+#[test]
+fn a_stand_in_issues_nothing_after_its_last_day() {
+    let mut world = World::new().at_stand_in();
+    for (until, refusal) in [(NOW + 1, None), (NOW, Some("home_region_needed"))] {
+        world.policy.serving_stand_in.as_mut().unwrap().until = Some(UnixTime::from_seconds(until));
+        assert_eq!(world.ask(&ada()).decide().err().map(|refusal| refusal.id.as_str()), refusal);
+    }
+}

@@ -128,7 +128,9 @@ impl Agreements {
             declared.filter_map(|name| Some((name, federation.regions.get(name)?.number)));
         let is_kept = |name: &RegionId, number: &RegionNumber| {
             let is_away = !facts.active.contains(facts.here());
+            let link = self.link(facts.compiled, name);
             description.roles.stand_ins.contains(name)
+                && !link.is_some_and(|link| link.is_past_last_day(facts.compiled, name))
                 && (self.is_approved_stand_in(facts, name)
                     || is_away && !withdrawn.contains(number))
         };
@@ -242,6 +244,7 @@ impl Agreements {
                 incoming: None,
                 keeping: None,
                 stand_ins: BTreeMap::new(),
+                breach: None,
                 is_approved: !needs_approval,
                 is_rejected,
                 words,

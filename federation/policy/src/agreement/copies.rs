@@ -87,7 +87,9 @@ impl HeldCopy {
     }
 
     /// Returns the copy to hold when `arrived`, which `needs` some terms, follows this one.
-    fn followed_by(self, arrived: Self, needs: &StandInTerms) -> Self {
+    fn followed_by(mut self, arrived: Self, needs: &StandInTerms) -> Self {
+        // The legal basis belongs to the role, so the last approved one holds for whichever copy is served.
+        self.terms.basis.clone_from(&arrived.terms.basis);
         let is_approved = arrived.terms.covers(needs);
         // The copy is the same, so an operator's acceptance of it remains.
         if self.package == arrived.package {
@@ -111,12 +113,12 @@ fn jurisdictions(compiled: &CompiledConfig, home: &RegionId) -> Fingerprint {
 }
 
 impl StandInTerms {
-    /// Returns whether these terms permit all of a copy that `needs` others. When the stand-in takes over
-    /// does not matter for that.
+    /// Returns whether these terms permit all of a copy that `needs` others. When the stand-in takes over,
+    /// and on which legal basis, does not matter for that.
     #[must_use]
     pub fn covers(&self, needs: &Self) -> bool {
-        let needs = Self { failover_after: None, ..needs.clone() };
-        needs.intersect(self) == needs
+        let needs = Self { failover_after: None, basis: self.basis.clone(), ..needs.clone() };
+        needs.intersect(self).is_some_and(|both| both == needs)
     }
 }
 

@@ -14,7 +14,7 @@ use exequatur_core::region::{Jurisdiction, RegionId};
 use serde::{Deserialize, Serialize};
 
 use super::{Agreements, Approved, Awaited, Link};
-use crate::{config::CompiledConfig, terms::Terms};
+use crate::{config::CompiledConfig, flows::FlowPath, terms::Terms};
 
 /// Stand-ins of a receiver, each with its jurisdiction.
 pub type StandIns = BTreeMap<RegionId, Jurisdiction>;
@@ -65,6 +65,12 @@ fn in_document<'a>(
     compiled.federation.regions.get(region).into_iter().flat_map(|entry| &entry.roles.stand_ins)
 }
 
+/// Returns whether the file has a border to a region that no guarantee has closed.
+fn has_border(compiled: &CompiledConfig, to: &RegionId) -> bool {
+    let borders = [FlowPath::BorderGrant, FlowPath::Introspection];
+    compiled.open_flows().any(|flow| borders.contains(&flow.path) && flow.goes_to(to))
+}
+
 /// Returns the stand-ins that the document gives a receiver of this region's tokens.
 pub(super) fn declared(compiled: &CompiledConfig, receiver: &RegionId) -> StandIns {
     located(compiled, &compiled.policy.region, in_document(compiled, receiver))
@@ -99,7 +105,7 @@ impl Approved {
 impl Link {
     /// Returns the stand-ins that the other region has or wants, if this region's file has a border to it.
     fn their_stand_ins(&self, compiled: &CompiledConfig, other: &RegionId) -> StandIns {
-        if !Terms::receivers(&compiled.policy).contains(other) {
+        if !has_border(compiled, other) {
             return StandIns::new();
         }
         let wanted = self.theirs().into_iter().flat_map(|theirs| &theirs.stand_ins);
@@ -112,13 +118,24 @@ impl Link {
         compiled: &CompiledConfig,
         other: &RegionId,
     ) -> StandIns {
-        beyond(&self.their_stand_ins(compiled, other), &self.stand_in_decisions.approved)
+        let StandInDecisions { approved, rejected } = &self.stand_in_decisions;
+        let mut waiting = beyond(&self.their_stand_ins(compiled, other), approved);
+        // What can only be rejected must not hold up the rest of a proposal afterwards.
+        waiting.retain(|name, place| {
+            rejected.get(name) != Some(&*place)
+                || compiled.breach_by_stand_in(other, name, place).is_none()
+        });
+        waiting
     }
 
     /// Drops the decisions about stand-ins that have gone or moved, so that they need a new one.
     pub(super) fn settle_stand_ins(&mut self, compiled: &CompiledConfig, other: &RegionId) {
+        // A guarantee or a wider border can follow the approval. The receiver then keeps the stand-in out
+        // of the document, and the border stays open.
+        let approved = &mut self.stand_in_decisions.approved;
+        approved.retain(|name, place| compiled.breach_by_stand_in(other, name, place).is_none());
         // After a renewal, the other region has yet to say which stand-ins it wants.
-        if self.received.is_none() && Terms::receivers(&compiled.policy).contains(other) {
+        if self.received.is_none() && has_border(compiled, other) {
             return;
         }
         let present = self.their_stand_ins(compiled, other);

@@ -91,6 +91,10 @@ pub struct Link {
     /// here for the other region's first offer, because `accepted` never has more than is offered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     inherited: Option<(Terms, UnixTime)>,
+    /// The latest end of a stand-in, in either direction, that the last settlement has seen pass. The link
+    /// changes only then, and not with each second.
+    #[serde(default)]
+    pub(super) passed: UnixTime,
     /// The id of the offer that they have rejected.
     rejected: Option<Fingerprint>,
     /// What they have decided about the other region's stand-ins, for this region's borders to it.
@@ -122,6 +126,8 @@ pub struct Approved {
     pub sends: Terms,
     /// The stand-ins of the other region that this region has approved for those borders.
     pub(super) stand_ins: StandIns,
+    /// The end of the other region's role as a stand-in, if both have approved one with a last day.
+    pub stand_in_end: Option<UnixTime>,
     /// What this region has approved to receive, if its file consents.
     pub receives: Terms,
     /// True if the other region has stated that its file does not name this one as a stand-in.
@@ -160,6 +166,9 @@ pub struct Proposal {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, String>")]
     pub stand_ins: StandIns,
+    /// The reason why it can only be rejected, with the next step: it would break a guarantee of this region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub breach: Option<String>,
     /// True if it needs no further decision in this region.
     pub is_approved: bool,
     /// True if operators of this region have rejected it.
@@ -210,6 +219,18 @@ impl CompiledConfig {
     }
 }
 
+impl Proposal {
+    /// Checks that its approval would break no guarantee of this region.
+    ///
+    /// # Errors
+    /// Returns the [breach](Self::breach).
+    pub fn check_guarantees(&self) -> Result<(), String> {
+        self.breach
+            .as_ref()
+            .map_or(Ok(()), |reason| Err(format!("nothing was approved, because {reason}")))
+    }
+}
+
 impl Link {
     fn new(binding: Fingerprint) -> Self {
         Self {
@@ -218,6 +239,7 @@ impl Link {
             offered: (Terms::default(), UnixTime::default()),
             accepted: Terms::default(),
             inherited: None,
+            passed: UnixTime::default(),
             rejected: None,
             stand_in_decisions: StandInDecisions::default(),
             sent: None,
@@ -271,30 +293,41 @@ impl Link {
     }
 
     /// Returns what this region's file sends, as far as its operators have approved it. Only the
-    /// stand-in approves what it does with a copy.
+    /// stand-in approves what it does with a copy, but both approve its legal basis and its last day.
     fn offers(&self, wanted: &Terms) -> Terms {
         let (approved, _) = &self.offered;
-        let stand_in = wanted.stand_in.clone().filter(|_| approved.stand_in.is_some());
-        Terms { stand_in, ..wanted.intersect(approved) }
+        let both = wanted.stand_in.as_ref().zip(approved.stand_in.as_ref());
+        let stand_in = both.and_then(|(wanted, approved)| wanted.on_basis_of(approved));
+        Terms { stand_in, ..wanted.intersect(approved) }.without_ended(self.passed)
+    }
+
+    /// Returns what the other region offers, without a stand-in whose last day has passed.
+    fn their_offers(&self) -> Terms {
+        let offers = self.theirs().map(|theirs| theirs.offers.clone());
+        offers.unwrap_or_default().without_ended(self.passed)
     }
 
     /// Returns what both regions have approved of this one's file, as of the last settlement.
     #[must_use]
     pub fn outgoing(&self) -> Terms {
-        self.theirs().map(|theirs| self.offered.0.intersect(&theirs.accepts)).unwrap_or_default()
+        let both = self.theirs().map(|theirs| self.offered.0.intersect(&theirs.accepts));
+        both.unwrap_or_default().without_ended(self.passed)
     }
 
     /// Returns what decides about requests. A border opens when the other region has its key.
     #[must_use]
     pub fn approved(&self) -> Approved {
         let Self { binding, key, package, .. } = *self;
-        let sends = key.map(|_| Terms { stand_in: None, ..self.outgoing() }).unwrap_or_default();
+        let outgoing = self.outgoing();
+        let stand_in_end = outgoing.stand_in_end();
+        let sends = key.map(|_| Terms { stand_in: None, ..outgoing }).unwrap_or_default();
         let declines_stand_in =
             self.theirs().is_some_and(|theirs| !theirs.stand_ins.contains(&theirs.to));
         Approved {
             binding,
             sends,
             stand_ins: self.stand_in_decisions.approved.clone(),
+            stand_in_end,
             receives: self.accepted.clone(),
             declines_stand_in,
             key,
@@ -321,9 +354,19 @@ impl Link {
         self.offered.0 == self.outgoing() && self.awaited_keeping().is_some()
     }
 
+    /// Returns whether the last day that the file gives the other region as a stand-in has passed.
+    pub(super) fn is_past_last_day(&self, compiled: &CompiledConfig, other: &RegionId) -> bool {
+        compiled.stand_in_end(other).is_some_and(|end| end <= self.passed)
+    }
+
     /// Reduces the approvals to what the files and the other region's last statement still have.
     fn settle(&mut self, facts: &AgreementFacts<'_>, other: &RegionId) {
         let wanted = Terms::from_config(facts.compiled, other);
+        // Each region ends a stand-in by its own clock, because the other one may be down.
+        let stated = self.theirs().into_iter().flat_map(|theirs| [&theirs.offers, &theirs.accepts]);
+        let known = [&wanted, &self.offered.0, self.accepts()].into_iter().chain(stated);
+        let passed = known.filter_map(Terms::stand_in_end).filter(|end| *end <= facts.now).max();
+        self.passed = passed.unwrap_or_default();
         self.offered.0 = self.offers(&wanted);
         // The part of an old offer that the other region has not accepted expires, so that a late
         // approval opens no border that this region's operators no longer expect.
@@ -333,18 +376,20 @@ impl Link {
         }
         self.former = self.former.filter(|(_, at)| facts.now < at.plus(FORMER_BINDING_TTL));
         self.key = self.key.filter(|_| self.outgoing().has_border());
-        let offers = self.theirs().map(|theirs| theirs.offers.clone()).unwrap_or_default();
+        let offers = self.their_offers();
         let inherited = self.inherited.take().filter(|(_, at)| facts.now < at.plus(PROPOSAL_TTL));
         match inherited {
             // A region whose operator has yet to approve the new key offers nothing at first.
             Some((terms, at)) if offers.is_empty() => {
-                self.inherited = Some((terms.consented(facts.compiled, other), at));
+                let terms = terms.consented(facts.compiled, other).without_ended(self.passed);
+                self.inherited = Some((terms, at));
             }
             Some((terms, _)) => self.accepted = terms,
             None => {}
         }
         // The result is stored, so terms that are withdrawn and offered again need a new approval.
-        self.accepted = offers.intersect(&self.accepted).consented(facts.compiled, other);
+        let accepted = offers.intersect(&self.accepted).without_ended(self.passed);
+        self.accepted = accepted.consented(facts.compiled, other);
         // A rejection applies to exactly one offer.
         self.rejected = self.rejected.filter(|id| *id == offers.id());
         self.settle_stand_ins(facts.compiled, other);
@@ -363,13 +408,18 @@ impl Link {
         package: Option<Fingerprint>,
     ) -> Option<Statement> {
         let last = self.sent.as_ref().map(SignedStatement::statement);
+        let mut stand_ins = facts.compiled.policy.stand_ins.clone();
+        // A stand-in whose last day has passed must not wait for its role to return.
+        if self.is_past_last_day(facts.compiled, to) {
+            stand_ins.remove(to);
+        }
         let statement = Statement {
             from: facts.compiled.policy.region.clone(),
             to: to.clone(),
             binding: self.binding,
             sequence: last.map_or(0, |last| last.sequence),
             offers: self.offered.0.clone(),
-            stand_ins: facts.compiled.policy.stand_ins.clone(),
+            stand_ins,
             stand_in_decisions: self.stand_in_decisions.clone(),
             accepts: self.accepts().clone(),
             rejects: self.rejected,
@@ -415,6 +465,16 @@ impl Agreements {
         // A renewal must come before the next statement, which drops the links of an earlier key.
         self.renew_links(facts);
         self.links.retain(|other, link| Some(link.binding) == facts.compiled.binding(other));
+        for other in &facts.compiled.policy.stand_ins {
+            // Only a link notes that a last day has passed. Without one, the stand-in would be proposed.
+            if facts.compiled.stand_in_end(other).is_some_and(|end| end <= facts.now)
+                && let Some(binding) = facts.compiled.binding(other)
+            {
+                self.links.entry(other.clone()).or_insert_with(|| Link::new(binding));
+            }
+        }
+        // A held copy outlasts its link, but not its last day.
+        self.copies.retain(|_, held| !held.terms.has_ended(facts.now));
         self.settle_decisions(facts);
         self.invites.retain(|region, invite| invite.is_open(region, facts));
         self.invites.values_mut().for_each(|invite| invite.settle(&facts.compiled.federation));
@@ -440,22 +500,27 @@ impl Agreements {
         let policy = &compiled.policy;
         let new = Link::new(binding);
         let link = self.link(compiled, other).unwrap_or(&new);
-        let outgoing = Some(Terms::from_config(compiled, other))
+        let outgoing = Some(Terms::from_config(compiled, other).without_ended(link.passed))
             .filter(|wanted| link.offers(wanted) != *wanted);
         let accepted = link.accepted.consented(compiled, other);
-        let incoming = link
-            .theirs()
-            .map(|theirs| theirs.offers.clone())
-            .filter(|offers| !offers.is_within(&accepted));
+        let incoming = Some(link.their_offers()).filter(|offers| !offers.is_within(&accepted));
         let sent = outgoing.iter().flat_map(|terms| terms.describe(&policy.region, other, policy));
         let received =
             incoming.iter().flat_map(|terms| terms.describe(other, &policy.region, policy));
-        let keeping = self.unapproved_keeping(compiled, other);
+        // What can only be rejected must not hold up the rest afterwards.
+        let keeping = self.unapproved_keeping(compiled, other).filter(|terms| {
+            !self.has_rejected_keeping(other, terms)
+                || compiled.breach_by_keeping(other, terms).is_none()
+        });
         let kept =
             keeping.into_iter().flat_map(|terms| self.describe_keeping(compiled, other, terms));
         let stand_ins = link.unapproved_stand_ins(compiled, other);
         let reached = guests::describe(compiled, other, &stand_ins);
-        let words: Vec<String> = sent.chain(reached).chain(received).chain(kept).collect();
+        let breach = compiled.describe_breach_by(other, &stand_ins, keeping);
+        let warning =
+            breach.as_ref().map(|reason| format!("this CANNOT be approved, because {reason}"));
+        let words: Vec<String> =
+            sent.chain(reached).chain(received).chain(kept).chain(warning).collect();
         (!words.is_empty()).then(|| Proposal {
             id: Fingerprint::of_json(&(binding, &outgoing, &incoming, keeping, &stand_ins)),
             is_approved: false,
@@ -464,6 +529,7 @@ impl Agreements {
                 && keeping.is_none_or(|terms| self.has_rejected_keeping(other, terms))
                 && guests::beyond(&stand_ins, &link.stand_in_decisions.rejected).is_empty(),
             keeping: keeping.cloned(),
+            breach,
             stand_ins,
             outgoing,
             incoming,
@@ -489,6 +555,9 @@ impl Agreements {
                 "the proposal has changed since it was shown: run `exequatur approve {other}` again"
             )
         })?;
+        if approves {
+            proposal.check_guarantees()?;
+        }
         match &proposal.incoming {
             None if !approves && proposal.keeping.is_none() && proposal.stand_ins.is_empty() => {
                 Err(format!(
@@ -536,13 +605,15 @@ impl Agreements {
     /// its receiver, which [`Terms::describe_offer`] names, unless operators have rejected them.
     ///
     /// # Errors
-    /// The federation has no such region.
+    /// The federation has no such region, or the terms have a path that a guarantee has closed since they
+    /// were shown.
     pub fn offer(
         &mut self,
         facts: &AgreementFacts<'_>,
         other: &RegionId,
         terms: Terms,
     ) -> Result<(), String> {
+        facts.compiled.check_offer(other, &terms)?;
         let link = self.open_link(facts.compiled, other)?;
         if terms.has_border() {
             let decisions = &mut link.stand_in_decisions;

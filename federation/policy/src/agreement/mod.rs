@@ -7,6 +7,7 @@
 
 mod changes;
 mod copies;
+mod guarantees;
 mod guests;
 mod invites;
 mod links;
@@ -18,7 +19,7 @@ mod terms;
 mod tests;
 
 pub use crate::keeping::{Keeping, Recipient};
-pub use crate::terms::{StandInTerms, Terms, TransferTerms};
+pub use crate::terms::{BasisTerms, ClaimTerms, SourceTerms, StandInTerms, Terms, TransferTerms};
 pub use changes::{ChangeFacts, OpenChange};
 pub use copies::{Acceptance, ArrivedCopy, CopyLabel, DepositedRevision, HeldCopy, StandInDuties};
 pub use guests::{StandInDecisions, StandIns};

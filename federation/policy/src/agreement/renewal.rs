@@ -345,6 +345,7 @@ impl Agreements {
             incoming: None,
             keeping: None,
             stand_ins: StandIns::new(),
+            breach: None,
             is_approved: self.key_approvals.iter().any(|approval| approval.ahead == Some(id)),
             is_rejected: false,
             words,

@@ -2,26 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_core::{
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 
 use super::{guests, quoted};
 use crate::{
     client::ClientAuth,
     config::{CompiledConfig, UpstreamFetch},
     federation::DocumentChange,
+    flows::{Basis, Data, Exit, Source},
     region_policy::{RegionPolicy, Resource},
-    residency::{ClaimRule, TransferLimits, TransferRule},
-    terms::{StandInTerms, Terms, TransferTerms},
+    residency::{TransferRule, expiry_notice, last_day},
+    terms::{BasisTerms, ClaimTerms, SourceTerms, StandInTerms, Terms, TransferTerms},
     trust::Upstream,
     url::RemoteUrl,
 };
 
 impl Terms {
-    /// Returns what a region's files send to another region.
+    /// Returns what a region's files send to another region, without what a guarantee has closed.
     #[must_use]
     pub fn from_config(compiled: &CompiledConfig, to: &RegionId) -> Self {
         let policy = &compiled.policy;
-        let transfers = policy.transfers.values().filter(|rule| rule.to.region() == Some(to));
+        let transfers = policy.transfers.values().filter(|rule| {
+            rule.to.region() == Some(to) && !compiled.is_closed(&Exit::Transfer(rule.id.clone()))
+        });
         let read = policy.resources.values().filter(|resource| resource.introspect_in.contains(to));
         Self {
             transfers: transfers
@@ -30,7 +36,10 @@ impl Terms {
             introspection: read
                 .map(|resource| (resource.id.clone(), set(&resource.scopes)))
                 .collect(),
-            stand_in: policy.stand_ins.contains(to).then(|| StandInTerms::from_config(compiled)),
+            stand_in: policy
+                .stand_ins
+                .contains(to)
+                .then(|| StandInTerms::from_config(compiled, to)),
         }
     }
 
@@ -62,7 +71,7 @@ impl Terms {
         if let Some(import) = compiled.policy.imports.get(home) {
             let transfer = |(id, terms): (&String, &TransferTerms)| {
                 let purposes = import.purposes.clone();
-                let claims = import.claims.clone();
+                let claims = terms.claims.filter(|_, name, _| import.claims.contains(name));
                 let scopes = import.scopes.clone();
                 (id.clone(), TransferTerms { purposes, claims, scopes, ..terms.clone() })
             };
@@ -106,11 +115,13 @@ impl Terms {
             let there = |here: &str| terms.clients.get(here).map(String::as_str);
             rule.clients.retain(|here, theirs| there(here.as_str()) == Some(theirs.as_str()));
             rule.purposes.retain(|purpose| terms.purposes.contains(purpose));
-            // A changed rule could put data of another class into an approved claim, so the name
-            // alone is not enough.
-            rule.claims.retain(|claim| {
-                let classes = classes(&policy.rules, std::slice::from_ref(claim));
-                terms.claims.contains(claim) && classes.is_subset(&terms.classes)
+            // A changed rule could put other data into an approved claim, so the name is not enough.
+            let is_approved = |source: &Source| {
+                terms.claims.contains(&source.provider, &source.name, &SourceTerms::new(source))
+            };
+            rule.claims.retain(|name| {
+                let claim = policy.claim_sources.get(name);
+                claim.is_some_and(|claim| claim.sources.iter().all(is_approved))
             });
             rule.scopes.retain(|scope| terms.scopes.contains(scope));
             rule.limits.ttl = rule.limits.ttl.min(Ttl::from_seconds(terms.ttl));
@@ -150,18 +161,12 @@ impl Terms {
         let mut sentences = Vec::new();
         for (id, terms) in &self.transfers {
             let TransferTerms { clients, purposes, claims, scopes, ttl, legal_basis, .. } = terms;
-            let limits = TransferLimits {
-                acr: None,
-                approved_acr: None,
-                ttl: Ttl::from_seconds(*ttl),
-                expires: terms.expires,
-            };
-            let claims =
-                if claims.is_empty() { String::new() } else { format!(" and {}", quoted(claims)) };
+            let names = quoted(claims.names());
+            let names = if names.is_empty() { names } else { format!(" and {names}") };
             sentences.push(format!(
-                "pseudonyms{claims} of users of {home_label} go to {label} for {}, until {}",
+                "pseudonyms{names} of users of {home_label} go to {label} for {}, until {}",
                 quoted(purposes),
-                limits.last_day()
+                last_day(terms.expires)
             ));
             sentences.push(format!(
                 "  the transfer {} has the legal basis {}, and gives tokens for up to {ttl} s with {}",
@@ -175,9 +180,7 @@ impl Terms {
                 }
                 None => "  its terms ask for no class of login".to_owned(),
             });
-            if !terms.classes.is_empty() {
-                sentences.push(format!("  its claims have the classes {}", quoted(&terms.classes)));
-            }
+            sentences.extend(claims.describe());
             for (here, there) in clients {
                 let [here, there] = [here, there].map(|client| quoted([client]));
                 sentences.push(format!("  {here} of {home} acts as {there} of {to}"));
@@ -204,8 +207,12 @@ impl Terms {
 
 /// Says what a home region gives up by having one issuer and one address with its stand-in. No file shows
 /// that, because no service and no client is configured for the stand-in.
-fn price_of_stand_in(home: &RegionId, stand_in: &RegionId) -> [String; 3] {
+fn price_of_stand_in(home: &RegionId, stand_in: &RegionId) -> [String; 4] {
     [
+        format!(
+            "  in a failover or a drill, {stand_in} gets whole global tokens with all their claims, and the \
+             paths and queries of the requests that gateways check"
+        ),
         format!(
             "  in a failover, every service that takes its keys from /jwks of {home} accepts tokens that \
              {stand_in} signs, also a server outside the federation. One that must not needs /jwks/home"
@@ -226,12 +233,6 @@ fn set(names: &[String]) -> BTreeSet<String> {
 
 fn scope_words(scopes: &BTreeSet<String>) -> String {
     if scopes.is_empty() { "no scope".to_owned() } else { format!("the scopes {}", quoted(scopes)) }
-}
-
-/// Returns the classes of the rules that produce some claims.
-fn classes(rules: &[ClaimRule], claims: &[String]) -> BTreeSet<String> {
-    let rules = rules.iter().filter(|rule| claims.contains(&rule.to));
-    rules.map(|rule| rule.class.as_str().to_owned()).collect()
 }
 
 /// Returns a context class, and those that any provider ranks above it.
@@ -261,8 +262,7 @@ impl TransferTerms {
         Self {
             clients: clients.map(|(here, there)| (here.to_string(), there.to_string())).collect(),
             purposes: set(&rule.purposes),
-            claims: set(&rule.claims),
-            classes: classes(&policy.rules, &rule.claims),
+            claims: ClaimTerms::new(policy, &rule.claims),
             scopes: set(&rule.scopes),
             ttl: rule.limits.ttl.seconds(),
             expires: rule.limits.expires,
@@ -272,8 +272,79 @@ impl TransferTerms {
     }
 }
 
+impl ClaimTerms {
+    fn new(policy: &RegionPolicy, names: &[String]) -> Self {
+        let mut terms = Self::default();
+        let claims = names.iter().filter_map(|name| policy.claim_sources.get(name));
+        for source in claims.flat_map(|claim| &claim.sources) {
+            terms.insert(&source.provider, &source.name, SourceTerms::new(source));
+        }
+        terms
+    }
+
+    /// Describes each source in a sentence. The start of the definition tells two tables of `map` apart.
+    fn describe(&self) -> impl Iterator<Item = String> {
+        self.sources().map(|(provider, name, SourceTerms { from, action, class, definition })| {
+            let from = from.as_ref().map_or_else(|| "no claim".to_owned(), |from| quoted([from]));
+            let class = class.as_ref().map(|class| format!(", class {}", quoted([class])));
+            format!(
+                "  {} is made of {from} of {}: action {}{}, definition {:.8}",
+                quoted([name]),
+                quoted([provider]),
+                quoted([action]),
+                class.unwrap_or_default(),
+                definition.to_string()
+            )
+        })
+    }
+}
+
+impl SourceTerms {
+    fn new(source: &Source) -> Self {
+        Self {
+            from: source.claim.as_ref().map(ToString::to_string),
+            // A proposal puts the action in backticks as a whole.
+            action: source.action.replace('`', "'"),
+            class: source.class.map(|class| class.as_str().to_owned()),
+            definition: source.definition,
+        }
+    }
+}
+
+impl CompiledConfig {
+    /// Returns the legal basis that the file names for a stand-in.
+    fn stand_in_basis(&self, stand_in: &RegionId) -> Option<&Basis> {
+        let exit = Exit::StandIn(stand_in.clone());
+        self.flows.iter().find(|flow| flow.exit == exit)?.basis.as_ref()
+    }
+
+    /// Returns the end of the last day that the file gives a stand-in.
+    #[must_use]
+    pub fn stand_in_end(&self, stand_in: &RegionId) -> Option<UnixTime> {
+        self.stand_in_basis(stand_in)?.expires
+    }
+
+    /// Returns a warning for each stand-in that [expires soon](expiry_notice) or has just expired, with its
+    /// legal basis.
+    pub fn stand_in_warnings(&self, now: UnixTime) -> impl Iterator<Item = (&Basis, String)> {
+        // Each stand-in has one such flow, also one that the federation document lacks.
+        let roles = self.flows.iter().filter(|flow| flow.data == Data::Secrets);
+        roles.filter_map(move |flow| {
+            let basis = flow.basis.as_ref()?;
+            let notice = expiry_notice(basis.expires?, now)?;
+            let name = &flow.receiver.name;
+            let warning = format!(
+                "the stand-in {name} {notice}: to keep it, set a later `expires` in `stand_ins`, which \
+                 {name} must approve"
+            );
+            Some((basis, warning))
+        })
+    }
+}
+
 impl StandInTerms {
-    fn from_config(CompiledConfig { policy, settings, .. }: &CompiledConfig) -> Self {
+    fn from_config(compiled: &CompiledConfig, stand_in: &RegionId) -> Self {
+        let CompiledConfig { policy, settings, .. } = compiled;
         let providers = settings.upstreams.values().flat_map(Self::provider_hosts);
         let clients = policy.clients.keys().filter_map(|id| policy.published_keys(id)).map(host);
         let resources = || policy.resources.values();
@@ -292,6 +363,12 @@ impl StandInTerms {
             algorithms: algorithms.map(|algorithm| algorithm.as_str().to_owned()).collect(),
             certificate_clients: methods.any(|auth| matches!(auth, ClientAuth::Certificate(_))),
             failover_after: policy.failover_after.map(Ttl::seconds),
+            basis: compiled.stand_in_basis(stand_in).and_then(|basis| {
+                Some(BasisTerms {
+                    code: basis.legal.code.as_str().to_owned(),
+                    expires: basis.expires?,
+                })
+            }),
         }
     }
 
@@ -304,7 +381,8 @@ impl StandInTerms {
 
     /// Returns the classes of the claims in the tokens of a resource.
     pub(crate) fn resource_classes(policy: &RegionPolicy, resource: &Resource) -> BTreeSet<String> {
-        classes(&policy.rules, &resource.claims)
+        let rules = policy.rules.iter().filter(|rule| resource.claims.contains(&rule.to));
+        rules.map(|rule| rule.class.as_str().to_owned()).collect()
     }
 
     /// Returns whether the stand-in may call a URL.
@@ -327,7 +405,11 @@ impl StandInTerms {
         let failover = self.failover_after.map(|seconds| {
             format!("takes over without an operator when the region has been lost for {seconds} s")
         });
-        lists.chain(certificates).chain(failover).map(|does| format!("  the stand-in {does}"))
+        let basis = self.basis.as_ref().map(|BasisTerms { code, expires }| {
+            format!("has the legal basis {}, until {}", quoted([code]), last_day(*expires))
+        });
+        let all = basis.into_iter().chain(lists).chain(certificates).chain(failover);
+        all.map(|does| format!("  the stand-in {does}"))
     }
 }
 

@@ -1,7 +1,10 @@
 //! Three regions that exchange statements and stage changes, without nodes or a ledger.
 
+mod guarantees;
 mod guests;
+mod last_day;
 mod onward;
+mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +54,14 @@ claims   = ["roles"]
 scopes   = ["orders:read"]
 "#;
 const STAND_IN: &str = "[[stand_in]]\nregion = \"eu-central\"\n";
+/// Takes the place of `[listen]`, and names the second region as a stand-in.
+const IN_US: &str = "stand_ins.us-east = { jurisdiction = 'US', owner = 'planted-owner', expires = 2027-09-30, \
+                     legal_basis = { code = 'standard-clauses', note = 'planted note' } }\n[listen]";
+
+/// Returns [`IN_US`] for another stand-in.
+fn abroad(name: &str, jurisdiction: &str) -> String {
+    IN_US.replace("us-east", name).replace("US", jurisdiction)
+}
 
 /// One region with its file, its identity key and its agreements.
 struct Region {
@@ -594,7 +605,7 @@ fn region_stages_no_stand_in_role_that_it_has_not_approved() {
     let known = world.document.regions[&world.name(EU)].roles.clone();
     let roles = RegionRoles { stand_ins: [world.name(US)].into(), ..known };
     let change = DocumentChange::Roles(world.name(EU), roles);
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     world.approve(EU, US).unwrap();
     assert_eq!((world.staged(EU, &[]), world.staged(US, &[(EU, &change)])), (None, None));
@@ -608,9 +619,8 @@ fn region_stages_no_stand_in_role_that_it_has_not_approved() {
 
 #[test]
 fn region_withdraws_a_stand_in_that_its_file_or_the_approvals_lack() {
-    let named = "stand_ins = { us-east = \"US\" }\n[listen]";
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", named);
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();
@@ -634,14 +644,14 @@ fn region_withdraws_a_stand_in_that_its_file_or_the_approvals_lack() {
     assert_eq!(withdrawn(&world, true, &none), us);
     assert_eq!(withdrawn(&world, false, &none), none);
     assert_eq!(withdrawn(&world, false, &us), us);
-    world.regions[EU].edit(named, "[listen]");
+    world.regions[EU].edit(IN_US, "[listen]");
     assert_eq!(withdrawn(&world, false, &none), us);
 }
 
 #[test]
 fn automatic_failover_needs_the_stand_ins_approval_unless_its_time_grows() {
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();
@@ -674,7 +684,7 @@ fn automatic_failover_warns_if_it_is_hasty_or_cannot_happen() {
     for part in ["with an `after` of 9 s", "the region has no stand-in"] {
         assert!(warnings(&world).contains(part), "{}", warnings(&world));
     }
-    world.regions[EU].edit("'9s' }", "'10s' }\nstand_ins = { us-east = 'US' }");
+    world.regions[EU].edit("'9s' }\n[listen]", &format!("'10s' }}\n{IN_US}"));
     assert!(!warnings(&world).contains("after"), "{}", warnings(&world));
     world.document.regions.remove(&world.name(AP));
     assert!(warnings(&world).contains("no second region could confirm"), "{}", warnings(&world));
@@ -821,7 +831,7 @@ fn a_further_claim_counts_after_its_approval_and_only_for_one_region() {
     assert!(refusal.contains("could have the same users"), "{refusal}");
 
     // The stand-in's own file, which claims the same country, has no effect on the copy.
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
     let copy = copy(&world.regions[EU].text);
@@ -862,7 +872,7 @@ fn no_file_shares_users_with_a_tiebreaker() {
     let text = &world.regions[EU].text;
     let reader = "introspect_in = [\"ap-southeast\"]\n[[client]]";
     for edited in [
-        text.replace("[listen]", "stand_ins = { ap-southeast = \"CH\" }\n[listen]"),
+        text.replace("[listen]", &abroad("ap-southeast", "CH")),
         text.replace("[[client]]", reader),
         text.clone() + &TRANSFER.replace("us-east", "ap-southeast"),
         text.clone() + &IMPORT.replace("eu-central", "ap-southeast"),
@@ -918,9 +928,7 @@ fn no_entry_of_another_region_makes_a_file_unusable() {
     const ISSUER: &str = "https://new.example";
     type Edit = fn(&mut RegionProfile);
     let issuer: Edit = |profile| profile.issuer = ISSUER.to_owned();
-    let base = World::new().regions[EU]
-        .text
-        .replace("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    let base = World::new().regions[EU].text.replace("[listen]", IN_US);
     let outside = TRANSFER.replace("\"us-east\"", &format!("\"{ISSUER}\"\nid = \"out\""));
     let same = TRANSFER.replace("adequacy-decision", "same-jurisdiction");
     let cases: [(String, Edit); 7] = [
@@ -1019,7 +1027,7 @@ fn copy_has_no_comment_path_or_transfer() {
 #[test]
 fn stand_in_serves_nothing_beyond_the_approved_terms() {
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
     let serve = |from: &str, to: &str| {
@@ -1060,7 +1068,7 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
 #[test]
 fn stand_in_signs_with_the_algorithms_of_home_and_not_with_its_own() {
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[EU].text += "[[resource]]\nid = 'urn:example:mail'\nalgorithm = 'RS256'\n";
     world.regions[US].text += STAND_IN;
     world.regions[US].edit("[store]", "access_token.algorithm = 'RS256'\n[store]");
@@ -1088,14 +1096,20 @@ fn stand_in_signs_with_the_algorithms_of_home_and_not_with_its_own() {
 fn both_ends_see_the_price_of_a_stand_in() {
     let mut world = World::new();
     let before = world.compiled(EU);
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     let after = world.compiled(EU);
     let at_home = world.proposal(EU, US).unwrap().words;
     world.approve(EU, US).unwrap();
     for words in [Terms::proposed(&before, &after), at_home, world.proposal(US, EU).unwrap().words]
     {
         let words = words.concat();
-        for part in ["from /jwks of eu-central", "send their secrets", "open the sealed trailer"] {
+        for part in [
+            "from /jwks of eu-central",
+            "send their secrets",
+            "open the sealed trailer",
+            "gets whole global tokens with all their claims, and the paths and queries",
+            "has the legal basis `standard-clauses`, until 2027-09-30",
+        ] {
             assert!(words.contains(part), "{words}");
         }
     }
@@ -1110,7 +1124,7 @@ fn both_ends_see_the_price_of_a_stand_in() {
 #[test]
 fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();
@@ -1154,7 +1168,7 @@ fn a_stand_in_gives_the_providers_ids_only_after_it_has_approved_that() {
 #[test]
 fn missing_key_file_is_named_with_the_entries_that_match_no_provider() {
     let mut world = World::new();
-    world.regions[EU].edit("[listen]", "stand_ins = { us-east = \"US\" }\n[listen]");
+    world.regions[EU].edit("[listen]", IN_US);
     world.regions[US].text += STAND_IN;
     world.regions[US].text += "jwks_files = { partner = 'pin' }\n";
     let terms = Terms::from_config(&world.compiled(EU), &world.name(US)).stand_in.unwrap();
@@ -1173,7 +1187,7 @@ impl World {
     /// The second region holds the copy of revision 5 of the first one, and is its declared stand-in.
     fn with_copy() -> Self {
         let mut world = Self::new();
-        world.regions[EU].edit("[listen]", "stand_ins.us-east = \"US\"\n[listen]");
+        world.regions[EU].edit("[listen]", IN_US);
         world.regions[US].text += STAND_IN;
         world.approve(EU, US).unwrap();
         world.approve(US, EU).unwrap();
@@ -1276,7 +1290,7 @@ impl World {
         world.regions[EU].text += TRANSFER;
         world.regions[EU].text += &STAND_IN.replace("eu-central", "us-east");
         world.regions[US].text += IMPORT;
-        world.regions[US].edit("[listen]", "stand_ins.eu-central = \"EU\"\n[listen]");
+        world.regions[US].edit("[listen]", &abroad("eu-central", "EU"));
         for (at, other) in [(EU, US), (US, EU), (EU, US)] {
             world.approve(at, other).unwrap();
         }

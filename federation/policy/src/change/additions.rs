@@ -21,7 +21,7 @@ impl RegionPolicy {
     /// the same token wherever `earlier` has issued one for a named resource, and verifies it alike.
     ///
     /// An existing client may name a new resource in `resources` and in new routes, and an existing resource
-    /// may name a new client in `introspect_as`. This can change the service that a gateway's question is
+    /// may name a new client in `introspect_as` and `clients`. This can change the service that a gateway's question is
     /// about, so a cache must resolve each question to a resource before it looks for a token.
     #[must_use]
     pub fn only_adds_to(&self, earlier: &Self) -> bool {
@@ -54,12 +54,13 @@ impl RegionPolicy {
             // These follow from `values` alone. Cedar gets the names of clients and resources only to
             // check the policies, so a new name changes no evaluation.
             rules: _,
+            claim_sources: _,
+            field_sources: _,
             conditions: _,
             // These describe the files, and change with an addition.
             own_digest: _,
             rules_digest: _,
             digest: _,
-            node_permits: _,
         } = self;
         let keeps_resource = |before: &Resource| {
             resources.get(&before.id).is_some_and(|now| is_same_resource(now, before, earlier))
@@ -165,7 +166,8 @@ fn split_key(key: &str) -> Option<(&str, &str)> {
 fn may_name_additions(key: &str) -> bool {
     split_key(key).is_some_and(|(table, name)| {
         if table.starts_with("resource[") {
-            name == "introspect_as"
+            // All that `clients` does while a node runs is in `resources` of the compiled clients.
+            name == "introspect_as" || name == "clients"
         } else {
             name == "resources" || name == "route (order)" || name.starts_with("route[")
         }

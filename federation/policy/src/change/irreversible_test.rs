@@ -15,7 +15,7 @@ use crate::{
 ///
 /// A stream that is removed or renamed misses events, but the log keeps them, and the stream continues
 /// when its name returns. Keys that sign are destroyed only after their tokens have expired, whatever
-/// `overlap` is.
+/// `overlap` is. A weaker `[[never]]` needs a consent of its own.
 const REVERSIBLE: &str = "
     audit audit.archive.every audit.archive.jurisdiction audit.archive.legal_basis
     audit.archive.legal_basis.code audit.archive.legal_basis.note audit.archive.name
@@ -47,7 +47,7 @@ const REVERSIBLE: &str = "
     client.route.host client.route.oauth2_proxy client.route.oauth2_proxy.cookie client.route.path
     client.route.resource client.route.roles client.route.scopes client.route.service
     client.route.swap region.gateway region.gateway.address region.gateway.forwarded_by
-    resource.azp resource.token_bytes_max
+    resource.azp resource.token_bytes_max resource.clients teams teams.folder teams.shared_sectors
     client.tenant client.upstream_ids condition condition.file condition.id condition.policies
     import import.claims import.from import.purposes import.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
@@ -55,6 +55,10 @@ const REVERSIBLE: &str = "
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
     region.failover region.failover.after
     region.ca region.jurisdiction region.max_rtt_ms region.prefer_leader region.stand_ins
+    region.stand_ins.NAME.expires region.stand_ins.NAME.jurisdiction
+    region.stand_ins.NAME.legal_basis region.stand_ins.NAME.legal_basis.code
+    region.stand_ins.NAME.legal_basis.note region.stand_ins.NAME.owner
+    never never.claims never.classes never.except never.outside transfer.jurisdiction
     region.witness resource resource.acr resource.algorithm resource.audience
     resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes
     resource.calls.to resource.claims resource.exchange_as resource.id resource.introspect_as

@@ -1,7 +1,11 @@
 //! Describes in sentences what a policy permits for claims, transfers, services and clients.
 //! Comparing the sentences of two policies shows the effect of a change, even if lines have moved.
+//!
+//! Limits, such as a lifetime or the class of a login, get a sentence only in a table that both policies
+//! have. A limit of a new table takes nothing away and gives nothing, and is mostly a default. What leaves
+//! the region is not described here, but by [`flows`](crate::flows).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_ledger::freshness::{Bounds, OnStale};
 use exequatur_verify::jose::{base64url, sha256};
@@ -13,16 +17,16 @@ use crate::{
         KnownCertificate, UpstreamIds,
     },
     config::{
-        Admin, ArchiveContent, ArchiveTarget, AuditArchive, CompiledConfig, KeyLocation,
-        UpstreamFetch, UpstreamIntrospection,
+        Admin, CompiledConfig, DEFAULT_SECTOR, KeyLocation, UpstreamFetch, UpstreamIntrospection,
     },
+    flows::{Exit, Flow},
     gateway::{GatewayRequirements, Route},
     operator::Role,
     permit::{Permit, Topic},
     region_policy::{RegionPolicy, Resource, TokenForm},
-    residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
+    residency::{ClaimAction, Coarsening, TransferRule},
     subject::SubjectForm,
-    trust::{AssertionRules, Marker, ScopeRule, Upstream},
+    trust::{Marker, ScopeRule, Upstream},
 };
 
 /// Returns the requests that conditions restrict. A sentence contains a digest of the policy's
@@ -46,7 +50,7 @@ fn short_digest(bytes: &[u8]) -> String {
 
 /// Returns what a configuration permits outside the region's own policy: whose keys the node
 /// trusts, who operates it, and what it does as a stand-in.
-pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
+pub(super) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
     for UpstreamFetch { name, keys, ca_file, bearer_token_file, introspection, needs_keys: _ } in
         compiled.settings.upstreams.values()
@@ -79,7 +83,7 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
     }
     if let Some(ca) = &compiled.description.roles.ca {
         let text = format!("the CAs {} certify nodes of this region", short_digest(ca.as_bytes()));
-        sentences.push((Topic::Border, text));
+        sentences.push((Topic::Credential, text));
     }
     for (provider, users) in &compiled.description.profile.users {
         sentences
@@ -94,7 +98,9 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
                 Role::Viewer => "read the status and the configuration",
                 Role::Deployer => "plan, apply and roll back, and so get any user's token",
                 Role::Responder => "revoke, block, drain, evacuate and run drills",
-                Role::Privacy => "report and erase one person's data, and add holds",
+                Role::Privacy => {
+                    "report and erase one person's data, add holds, and consent to weakening a guarantee"
+                }
                 Role::Auditor => "export and verify the audit log",
                 Role::Admin => "do everything, also approve and change roles",
             };
@@ -103,46 +109,29 @@ pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
         }
     }
     for home in compiled.homes.keys() {
-        sentences.push((Topic::Border, format!("this region may stand in for {home}")));
+        sentences.push((Topic::Import, format!("this region may stand in for {home}")));
     }
-    sentences.extend(
-        compiled.settings.audit.archives.iter().map(|target| (Topic::Border, archive(target))),
-    );
+    sentences.extend(compiled.open_flows().filter_map(exit_terms));
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
-fn archive(AuditArchive { to, jurisdiction, content, legal_basis, .. }: &AuditArchive) -> String {
-    let what = match content {
-        ArchiveContent::Hashes => "hashes of the audit logs",
-        ArchiveContent::Records => "audit records, which are pseudonymous personal data,",
-    };
-    let place = match to {
-        ArchiveTarget::Folder(path) => format!("{path:?}"),
-        ArchiveTarget::Bucket(bucket) => {
-            format!("s3://{}/{} at {}", bucket.name, bucket.prefix, bucket.endpoint)
-        }
-    };
-    let basis = legal_basis.map(|code| format!(" ({})", code.as_str())).unwrap_or_default();
-    format!("{what} go to {place} in {jurisdiction}{basis}")
+/// Describes the terms of an exit that is no `[[transfer]]`. They can change while the same data leaves.
+fn exit_terms(Flow { receiver, path, exit, basis, .. }: &Flow) -> Option<(Topic, String)> {
+    if let Exit::Introspection { resource, region } = exit {
+        return Some((Topic::Client, format!("{region} may introspect tokens for {resource}")));
+    }
+    let basis = basis.as_ref().filter(|_| !matches!(exit, Exit::Transfer(_)))?;
+    let until = basis.last_day().map(|day| format!(" until {day}")).unwrap_or_default();
+    let path = path.as_str();
+    let code = basis.legal.code.as_str();
+    let text =
+        format!("the path `{path}` to {receiver} is open{until}, with the legal basis {code}");
+    Some((Topic::Border, text))
 }
 
-/// Returns what a policy permits. This does not include request rates.
-pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
+/// Returns what a policy permits, for a comparison with `other`. This does not include request rates.
+pub(crate) fn permits(policy: &RegionPolicy, other: Option<&RegionPolicy>) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
-    for region in &policy.stand_ins {
-        let text = format!("{region} may serve the users of {}", policy.region);
-        sentences.push((Topic::Border, text + ", and keeps records of them"));
-    }
-    if let Some(gateway) = &policy.gateway {
-        for (region, jurisdiction) in &gateway.forwarded_by {
-            let text = format!(
-                "the gateway of {region} ({jurisdiction}) may forward requests of this region's users to \
-                 {}, and reads their tokens and bodies",
-                gateway.address
-            );
-            sentences.push((Topic::Border, text));
-        }
-    }
     if let Some(after) = policy.failover_after {
         let region = &policy.region;
         let seconds = after.seconds();
@@ -151,7 +140,7 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
         sentences.push((Topic::Border, text));
     }
     for rule in policy.transfers.values() {
-        border(policy, rule, &mut sentences);
+        border(rule, other.and_then(|other| other.transfers.get(&rule.id)), &mut sentences);
     }
     for rule in policy.imports.values() {
         for purpose in &rule.purposes {
@@ -163,28 +152,35 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
             sentences.push((Topic::Import, text));
         }
     }
+    let sources = sources(policy);
     for resource in policy.resources.values() {
-        service(policy, resource, &mut sentences);
+        service(policy, resource, &sources, &mut sentences);
         describe_exposure(resource, &mut sentences);
         calls(policy, resource, &mut sentences);
+        if let Some(counterpart) = other.and_then(|other| other.resources.get(&resource.id)) {
+            service_requirements(resource, counterpart, &mut sentences);
+            service_limits(policy, resource, &mut sentences);
+        }
     }
-    clients(policy, &mut sentences);
+    for client in policy.clients.values() {
+        let counterpart = other.and_then(|other| other.clients.get(&client.id));
+        describe_client(policy, client, counterpart, &mut sentences);
+    }
+    let workloads = policy.clients.values().filter_map(Client::workload);
+    let of_workloads: BTreeSet<&str> = workloads.map(|one| one.upstream.as_str()).collect();
     for upstream in policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer) {
-        provider(policy, upstream, &mut sentences);
-        describe_reading(upstream, &mut sentences);
+        provider(upstream, &mut sentences);
+        if other.is_some_and(|other| other.upstreams.contains_key(&upstream.iss)) {
+            let has_workloads = of_workloads.contains(upstream.name.as_str());
+            provider_limits(upstream, has_workloads, &mut sentences);
+            describe_reading(upstream, &mut sentences);
+        }
     }
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
-fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
+fn provider(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
     let issuer = &upstream.issuer;
-    for region in upstream.forward_logouts.keys() {
-        sentences.push((Topic::Border, format!("logouts at {issuer} are forwarded to {region}")));
-        if upstream.forwards_events() {
-            let text = format!("security events of {issuer} are forwarded to {region}");
-            sentences.push((Topic::Border, text));
-        }
-    }
     let mut say = |text: String| sentences.push((Topic::Provider, text));
     if let Some(transmitter) = &upstream.transmitter {
         for audience in &transmitter.audience {
@@ -199,17 +195,8 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
         let text = format!("tokens of {issuer} for {audience} are accepted");
         say(text + &conditions(&upstream.required_claims));
     }
-    let AssertionRules { audience, age_max } = &upstream.client_assertion;
-    for audience in audience {
+    for audience in &upstream.client_assertion.audience {
         say(format!("tokens of {issuer} for {audience} can authenticate clients"));
-    }
-    if policy
-        .clients
-        .values()
-        .filter_map(Client::workload)
-        .any(|workload| workload.upstream == upstream.name)
-    {
-        say(format!("a token of {issuer} authenticates a client for {} s", age_max.seconds()));
     }
     if upstream.audience_optional {
         say(format!("tokens of {issuer} without an audience are accepted"));
@@ -217,10 +204,6 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
     if upstream.identity_assertions {
         say(format!("identity assertions of {issuer} are accepted"));
     }
-    for algorithm in &upstream.algorithms {
-        say(format!("tokens of {issuer} may be signed with {}", algorithm.as_str()));
-    }
-    say(format!("tokens of {issuer} may be valid for {} s", upstream.lifetime_max.seconds()));
     match &upstream.scopes {
         ScopeRule::ByPolicy => say(format!("tokens of {issuer} give every scope of a resource")),
         ScopeRule::FromToken(map) => {
@@ -229,6 +212,19 @@ fn provider(policy: &RegionPolicy, upstream: &Upstream, sentences: &mut Vec<(Top
             }
         }
     }
+}
+
+fn provider_limits(upstream: &Upstream, has_workloads: bool, sentences: &mut Vec<(Topic, String)>) {
+    let issuer = &upstream.issuer;
+    let mut say = |text: String| sentences.push((Topic::Provider, text));
+    if has_workloads {
+        let age = upstream.client_assertion.age_max.seconds();
+        say(format!("a token of {issuer} authenticates a client for {age} s"));
+    }
+    for algorithm in &upstream.algorithms {
+        say(format!("tokens of {issuer} may be signed with {}", algorithm.as_str()));
+    }
+    say(format!("tokens of {issuer} may be valid for {} s", upstream.lifetime_max.seconds()));
 }
 
 /// Adds how the tokens of a provider are read: who their subject is, and how strong their login.
@@ -260,7 +256,11 @@ fn describe_reading(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
     }
 }
 
-fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(Topic, String)>) {
+fn border(
+    rule: &TransferRule,
+    counterpart: Option<&TransferRule>,
+    sentences: &mut Vec<(Topic, String)>,
+) {
     let TransferRule { id, to, limits, legal_basis, .. } = rule;
     for purpose in &rule.purposes {
         let way = format!("{to} for {purpose} ({id})");
@@ -268,11 +268,6 @@ fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(Topic
         let until = limits.last_day();
         let mut say = |text: String| sentences.push((Topic::Border, text));
         say(format!("users can be sent to {way} until {until}, with the legal basis {basis}"));
-        for claim in &rule.claims {
-            for source in sources(policy, claim) {
-                say(format!("{source} is sent to {way} as `{claim}`"));
-            }
-        }
         for scope in &rule.scopes {
             say(format!("the scope `{scope}` is sent to {way}"));
         }
@@ -285,9 +280,17 @@ fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(Topic
         for (here, there) in &rule.clients {
             say(format!("`{here}` sends users to {way}, and `{there}` receives them"));
         }
+        let Some(counterpart) = counterpart else { continue };
         say(format!("a token for {way} is valid for {} s", limits.ttl.seconds()));
-        say(login(limits.acr.as_deref(), &way));
+        let acr = requirement(limits.acr.as_deref(), counterpart.limits.acr.is_some());
+        sentences.extend(acr.map(|acr| (Topic::Requirement, login(acr, &way))));
     }
+}
+
+/// Returns a requirement, or its absence, if it needs a sentence. One that the other side lacks needs none:
+/// whoever meets it has had access without it, and gains nothing.
+fn requirement<T>(own: Option<T>, is_set_in_other: bool) -> Option<Option<T>> {
+    (own.is_none() || is_set_in_other).then_some(own)
 }
 
 fn login(acr: Option<&str>, target: &str) -> String {
@@ -297,10 +300,15 @@ fn login(acr: Option<&str>, target: &str) -> String {
     }
 }
 
-fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
+fn service(
+    policy: &RegionPolicy,
+    resource: &Resource,
+    sources: &BTreeMap<&str, Vec<String>>,
+    sentences: &mut Vec<(Topic, String)>,
+) {
     let id = &resource.id;
     for claim in &resource.claims {
-        for source in sources(policy, claim) {
+        for source in sources.get(claim.as_str()).into_iter().flatten() {
             sentences.push((Topic::Claim, format!("{source} is released to {id} as `{claim}`")));
         }
         let imports = policy.imports.values().filter(|_| resource.subject != SubjectForm::Provider);
@@ -309,12 +317,10 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topi
             sentences.push((Topic::Claim, text));
         }
     }
-    let mut say = |text: String| sentences.push((Topic::Service, text));
-    let ttl = resource.ttl.unwrap_or(policy.access_token_ttl).seconds();
-    say(format!("a token for {id} is valid for {ttl} s"));
-    for scope in &resource.scopes {
-        say(format!("a token for {id} may have the scope `{scope}`"));
+    for client in &resource.introspect_as {
+        sentences.push((Topic::Client, format!("`{client}` may introspect tokens for {id}")));
     }
+    let mut say = |text: String| sentences.push((Topic::Service, text));
     for (kind, members) in resource.details.iter() {
         let members = members.iter().map(|(name, values)| {
             format!("{name} {}", values.iter().cloned().collect::<Vec<_>>().join(", "))
@@ -322,41 +328,83 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topi
         let members = members.collect::<Vec<_>>().join("; ");
         say(format!("a token for {id} may permit `{kind}` ({members})"));
     }
-    for client in &resource.introspect_as {
-        say(format!("`{client}` may introspect tokens for {id}"));
+}
+
+/// Adds the scopes of a service, and what it demands of users, logins and tokens.
+fn service_requirements(
+    resource: &Resource,
+    counterpart: &Resource,
+    sentences: &mut Vec<(Topic, String)>,
+) {
+    let id = &resource.id;
+    let mut say = |text: String| sentences.push((Topic::Requirement, text));
+    for scope in &resource.scopes {
+        say(format!("a token for {id} may have the scope `{scope}`"));
     }
-    for region in &resource.introspect_in {
-        say(format!("{region} may introspect tokens for {id}"));
+    if let Some(acr) = requirement(resource.acr.as_deref(), counterpart.acr.is_some()) {
+        say(login(acr, id));
     }
-    say(login(resource.acr.as_deref(), id));
-    match resource.auth_age_max {
-        Some(age) => say(format!("a login of the last {} s is sufficient for {id}", age.seconds())),
-        None => say(format!("a login of any age is sufficient for {id}")),
+    match requirement(resource.auth_age_max, counterpart.auth_age_max.is_some()) {
+        Some(Some(age)) => {
+            say(format!("a login of the last {} s is sufficient for {id}", age.seconds()));
+        }
+        Some(None) => say(format!("a login of any age is sufficient for {id}")),
+        None => {}
     }
-    match &resource.tenant {
-        Some(tenant) => say(format!("users of the tenant {tenant} get tokens for {id}")),
-        None => say(format!("users of every tenant get tokens for {id}")),
+    match requirement(resource.tenant.as_deref(), counterpart.tenant.is_some()) {
+        Some(Some(tenant)) => say(format!("users of the tenant {tenant} get tokens for {id}")),
+        Some(None) => say(format!("users of every tenant get tokens for {id}")),
+        None => {}
     }
     if !resource.require_sender_constraint {
         say(format!("a token for {id} need not be bound to a key"));
     }
 }
 
-/// Adds who can read and link the tokens of a service, and how late revocations may apply to them.
-fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
+/// Adds who can read the tokens of a service, how long they last, and how late revocations may apply to them.
+fn service_limits(
+    policy: &RegionPolicy,
+    resource: &Resource,
+    sentences: &mut Vec<(Topic, String)>,
+) {
     let Resource { id, form, sector, freshness: Bounds { max_staleness, on_stale }, .. } = resource;
-    let mut say = |text: String| sentences.push((Topic::Claim, text));
     let readable: &[&str] = match form {
         TokenForm::Jwt => &["personal claims", "claims that are not personal"],
         TokenForm::Wrapped => &["claims that are not personal"],
         TokenForm::Opaque => &[],
     };
     for claims in readable {
-        say(format!("everyone who holds a token for {id} can read its {claims}"));
+        let text = format!("everyone who holds a token for {id} can read its {claims}");
+        sentences.push((Topic::Claim, text));
     }
-    if resource.subject != SubjectForm::Provider {
-        say(format!("{id} can link its users with other services of the sector `{sector}`"));
+    if sector == DEFAULT_SECTOR {
+        sentences.extend(linking(resource).map(|text| (Topic::Claim, text)));
     }
+    let mut say = |text: String| sentences.push((Topic::Service, text));
+    let ttl = resource.ttl.unwrap_or(policy.access_token_ttl).seconds();
+    say(format!("a token for {id} is valid for {ttl} s"));
+    let age = max_staleness.seconds();
+    say(format!("tokens for {id} are issued with a revocation view that is {age} s old"));
+    if let OnStale::Local { local_max, .. } = on_stale {
+        let age = local_max.seconds();
+        say(format!(
+            "tokens for {id} are issued while the revocation view is stale, up to {age} s"
+        ));
+    }
+}
+
+fn linking(Resource { id, sector, subject, .. }: &Resource) -> Option<String> {
+    (*subject != SubjectForm::Provider)
+        .then(|| format!("{id} can link its users with other services of the sector `{sector}`"))
+}
+
+/// Adds how a service can link its users, beyond the default.
+fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
+    let Resource { id, form, sector, .. } = resource;
+    if sector != DEFAULT_SECTOR {
+        sentences.extend(linking(resource).map(|text| (Topic::Claim, text)));
+    }
+    let mut say = |text: String| sentences.push((Topic::Claim, text));
     if resource.azp {
         say(format!("{id} learns which application got the user's global token (`azp`)"));
     }
@@ -378,15 +426,6 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) 
                 "everyone who holds a token for {id} can read the user's id at the provider"
             ));
         }
-    }
-    let mut say = |text: String| sentences.push((Topic::Service, text));
-    let age = max_staleness.seconds();
-    say(format!("tokens for {id} are issued with a revocation view that is {age} s old"));
-    if let OnStale::Local { local_max, .. } = on_stale {
-        let age = local_max.seconds();
-        say(format!(
-            "tokens for {id} are issued while the revocation view is stale, up to {age} s"
-        ));
     }
 }
 
@@ -440,35 +479,39 @@ fn with_scope(id: &str, scope: &str) -> String {
     if scope.is_empty() { id.to_owned() } else { format!("{id} with the scope `{scope}`") }
 }
 
-fn clients(policy: &RegionPolicy, sentences: &mut Vec<(Topic, String)>) {
-    for client in policy.clients.values() {
-        let id = &client.id;
-        let mut say = |text: String| sentences.push((Topic::Client, text));
-        let grants = [
-            (Grant::TokenExchange, "exchanges global tokens"),
-            (Grant::JwtBearer, "redeems border grants"),
-            (Grant::ClientCredentials, "gets tokens for itself"),
-        ];
-        for (grant, does) in grants {
-            if client.grants.contains(&grant) {
-                client.resources.iter().for_each(|r| say(format!("`{id}` {does} for {r}")));
-            }
+fn describe_client(
+    policy: &RegionPolicy,
+    client: &Client,
+    counterpart: Option<&Client>,
+    sentences: &mut Vec<(Topic, String)>,
+) {
+    let id = &client.id;
+    sentences.extend(authentication(client).into_iter().map(|text| (Topic::Credential, text)));
+    for proxy in &client.certificate_forwarded_by {
+        let text = format!(
+            "everything that connects from {proxy} can act as the gateway `{id}`, without its key"
+        );
+        sentences.push((Topic::Credential, text));
+    }
+    let mut say = |text: String| sentences.push((Topic::Client, text));
+    let grants = [
+        (Grant::TokenExchange, "exchanges global tokens"),
+        (Grant::JwtBearer, "redeems border grants"),
+        (Grant::ClientCredentials, "gets tokens for itself"),
+    ];
+    for (grant, does) in grants {
+        if client.grants.contains(&grant) {
+            client.resources.iter().for_each(|r| say(format!("`{id}` {does} for {r}")));
         }
-        client.scopes.iter().for_each(|s| say(format!("`{id}` gets the scope `{s}` for itself")));
-        client.transfers.iter().for_each(|rule| say(format!("`{id}` uses the transfer {rule}")));
-        if let Some(period) = client.refresh_for {
-            say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
-        }
-        authentication(client).into_iter().for_each(&mut say);
-        for proxy in &client.certificate_forwarded_by {
-            say(format!(
-                "everything that connects from {proxy} can act as the gateway `{id}`, without its key"
-            ));
-        }
-        client.routes.iter().for_each(|route| say(passage(policy, client, route)));
-        if client.grants != [Grant::ClientCredentials] {
-            subjects(client, say);
-        }
+    }
+    client.scopes.iter().for_each(|s| say(format!("`{id}` gets the scope `{s}` for itself")));
+    client.transfers.iter().for_each(|rule| say(format!("`{id}` uses the transfer {rule}")));
+    if let Some(period) = client.refresh_for {
+        say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
+    }
+    client.routes.iter().for_each(|route| say(passage(policy, client, route)));
+    if client.grants != [Grant::ClientCredentials] {
+        subjects(client, counterpart, say);
     }
 }
 
@@ -535,12 +578,18 @@ fn conditions(all: &[Marker]) -> String {
 }
 
 /// Adds the tokens that a client may exchange.
-fn subjects(client: &Client, mut say: impl FnMut(String)) {
+fn subjects(client: &Client, counterpart: Option<&Client>, mut say: impl FnMut(String)) {
     let id = &client.id;
-    names(client, &client.upstream_ids, "", &mut say);
-    match &client.tenant {
-        Some(tenant) => say(format!("`{id}` gets tokens for users of the tenant {tenant}")),
-        None => say(format!("`{id}` gets tokens for users of every tenant")),
+    let is_default =
+        matches!(&client.upstream_ids, UpstreamIds::Listed(ids) if *ids == [id.as_str()]);
+    if counterpart.is_some() || !is_default {
+        names(client, &client.upstream_ids, "", &mut say);
+    }
+    let tenant = client.tenant.as_deref();
+    match counterpart.and_then(|other| requirement(tenant, other.tenant.is_some())) {
+        Some(Some(tenant)) => say(format!("`{id}` gets tokens for users of the tenant {tenant}")),
+        Some(None) => say(format!("`{id}` gets tokens for users of every tenant")),
+        None => {}
     }
     if client.acts_as == ActorMode::Subject {
         say(format!("tokens do not name `{id}` as actor"));
@@ -567,12 +616,11 @@ fn names(client: &Client, ids: &UpstreamIds, at: &str, say: &mut impl FnMut(Stri
     }
 }
 
-/// Returns the sources of a released claim, each with its action.
-fn sources<'l>(policy: &'l RegionPolicy, claim: &str) -> impl Iterator<Item = String> + use<'l> {
-    let claim = claim.to_owned();
-    let releases =
-        move |rule: &&ClaimRule| rule.to == claim && !matches!(rule.action, ClaimAction::Drop);
-    policy.rules.iter().filter(releases).map(|rule| {
+/// Describes the rules that release each claim, by its regional name. Unlike `claim_sources`, which other
+/// regions may read, this quotes the parameters: a reviewer must see who gets a role by a changed `map`.
+fn sources(policy: &RegionPolicy) -> BTreeMap<&str, Vec<String>> {
+    let mut sources = BTreeMap::<&str, Vec<String>>::new();
+    for rule in policy.rules.iter().filter(|rule| rule.action != ClaimAction::Drop) {
         let from: Vec<&str> = rule.from.iter().map(|from| from.as_str()).collect();
         let of = rule.upstream.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let action = described(&rule.action);
@@ -580,11 +628,12 @@ fn sources<'l>(policy: &'l RegionPolicy, claim: &str) -> impl Iterator<Item = St
             [] => action,
             from => format!("`{}`{of} ({action})", from.join("` or `")),
         };
-        match &rule.when {
+        sources.entry(rule.to.as_str()).or_default().push(match &rule.when {
             Some(when) => format!("{what}, where `{}` is {},", when.at.as_str(), when.equals),
             None => what,
-        }
-    })
+        });
+    }
+    sources
 }
 
 /// Describes an action with all its parameters.

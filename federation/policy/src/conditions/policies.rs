@@ -7,6 +7,7 @@ use exequatur_core::time::UnixTime;
 use super::{
     CallerAddress, Effect, Facts, FleetingFact, Vocabulary,
     cedar::{self, Evaluation},
+    reads::Reads,
 };
 
 /// The conditions of a region.
@@ -144,8 +145,22 @@ impl Conditions {
 
     /// Returns the policies that read a fleeting fact, each with that fact.
     pub(crate) fn fleeting(&self) -> impl Iterator<Item = (&ConditionPolicy, FleetingFact)> {
-        let facts = self.evaluation.iter().flat_map(|evaluation| &evaluation.fleeting);
-        self.policies.iter().zip(facts).filter_map(|(policy, fact)| Some((policy, (*fact)?)))
+        self.with_reads().filter_map(|(policy, reads)| Some((policy, reads.fleeting_fact()?)))
+    }
+
+    /// Returns the texts of the policies that read a claim, and that change a token instead of refusing it.
+    pub(crate) fn changing_tokens_by(&self, claim: &str) -> BTreeSet<&str> {
+        let changes = |effect: &Effect| effect.lifetime.is_some() || !effect.dropped.is_empty();
+        let found = self
+            .with_reads()
+            .filter(|(policy, reads)| changes(&policy.effect) && reads.contains(claim));
+        found.map(|(policy, _)| policy.text.as_str()).collect()
+    }
+
+    fn with_reads(&self) -> impl Iterator<Item = (&ConditionPolicy, &Reads)> {
+        self.policies
+            .iter()
+            .zip(self.evaluation.iter().flat_map(|evaluation| &evaluation.own_reads))
     }
 
     /// Returns the schema of the region's policies in Cedar's syntax, for editors and other tools.

@@ -11,10 +11,10 @@ use super::{
     diagnostic::Report,
     folders::check_name,
     key::{At, Key, List, Required},
+    legal_basis::LegalBasisTable,
     scalar::{AuthoritiesFile, Name, OneOf, Period, SecretFile, Variants},
     schema::Mark,
     settings::{ArchiveContent, ArchiveTarget, AuditArchive, Bucket, BucketFlaw, Encryption},
-    transfer::LegalBasisTable,
     uri,
 };
 use crate::residency::LegalBasisCode;

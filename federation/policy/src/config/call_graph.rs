@@ -26,17 +26,11 @@ pub(super) fn check(
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
-    let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     let lengths = lengths(tables);
     let ids = tables.resources.iter().map(|(_, resource)| &resource.id).chain(&tables.unread);
     let ids: Vec<&str> = ids.map(String::as_str).collect();
     for (table, resource) in &tables.resources {
-        known(
-            &tables.references(table.exchange_as.items()),
-            &clients,
-            "is not a client of this region",
-            report,
-        );
+        tables.known_clients(table.exchange_as.items(), report);
         let mut seen = BTreeSet::new();
         for of in table.calls.items() {
             let Some(call) = read(of, &ids) else { continue };
@@ -114,7 +108,7 @@ fn report_unknown(
 }
 
 fn resource<'t>(tables: &'t Tables<'_>, id: &str) -> Option<&'t Resource> {
-    tables.resources.iter().map(|(_, resource)| resource).find(|resource| resource.id == id)
+    tables.resource(id).map(|(_, resource)| resource)
 }
 
 /// Returns the number of calls in the longest chain that begins at each service. A service from
@@ -154,8 +148,7 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
             }
             (true, true) | (false, false) => {}
         }
-        let clients = tables.clients.iter().map(|(_, client)| client);
-        for client in clients.filter(|client| caller.exchange_as.contains(&client.id)) {
+        for (_, client) in caller.exchange_as.iter().filter_map(|id| tables.client(id.as_str())) {
             warn_of_client(table, caller, client, report);
         }
         for (table, call) in table.calls.items().iter().zip(&caller.calls) {

@@ -153,9 +153,7 @@ fn read_text(text: &str, kind: &Kind, at: &Location, report: &mut Report<'_>) ->
         report.error(at, format!("`{text}` is not {}", kind.describe()), hint);
         return None;
     }
-    if matches!(kind, Kind::Text(Format::File(_) | Format::PolicyFile))
-        && (text.trim_start().starts_with('{') || text.contains("-----BEGIN "))
-    {
+    if matches!(kind, Kind::Text(Format::File(_) | Format::PolicyFile)) && is_file_content(text) {
         // It may be a private key.
         report.cover(at.span.clone());
         let hint = "save the content in a file, and write its path here".to_owned();
@@ -179,6 +177,11 @@ fn read_text(text: &str, kind: &Kind, at: &Location, report: &mut Report<'_>) ->
         }
     }
     Some(text.into())
+}
+
+/// Returns whether a text is a JWK set or PEM, where a path belongs.
+pub(super) fn is_file_content(text: &str) -> bool {
+    text.trim_start().starts_with('{') || text.contains("-----BEGIN ")
 }
 
 /// Reads a flag, a number or a day.

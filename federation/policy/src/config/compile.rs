@@ -13,7 +13,9 @@ use toml::de::DeTable;
 use super::{
     canonical, check, cluster,
     compiled::CompiledConfig,
-    diagnostic::{Diagnostic, Location, Report, Severity, SourceFile},
+    diagnostic::{Diagnostic, FILE_BYTES_MAX, Location, Report, Severity, SourceFile},
+    documents::Documents,
+    exits,
     federation::Federation,
     files::{Files, own_digest},
     key::At,
@@ -21,16 +23,16 @@ use super::{
     region_file::{REGION, RegionFile},
     resource,
     settings::ClusterSettings,
-    stand_in, whole_file,
+    stand_in,
+    team_files::TeamFolder,
+    whole_file,
 };
-use crate::{change::node_permits, federation::FederationDocument};
-
-/// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
-pub const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
+use crate::federation::FederationDocument;
 
 /// Compiles a region's file. Without the federation document, the names of other regions are not checked.
 /// `read` resolves the path of a file that the region's file names, and returns its bytes or an error
-/// message.
+/// message. For a path that ends with `/`, it returns the names of the [teams' files](super::is_team_file) in
+/// that folder, one a line.
 ///
 /// # Errors
 /// The file has an error. The result contains all findings.
@@ -96,8 +98,14 @@ fn compile_without(
 ) -> Result<CompiledConfig, Vec<Diagnostic>> {
     let files = Files { read, seen: RefCell::default(), values: RefCell::default(), is_copy };
     let mut report = Report::new(region);
-    let compiled = parse(region, &mut report).and_then(|(raw, table)| {
+    let parsed = parse(region, &mut report);
+    let folder = parsed.as_ref().and_then(|root| TeamFolder::read(region, root, read, &mut report));
+    let mut named_files = Vec::new();
+    let compiled = parsed.zip(folder.as_ref()).and_then(|(root, folder)| {
         let report = &mut report;
+        let documents = Documents::parse(root, folder, report)?;
+        let table = documents.read(document, report)?;
+        let raw = documents.merge();
         let shared = Federation::new(table.region.at(), document, left_out, report);
         let (mut policy, mut settings, description) =
             region::compile(&table, &shared, &files, report)?;
@@ -114,29 +122,37 @@ fn compile_without(
             let regions = [(policy.region.clone(), description.clone())].into();
             FederationDocument { name, version: 1, retired: 0, regions }
         });
-        Some(CompiledConfig {
+        let mut compiled = CompiledConfig {
             policy,
             settings,
             federation,
             description,
             homes,
+            flows: Arc::default(),
+            guarantees: Vec::new(),
+            breaches: Vec::new(),
+            breach_errors: Vec::new(),
             files: Vec::new(),
             warnings: Vec::new(),
             conflicts: BTreeMap::new(),
             other_digest,
-        })
+        };
+        named_files = files.values.borrow_mut().add_table(&raw);
+        let mut breach_report = report.without_findings();
+        exits::complete(&mut compiled, &table, report, &mut breach_report);
+        compiled.breach_errors = breach_report.into_diagnostics();
+        Some(compiled)
     });
     let Some(mut compiled) = compiled.filter(|_| !report.has_errors()) else {
         return Err(report.into_diagnostics());
     };
-    let mut values = files.values.into_inner();
-    compiled.files = values.add_document(&region.text);
+    let values = files.values.into_inner();
+    compiled.files = named_files;
     compiled.warnings = report.into_diagnostics();
     compiled.policy.federation_digest = compiled.federation.policy().digest.0;
     compiled.policy.digest = sha256(&[values.digest(), compiled.policy.federation_digest].concat());
     compiled.policy.rules_digest = values.rules_digest();
     compiled.policy.values = Arc::new(values);
-    compiled.policy.node_permits = Arc::new(node_permits(&compiled));
     Ok(compiled)
 }
 
@@ -145,17 +161,14 @@ fn compile_without(
 #[must_use]
 pub fn cluster_settings(region: &SourceFile) -> Option<ClusterSettings> {
     let report = &mut Report::new(region);
-    let (_, root) = parse(region, report)?;
+    let root: At<RegionFile> = check::read(&parse(region, report)?, &REGION, report)?;
     let mut cluster = cluster::cluster(&root.cluster, report)?;
     cluster::place_beside_database(&root.cluster, &node::store(&root.store, report)?, &mut cluster);
     Some(cluster)
 }
 
-/// Parses, checks and deserializes a file. Returns it even if the check found errors.
-fn parse<'s>(
-    source: &'s SourceFile,
-    report: &mut Report<'_>,
-) -> Option<(DeTable<'s>, At<RegionFile>)> {
+/// Parses a region's file.
+fn parse<'s>(source: &'s SourceFile, report: &mut Report<'_>) -> Option<DeTable<'s>> {
     if source.text.len() > FILE_BYTES_MAX {
         report.error(
             &Location::FILE,
@@ -176,6 +189,5 @@ fn parse<'s>(
         return None;
     }
     whole_file::warn_of_placeholders(&source.text, report);
-    let table = check::read(parsed.get_ref(), &REGION, report)?;
-    Some((parsed.into_inner(), table))
+    Some(parsed.into_inner())
 }

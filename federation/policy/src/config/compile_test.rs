@@ -912,7 +912,7 @@ fn a_proxy_forwards_only_a_plain_uri_as_a_name() {
 fn a_plan_says_what_the_address_of_a_proxy_can_do() {
     let region = format!("{REGION_FILE}{UPSTREAM}{GATEWAY}");
     let policy = compiled_with(&region, FEDERATION).unwrap().policy;
-    let said = format!("{:?}", permits(&policy));
+    let said = format!("{:?}", permits(&policy, None));
     assert!(said.contains("connects from 127.0.0.6 can act as the gateway `edge`"), "{said}");
 }
 
@@ -1150,6 +1150,101 @@ fn readers_of_sealed_trailers_are_other_regions() {
     }
     let many = complaints(&resource(&["\"us-east\""; 5].join(",")));
     assert!(many.contains(&"`introspect_in` can list at most 4 regions".to_owned()), "{many:?}");
+}
+
+#[test]
+fn other_regions_introspect_no_token_whose_claims_they_could_read() {
+    let tables = |keys: &str| {
+        format!(
+            "[[claim]]\nfrom = '/team'\nclass = 'organisation'\naction = 'keep'\n\
+             [[client]]\nid = 'a'\ngrants = []\nauth = {{ secret_hash_file = 'hashes' }}\n\
+             [[resource]]\nid = 'urn:a:b'\nclaims = ['team']\nintrospect_as = ['a']\n{keys}"
+        )
+    };
+    assert_eq!(
+        complaints(&tables("introspect_in = ['us-east']")),
+        ["other regions would read the user's claims in the tokens that they introspect"]
+    );
+    // The hint names these two ways out.
+    compiled(&tables("introspect_in = ['us-east']\ntoken = 'wrapped'"));
+    compiled(&tables(""));
+}
+
+#[test]
+fn a_stand_in_abroad_needs_a_legal_basis_an_owner_and_a_last_day() {
+    let with = |entry: &str| {
+        let named = REGION_FILE.replace("[listen]", &format!("stand_ins.{entry}\n[listen]"));
+        compiled_with(&(named + UPSTREAM), FEDERATION)
+    };
+    let is_error = |found: &Diagnostic| found.severity == Severity::Error;
+    let error = |entry: &str| with(entry).unwrap_err().into_iter().find(is_error).unwrap();
+    let refused = error("us-east = 'US'");
+    assert_eq!(refused.path, "region.stand_ins.us-east");
+    assert!(refused.message.contains("whole global tokens of users of EU in US"), "{refused}");
+
+    let hint = refused.hint.unwrap();
+    let entry = hint.strip_prefix("write ").unwrap().replace("YYYY-MM-DD", "2099-12-31");
+    let stand_ins = with(&entry).unwrap().policy.stand_ins;
+    assert!(stand_ins.iter().map(ToString::to_string).eq(["us-east"]));
+    for (from, to, expected) in [
+        ("standard-clauses", "same-jurisdiction", "needs a legal basis for another jurisdiction"),
+        ("legal_basis = { code = \"standard-clauses\" }, ", "", "`legal_basis` is missing"),
+        ("owner = \"privacy-office\", ", "", "`owner` is missing"),
+        (", expires = 2099-12-31", "", "`expires` is missing"),
+    ] {
+        let found = error(&entry.replace(from, to));
+        assert!(found.message.contains(expected), "{found}");
+    }
+    assert_eq!(with("eu-west = 'EU'").unwrap().policy.stand_ins.len(), 1);
+    assert_eq!(explain("region.stand_ins.NAME.owner").unwrap()[0].absent, None);
+}
+
+#[test]
+fn only_a_server_outside_the_federation_gets_its_jurisdiction_from_the_transfer() {
+    let transfer = |to: &str, jurisdiction: &str, code: &str| {
+        format!(
+            "[[client]]\nid = 'a'\ngrants = ['token-exchange']\nauth = {{ secret_hash_file = 'hashes' }}\n\
+             [[transfer]]\nid = 't'\nto = '{to}'\njurisdiction = '{jurisdiction}'\n\
+             clients = {{ a = 'b' }}\npurposes = ['support']\nlegal_basis = {{ code = '{code}' }}\n\
+             limits = {{ ttl = '60s', expires = 2099-12-31 }}\nowner = 'privacy-office'\n"
+        )
+    };
+    let server = "https://login.travel.example";
+    let flows = compiled(&transfer(server, "CH", "contract")).flows;
+    let flow = flows.iter().find(|flow| flow.receiver.name.starts_with(server)).unwrap();
+    assert_eq!(flow.receiver.jurisdiction.as_ref().unwrap().to_string(), "CH");
+    compiled(&transfer(server, "EU", "same-jurisdiction"));
+    assert_eq!(
+        complaints(&transfer(server, "CH", "same-jurisdiction")),
+        ["the region and the destination are in different jurisdictions"]
+    );
+    assert_eq!(
+        complaints(&transfer("us-east", "EU", "contract")),
+        ["`jurisdiction` is only for servers outside the federation"]
+    );
+}
+
+#[test]
+fn a_guarantee_names_claims_and_the_jurisdiction_of_the_region() {
+    for (keys, path, expected) in [
+        ("outside = ['EU']", "never[0]", "the guarantee names no claim and no class"),
+        ("claims = ['/email']", "never[0]", "`outside` is missing"),
+        ("claims = ['/email']\noutside = ['CH']", "never[0].outside", "every claim in EU"),
+        ("classes = ['contact']\noutside = []", "never[0].outside", "every claim in EU"),
+        ("classes = ['contact']\noutside = ['EU', 'E U']", "never[0].outside[1]", "is not a name"),
+        (
+            "claims = ['/email']\noutside = ['EU']\nexcept = ['age-ovr']",
+            "never[0].except[0]",
+            "did you mean `age-over`?",
+        ),
+    ] {
+        let text = format!("{REGION_FILE}{UPSTREAM}[[never]]\n{keys}\n");
+        let found = compiled_with(&text, FEDERATION).unwrap_err();
+        assert_eq!(found.iter().map(|error| &error.path).collect::<Vec<_>>(), [path], "{keys}");
+        assert!(rendered(&found).contains(expected), "{}", rendered(&found));
+    }
+    let valid = compiled("[[never]]\nclaims = ['/email']\noutside = ['CH', 'EU']\n");
+    assert_eq!(valid.guarantees[0].to_string(), "`/email` never leaves CH and EU");
 }
 
 /// Returns two services of which the first calls the second, and the client of the first. `calls`
@@ -1422,14 +1517,11 @@ fn logouts_are_forwarded_to_known_regions_over_secure_connections() {
     let us = to("us-east = \"https://us.example/logout\"");
     let deaf = "`forward_logouts` needs `logout_audience`";
     assert_eq!(complaints(&us), [deaf]);
-    let policy = compiled(&format!("{audience}{us}")).policy;
+    let flows = compiled(&format!("{audience}{us}")).flows;
     let forwarded =
-        permits(&policy).into_iter().filter(|permit| permit.text.contains("are forwarded to"));
-    let forwarded: Vec<String> = forwarded.map(|permit| permit.text).collect();
-    assert_eq!(
-        forwarded,
-        ["logouts at https://login.example.com/realms/global are forwarded to us-east"]
-    );
+        flows.iter().filter(|flow| flow.path == crate::flows::FlowPath::ForwardedLogout);
+    let receivers: Vec<&str> = forwarded.map(|flow| flow.receiver.name.as_str()).collect();
+    assert_eq!(receivers, ["us-east"]);
 }
 
 #[test]

@@ -1,16 +1,21 @@
 //! The result of compiling a region's file.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use exequatur_core::region::RegionId;
 use exequatur_verify::jose::JwkSet;
 
 use super::{
-    diagnostic::Diagnostic, named_file::NamedFile, scalar::FileContent, settings::NodeSettings,
-    stand_in::StandInRule,
+    diagnostic::Diagnostic, machine::RevisionLines, named_file::NamedFile, scalar::FileContent,
+    settings::NodeSettings, stand_in::StandInRule,
 };
 use crate::{
     federation::{FederationDocument, RegionDescription},
+    flows::{Exit, Flow},
+    guarantee::{Breach, Guarantee},
     region_policy::RegionPolicy,
 };
 
@@ -27,6 +32,14 @@ pub struct CompiledConfig {
     pub description: RegionDescription,
     /// The regions that this one consents to stand in for.
     pub homes: BTreeMap<RegionId, StandInRule>,
+    /// Everything that the files let leave the region, including the flows in `breaches`.
+    pub flows: Arc<[Flow]>,
+    /// The guarantees, in the order of the file.
+    pub guarantees: Vec<Guarantee>,
+    /// The flows that break a guarantee. Their exits are closed: `policy` and `description` lack them.
+    pub breaches: Vec<Breach>,
+    /// The same as errors at their lines, for a command that judges the files.
+    pub breach_errors: Vec<Diagnostic>,
     /// The files that the node reads by itself.
     pub files: Vec<NamedFile>,
     /// The warnings.
@@ -57,6 +70,39 @@ impl CompiledConfig {
                  run `exequatur apply`"
             )
         })
+    }
+
+    /// Gives the flows and the guarantees the lines that they have in the revision's own text.
+    pub fn renumber(&mut self, lines: &RevisionLines) {
+        let mut flows = self.flows.to_vec();
+        let places =
+            (flows.iter_mut().map(|flow| &mut flow.place))
+                .chain(self.guarantees.iter_mut().map(|guarantee| &mut guarantee.place))
+                .chain(self.breaches.iter_mut().flat_map(|Breach { guarantee, flow }| {
+                    [&mut guarantee.place, &mut flow.place]
+                }));
+        for place in places.filter(|place| place.file.is_none()) {
+            place.line = lines.find(place.line);
+        }
+        self.flows = flows.into();
+    }
+
+    /// Returns whether an exit is closed, because it breaks a guarantee.
+    #[must_use]
+    pub fn is_closed(&self, exit: &Exit) -> bool {
+        self.breaches.iter().any(|breach| breach.flow.exit == *exit)
+    }
+
+    /// Returns the flows whose exits are not [closed](Self::is_closed).
+    pub fn open_flows(&self) -> impl Iterator<Item = &Flow> {
+        self.flows.iter().filter(|flow| !self.is_closed(&flow.exit))
+    }
+
+    /// Describes each closed exit in one line, with the next step.
+    pub fn describe_closed_exits(&self) -> impl Iterator<Item = String> {
+        let mut seen = BTreeSet::new();
+        let first = self.breaches.iter().filter(move |breach| seen.insert(&breach.flow.exit));
+        first.map(|breach| format!("a path is closed, because {breach}: {}", breach.remedy()))
     }
 
     /// Returns whether this is the configuration that a machine has announced with `digest`.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use exequatur_core::region::RegionId;
 use exequatur_verify::jose::Algorithm;
 use serde::{Deserialize, Serialize};
-use toml::{Table, Value};
+use toml::{Spanned, Table, Value, de::Deserializer};
 
 use super::{
     compiled::CompiledConfig,
@@ -51,10 +51,14 @@ struct Selection<'c> {
 }
 
 impl StandInCopy {
-    /// Makes the copy of files that compile.
+    /// Makes the copy of files that compile. It has the tables of the teams' files as if they were in the
+    /// region file, and each client names all of its resources.
     #[must_use]
     pub fn new(content: &RevisionContent) -> Self {
-        let file: Table = content.region.parse().unwrap_or_default();
+        let file = content.with_documents(|documents, _| {
+            let merged = Deserializer::from(Spanned::new(0..0, documents.merge()));
+            Table::deserialize(merged).unwrap_or_default()
+        });
         let algorithm =
             file.get("keys").and_then(|keys| keys.get("access_token")?.get("algorithm"));
         let algorithm =

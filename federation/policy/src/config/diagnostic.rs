@@ -1,12 +1,16 @@
 //! Errors and warnings about a configuration file: location, message and hint.
 //!
-//! A [`Report`] collects the findings of one file, so that a run shows all of them at once.
+//! A [`Report`] collects the findings of a region's files, so that a run shows all of them at once.
 
 use std::{fmt, ops::Range};
 
 use serde::Deserialize;
 
-/// The maximum number of findings for a file. Tables are checked from top to bottom, so the first
+use crate::flows::Place;
+
+/// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
+pub const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The maximum number of findings in a report. Tables are checked from top to bottom, so the first
 /// findings are kept.
 const FINDINGS_MAX: usize = 500;
 /// The last words of keys whose values are secrets.
@@ -26,7 +30,7 @@ pub struct SourceFile {
 pub struct Diagnostic {
     /// The severity, which says whether the file can still be used.
     pub severity: Severity,
-    /// The name of the file, as given by the caller.
+    /// The name of the file, as given by the caller. A team's file is named from the same directory.
     pub file: String,
     /// The line, from 1.
     pub line: usize,
@@ -53,19 +57,32 @@ pub enum Severity {
     Warning,
 }
 
-/// A location in a file.
+/// A location in a file. The positions in a team's file follow those of the file before it in the [`Report`],
+/// so the span also says which file is meant.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Location {
     pub(super) span: Range<usize>,
     pub(super) path: String,
 }
 
-/// The findings of one file.
-pub(super) struct Report<'s> {
+/// A file of a report.
+#[derive(Clone)]
+struct IndexedFile<'s> {
     source: &'s SourceFile,
-    /// The byte at which each line starts.
+    /// The path of a team's file as a revision has it, or `None` for the region file.
+    team: Option<&'s str>,
+    /// The position of its first byte.
+    start: usize,
+    /// The byte of the file at which each line starts.
     line_starts: Vec<usize>,
-    diagnostics: Vec<Diagnostic>,
+}
+
+/// The findings of a region's files.
+pub(super) struct Report<'s> {
+    region: IndexedFile<'s>,
+    teams: Vec<IndexedFile<'s>>,
+    /// The findings, each with the start of its file.
+    diagnostics: Vec<(usize, Diagnostic)>,
     failed: bool,
     /// Values that may be secrets. Asterisks replace them in every excerpt.
     covered: Vec<Range<usize>>,
@@ -87,12 +104,55 @@ impl Location {
     }
 }
 
-impl<'s> Report<'s> {
-    pub(super) fn new(source: &'s SourceFile) -> Self {
+impl<'s> IndexedFile<'s> {
+    fn new(source: &'s SourceFile, team: Option<&'s str>, start: usize) -> Self {
         let after_break = |(index, _): (usize, &str)| index + 1;
         let line_starts =
             std::iter::once(0).chain(source.text.match_indices('\n').map(after_break)).collect();
-        Self { source, line_starts, diagnostics: Vec::new(), failed: false, covered: Vec::new() }
+        Self { source, team, start, line_starts }
+    }
+
+    /// Returns the bytes of this file that a span means.
+    const fn bytes(&self, span: &Range<usize>) -> Range<usize> {
+        span.start.saturating_sub(self.start)..span.end.saturating_sub(self.start)
+    }
+
+    /// Returns the line and column at which a span begins, from 1.
+    fn position(&self, span: &Range<usize>) -> (usize, usize) {
+        let byte = self.bytes(span).start;
+        let line = self.line_starts.partition_point(|start| *start <= byte);
+        let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
+        let before = self.source.text.get(start..byte).unwrap_or_default();
+        (line, before.chars().count() + 1)
+    }
+}
+
+impl<'s> Report<'s> {
+    pub(super) fn new(source: &'s SourceFile) -> Self {
+        Self::for_files(IndexedFile::new(source, None, 0), Vec::new())
+    }
+
+    const fn for_files(region: IndexedFile<'s>, teams: Vec<IndexedFile<'s>>) -> Self {
+        Self { region, teams, diagnostics: Vec::new(), failed: false, covered: Vec::new() }
+    }
+
+    /// Returns another report about the same files.
+    pub(super) fn without_findings(&self) -> Self {
+        Self::for_files(self.region.clone(), self.teams.clone())
+    }
+
+    /// Adds a team's file. Returns the position of its first byte, which the caller adds to its spans.
+    pub(super) fn add_team_file(&mut self, path: &'s str, source: &'s SourceFile) -> usize {
+        let last = self.teams.last().unwrap_or(&self.region);
+        // A finding can point to the end of a file.
+        let start = last.start + last.source.text.len() + 1;
+        self.teams.push(IndexedFile::new(source, Some(path), start));
+        start
+    }
+
+    /// Returns the paths of the teams' files.
+    pub(super) fn team_files(&self) -> impl Iterator<Item = &'s str> {
+        self.teams.iter().filter_map(|file| file.team)
     }
 
     pub(super) fn error(
@@ -124,27 +184,58 @@ impl<'s> Report<'s> {
 
     /// Returns the line of a location, from 1.
     pub(super) fn line(&self, at: &Location) -> usize {
-        self.position(at.span.start).0
+        self.file(at.span.start).position(&at.span).0
     }
 
-    /// Returns the findings in the order of the file.
-    pub(super) fn into_diagnostics(mut self) -> Vec<Diagnostic> {
-        let lines: Vec<String> =
-            covered_text(&self.source.text, &self.covered).lines().map(str::to_owned).collect();
-        for diagnostic in &mut self.diagnostics {
-            let line = lines.get(diagnostic.line.saturating_sub(1));
-            diagnostic.excerpt = line.map(|line| without_secrets(line)).unwrap_or_default();
+    /// Returns the file and the line of a location.
+    pub(super) fn place(&self, at: &Location) -> Place {
+        Place { file: self.file(at.span.start).team.map(str::to_owned), line: self.line(at) }
+    }
+
+    /// Returns the file and the line of a location, for a message about another file.
+    pub(super) fn describe(&self, at: &Location) -> String {
+        format!("{}, line {}", self.file(at.span.start).source.name, self.line(at))
+    }
+
+    /// Returns the same in brackets after a space if `other` is not in the file of `at`, or else nothing.
+    pub(super) fn remark_on_file(&self, other: &Location, at: &Location) -> String {
+        if self.is_same_file(other, at) {
+            String::new()
+        } else {
+            format!(" ({})", self.describe(other))
         }
-        self.diagnostics.sort_by_key(|d| (d.line, d.column));
-        self.diagnostics
     }
 
-    /// Returns the line and column of a byte, from 1.
-    fn position(&self, byte: usize) -> (usize, usize) {
-        let line = self.line_starts.partition_point(|start| *start <= byte);
-        let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
-        let before = self.source.text.get(start..byte).unwrap_or_default();
-        (line, before.chars().count() + 1)
+    /// Returns whether a location is in a team's file.
+    pub(super) fn is_of_team(&self, at: &Location) -> bool {
+        self.file(at.span.start).team.is_some()
+    }
+
+    pub(super) fn is_same_file(&self, one: &Location, other: &Location) -> bool {
+        self.file(one.span.start).start == self.file(other.span.start).start
+    }
+
+    /// Returns the findings in the order of the files and their lines.
+    pub(super) fn into_diagnostics(mut self) -> Vec<Diagnostic> {
+        let mut found = std::mem::take(&mut self.diagnostics);
+        found.sort_by_key(|(start, d)| (*start, d.line, d.column));
+        for of_file in found.chunk_by_mut(|one, next| one.0 == next.0) {
+            let file = self.file(of_file.first().map_or(0, |(start, _)| *start));
+            let covered: Vec<_> = self.covered.iter().map(|span| file.bytes(span)).collect();
+            let text = covered_text(&file.source.text, &covered);
+            let lines: Vec<&str> = text.lines().collect();
+            for (_, diagnostic) in of_file {
+                let line = lines.get(diagnostic.line.saturating_sub(1));
+                diagnostic.excerpt = line.copied().map(without_secrets).unwrap_or_default();
+            }
+        }
+        found.into_iter().map(|(_, diagnostic)| diagnostic).collect()
+    }
+
+    /// Returns the file that has a position.
+    fn file(&self, position: usize) -> &IndexedFile<'s> {
+        let following = self.teams.partition_point(|file| file.start <= position);
+        following.checked_sub(1).and_then(|index| self.teams.get(index)).unwrap_or(&self.region)
     }
 
     fn add(&mut self, severity: Severity, at: &Location, message: String, hint: Option<String>) {
@@ -153,16 +244,17 @@ impl<'s> Report<'s> {
         if self.diagnostics.len() >= FINDINGS_MAX {
             return;
         }
-        let text = &self.source.text;
-        let (line, column) = self.position(at.span.start);
-        let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
+        let file = self.file(at.span.start);
+        let text = &file.source.text;
+        let (line, column) = file.position(&at.span);
+        let start = file.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
         let shown = text.get(start..).unwrap_or_default().lines().next().unwrap_or_default();
-        let marked = text.get(at.span.clone()).unwrap_or_default();
+        let marked = text.get(file.bytes(&at.span)).unwrap_or_default();
         let room = shown.chars().count().saturating_sub(column.saturating_sub(1));
         let width = marked.lines().next().unwrap_or_default().chars().count().clamp(1, room.max(1));
-        self.diagnostics.push(Diagnostic {
+        let diagnostic = Diagnostic {
             severity,
-            file: self.source.name.clone(),
+            file: file.source.name.clone(),
             line,
             column,
             path: at.path.clone(),
@@ -170,7 +262,9 @@ impl<'s> Report<'s> {
             hint,
             excerpt: String::new(),
             width,
-        });
+        };
+        let file_start = file.start;
+        self.diagnostics.push((file_start, diagnostic));
     }
 }
 

@@ -19,7 +19,8 @@ use super::{
     failover::FailoverTable,
     files::Files,
     key::{At, Key, Map, Required},
-    scalar::{Name, PolicyFile},
+    legal_basis::LegalBasisTable,
+    scalar::{Day, Name, PolicyFile},
     schema::Scope,
     uri,
 };
@@ -28,7 +29,9 @@ use crate::{
         DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway,
         RegionProfile, RegionRoles, Users,
     },
+    flows::Basis,
     naming::meant,
+    residency::{LegalBasis, LegalBasisCode},
 };
 
 #[derive(Deserialize, JsonSchema)]
@@ -50,8 +53,9 @@ pub(super) struct RegionTable {
     #[schemars(extend("default" = "exequatur"), transform = Scope::Operational)]
     pub(super) federation: Key<Name>,
     /// Regions that may serve this region's users while it is out of service, each with its
-    /// jurisdiction, as in { us-east = "US" }. Each must approve that. None by default.
-    pub(super) stand_ins: Key<Map<String>>,
+    /// jurisdiction, as in { eu-west = "EU" }. One in another jurisdiction than the region's needs a table
+    /// with a legal basis, because it gets whole global tokens. Each must approve that. None by default.
+    pub(super) stand_ins: Key<Map<StandInEntry>>,
     /// Lets the other regions evacuate this one to a stand-in without an operator, when it is lost.
     /// The stand-in must approve that. Off by default.
     pub(super) failover: Key<FailoverTable>,
@@ -79,10 +83,73 @@ pub(super) struct RegionTable {
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GatewayTable {
     /// Where other gateways reach that of this region, such as `https://eu.api.example`.
-    address: Required<String>,
+    pub(super) address: Required<String>,
     /// The regions whose gateways may forward requests, each with its jurisdiction, as in
     /// { us-east = "US" }.
-    forwarded_by: Required<Map<String>>,
+    pub(super) forwarded_by: Required<Map<String>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum StandInEntry {
+    Jurisdiction(String),
+    Abroad(Box<StandInAbroadTable>),
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StandInAbroadTable {
+    /// The stand-in's jurisdiction.
+    jurisdiction: Required<String>,
+    /// The legal basis on which it gets the global tokens of the region's users.
+    legal_basis: Required<LegalBasisTable>,
+    /// The role that is responsible for it. Never a person's name.
+    owner: Required<Name>,
+    /// Last day on which it stands in (UTC).
+    expires: Required<Day>,
+}
+
+impl StandInEntry {
+    /// Returns the jurisdiction that an entry names.
+    pub(super) fn jurisdiction(entry: &At<Self>) -> Option<At<String>> {
+        match &entry.value {
+            Self::Jurisdiction(text) => Some(entry.with(text.clone())),
+            Self::Abroad(table) => table.jurisdiction.text(),
+        }
+    }
+
+    /// Returns the legal basis, if the entry has a valid one.
+    pub(super) fn basis(&self) -> Option<Basis> {
+        let Self::Abroad(table) = self else { return None };
+        let legal = table.legal_basis.get()?;
+        Some(Basis {
+            legal: LegalBasis { code: legal.code.cloned()?, note: legal.note.string() },
+            owner: Some(table.owner.string()?),
+            expires: Some(table.expires.get()?.end()),
+        })
+    }
+}
+
+/// Checks that a stand-in in `there` has a legal basis for the users of a region in `here`.
+fn check_abroad(
+    (name, entry): (&String, &At<StandInEntry>),
+    here: &Jurisdiction,
+    there: &Jurisdiction,
+    report: &mut Report<'_>,
+) {
+    // A table with a missing key has an error of its own.
+    let lacks_basis = matches!(entry.value, StandInEntry::Jurisdiction(_))
+        || entry.basis().is_some_and(|basis| basis.legal.code == LegalBasisCode::SameJurisdiction);
+    if here != there && lacks_basis {
+        let message = format!(
+            "`{name}` would get whole global tokens of users of {here} in {there}, which needs a legal \
+             basis for another jurisdiction, an owner and a last day"
+        );
+        let hint = format!(
+            "write {name} = {{ jurisdiction = \"{there}\", legal_basis = {{ code = \"standard-clauses\" }}, \
+             owner = \"privacy-office\", expires = YYYY-MM-DD }}"
+        );
+        report.error(&entry.location, message, Some(hint));
+    }
 }
 
 impl RegionTable {
@@ -292,12 +359,16 @@ impl Federation {
             );
         }
         let mut stand_ins = BTreeSet::new();
-        for (name, text) in table.stand_ins.entries() {
-            let region = self.region(&text.with(name.clone()), report);
+        for (name, entry) in table.stand_ins.entries() {
+            let Some(text) = &StandInEntry::jurisdiction(entry) else { continue };
+            let region = self.region(&entry.with(name.clone()), report);
             let (Some(region), Some(named)) = (region, parsed(text, Jurisdiction::new, report))
             else {
                 continue;
             };
+            if let Some(own) = &self.described {
+                check_abroad((name, entry), &own.jurisdiction, &named, report);
+            }
             // A region that is left out stays a stand-in, because it may serve this region's users now.
             let other =
                 self.others().find(|(name, other)| **name == region && !other.profile.tiebreaker);
@@ -359,7 +430,8 @@ fn region_issuer(text: At<String>, report: &mut Report<'_>) -> Option<String> {
     uri::url(&text, report).map(|_| text.value)
 }
 
-fn parsed<T, E: ToString>(
+/// Reads a text with `parse`, and reports its error.
+pub(super) fn parsed<T, E: ToString>(
     text: &At<String>,
     parse: fn(&str) -> Result<T, E>,
     report: &mut Report<'_>,

@@ -25,6 +25,10 @@ pub(super) struct Files<'r> {
 impl Files<'_> {
     pub(super) fn read(&self, file: &PolicyFile) -> Result<Vec<u8>, String> {
         let path = file.as_ref();
+        // The answer would be a list of names, and an empty one is a valid file of conditions.
+        if path.ends_with('/') {
+            return Err("it is the path of a folder".to_owned());
+        }
         let bytes = (self.read)(path)?;
         // The digest includes the path, because exchanging the files of two clients changes the
         // policy.

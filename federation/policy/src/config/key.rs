@@ -125,6 +125,18 @@ impl<T, const R: bool> Key<List<T>, R> {
         self.get().map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Adds the items that another file has under the same key.
+    pub(super) fn append(&mut self, other: Self) {
+        if !self.state.is_set {
+            self.state = other.state;
+        }
+        let Some(more) = other.found else { return };
+        match &mut self.found {
+            Some(own) => own.value.extend(more.value),
+            None => self.found = Some(more),
+        }
+    }
+
     pub(super) fn values(&self) -> Vec<T>
     where
         T: Clone,

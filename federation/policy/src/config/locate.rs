@@ -1,8 +1,13 @@
 //! Locates values in a file, for the findings of checks outside this crate.
 
+use std::collections::BTreeMap;
+
 use toml::de::{DeTable, DeValue};
 
-use super::diagnostic::{Diagnostic, Location, Report, Severity, SourceFile};
+use super::{
+    diagnostic::{Diagnostic, Location, Severity, SourceFile},
+    documents::with_documents,
+};
 
 /// A finding about a text value of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,20 +24,28 @@ pub struct ValueFinding<'v> {
     pub hint: Option<String>,
 }
 
-/// Returns the findings with their locations in the file. A finding about a value that the file
-/// does not contain concerns the file as a whole.
+/// Returns the findings with their locations in the region file, or in a team's file among the public `files`
+/// of the revision. A finding about a value that none contains concerns the region file as a whole.
 #[must_use]
-pub fn locate(source: &SourceFile, findings: Vec<ValueFinding<'_>>) -> Vec<Diagnostic> {
-    let (parsed, _) = DeTable::parse_recoverable(&source.text);
-    let mut report = Report::new(source);
-    for finding in findings {
-        let at = in_table(parsed.get_ref(), &Location::FILE, &finding).unwrap_or(Location::FILE);
-        match finding.severity {
-            Severity::Error => report.error(&at, finding.message, finding.hint),
-            Severity::Warning => report.warning(&at, finding.message, finding.hint),
-        }
+pub fn locate(
+    region: &SourceFile,
+    files: &BTreeMap<String, String>,
+    findings: Vec<ValueFinding<'_>>,
+) -> Vec<Diagnostic> {
+    if findings.is_empty() {
+        return Vec::new();
     }
-    report.into_diagnostics()
+    with_documents(region, files, |documents, mut report| {
+        for finding in findings {
+            let at = documents.files().find_map(|file| in_table(file, &Location::FILE, &finding));
+            let at = at.unwrap_or(Location::FILE);
+            match finding.severity {
+                Severity::Error => report.error(&at, finding.message, finding.hint),
+                Severity::Warning => report.warning(&at, finding.message, finding.hint),
+            }
+        }
+        report.into_diagnostics()
+    })
 }
 
 fn in_table(table: &DeTable<'_>, at: &Location, finding: &ValueFinding<'_>) -> Option<Location> {
@@ -81,7 +94,7 @@ mod tests {
             let message = "it does not exist".to_owned();
             let severity = Severity::Error;
             let finding = ValueFinding { severity, key: "file", value, message, hint: None };
-            let found = locate(&source, vec![finding]).remove(0);
+            let found = locate(&source, &BTreeMap::new(), vec![finding]).remove(0);
             assert_eq!((found.line, found.column, found.path.as_str()), location, "{value}");
         }
     }

@@ -2,7 +2,10 @@
 //! the place of the key store. A node reads them when it starts. All other keys come from the
 //! [revision](crate::revision) in force.
 
-use std::sync::LazyLock;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::LazyLock,
+};
 
 use toml_edit::{DocumentMut, Item, Table};
 
@@ -67,6 +70,30 @@ pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, Me
     Ok(merged.to_string())
 }
 
+/// The lines of a revision's region file, by the lines that they have after [`with_machine_settings`].
+///
+/// A node compiles the merged text, but an operator looks a line up in the file that was applied.
+pub struct RevisionLines(Vec<Option<usize>>);
+
+impl RevisionLines {
+    /// Pairs the equal lines of both texts in their order.
+    #[must_use]
+    pub fn new(revision: &str, merged: &str) -> Self {
+        let mut numbers = BTreeMap::<&str, VecDeque<usize>>::new();
+        for (number, line) in (1..).zip(revision.lines()) {
+            numbers.entry(line).or_default().push_back(number);
+        }
+        Self(merged.lines().map(|line| numbers.get_mut(line)?.pop_front()).collect())
+    }
+
+    /// Returns the number in the revision of a line of the merged text, both from 1. A line that only the
+    /// machine's file has keeps its number.
+    #[must_use]
+    pub fn find(&self, merged: usize) -> usize {
+        self.0.get(merged.saturating_sub(1)).copied().flatten().unwrap_or(merged)
+    }
+}
+
 /// Returns the region file `earlier` with the `[roles]` of `in_force`, for a rollback. An operator rolls
 /// back in a hurry, to undo something else, and must not bring back one who was removed since.
 ///
@@ -77,6 +104,46 @@ pub fn keep_roles(earlier: &str, in_force: &str) -> Result<String, MergeError> {
     let mut merged = parse(earlier)?;
     replace(merged.as_item_mut(), &["roles"], parse(in_force)?.get("roles"))?;
     Ok(merged.to_string())
+}
+
+/// Returns the region file `earlier` with exactly the `[[never]]` tables of `in_force`, for a rollback. The
+/// earlier revision may be from before a guarantee was given.
+///
+/// # Errors
+/// One of the texts is not TOML.
+pub fn keep_guarantees(earlier: &str, in_force: &str) -> Result<String, MergeError> {
+    with_never_tables(earlier, never_tables(in_force)?)
+}
+
+/// Returns the region file `text` with those `[[never]]` tables of `base` added that have these positions.
+///
+/// # Errors
+/// One of the texts is not TOML.
+pub fn add_guarantees(text: &str, base: &str, positions: &[usize]) -> Result<String, MergeError> {
+    let mut tables = never_tables(text)?;
+    let of_base = never_tables(base)?;
+    tables.extend(positions.iter().filter_map(|position| of_base.get(*position).cloned()));
+    with_never_tables(text, tables)
+}
+
+/// Returns the `[[never]]` tables of a region file, also if it has them as an inline array.
+fn never_tables(text: &str) -> Result<Vec<Table>, MergeError> {
+    let mut document: DocumentMut = text.parse().map_err(|_| MergeError)?;
+    let tables = document.remove("never").and_then(|item| item.into_array_of_tables().ok());
+    Ok(tables.into_iter().flatten().collect())
+}
+
+/// Returns a region file that ends with these `[[never]]` tables, and has no others.
+fn with_never_tables(text: &str, mut tables: Vec<Table>) -> Result<String, MergeError> {
+    let mut document: DocumentMut = text.parse().map_err(|_| MergeError)?;
+    document.remove("never");
+    // A table is written at its position in the file that it comes from, which would mix the tables of
+    // two files. Tables with equal positions keep their order.
+    for table in &mut tables {
+        table.set_position(Some(isize::MAX));
+    }
+    document.insert("never", Item::ArrayOfTables(tables.into_iter().collect()));
+    Ok(document.to_string())
 }
 
 /// Replaces the value at a path below a table, or removes it.
@@ -172,6 +239,24 @@ burst = 1
                         keys.access_token.signing store cluster folders admin limits.connections \
                         limits.requests_in_flight limits.cache_mib";
         assert_eq!(machine_keys().join(" "), expected);
+    }
+
+    #[test]
+    fn guarantees_are_kept_and_added_in_their_order_in_any_notation() {
+        let table = |claim: &str| format!("[[never]]\nclaims = ['/{claim}']\n");
+        let file =
+            |first: &str, second: &str| format!("{}{REVISION}{}", table(first), table(second));
+        let inline = "never = [{ claims = ['/a'] }, { claims = ['/b'] }]\n";
+        let forms = [REVISION.to_owned(), file("c", "d"), format!("{inline}{REVISION}")];
+        for earlier in &forms {
+            for in_force in &forms {
+                let kept = keep_guarantees(earlier, in_force).unwrap();
+                assert_eq!(values(&kept), values(in_force), "{kept}");
+                assert!(kept.contains("[[client]] # the gateway"), "{kept}");
+            }
+        }
+        let added = add_guarantees(&format!("{REVISION}{}", table("x")), &file("y", "z"), &[0]);
+        assert_eq!(values(&added.unwrap()), values(&file("x", "y")));
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //!
 //! 1. What tables are made of: `diagnostic`, `scalar`, `schema` and `key`.
 //! 2. The tables, such as `listen` and `client`. Each gets its own keys, not the whole file.
-//! 3. `tables` and `region_file`, which collect them.
+//! 3. `tables` and `region_file`, which collect them, and `documents`, which adds the teams' files.
 //! 4. The checks across tables, such as `references`, and the walks that follow the schema, such as
 //!    `values`.
 //! 5. `region` and `compile`, which run the steps in order.
@@ -35,6 +35,8 @@ mod condition;
 mod copy;
 mod database;
 mod diagnostic;
+mod documents;
+mod exits;
 mod explain;
 mod failover;
 mod federation;
@@ -45,12 +47,15 @@ mod gateway;
 mod home_region;
 mod issuer_name;
 mod key;
+mod legal_basis;
 mod lifetime;
 mod listen;
 mod locate;
 mod machine;
 mod named_file;
+mod never;
 mod node;
+mod ownership;
 mod periods;
 mod preset;
 mod profile;
@@ -73,6 +78,10 @@ mod settings;
 mod shared_rules;
 mod stand_in;
 mod tables;
+mod team_files;
+mod team_table;
+#[cfg(test)]
+mod teams_test;
 mod tiebreaker;
 mod transfer;
 mod transit;
@@ -94,20 +103,22 @@ mod workload_checks;
 pub use crate::values::{ChangedValue, ConfigValues};
 pub use aws::AwsCredentialsSetting;
 pub use cluster::address_fault;
-pub use compile::{FILE_BYTES_MAX, cluster_settings, compile, compile_in_force};
+pub use compile::{cluster_settings, compile, compile_in_force};
 pub use compiled::CompiledConfig;
 pub use copy::StandInCopy;
-pub use diagnostic::{Diagnostic, Severity, SourceFile};
+pub use diagnostic::{Diagnostic, FILE_BYTES_MAX, Severity, SourceFile};
+pub use documents::ClientSource;
 pub use explain::{KeyDoc, explain, keys};
 pub use locate::{ValueFinding, locate};
 pub use machine::{
-    ConfigPart, MergeError, keep_roles, machine_keys, sets_machine_limits, with_limits_table,
-    with_machine_settings,
+    ConfigPart, MergeError, RevisionLines, add_guarantees, keep_guarantees, keep_roles,
+    machine_keys, sets_machine_limits, with_limits_table, with_machine_settings,
 };
 pub use named_file::NamedFile;
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
 pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
 pub use provider_files::{InvitedRules, invited_rules, provider_files};
+pub(crate) use provider_ids::DEFAULT_SECTOR;
 pub use region_file::region_schema;
 pub use scalar::FileContent;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
@@ -121,6 +132,7 @@ pub use settings::{
 };
 pub use shared_rules::{shared_rules, with_users};
 pub use stand_in::StandInRule;
+pub use team_files::is_team_file;
 
 #[cfg(test)]
 #[path = "compile_test.rs"]

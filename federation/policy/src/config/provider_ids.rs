@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The sector of the resources that name none.
-const DEFAULT_SECTOR: &str = "default";
+pub(crate) const DEFAULT_SECTOR: &str = "default";
 
 /// Sets [`Resource::provider_ids`] of the resources that ask for them.
 pub(super) fn compile(tables: &mut Tables<'_>, report: &mut Report<'_>) {

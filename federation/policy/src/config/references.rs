@@ -18,7 +18,7 @@ use crate::{
     client::{Client, ClientId, Grant, UpstreamIds},
     conditions::Conditions,
     naming::meant,
-    region_policy::{FOREIGN_READERS_MAX, Resource},
+    region_policy::FOREIGN_READERS_MAX,
     residency::{ClaimAction, Destination},
 };
 
@@ -60,14 +60,16 @@ pub(super) fn warn_of_unused(
 /// Reports ids that are used twice. Resource ids, short names, region issuers and client ids must
 /// all differ, so that a text in `audience`, `resource`, `aud` or `iss` has only one meaning.
 fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report<'_>) {
-    let mut taken: BTreeMap<String, &'static str> = BTreeMap::new();
+    let mut taken: BTreeMap<String, (&'static str, Option<Location>)> = BTreeMap::new();
     for region in federation.regions.values() {
-        taken.insert(region.issuer.clone(), "the issuer of a region");
+        taken.insert(region.issuer.clone(), ("the issuer of a region", None));
     }
     let mut take =
         |name: &str, what: &'static str, location: &Location, report: &mut Report<'_>| {
-            if let Some(other) = taken.insert(name.to_owned(), what) {
-                let message = format!("`{name}` names {what}, but is also {other}");
+            if let Some((other, at)) = taken.insert(name.to_owned(), (what, Some(location.clone())))
+            {
+                let file = at.map(|at| report.remark_on_file(&at, location)).unwrap_or_default();
+                let message = format!("`{name}` names {what}, but is also {other}{file}");
                 report.error(location, message, None);
             }
         };
@@ -102,21 +104,18 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
 }
 
 fn check_resources(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
+    let claims = tables.claims();
     for (table, _) in &tables.resources {
         known(
             &tables.references(table.claims.items()),
-            &tables.claims(),
+            &claims,
             "is not released by any claim rule",
             report,
         );
         claim::check_layout(table.claims.items(), report);
-        known(
-            &tables.references(table.introspect_as.items()),
-            &clients,
-            "is not a client of this region",
-            report,
-        );
+        // A team could later take an id that a resource lists and no file has.
+        tables.known_clients(table.clients.items(), report);
+        tables.known_clients(table.introspect_as.items(), report);
         check_tenant(&table.tenant, tables, report);
         known_acr(table.acr.text(), tables, report);
     }
@@ -156,10 +155,12 @@ fn check_numbers<'t>(
     end: &str,
     report: &mut Report<'_>,
 ) {
-    let mut taken: BTreeMap<u32, &str> = BTreeMap::new();
+    let mut taken: BTreeMap<u32, (&str, &Location)> = BTreeMap::new();
     for (location, id, number) in numbered {
-        if let Some(other) = taken.insert(number, id).filter(|other| *other != id) {
-            let message = format!("`{id}` would be {end} together with `{other}`");
+        let earlier = taken.insert(number, (id, location));
+        if let Some((other, at)) = earlier.filter(|(other, _)| *other != id) {
+            let file = report.remark_on_file(at, location);
+            let message = format!("`{id}` would be {end} together with `{other}`{file}");
             let hint = "their ids have the same short hash: change one of them".to_owned();
             report.error(location, message, Some(hint));
         }
@@ -167,23 +168,16 @@ fn check_numbers<'t>(
 }
 
 fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let resources: Vec<&str> = tables.resources.iter().map(|(_, r)| r.id.as_str()).collect();
     for (table, client) in &tables.clients {
-        let own = tables.resources.iter().filter(|(_, r)| client.resources.contains(&r.id));
+        let own = client.resources.iter().filter_map(|id| tables.resource(id));
         let scopes: Vec<&str> = own.flat_map(|(_, r)| &r.scopes).map(String::as_str).collect();
         known(table.scopes.items(), &scopes, "is not a scope of any of its resources", report);
-        known(
-            &tables.references(table.resources.items()),
-            &resources,
-            "is not a resource of this region",
-            report,
-        );
+        tables.known_resources(table.resources.items(), report);
         check_tenant(&table.tenant, tables, report);
     }
 }
 
 fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     for (table, _) in &tables.transfers {
         known(
             &tables.references(table.claims.items()),
@@ -193,11 +187,7 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
         );
         claim::check_layout(table.claims.items(), report);
         for (id, value) in table.clients.entries() {
-            let text = value.with(id.clone());
-            if !tables.unread.contains(id) {
-                let text = std::slice::from_ref(&text);
-                known(text, &clients, "is not a client of this region", report);
-            }
+            tables.known_clients(&[value.with(id.clone())], report);
         }
         for named in table.resources.items() {
             if tables.resources.iter().any(|(_, own)| crate::url::is_same_resource(&own.id, named))
@@ -296,13 +286,19 @@ fn warn_of_unused_claims(tables: &Tables<'_>, conditions: &Conditions, report: &
 }
 
 fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
+    let resources = || tables.resources.iter().map(|(_, resource)| resource);
+    let introspecting: BTreeSet<&ClientId> = resources().flat_map(|r| &r.introspect_as).collect();
+    let representing: BTreeSet<&ClientId> = resources().flat_map(|r| &r.exchange_as).collect();
     for (table, client) in &tables.clients {
-        let asks = |r: &Resource| r.introspect_as.contains(&client.id);
         let targets = !client.resources.is_empty() || !client.transfers.is_empty();
-        let represents = tables.resources.iter().any(|(_, r)| r.exchange_as.contains(&client.id));
+        let represents = representing.contains(&client.id);
         let location = &table.id.location;
         // A gateway that only verifies tokens lists its services, unlike a client that they share.
-        let verifies = |id: &String| tables.resources.iter().any(|(_, r)| r.id == *id && asks(r));
+        let verifies = |id: &String| {
+            tables.resource(id).is_some_and(|(_, r)| r.introspect_as.contains(&client.id))
+        };
+        let has_scopes =
+            |id: &String| tables.resource(id).is_some_and(|(_, r)| !r.scopes.is_empty());
         let is_gateway = client.resources.len() > 1
             && client.transfers.is_empty()
             && client.resources.iter().all(verifies);
@@ -313,7 +309,7 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
                 message,
                 Some("write grants = [\"token-exchange\"]".to_owned()),
             );
-        } else if client.grants.is_empty() && !tables.resources.iter().any(|(_, r)| asks(r)) {
+        } else if client.grants.is_empty() && !introspecting.contains(&client.id) {
             let message = "the client has no grant, and no resource names it in `introspect_as`";
             report.warning(location, message, None);
         } else if client.grants.contains(&Grant::JwtBearer)
@@ -328,10 +324,7 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
             report.warning(location, message, None);
         } else if client.grants.contains(&Grant::ClientCredentials)
             && client.scopes.is_empty()
-            && tables
-                .resources
-                .iter()
-                .any(|(_, r)| client.resources.contains(&r.id) && !r.scopes.is_empty())
+            && client.resources.iter().any(has_scopes)
         {
             let message = "the client may use \"client-credentials\", but has no scope";
             let hint = "list the scopes that it may request in `scopes`".to_owned();

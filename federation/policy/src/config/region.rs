@@ -18,19 +18,20 @@ use super::{
     files::Files,
     folders, freshness,
     key::At,
-    listen, node,
+    listen, node, ownership,
     preset::Product,
     provider_ids, proxy, quasi, references,
     region_file::RegionFile,
     resource, roles, route,
     settings::{Listen, NodeSettings},
-    tables::Tables,
+    tables::{NameIndex, Tables},
     tiebreaker, transfer, upstream, upstream_ids, workload_checks,
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
     events::{EffectRule, EventEffect},
     federation::RegionDescription,
+    flows::claim_sources,
     region_policy::RegionPolicy,
     trust::Upstream,
     url::RemoteUrl,
@@ -51,6 +52,7 @@ pub(super) fn compile(
     claim::check_targets(&tables.rules, report);
     upstream::check_collisions(&tables.upstreams, federation, report);
     references::check(&tables, here, federation, report);
+    ownership::check(root, &tables, report);
     route::check(&tables, files.is_copy, report);
     workload_checks::check(root, &tables, report);
     check_certificates(root, &tables, report);
@@ -74,6 +76,7 @@ pub(super) fn compile(
     // These warnings are reliable only if every table was read.
     if !report.has_errors() {
         references::warn_of_unused(&tables, &conditions, report);
+        ownership::warn(&tables, report);
         call_graph::warn(&tables, report);
         references::warn_of_ambiguous_ids(&tables, report);
         quasi::check(&tables, report);
@@ -190,7 +193,9 @@ fn tables<'d>(
             client::compile(t, &root.limits, files, report)
         }),
         unread: Vec::new(),
+        index: NameIndex::default(),
     };
+    tables.index = NameIndex::new(&tables);
     for (_, client) in &mut tables.clients {
         let rules =
             tables.transfers.iter().filter(|(_, rule)| rule.clients.contains_key(&client.id));
@@ -206,13 +211,15 @@ fn tables<'d>(
     tables
 }
 
-/// Returns the names of the tables that were not compiled.
+/// Returns the names of the tables that were not compiled. `compiled` has the order of `all`.
 fn unread<T, C>(
     all: &[At<T>],
     compiled: &[(&At<T>, C)],
     name: fn(&T) -> Option<String>,
 ) -> Vec<String> {
-    let is_unread = |table: &&At<T>| compiled.iter().all(|(read, _)| !std::ptr::eq(*read, *table));
+    let mut read = compiled.iter().peekable();
+    let is_unread =
+        |table: &&At<T>| read.next_if(|(next, _)| std::ptr::eq(*next, *table)).is_none();
     all.iter().filter(is_unread).filter_map(|table| name(table)).collect()
 }
 
@@ -262,6 +269,8 @@ fn policy(
     tables: Tables<'_>,
 ) -> RegionPolicy {
     let upstreams = tables.upstreams.into_iter().flat_map(|(_, u)| u.upstreams);
+    let upstreams = upstreams.map(|u| (u.iss.clone(), u)).collect();
+    let rules: Vec<_> = tables.rules.into_iter().map(|(_, rule)| rule).collect();
     let clients = tables.clients.into_iter().map(|(_, c)| (c.id.clone(), c));
     let clients: BTreeMap<ClientId, Client> = clients.collect();
     let numbers = federation.others().chain([(here, own)]);
@@ -289,10 +298,12 @@ fn policy(
             .collect(),
         region_number: own.number,
         region_numbers: numbers.map(|(id, region)| (id.clone(), region.number)).collect(),
-        upstreams: upstreams.map(|u| (u.iss.clone(), u)).collect(),
-        rules: tables.rules.into_iter().map(|(_, rule)| rule).collect(),
+        claim_sources: Arc::new(claim_sources(&rules, &upstreams)),
+        upstreams,
+        rules,
         // The caller sets these too.
         conditions: Arc::default(),
+        field_sources: Arc::default(),
         transfers: tables.transfers.into_iter().map(|(_, t)| (t.id.clone(), t)).collect(),
         imports: tables.imports.into_iter().map(|(_, i)| (i.from.clone(), i)).collect(),
         resources: tables.resources.into_iter().map(|(_, r)| (r.id.clone(), r)).collect(),
@@ -305,7 +316,6 @@ fn policy(
         digest: [0; 32],
         federation_digest: [0; 32],
         values: Arc::default(),
-        node_permits: Arc::default(),
     }
 }
 

@@ -16,12 +16,14 @@ use super::{
     freshness::RevocationTable,
     key::{Key, List, Map, Required},
     listen::ListenTable,
+    never::NeverTable,
     node::{AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
     proxy::ProxyTable,
     resource::ResourceTable,
     roles::Granted,
     schema::{Field, Mark, Scope, derive, fields},
     stand_in::StandInTable,
+    team_table::TeamsTable,
     transfer::{ImportTable, TransferTable},
     upstream_table::UpstreamTable,
 };
@@ -96,6 +98,9 @@ pub(super) struct RegionFile {
     /// A rule that allows users' claims to be sent to one destination outside this region. Without
     /// a rule, nothing is sent.
     pub(super) transfer: Key<List<TransferTable>>,
+    /// A guarantee that some claims never leave some jurisdictions. A change that would break it is refused,
+    /// a rollback keeps it, and weakening it needs `exequatur config weaken` by the role `privacy`.
+    pub(super) never: Key<List<NeverTable>>,
     /// What this region accepts in border grants of another region. Without a rule, it refuses
     /// them.
     #[schemars(transform = Mark::InCopy)]
@@ -107,6 +112,9 @@ pub(super) struct RegionFile {
     /// region.
     #[schemars(transform = Mark::InCopy)]
     pub(super) client: Key<List<ClientTable>>,
+    /// A folder in which each team has a file of its own for its clients and resources. A revision
+    /// contains these files.
+    pub(super) teams: Key<TeamsTable>,
     /// Another region whose users, clients and services this region serves while the other is out
     /// of service.
     #[schemars(transform = Scope::Operational)]

@@ -61,6 +61,11 @@ pub(super) struct ResourceTable {
     pub(super) authorization_details: Key<Map<Map<List<String>>>>,
     /// Claims that its tokens contain, by their names in this region. None by default.
     pub(super) claims: Key<List<String>>,
+    /// Clients that may get its tokens. A client of another file gets none without this, neither by
+    /// `resources` nor by a route or a call. A client of the region file or of the same file needs no
+    /// entry in its `resources` then, unless it has the grant "client-credentials". None by default.
+    #[schemars(transform = Mark::NotInCopy)]
+    pub(super) clients: Key<List<String>>,
     /// Clients that may introspect its tokens.
     pub(super) introspect_as: Key<List<String>>,
     /// Clients that represent the service. They may exchange its tokens for tokens of the services
@@ -70,7 +75,7 @@ pub(super) struct ResourceTable {
     /// have four calls after the first service. None by default.
     pub(super) calls: Key<List<CallTable>>,
     /// Other regions that may introspect its tokens; at most 4. They return only members of the
-    /// protocol, never claims. None by default.
+    /// protocol. They can read the token, so one with `claims` must be "wrapped". None by default.
     #[schemars(transform = Mark::NotInCopy)]
     pub(super) introspect_in: Key<List<String>>,
     /// Services of the same sector get the same `sub` for a person. Services of different sectors
@@ -265,6 +270,14 @@ fn form(
 ) -> TokenForm {
     let chosen = table.token.at();
     let form = table.token.cloned().unwrap_or_default();
+    // No `[[transfer]]` and no legal basis would cover these claims.
+    if form == TokenForm::Jwt && !no_readers_abroad && !table.claims.items().is_empty() {
+        let message =
+            "other regions would read the user's claims in the tokens that they introspect";
+        let hint = "write token = \"wrapped\", or remove `introspect_in` and send the claims by a \
+                    `[[transfer]]`";
+        report.error(&table.introspect_in.location, message, Some(hint.to_owned()));
+    }
     let Some(chosen) = chosen.filter(|_| form != TokenForm::Jwt) else { return form };
     if no_readers {
         let message =

@@ -39,7 +39,7 @@ pub(super) struct RouteTable {
     service: Key<String>,
     /// The `id` or `audience` of the service's `[[resource]]`, whose `introspect_as` must name the
     /// client. Several routes may share one. With `border`, it is the `id` in the other region.
-    resource: Required<String>,
+    pub(super) resource: Required<String>,
     /// Scopes that a token needs, all of them. None by default.
     scopes: Key<List<String>>,
     /// Roles that a token needs, all of them: values of `roles`, or else of `realm_access.roles`. None by
@@ -55,7 +55,7 @@ pub(super) struct RouteTable {
     oauth2_proxy: Key<OAuth2ProxyTable>,
     /// For a service of another region, which gets a token of that region. A `[[transfer]]` must allow the
     /// client to cross that border.
-    border: Key<BorderTable>,
+    pub(super) border: Key<BorderTable>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -67,7 +67,7 @@ struct OAuth2ProxyTable {
 
 // A stand-in serves no border. It needs only the region, which is part of the route's name.
 #[derive(Deserialize, JsonSchema)]
-struct BorderTable {
+pub(super) struct BorderTable {
     /// The region of the service.
     to: Required<String>,
     /// One of the `purposes` of the `[[transfer]]`.
@@ -196,11 +196,10 @@ pub(super) fn check(tables: &Tables<'_>, is_copy: bool, report: &mut Report<'_>)
 
 fn check_local(table: &RouteTable, client: &Client, tables: &Tables<'_>, report: &mut Report<'_>) {
     let Some(name) = table.resource.as_str() else { return };
-    let resources = || tables.resources.iter().map(|(_, resource)| resource);
-    if let Some(resource) = resources().find(|resource| names(resource).contains(&name)) {
+    if let Some((_, resource)) = tables.resource_named(name) {
         check_resource(table, client, resource, report);
     } else if tables.unread.is_empty() {
-        let known: Vec<&str> = resources().flat_map(names).collect();
+        let known: Vec<&str> = tables.resources.iter().flat_map(|(_, r)| names(r)).collect();
         let message = format!("`{name}` is not a resource of this region");
         report.error(&table.resource.location, message, meant(name, &known));
     }

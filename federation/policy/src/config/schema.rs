@@ -244,13 +244,18 @@ impl Kind {
     }
 }
 
-/// Returns every key with its path, such as `client[].auth.subject`. A table precedes its keys.
+/// Returns every key with its path, such as `client[].auth.subject`. A table precedes its keys. `NAME`
+/// stands for an arbitrary key, as in `region.stand_ins.NAME.owner`.
 pub(super) fn paths<'f>(fields: &'f [Field], prefix: &str) -> Vec<(String, &'f Field)> {
     let mut all = Vec::new();
     for field in fields {
         let brackets = if field.kind.tables().is_some() { "[]" } else { "" };
         let path = format!("{prefix}{}{brackets}", field.name);
-        let inner = paths(field.kind.item().table().unwrap_or_default(), &format!("{path}."));
+        let inner = if let Kind::Map(value) = &field.kind {
+            paths(value.table().unwrap_or_default(), &format!("{path}.NAME."))
+        } else {
+            paths(field.kind.item().table().unwrap_or_default(), &format!("{path}."))
+        };
         all.push((path, field));
         all.extend(inner);
     }

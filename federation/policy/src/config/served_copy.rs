@@ -86,6 +86,9 @@ impl CompiledConfig {
             keyless_providers: Vec::new(),
         };
         served.policy.failover_after = terms.failover_after.map(Ttl::from_seconds);
+        if let Some(stand_in) = &mut served.policy.serving_stand_in {
+            stand_in.until = terms.end();
+        }
         served.restrict_providers(rule, terms);
         served.restrict_clients(terms);
         served.restrict_resources(terms);

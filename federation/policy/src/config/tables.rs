@@ -1,5 +1,7 @@
 //! The compiled tables of a region's file, for the checks that compare several of them.
 
+use std::collections::BTreeMap;
+
 use super::{
     claim::ClaimTable,
     client::ClientTable,
@@ -27,9 +29,70 @@ pub(super) struct Tables<'d> {
     pub(super) clients: Vec<(&'d At<ClientTable>, Client)>,
     /// The ids and claims of tables with errors. References to them cause no further finding.
     pub(super) unread: Vec<String>,
+    pub(super) index: NameIndex,
 }
 
-impl Tables<'_> {
+/// The positions of tables by their names. Searches would take quadratic time in a large region.
+#[derive(Default)]
+pub(super) struct NameIndex {
+    resources: BTreeMap<String, usize>,
+    audiences: BTreeMap<String, usize>,
+    clients: BTreeMap<String, usize>,
+}
+
+impl NameIndex {
+    /// Of tables with the same name, which is an error, the first is found.
+    pub(super) fn new(tables: &Tables<'_>) -> Self {
+        let mut index = Self::default();
+        for (position, (_, resource)) in tables.resources.iter().enumerate().rev() {
+            index.resources.insert(resource.id.clone(), position);
+            index.audiences.extend(resource.audience.clone().map(|name| (name, position)));
+        }
+        for (position, (_, client)) in tables.clients.iter().enumerate().rev() {
+            index.clients.insert(client.id.to_string(), position);
+        }
+        index
+    }
+}
+
+impl<'d> Tables<'d> {
+    /// Returns the resource with this `id`.
+    pub(super) fn resource(&self, id: &str) -> Option<&(&'d At<ResourceTable>, Resource)> {
+        self.resources.get(*self.index.resources.get(id)?)
+    }
+
+    /// Returns the resource with this `id` or `audience`.
+    pub(super) fn resource_named(&self, name: &str) -> Option<&(&'d At<ResourceTable>, Resource)> {
+        self.resource(name).or_else(|| self.resources.get(*self.index.audiences.get(name)?))
+    }
+
+    pub(super) fn client(&self, id: &str) -> Option<&(&'d At<ClientTable>, Client)> {
+        self.clients.get(*self.index.clients.get(id)?)
+    }
+
+    /// Reports each text that is not the id of a client.
+    pub(super) fn known_clients(&self, texts: &[At<String>], report: &mut Report<'_>) {
+        self.known_in(texts, &self.index.clients, "is not a client of this region", report);
+    }
+
+    /// Reports each text that is not the id of a resource.
+    pub(super) fn known_resources(&self, texts: &[At<String>], report: &mut Report<'_>) {
+        self.known_in(texts, &self.index.resources, "is not a resource of this region", report);
+    }
+
+    fn known_in(
+        &self,
+        texts: &[At<String>],
+        ids: &BTreeMap<String, usize>,
+        problem: &str,
+        report: &mut Report<'_>,
+    ) {
+        if texts.iter().any(|text| !ids.contains_key(&text.value)) {
+            let all: Vec<&str> = ids.keys().map(String::as_str).collect();
+            known(&self.references(texts), &all, problem, report);
+        }
+    }
+
     pub(super) fn takes_identity_assertions(&self) -> bool {
         self.upstreams.iter().any(|(table, _)| table.identity_assertions.is_true())
     }

@@ -1,14 +1,15 @@
 //! `[[transfer]]` and `[[import]]`: the data that a region sends to other regions, and the data
 //! that it accepts from them.
 
-use exequatur_core::region::RegionId;
+use exequatur_core::region::{Jurisdiction, RegionId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
-    federation::Federation,
+    federation::{Federation, parsed},
     key::{At, Key, List, Map, Required},
+    legal_basis::LegalBasisTable,
     scalar::{Day, Name, Period},
     schema::Mark,
     uri,
@@ -33,6 +34,9 @@ pub(super) struct TransferTable {
     /// that accepts identity assertions (ID-JAG).
     #[schemars(transform = Mark::Label)]
     pub(super) to: Required<String>,
+    /// For a server outside the federation: its jurisdiction. Without it, the transfer breaks every
+    /// `[[never]]`.
+    pub(super) jurisdiction: Key<String>,
     /// Clients that may use the rule. Maps the client's id in this region to the client's id at the
     /// destination.
     pub(super) clients: Required<Map<String>>,
@@ -52,14 +56,6 @@ pub(super) struct TransferTable {
     pub(super) limits: Required<TransferLimitsTable>,
     /// The role that is responsible for the rule. Never a person's name.
     pub(super) owner: Required<Name>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct LegalBasisTable {
-    /// The legal basis. It may be sent to other regions.
-    pub(super) code: Required<LegalBasisCode>,
-    /// Free text for this region's register. It is never sent to other regions.
-    pub(super) note: Key<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -127,7 +123,8 @@ pub(super) fn compile(
     let clients = table.clients.entries();
     let clients =
         clients.map(|(ours, theirs)| (ClientId::new(ours), ClientId::new(theirs))).collect();
-    let legal_basis = legal_basis(table, here, to.as_ref(), federation, report);
+    let there = jurisdiction(table, to.as_ref(), federation, report);
+    let legal_basis = legal_basis(table, here, there.as_ref(), federation, report);
     let limits = limits(table, report);
     Some(TransferRule {
         id: id(table)?,
@@ -198,26 +195,38 @@ pub(super) fn compile_import(
     })
 }
 
+/// Returns the jurisdiction of the destination, if it is known.
+fn jurisdiction(
+    table: &At<TransferTable>,
+    to: Option<&Destination>,
+    federation: &Federation,
+    report: &mut Report<'_>,
+) -> Option<Jurisdiction> {
+    let Some(region) = to?.region() else {
+        return parsed(table.jurisdiction.at()?, Jurisdiction::new, report);
+    };
+    if table.jurisdiction.is_set {
+        let message = "`jurisdiction` is only for servers outside the federation";
+        let hint = "remove it: the federation document has the jurisdiction of a region".to_owned();
+        report.error(&table.jurisdiction.location, message, Some(hint));
+    }
+    Some(federation.regions.get(region)?.jurisdiction.clone())
+}
+
 fn legal_basis(
     table: &At<TransferTable>,
     here: Option<&RegionId>,
-    to: Option<&Destination>,
+    there: Option<&Jurisdiction>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<LegalBasis> {
     let basis = table.legal_basis.at()?;
     let code = basis.code.at()?;
-    let jurisdiction = |region: Option<&RegionId>| {
-        region.and_then(|r| federation.regions.get(r)).map(|r| r.jurisdiction.clone())
-    };
-    // The jurisdiction of a server outside the federation is unknown.
-    let region = to.and_then(Destination::region);
-    if code.value == LegalBasisCode::SameJurisdiction
-        && jurisdiction(region).is_some()
-        && jurisdiction(here) != jurisdiction(region)
-    {
-        let message = "the two regions are in different jurisdictions";
-        report.error(&code.location, message, None);
+    let own = here.and_then(|here| federation.regions.get(here)).map(|own| &own.jurisdiction);
+    if code.value == LegalBasisCode::SameJurisdiction && there.is_some() && own != there {
+        let message = "the region and the destination are in different jurisdictions";
+        let hint = "write another `code` in `legal_basis` than \"same-jurisdiction\", or remove the transfer";
+        report.error(&code.location, message, Some(hint.to_owned()));
     }
     Some(LegalBasis { code: code.value, note: basis.note.string() })
 }

@@ -167,6 +167,7 @@ fn template(
         name: table.name.string()?,
         iss: String::new(),
         issuer: String::new(),
+        declared_issuer: table.issuer.string().unwrap_or_default(),
         aliases: Vec::new(),
         tenant: None,
         algorithms: if listed.is_empty() { preset.algorithms } else { listed },

@@ -1,7 +1,10 @@
 //! The values of a configuration by key, for comparisons. The schema drives the walk, so no key can
 //! be missed. Defaults are values. Comments, notation and the order of tables with an id are not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use exequatur_core::time::Ttl;
 use exequatur_verify::jose::sha256;
@@ -15,16 +18,17 @@ use super::{
     periods::period_text,
     region_file::REGION,
     scalar::Format,
-    schema::{Field, Kind, Mark},
+    schema::{Field, Kind, Mark, paths},
 };
-use crate::values::{ConfigValues, fingerprint};
+use crate::values::{ChangedValue, ConfigValues, fingerprint};
 
 impl ConfigValues {
-    /// Returns the values of one file that has passed the check, without the files that it names.
+    /// Returns the values of one file that has passed the check, without the files that it names, and so
+    /// without those of teams.
     #[must_use]
     pub fn from_file(text: &str) -> Self {
         let mut values = Self::default();
-        values.add_document(text);
+        values.add_table(DeTable::parse_recoverable(text).0.get_ref());
         values
     }
 
@@ -48,6 +52,33 @@ impl ConfigValues {
         sha256(lines.as_bytes())
     }
 
+    /// Returns the keys whose values differ in two lists: those that have their default in a table such as
+    /// `[[client]]` that only one side has, and all others.
+    pub(crate) fn compare_with_defaults_apart(
+        &self,
+        new: &Self,
+    ) -> (Vec<ChangedValue>, Vec<ChangedValue>) {
+        let defaults: BTreeMap<String, String> = (paths(&REGION, "").into_iter())
+            .filter(|(_, field)| field.kind.table().is_none())
+            .filter_map(|(path, field)| Some((path, default_text(field.default.as_ref()?, field))))
+            .collect();
+        self.compare(new).into_iter().partition(|changed| {
+            let (value, other) = match (&changed.old, &changed.new) {
+                (None, Some(value)) => (value, self),
+                (Some(value), None) => (value, new),
+                (None, None) | (Some(_), Some(_)) => return false,
+            };
+            in_schema(&changed.key).is_some_and(|(path, table)| {
+                defaults.get(&path) == Some(value) && !other.has_table(table)
+            })
+        })
+    }
+
+    fn has_table(&self, table: &str) -> bool {
+        let mut later = self.0.range::<str, _>((Bound::Included(table), Bound::Unbounded));
+        later.next().is_some_and(|(key, _)| key.starts_with(table))
+    }
+
     /// Returns the keys of a revision that differ, and that cannot apply to a share of the subjects.
     #[must_use]
     pub fn unshareable_changes(&self, new: &Self) -> Vec<String> {
@@ -57,12 +88,40 @@ impl ConfigValues {
         keys.filter(|key| !is_rule(key, &files)).collect()
     }
 
-    /// Adds the keys of a file that has passed the check. Returns the files that it names for the node.
-    pub(super) fn add_document(&mut self, text: &str) -> Vec<NamedFile> {
+    /// Adds the keys of a parsed file. Returns the files that it names for the node.
+    pub(super) fn add_table(&mut self, table: &DeTable<'_>) -> Vec<NamedFile> {
         let mut walk = Walk { values: &mut self.0, files: Vec::new() };
-        walk.table("", DeTable::parse_recoverable(text).0.get_ref(), &REGION);
+        walk.table("", table, &REGION);
         walk.files
     }
+}
+
+/// Returns the path that a key has in the schema, such as `client[].acts_as`, and its innermost table of an
+/// array, such as `client["job"]`. Returns `None` for a key outside of such a table.
+fn in_schema(key: &str) -> Option<(String, &str)> {
+    let mut path = String::new();
+    let mut table = None;
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for (at, character) in key.char_indices() {
+        let was_outside = depth == 0;
+        match character {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' => is_quoted = !is_quoted,
+            '[' if !is_quoted => depth += 1,
+            ']' if !is_quoted => {
+                depth = depth.saturating_sub(1);
+                table = key.get(..=at);
+            }
+            _ => {}
+        }
+        if was_outside || depth == 0 {
+            path.push(character);
+        }
+    }
+    Some((path, table?))
 }
 
 /// Returns whether a key belongs to a claim rule or a condition, or lists the claims of a resource.

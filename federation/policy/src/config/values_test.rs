@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    change::Summary,
+    change::Difference,
     config::{
         CompiledConfig, FileContent, SourceFile, compile, keys,
         region_file::REGION,
@@ -17,9 +17,7 @@ const HASH: &str = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 fn changes(old: &str, new: &str) -> Vec<ChangedValue> {
     let [old, new] = [old, new].map(|text| {
         assert!(DeTable::parse(text).is_ok(), "{text}");
-        let mut values = ConfigValues::default();
-        values.add_document(text);
-        values
+        ConfigValues::from_file(text)
     });
     old.compare(&new)
 }
@@ -43,7 +41,9 @@ fn pairs(path: &str, kind: &Kind) -> Vec<(String, [String; 2])> {
         Kind::Integer(..) => plain(["2", "3"]),
         Kind::Either(kinds) => kinds.iter().flat_map(|kind| pairs(path, kind)).collect(),
         Kind::List(item) => wrapped(pairs(path, item), |value| format!("[{value}]")),
-        Kind::Map(item) => wrapped(pairs(path, item), |value| format!("{{ x = {value} }}")),
+        Kind::Map(item) => {
+            wrapped(pairs(&format!("{path}.NAME"), item), |value| format!("{{ NAME = {value} }}"))
+        }
         Kind::Table(fields) => {
             wrapped(lines(&format!("{path}."), fields), |line| format!("{{ {line} }}"))
         }
@@ -70,7 +70,7 @@ fn each_key_of_the_schema_is_named_if_it_is_changed_added_or_removed() {
     for (path, [one, two]) in lines("", &REGION) {
         let names = |old: &str, new: &str| {
             let mut found = changes(old, new).into_iter();
-            found.any(|change| plain(&change.key).trim_end_matches(".x") == path)
+            found.any(|change| plain(&change.key) == path)
         };
         assert!(names(&one, &two), "{one} -> {two}");
         // One of the values may be the default.
@@ -165,9 +165,9 @@ fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
 
 #[test]
 fn each_file_of_the_schema_is_named_if_its_content_changes() {
-    let summary = |changed| Summary::new(&with_all_files(changed, true).policy);
-    let old = summary("");
-    assert!(old.difference(&summary("")).is_empty());
+    let old = with_all_files("", true);
+    let difference = |changed| Difference::between(Some(&old), &with_all_files(changed, true));
+    assert!(difference("").is_empty());
     for (path, field) in paths(&REGION, "") {
         let compared = [Format::PolicyFile, Format::File(FileContent::Authorities)];
         if !field.kind.format().is_some_and(|format| compared.contains(&format)) {
@@ -177,7 +177,7 @@ fn each_file_of_the_schema_is_named_if_its_content_changes() {
             "condition[].file" => "cedar",
             _ => &field.name,
         };
-        let changed = old.difference(&summary(file)).changed;
+        let changed = difference(file).changed;
         assert!(!changed.is_empty(), "{path}");
         assert!(
             changed.iter().all(|change| change.key.contains(&format!("{file:?}"))),
@@ -188,12 +188,29 @@ fn each_file_of_the_schema_is_named_if_its_content_changes() {
 
 #[test]
 fn an_unreadable_file_is_never_unchanged() {
-    let [readable, unreadable] = [true, false]
-        .map(|is_readable| Summary::new(&with_all_files("ca_file", is_readable).policy));
-    assert_eq!(readable.difference(&unreadable).changed.len(), 1);
-    let difference = unreadable.difference(&unreadable);
+    let [readable, unreadable] =
+        [true, false].map(|is_readable| with_all_files("ca_file", is_readable));
+    assert_eq!(Difference::between(Some(&readable), &unreadable).changed.len(), 1);
+    let difference = Difference::between(Some(&unreadable), &unreadable);
     assert!(!difference.is_empty() && difference.changed.is_empty());
     assert_eq!(difference.unreadable, ["content of ca_file \"ca_file\""]);
+}
+
+#[test]
+fn a_name_in_a_key_cannot_pass_for_its_path() {
+    for (key, expected) in [
+        (r#"client["a"].acts_as"#, Some(("client[].acts_as", r#"client["a"]"#))),
+        (r#"client["a\"].b"].id"#, Some(("client[].id", r#"client["a\"].b"]"#))),
+        (r#"claim[["/a", "/b"]].to"#, Some(("claim[].to", r#"claim[["/a", "/b"]]"#))),
+        (
+            r#"client["a"].route[#1].swap"#,
+            Some(("client[].route[].swap", r#"client["a"].route[#1]"#)),
+        ),
+        (r#"roles."a[]""#, None),
+    ] {
+        let expected = expected.map(|(path, table)| (path.to_owned(), table));
+        assert_eq!(in_schema(key), expected, "{key}");
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Checks the clients that authenticate with a token of an `[[upstream]]` against the providers, and
 //! against each other.
 
+use std::collections::BTreeMap;
+
 use super::{
     diagnostic::{Location, Report},
     key::At,
@@ -21,7 +23,8 @@ use crate::{
 pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
     let names = root.upstream_names();
     let issuer = root.region.at().and_then(|region| region.issuer.text());
-    let mut known: Vec<(&Client, &Workload)> = Vec::new();
+    // The earlier clients by their exact subject, if they have one. Two different ones never overlap.
+    let mut known: BTreeMap<Option<&str>, Vec<(&Client, &Workload, &Location)>> = BTreeMap::new();
     for (table, client) in &tables.clients {
         let Some(workload) = client.workload() else { continue };
         let location = &table.auth.location;
@@ -51,14 +54,27 @@ pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Rep
                         issuer, or one of `client_assertion.audience`: use another value there";
             report.warning(location, message, Some(hint.to_owned()));
         }
-        if let Some((other, _)) = known.iter().find(|(_, other)| share_tokens(workload, other)) {
-            let message =
-                format!("the same tokens would authenticate `{}` and `{}`", other.id, client.id);
+        let exact = match &workload.subject {
+            WorkloadSubject::Exact(subject) => Some(subject.as_str()),
+            WorkloadSubject::Any | WorkloadSubject::Prefix(_) => None,
+        };
+        let rivals: Vec<_> = match exact {
+            Some(_) => known.get(&exact).into_iter().chain(known.get(&None)).collect(),
+            None => known.values().collect(),
+        };
+        let rival =
+            rivals.into_iter().flatten().find(|(_, other, _)| share_tokens(workload, other));
+        if let Some((other, _, at)) = rival {
+            let file = report.remark_on_file(at, location);
+            let message = format!(
+                "the same tokens would authenticate `{}`{file} and `{}`",
+                other.id, client.id
+            );
             let hint = "give the clients different subjects, or different values of the same member \
                         in `required_claims`";
             report.error(location, message, Some(hint.to_owned()));
         }
-        known.push((client, workload));
+        known.entry(exact).or_default().push((client, workload, location));
     }
 }
 

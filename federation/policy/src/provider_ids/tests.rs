@@ -221,7 +221,7 @@ fn the_last_day_is_announced_and_its_warning_stays() {
 #[test]
 fn a_plan_says_what_each_step_gives_up() {
     let sentences = |lines: &str| -> String {
-        permits(&compiled(lines).policy).into_iter().map(|permit| permit.text).collect()
+        permits(&compiled(lines).policy, None).into_iter().map(|permit| permit.text).collect()
     };
     assert!(!sentences("").contains("the ids that its users have"));
     assert!(sentences(KEEP).contains("https://login.example in place of pseudonyms, and can link"));

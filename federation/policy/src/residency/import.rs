@@ -127,7 +127,7 @@ impl ImportRule {
             ];
             let Some((_, unmet)) = checks.into_iter().find(|(is_met, _)| !is_met) else {
                 return Ok(AcceptedTransfer {
-                    claims: &self.claims & &terms.claims,
+                    claims: &self.claims & &terms.claims.names().cloned().collect::<BTreeSet<_>>(),
                     scopes: &self.scopes & &terms.scopes,
                     until: grant.until.min(longest).min(terms.expires),
                 });

@@ -194,6 +194,12 @@ impl LegalBasisCode {
         Self::SameJurisdiction,
     ];
 
+    /// Returns the code that [`Self::as_str`] writes as `name`, if there is one.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|code| code.as_str() == name)
+    }
+
     /// Returns the code in files and registers.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

@@ -2,13 +2,24 @@
 //!
 //! A `deployer` may change clients and rules. Some keys would give a deployer more than that role has,
 //! so only an `admin` may change them. The node checks this for every revision and every candidate.
+//!
+//! No author may break a guarantee. To weaken one, every author needs a [`WeakeningConsent`].
 
-use exequatur_core::time::Ttl;
+use exequatur_core::time::{Ttl, UnixTime};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     config::CompiledConfig,
-    operator::{Permission, Roles},
+    content::Fingerprint,
+    flows::FlowPath,
+    guarantee::{Breach, new_breaches},
+    operator::{Operator, Permission, Roles},
 };
+
+/// The time for which a consent waits for its revision. It is long enough for a review, and a consent that
+/// was forgotten does not stay open.
+const CONSENT_LIFETIME: Ttl = Ttl::from_seconds(7 * 86_400);
 
 /// The party that makes a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +61,107 @@ pub enum AuthorRefusal {
          `admin` must run `exequatur apply`"
     )]
     GrantByWatch,
+    #[error("{breach}{}: {remedy}", describe_further(*.further))]
+    Breaks { breach: String, further: usize, remedy: String },
+    #[error(
+        "this weakens a guarantee, and no consent covers exactly this change: {weakening}{}",
+        describe_further(*.further)
+    )]
+    Weakens { weakening: String, further: usize },
+    #[error(
+        "you have consented to this weakening yourself, so another operator with the role `deployer` must \
+         apply it"
+    )]
+    OwnConsent,
+}
+
+/// The consent of an operator with the role `privacy` to the ways in which one revision weakens guarantees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WeakeningConsent {
+    /// The digest of the sentences that the operator has read.
+    pub weakenings: Fingerprint,
+    /// The number of the revision that may use it. The ledger remembers the numbers of revisions, so a
+    /// restored database does not make a used consent valid again.
+    pub revision: u64,
+    /// The operator's SAN URI, or `unix:<uid>`.
+    pub account: String,
+    /// The operator's name in the audit log.
+    pub operator: String,
+    /// The time at which it was given.
+    pub at: UnixTime,
+}
+
+fn describe_further(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more)") }
+}
+
+fn refuse_breaches(breaches: &[&Breach]) -> Result<(), AuthorRefusal> {
+    let [first, further @ ..] = breaches else { return Ok(()) };
+    Err(AuthorRefusal::Breaks {
+        breach: first.to_string(),
+        further: further.len(),
+        remedy: first.remedy(),
+    })
+}
+
+impl WeakeningConsent {
+    /// Creates the consent to these [weakenings](crate::guarantee::weakenings) in the revision with this
+    /// number.
+    #[must_use]
+    pub fn new(weakenings: &[String], revision: u64, operator: &Operator, at: UnixTime) -> Self {
+        Self {
+            weakenings: Fingerprint::of_json(&weakenings),
+            revision,
+            account: operator.account().to_owned(),
+            operator: operator.name().to_owned(),
+            at,
+        }
+    }
+
+    /// Returns the time at which it ends if no revision is made.
+    #[must_use]
+    pub const fn expires_at(&self) -> UnixTime {
+        self.at.plus(CONSENT_LIFETIME)
+    }
+
+    /// Returns whether the revision with the number `next` can use it at `now`.
+    #[must_use]
+    pub fn is_open(&self, next: u64, now: UnixTime) -> bool {
+        self.revision == next && now < self.expires_at()
+    }
+
+    /// Returns whether it was given to exactly these weakenings. A part of them is not covered, because one
+    /// may have been acceptable only together with another.
+    #[must_use]
+    pub fn covers(&self, weakenings: &[String]) -> bool {
+        self.weakenings == Fingerprint::of_json(&weakenings)
+    }
+}
+
+impl Author<'_> {
+    /// Checks that the author may make a change with these [weakenings](crate::guarantee::weakenings).
+    /// `consent` is the one that is [open](WeakeningConsent::is_open), if there is one.
+    ///
+    /// # Errors
+    /// [`AuthorRefusal::Weakens`] or [`AuthorRefusal::OwnConsent`].
+    pub fn check_weakenings(
+        self,
+        weakenings: &[String],
+        consent: Option<&WeakeningConsent>,
+    ) -> Result<(), AuthorRefusal> {
+        let [first, further @ ..] = weakenings else { return Ok(()) };
+        let Some(consent) = consent.filter(|consent| consent.covers(weakenings)) else {
+            return Err(AuthorRefusal::Weakens {
+                weakening: first.clone(),
+                further: further.len(),
+            });
+        };
+        match self {
+            Self::Certified(uri) if uri == consent.account => Err(AuthorRefusal::OwnConsent),
+            // Whoever has the machine can give any name, so a second one would prove nothing.
+            Self::Certified(_) | Self::Socket | Self::Watch => Ok(()),
+        }
+    }
 }
 
 /// A change from the configuration in force to the next one. Both have the settings of one machine.
@@ -71,6 +183,27 @@ impl Succession<'_> {
             return Err(AuthorRefusal::DropsRoles);
         }
         Ok(())
+    }
+
+    /// Checks that the change breaks no guarantee. It may keep a breach whose path is closed already.
+    ///
+    /// # Errors
+    /// [`AuthorRefusal::Breaks`].
+    pub fn check_breaches(self) -> Result<(), AuthorRefusal> {
+        refuse_breaches(&new_breaches(self.old, self.new))
+    }
+
+    /// Checks the same for the files of a new region. They may name a region whose jurisdiction is unknown
+    /// because it has not joined yet. That path stays closed until it has.
+    ///
+    /// # Errors
+    /// [`AuthorRefusal::Breaks`].
+    pub fn check_first_breaches(first: &CompiledConfig) -> Result<(), AuthorRefusal> {
+        let is_certain = |breach: &&Breach| {
+            breach.flow.receiver.jurisdiction.is_some()
+                || breach.flow.path == FlowPath::IdentityAssertion
+        };
+        refuse_breaches(&Vec::from_iter(first.breaches.iter().filter(is_certain)))
     }
 
     /// Returns the keys that change, and that only an `admin` may change.
@@ -169,6 +302,96 @@ client_ca = "ca"
 
     fn needs_admin(key: &str) -> Result<(), AuthorRefusal> {
         Err(NeedsAdmin(vec![format!("`{key}`")]))
+    }
+
+    /// Returns a guarantee for `/email`, and a rule that keeps that claim.
+    fn guarded(tables: &str) -> CompiledConfig {
+        with(&format!(
+            "[[upstream]]\nname = 'global'\npreset = 'keycloak'\n\
+             issuer = 'https://login.example.com/realms/global'\naudience = ['https://exequatur.example']\n\
+             home_region = {{ from = '/region', values = ['eu'] }}\n\
+             [[claim]]\nfrom = '/email'\nclass = 'contact'\naction = 'keep'\n\
+             [[resource]]\nid = 'https://api.example'\nclaims = ['email']\n\
+             [[client]]\nid = 'gateway'\ngrants = ['token-exchange']\nresources = ['https://api.example']\n\
+             auth.secret_sha256 = ['sha256:{}:{}']\n\
+             [[never]]\nclaims = ['/email']\noutside = ['EU']\n{tables}",
+            "A".repeat(22),
+            "A".repeat(43),
+        ))
+    }
+
+    /// Returns a transfer of `email`. `to` has the lines that name its destination.
+    fn transfer(id: &str, to: &str) -> String {
+        format!(
+            "[[transfer]]\nid = '{id}'\n{to}\nclients.gateway = 'ours'\npurposes = ['{id}']\n\
+             legal_basis.code = 'contract'\nclaims = ['email']\nlimits.expires = 2099-12-31\n\
+             owner = 'privacy-office'\n"
+        )
+    }
+
+    #[test]
+    fn a_change_adds_no_breach_but_may_keep_one() {
+        let to = |id| transfer(id, &format!("to = 'https://{id}.example'\njurisdiction = 'US'"));
+        let judge = |old: &str, new: &str| {
+            Succession { old: &guarded(old), new: &guarded(new) }.check_breaches()
+        };
+        let both = to("one") + &to("two");
+        let refusal = judge("", &both).unwrap_err().to_string();
+        for words in ["`/email`", "https://one.example (US)", "(and 1 more)", "do not send `email`"]
+        {
+            assert!(refusal.contains(words), "{words}: {refusal}");
+        }
+        assert!(matches!(judge(&to("one"), &both), Err(Breaks { further: 0, .. })));
+        assert_eq!(judge(&both, &to("two")), Ok(()));
+    }
+
+    #[test]
+    fn a_new_region_breaks_no_guarantee_but_may_name_a_region_that_has_not_joined() {
+        let judge = |to: &str| Succession::check_first_breaches(&guarded(&transfer("out", to)));
+        assert_eq!(judge("to = 'eu-west'"), Ok(()));
+        for to in ["to = 'https://a.example'", "to = 'https://a.example'\njurisdiction = 'US'"] {
+            assert!(matches!(judge(to), Err(Breaks { .. })), "{to}");
+        }
+    }
+
+    fn consent_of(uri: &str, weakenings: &[String]) -> WeakeningConsent {
+        let operator = with(ROLES).settings.effective_roles().certified(&[uri]).unwrap();
+        WeakeningConsent::new(weakenings, 5, &operator, UnixTime::from_seconds(1_000))
+    }
+
+    #[test]
+    fn every_author_needs_a_consent_to_exactly_the_weakenings() {
+        let all = ["first", "second", "third"].map(str::to_owned);
+        let consent = consent_of("spiffe://x/lead", &all[..2]);
+        for author in [Author::Socket, Author::Watch, CI] {
+            assert_eq!(author.check_weakenings(&[], None), Ok(()));
+            assert_eq!(author.check_weakenings(&all[..2], Some(&consent)), Ok(()));
+            let unasked = Err(Weakens { weakening: "first".to_owned(), further: 1 });
+            assert_eq!(author.check_weakenings(&all[..2], None), unasked);
+            for other in [&all[..1], &all[1..], &all[..]] {
+                let judged = author.check_weakenings(other, Some(&consent));
+                assert!(matches!(judged, Err(Weakens { .. })), "{other:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_on_the_socket_one_operator_consents_and_applies() {
+        let weakenings = ["one".to_owned()];
+        let own = consent_of("spiffe://x/lead", &weakenings);
+        assert_eq!(LEAD.check_weakenings(&weakenings, Some(&own)), Err(OwnConsent));
+        let root = Operator::local(0, 0).unwrap();
+        let local = WeakeningConsent::new(&weakenings, 5, &root, UnixTime::default());
+        assert_eq!(Author::Socket.check_weakenings(&weakenings, Some(&local)), Ok(()));
+    }
+
+    #[test]
+    fn a_consent_is_for_one_revision_and_seven_days() {
+        let consent = consent_of("spiffe://x/lead", &["one".to_owned()]);
+        let after = |seconds: u64| UnixTime::from_seconds(1_000 + seconds);
+        assert!(consent.is_open(5, after(7 * 86_400 - 1)));
+        assert!(!consent.is_open(5, after(7 * 86_400)));
+        assert!(!consent.is_open(6, after(0)));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
 
 pub use crate::content::{Fingerprint, RevisionContent};
-pub use authority::{Author, AuthorRefusal, Succession};
+pub use authority::{Author, AuthorRefusal, Succession, WeakeningConsent};
 pub use credentials::{Credentials, secret_fingerprint};
 pub use machines::MachineSettings;
 pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
@@ -73,6 +73,9 @@ pub struct RevisionPointer {
     pub revision: Fingerprint,
     /// The candidate for the next revision that is or was tried.
     pub trial: Option<Trial>,
+    /// The last consent to weakening a guarantee in the next revision. It may have expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<WeakeningConsent>,
 }
 
 /// A candidate that decides requests without effect, or for a share of the subjects.
@@ -108,6 +111,13 @@ impl RevisionHeader {
 }
 
 impl RevisionPointer {
+    /// Creates the pointer to a revision that has just been made or installed. No trial and no consent
+    /// outlasts a revision.
+    #[must_use]
+    pub const fn new(number: u64, revision: Fingerprint) -> Self {
+        Self { number, revision, trial: None, consent: None }
+    }
+
     /// Returns the trial unless it was withdrawn.
     #[must_use]
     pub fn running_trial(&self) -> Option<&Trial> {

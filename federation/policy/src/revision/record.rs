@@ -25,7 +25,9 @@ pub fn describe_change(
     let consented = irreversible
         .iter()
         .map(|change| format!("cannot be undone: {}: {}", change.key, change.effect));
-    let keys = difference.changed.iter().map(|ChangedValue { key, old, new }| {
+    let mut all = Vec::from_iter(difference.changed.iter().chain(&difference.defaults));
+    all.sort_by(|one, other| one.key.cmp(&other.key));
+    let keys = all.into_iter().map(|ChangedValue { key, old, new }| {
         let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("not set"));
         format!("{key}: {old} -> {new}")
     });

@@ -19,7 +19,7 @@ use exequatur_policy::{
     change::{Difference, IrreversibleChange},
     config::ChangedValue,
     machine::{Absence, FigureGap, MachineName, MachineNames},
-    revision::{Fingerprint, RevisionContent, RevisionHeader},
+    revision::{Fingerprint, RevisionContent, RevisionHeader, WeakeningConsent},
     rollout::StopLimits,
     stand_in::{Abilities, StandInFault, StandInMachine, would_help},
 };
@@ -191,6 +191,12 @@ pub struct Plan {
     pub kept_periods: Vec<String>,
     /// True if a rollback keeps the roles in force, because the earlier revision has others.
     pub keeps_roles: bool,
+    /// True if a rollback keeps the guarantees in force, because the earlier revision has others.
+    pub keeps_guarantees: bool,
+    /// The ways in which it weakens guarantees, as sentences. No flag of an apply permits them.
+    pub weakens: Vec<String>,
+    /// The consent to exactly these weakenings, if there is one.
+    pub weakening_consent: Option<WeakeningConsent>,
     /// The changed keys that only an operator with the role `admin` may change.
     pub needs_admin: Vec<String>,
     /// The revisions that were made from other files since these ones last matched.
@@ -400,6 +406,9 @@ pub struct Overview {
     pub logout_clients: Vec<LogoutClientOverview>,
     /// The transfer rules from and to that node's region. It does not know those between others.
     pub borders: Vec<BorderOverview>,
+    /// The stand-ins with a last day that that node's region has or is.
+    #[serde(default)]
+    pub stand_in_ends: Vec<StandInEnd>,
     /// The resources of that node's region that have `provider_subject_until`, each with the time from
     /// which its new tokens lack the provider's id.
     pub provider_subjects_until: BTreeMap<String, UnixTime>,
@@ -532,6 +541,17 @@ pub struct BorderOverview {
     pub expires: UnixTime,
     /// The reason why it permits nothing now: `not approved`, `expired` or `suspended`.
     pub closed: Option<String>,
+}
+
+/// The end of a region's role as a stand-in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StandInEnd {
+    /// The home region of the users.
+    pub home: String,
+    /// The stand-in.
+    pub stand_in: String,
+    /// The end of the last day that both have approved. Without an approval, that of the home region's file.
+    pub expires: UnixTime,
 }
 
 /// A key that signs, in an overview.
@@ -771,6 +791,8 @@ pub struct ConfigurationOverview {
     /// The running machines whose files need an operator, by node id, each with the reason. Files that
     /// are only older than the revision in force need none.
     pub other_files: BTreeMap<String, String>,
+    /// The consent to weakening guarantees that waits for its revision.
+    pub weakening_consent: Option<WeakeningConsent>,
 }
 
 /// A trial in an overview.

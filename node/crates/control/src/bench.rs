@@ -94,6 +94,10 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     panic!("waited in vain for {what}");
 }
 
+/// The line with which the first region names the second as its stand-in.
+pub(crate) const STAND_IN_LINE: &str = "stand_ins.us-east = { jurisdiction = 'US', legal_basis = \
+    { code = 'standard-clauses' }, owner = 'privacy-office', expires = 2099-12-31 }\n";
+
 fn region_file(name: &str, jurisdiction: &str) -> String {
     format!(
         r#"
@@ -242,7 +246,7 @@ impl Region {
                 keys.create(Purpose::Identity, IDENTITY_ALGORITHM, seams.clock.now()).unwrap();
             let mut text = region_file(name, jurisdiction);
             if has_stand_in && number == 1 {
-                text = text.replace("[listen]", "stand_ins.us-east = 'US'\n[listen]");
+                text = text.replace("[listen]", &format!("{STAND_IN_LINE}[listen]"));
             }
             let alone = load(&directory, text.clone(), None).compiled;
             let mut description = alone.description;

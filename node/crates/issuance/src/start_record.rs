@@ -36,6 +36,7 @@ impl StartRecords {
         ring: &KeyRing,
         policy: &[u8; 32],
         revision: Option<u64>,
+        guarantees: Vec<String>,
         files: Vec<Event>,
     ) -> Self {
         let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -48,6 +49,7 @@ impl StartRecords {
             revision,
             kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
             keys,
+            guarantees,
         };
         let events = std::iter::once(event).chain(files);
         Self(events.map(|event| AuditRecord::new(clock.now(), None, event)).collect())

@@ -2,7 +2,7 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -13,8 +13,8 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_policy::{
     config::{
         CompiledConfig, ConfigPart, Diagnostic, FILE_BYTES_MAX, FileContent, NamedFile,
-        NodeSettings, Severity, SourceFile, StoreEngine, address_fault, compile_in_force,
-        with_machine_settings,
+        NodeSettings, RevisionLines, Severity, SourceFile, StoreEngine, address_fault,
+        compile_in_force, is_team_file, with_machine_settings,
     },
     federation::FederationDocument,
     revision::RevisionContent,
@@ -86,6 +86,10 @@ impl Sources {
             Ok(text.into_bytes())
         };
         let mut compiled = compile_in_force(&self.region, self.federation.as_ref(), &read)?;
+        #[cfg(debug_assertions)]
+        crate::mutants::overlook_breaches(&mut compiled, &self.region, |region| {
+            compile_in_force(region, self.federation.as_ref(), &read).ok()
+        });
         place_installed(&mut compiled.settings.cluster, &self.directory);
         let folders = Folders::new(&compiled.settings.folders, &self.directory);
         compiled.fingerprint_authorities(|file| {
@@ -114,7 +118,7 @@ impl Sources {
     fn named_file(&self, path: &str) -> Result<String, String> {
         match &self.files {
             Some(files) => files.get(path).cloned().ok_or_else(|| "the revision lacks it".into()),
-            None => read_text(&resolve(&self.directory, path)).map_err(|error| error.to_string()),
+            None => read_public_file(&self.directory, path).map_err(|error| error.to_string()),
         }
     }
 }
@@ -144,7 +148,15 @@ impl LoadedConfig {
         let mut sources = Sources { files: Some(content.files.clone()), ..self.sources() };
         sources.region.text = with_machine_settings(&content.region, &self.content.region)
             .map_err(|error| error.to_string())?;
-        let merged = sources.compile().map_err(|findings| first_error(&findings))?;
+        let lines = RevisionLines::new(&content.region, &sources.region.text);
+        let name = sources.region.name.clone();
+        let mut merged = sources.compile().map_err(|mut findings| {
+            for finding in findings.iter_mut().filter(|finding| finding.file == name) {
+                finding.line = lines.find(finding.line);
+            }
+            first_error(&findings)
+        })?;
+        merged.compiled.renumber(&lines);
         let ours = &self.compiled.policy.region;
         let theirs = &merged.compiled.policy.region;
         if ours != theirs {
@@ -277,6 +289,21 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
     }
     std::fs::read(path)
+}
+
+/// Reads what a revision has under a path, for a region file in `directory`: the text of a public file, or for
+/// a path that ends with `/`, the names of the teams' files in that folder, sorted and one a line.
+pub fn read_public_file(directory: &Path, path: &str) -> io::Result<String> {
+    if !path.ends_with('/') {
+        return read_text(&resolve(directory, path));
+    }
+    let mut names = BTreeSet::new();
+    for entry in std::fs::read_dir(resolve(directory, path))? {
+        // The type of the entry is not asked for: a link that leads nowhere must fail when it is read. The
+        // compilation refuses each name that the escapes have changed.
+        names.insert(entry?.file_name().to_string_lossy().escape_debug().to_string());
+    }
+    Ok(names.into_iter().filter(|name| is_team_file(name)).map(|name| name + "\n").collect())
 }
 
 /// Does the same as [`read_file`] for a file that must be UTF-8 text.

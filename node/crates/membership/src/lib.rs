@@ -21,6 +21,8 @@ mod known_regions;
 mod leaving;
 mod losses;
 mod machine;
+#[cfg(debug_assertions)]
+mod mutants;
 mod new_region;
 mod node_files;
 mod proposals;
@@ -36,7 +38,7 @@ pub use cluster::{
 pub use cluster_error::{ClusterError, ClusterFault};
 pub use configured::{
     LoadedConfig, RegionSource, Sources, address_in_environment, admin_socket, first_error,
-    location, log_binding, read_file, read_text, resolve,
+    location, log_binding, read_file, read_public_file, read_text, resolve,
 };
 pub use consensus_settings::{genesis_settings, peer_regions};
 pub use default_places::place_installed;

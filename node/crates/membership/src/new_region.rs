@@ -22,8 +22,9 @@ use exequatur_platform::{
     private_file::PrivateFileError,
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::federation::{
-    DocumentError, FederationDocument, RegionDescription, RegionRoles,
+use exequatur_policy::{
+    federation::{DocumentError, FederationDocument, RegionDescription, RegionRoles},
+    revision::Succession,
 };
 use exequatur_store::{OpenError, Store, StoreError, StoredRegistration};
 
@@ -155,6 +156,9 @@ pub(crate) async fn with_invitation(
     // A region that returns must not depend on a change of its revision, which needs its node.
     if !is_returning {
         invited.refuse_new_conflicts(configured).map_err(NewRegionFault::RegionFile)?;
+        Succession { old: &configured.compiled, new: &invited.compiled }
+            .check_breaches()
+            .map_err(|refusal| NewRegionFault::RegionFile(refusal.to_string()))?;
     }
     Ok(invited)
 }

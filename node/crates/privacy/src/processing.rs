@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_audit::RecordPeriods;
 use exequatur_core::region::{Jurisdiction, RegionId};
-use exequatur_policy::{config::ArchiveContent, region_policy::RegionPolicy};
+use exequatur_policy::{
+    config::ArchiveContent, region_policy::RegionPolicy, residency::TransferRule,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +43,36 @@ pub struct PermittedTransfer {
     pub purposes: Vec<String>,
     /// The code of the legal basis.
     pub legal_basis: String,
-    /// The names of the claims.
-    pub claims: Vec<String>,
+    /// The claims, with one entry for each source.
+    pub claims: BTreeSet<PermittedClaim>,
+}
+
+/// A claim that a transfer permits. Its name alone would not tell the person which data it has.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct PermittedClaim {
+    /// Its name in the region.
+    pub name: String,
+    /// The claim of the provider's token from which it is made, as a JSON Pointer. A constant has none.
+    pub source: Option<String>,
+    /// What is done with the source, such as `keep` or `coarsen to age-over 18`.
+    pub action: String,
+}
+
+impl PermittedTransfer {
+    pub(crate) fn new(rule: &TransferRule, policy: &RegionPolicy) -> Self {
+        let released = rule.claims.iter().filter_map(|name| policy.claim_sources.get(name));
+        let claims = released.flat_map(|claim| &claim.sources).map(|source| PermittedClaim {
+            name: source.name.clone(),
+            source: source.claim.as_ref().map(ToString::to_string),
+            action: source.action.clone(),
+        });
+        Self {
+            to: rule.to.as_str().to_owned(),
+            purposes: rule.purposes.clone(),
+            legal_basis: rule.legal_basis.code.as_str().to_owned(),
+            claims: claims.collect(),
+        }
+    }
 }
 
 /// An archive that gets the public parts of records.
@@ -68,12 +98,7 @@ impl Processing {
             .resources
             .values()
             .map(|resource| (resource.id.clone(), resource.claims.clone()));
-        let transfers = policy.transfers.values().map(|rule| PermittedTransfer {
-            to: rule.to.as_str().to_owned(),
-            purposes: rule.purposes.clone(),
-            legal_basis: rule.legal_basis.code.as_str().to_owned(),
-            claims: rule.claims.clone(),
-        });
+        let transfers = policy.transfers.values().map(|rule| PermittedTransfer::new(rule, policy));
         let archives = custodian.settings.archives.iter();
         let archives = archives.filter(|archive| archive.content == ArchiveContent::Records);
         let archives = archives.map(|archive| RecordArchive {

@@ -16,6 +16,8 @@ pub(crate) const STAND_IN: &str = SITES[2].name;
 
 /// The resource that regional tokens are issued for.
 pub(crate) const RESOURCE: &str = "https://orders.eu.example";
+/// The resource whose tokens other regions introspect. They can read these tokens, so it gets no claims.
+pub(crate) const CATALOGUE: &str = "https://catalogue.eu.example";
 /// The resource in [`OTHER_REGION`] that users of [`REGION`] visit.
 pub(crate) const VISITED: &str = "https://support.us.example";
 /// The id of the transfer rule that allows these visits.
@@ -73,8 +75,8 @@ impl Tables<'_> {
         };
         let Visits { grants, resources, tables } = self.visits();
         let introspected = match self.site.name {
-            REGION => format!("\nresources = [\"{RESOURCE}\", \"{BILLING}\"]"),
-            OTHER_REGION => format!("\nresources = [\"{RESOURCE}\", \"{VISITED}\", \"{STOCK}\"]"),
+            REGION => format!(", \"{BILLING}\""),
+            OTHER_REGION => format!(", \"{VISITED}\", \"{STOCK}\""),
             _ => String::new(),
         };
         let Calls { of_orders, tables: others } = Calls::for_region(&self);
@@ -84,19 +86,25 @@ impl Tables<'_> {
 id            = "{RESOURCE}"
 scopes        = ["{SCOPE}", "orders:write"]
 claims        = ["account", "age_over_18", "email_domain", "roles"]   # it gets no other
-introspect_as = ["{INTROSPECTOR}"]{abroad}{of_orders}
+introspect_as = ["{INTROSPECTOR}"]{of_orders}
+
+[[resource]]                                        # a service whose tokens have no claims
+id            = "{CATALOGUE}"
+scopes        = ["{SCOPE}"]
+introspect_as = ["{INTROSPECTOR}"]{abroad}
 
 [[client]]                                          # requests tokens; secret: {GATEWAY}.curl
 id           = "{GATEWAY}"
 auth         = {{ secret_sha256 = ["{gateway}"] }}
 grants       = [{grants}]
-resources    = [{resources}]
+resources    = ["{RESOURCE}", "{CATALOGUE}"{resources}]
 upstream_ids = ["{PARTY}"]                          # its name in global tokens
 
 [[client]]                                          # checks tokens for the services, as a gateway does
 id        = "{INTROSPECTOR}"
 auth      = {{ secret_sha256 = ["{introspector}"] }}
-grants    = []{introspected}
+grants    = []
+resources = ["{RESOURCE}", "{CATALOGUE}"{introspected}]
 {tables}{others}"#
         )
     }
@@ -105,7 +113,7 @@ grants    = []{introspected}
     fn visits(self) -> Visits {
         let mut visits = Visits {
             grants: "\"token-exchange\"",
-            resources: format!("\"{RESOURCE}\""),
+            resources: String::new(),
             tables: String::new(),
         };
         match self.site.name {
@@ -127,7 +135,7 @@ owner       = "privacy-office"
             }
             OTHER_REGION => {
                 visits.grants = "\"token-exchange\", \"jwt-bearer\"";
-                visits.resources = format!("\"{RESOURCE}\", \"{VISITED}\"");
+                visits.resources = format!(", \"{VISITED}\"");
                 visits.tables = format!(
                     r#"
 [[import]]                                          # what is accepted from another region
@@ -163,6 +171,7 @@ region = "{REGION}"
 /// The parts of a region's file that allow border grants.
 struct Visits {
     grants: &'static str,
+    /// Further resources of the gateway, each after a comma.
     resources: String,
     tables: String,
 }

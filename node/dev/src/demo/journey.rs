@@ -63,7 +63,7 @@ pub(crate) struct Journey {
     pub(crate) regional: VerifiedRegionalToken,
     /// The introspection response before the revocation.
     pub(crate) before: Map<String, Value>,
-    /// The propagation of the revocation.
+    /// The propagation of the revocation of a second token, which other regions may introspect.
     pub(crate) revocation: Spread,
     /// The introspection response after the revocation.
     pub(crate) after: Map<String, Value>,
@@ -156,9 +156,11 @@ impl JourneyContext<'_> {
         let regional = self.verify(&endpoints, &exchange.access_token).await?;
         let token = &exchange.access_token;
         let before = self.introspect(&endpoints, token, true, "after the exchange").await?;
-        self.wait_until_taken(token).await?;
-        let revocation = self.spread(token, self.revoke(&endpoints, token)).await?;
+        self.revoke(&endpoints, token).await?;
         let after = self.introspect(&endpoints, token, false, "after the revocation").await?;
+        let shared = self.catalogue_token(&endpoints, &global_token).await?;
+        self.wait_until_taken(&shared).await?;
+        let revocation = self.spread(&shared, self.revoke(&endpoints, &shared)).await?;
         let foreign_token = self.mint(&[("region", OTHER_REGION)]).await?;
         let refused = self.refused(&endpoints, &foreign_token).await?;
         let audit = self.audit(regional.claims.get("jti")).await?;
@@ -185,7 +187,7 @@ impl JourneyContext<'_> {
     /// Logs out a user who has a token, like an operator.
     pub(super) async fn log_out(&self, endpoints: &Endpoints) -> Result<Spread, JourneyError> {
         let global_token = self.mint(&[("sub", LEAVER)]).await?;
-        let token = self.exchange(endpoints, &global_token).await?.access_token;
+        let token = self.catalogue_token(endpoints, &global_token).await?;
         self.wait_until_taken(&token).await?;
         self.spread(&token, self.end_logins(LEAVER)).await
     }

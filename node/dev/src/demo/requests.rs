@@ -8,7 +8,7 @@ use http::StatusCode;
 use serde_json::{Map, Value};
 
 use super::{
-    configuration::{RESOURCE, SCOPE},
+    configuration::{CATALOGUE, RESOURCE, SCOPE},
     http::{Answer, HttpError},
     journey::{
         Audit, Endpoints, Exchange, JourneyContext, JourneyError, RefusalResponse,
@@ -83,8 +83,27 @@ impl JourneyContext<'_> {
         })
     }
 
+    /// Returns a token that the other regions may introspect.
+    pub(super) async fn catalogue_token(
+        &self,
+        at: &Endpoints,
+        subject_token: &str,
+    ) -> Result<String, JourneyError> {
+        let answer = self.ask_for(CATALOGUE, at, subject_token).await?.require(StatusCode::OK)?;
+        Ok(member(&answer, &answer.object()?, "access_token")?)
+    }
+
     pub(super) async fn ask_for_token(
         &self,
+        at: &Endpoints,
+        subject_token: &str,
+    ) -> Result<Answer, HttpError> {
+        self.ask_for(RESOURCE, at, subject_token).await
+    }
+
+    async fn ask_for(
+        &self,
+        resource: &str,
         at: &Endpoints,
         subject_token: &str,
     ) -> Result<Answer, HttpError> {
@@ -92,7 +111,7 @@ impl JourneyContext<'_> {
             ("grant_type", GRANT_TOKEN_EXCHANGE),
             ("subject_token", subject_token),
             ("subject_token_type", TokenType::AccessToken.urn()),
-            ("resource", RESOURCE),
+            ("resource", resource),
             ("scope", SCOPE),
         ];
         self.http.post(&at.token, Some(&self.clients.gateway), &form).await

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::{
     border::Border,
     commands::Commands,
-    configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION},
+    configuration::{CATALOGUE, GATEWAY, INTROSPECTOR, OTHER_REGION},
     journey::{Exchange, Journey},
     page::{COLUMNS, Cell, Page, Tone, cut},
     propagation::Spread,
@@ -230,7 +230,7 @@ fn verification(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
 }
 
 fn revocation(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
-    page.heading("5  A client revokes the token, and every region refuses it")?;
+    page.heading("5  A client revokes a token, and every region refuses it")?;
     page.gap()?;
     let steps = [
         (&journey.endpoints.introspection, INTROSPECTOR, state(&journey.before)),
@@ -247,7 +247,11 @@ fn revocation(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
         ])?;
     }
     page.gap()?;
-    page.note("Times are measured from the revocation request.")?;
+    let words = format!(
+        "Other regions introspect only tokens without readable claims, such as those for {CATALOGUE}. \
+         The client revokes one of these too. Times are measured from that request."
+    );
+    page.paragraph(&words, Tone::Dim)?;
     spread(page, &journey.revocation)
 }
 

@@ -31,6 +31,21 @@ pub struct Region {
     pub jurisdiction: &'static str,
 }
 
+impl Region {
+    /// Returns the line of this region's `[region]` table that names a stand-in, with a line break. A
+    /// stand-in in another jurisdiction gets a legal basis, an owner and a last day.
+    #[must_use]
+    pub fn stand_in_line(self, Self { name, jurisdiction }: Self) -> String {
+        if jurisdiction == self.jurisdiction {
+            return format!("stand_ins.{name} = \"{jurisdiction}\"\n");
+        }
+        format!(
+            "stand_ins.{name} = {{ jurisdiction = \"{jurisdiction}\", legal_basis = {{ code = \
+             \"standard-clauses\" }}, owner = \"privacy-office\", expires = 2099-12-31 }}\n"
+        )
+    }
+}
+
 /// The values of a machine's `region.toml`. [`Display`] writes the file. Its paths are relative to
 /// the machine's directory.
 #[derive(Clone, Debug)]
@@ -152,8 +167,8 @@ impl Display for RegionFile {
         writeln!(f, "[region]\nname         = \"{name}\"\njurisdiction = \"{jurisdiction}\"")?;
         writeln!(f, "issuer       = \"{issuer}\"")?;
         writeln!(f, "federation   = \"{}\"\nmax_rtt_ms   = {}", self.federation, self.max_rtt_ms)?;
-        for Region { name, jurisdiction } in &self.stand_ins {
-            writeln!(f, "stand_ins.{name} = \"{jurisdiction}\"")?;
+        for stand_in in &self.stand_ins {
+            f.write_str(&self.region.stand_in_line(*stand_in))?;
         }
         if let Some(after) = self.failover_after {
             writeln!(f, "failover     = {{ after = \"{}s\" }}", after.as_secs())?;

@@ -61,6 +61,10 @@ serviceAccountName: {{ include "exequatur.serviceAccount" . | quote }}
 volumes:
   - name: configuration
     configMap: { name: {{ include "exequatur.name" . }} }
+  {{- if .Values.teams }}
+  - name: teams
+    configMap: { name: {{ include "exequatur.name" . }}-teams }
+  {{- end }}
   # The node refuses secrets that every user can read.
   - name: secrets
     secret: { secretName: {{ quote .Values.secret }}, defaultMode: 0440 }
@@ -126,6 +130,9 @@ envFrom: {{ toJson . }}
 {{- end }}
 volumeMounts:
   - { name: configuration, mountPath: /etc/exequatur, readOnly: true }
+  {{- if .Values.teams }}
+  - { name: teams, mountPath: {{ dig "teams" "folder" "" (fromToml .Values.rules) | print "/etc/exequatur/" | clean | quote }}, readOnly: true }
+  {{- end }}
   - { name: secrets, mountPath: /run/secrets/exequatur, readOnly: true }
   - { name: rules-secrets, mountPath: /run/secrets/rules, readOnly: true }
   - { name: tls, mountPath: /run/secrets/tls, readOnly: true }

@@ -20,6 +20,13 @@
 {{- if not (or (dig "region" "tiebreaker" false $rules) (dig "region" "issuer" "" $rules | hasPrefix "https://")) }}
   {{- fail "`region.issuer` in `rules` must be the https:// URL at which clients reach the Service" }}
 {{- end }}
+{{- /* An empty folder would remove the clients of all teams. */}}
+{{- if and (hasKey $rules "teams") (not .Values.teams) }}
+  {{- fail "`rules` has [teams], but the value `teams` has no file: add each with --set-file 'teams.NAME\\.toml=FILE'" }}
+{{- end }}
+{{- if and .Values.teams (not (regexMatch `^(\.\./)?[-_a-zA-Z0-9]+/?$` (dig "teams" "folder" "" $rules))) }}
+  {{- fail "the value `teams` has files, so `rules` needs [teams] with a `folder` such as \"teams\" or \"../teams\"" }}
+{{- end }}
 {{- /* `global` belongs to a parent chart, and enters no ConfigMap of this one. */}}
 {{- if contains "PRIVATE KEY-----" (omit .Values "global" | toJson) }}
   {{- fail "a value has a private key, and would be stored in a ConfigMap: move the key to the Secret" }}

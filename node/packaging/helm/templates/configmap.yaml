@@ -17,3 +17,14 @@ data:
 binaryData:
   invite: {{ nospace . | quote }}
 {{- end }}
+{{- if .Values.teams }}
+---
+# A ConfigMap has no folders. With one of its own, the teams' folder gets a new file without a change of the pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "exequatur.name" . }}-teams
+  namespace: {{ quote .Release.Namespace }}
+  {{- include "exequatur.metadata" (dict "root" .) | nindent 2 }}
+data: {{- toYaml .Values.teams | nindent 2 }}
+{{- end }}

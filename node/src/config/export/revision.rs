@@ -5,6 +5,7 @@
 //! region file names as public files.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, Write as _},
     path::{Component, Path, PathBuf},
@@ -14,7 +15,7 @@ use clap::Args;
 use exequatur_admin_api::model::{Plan, ShownRevision};
 use exequatur_control::SavedRevision;
 use exequatur_membership::{
-    Folders, LoadedConfig, Sources, admin_socket, read_text, real_path, resolve,
+    Folders, LoadedConfig, Sources, admin_socket, read_public_file, real_path, resolve,
 };
 use exequatur_policy::config::{SourceFile, with_machine_settings};
 use exequatur_server::admin::revisions::GetRevision;
@@ -33,8 +34,9 @@ use crate::{
 The region file keeps its machine settings. Changes that were never applied are lost.
 
 Other files are created below the directory of the region file, or replaced if the present region file
-names them as keys of clients, conditions or authorities. If the revision names any other existing
-file, or one of the machine settings, nothing is written.")]
+names them as keys of clients, conditions, authorities or files of teams. If the revision names any
+other existing file, or one of the machine settings, nothing is written. The same applies if the teams'
+folder has a file that the revision lacks, because the command deletes none.")]
 pub(super) struct Revision {
     /// The number of the revision. The default is the one in force.
     #[arg(value_name = "REVISION")]
@@ -78,17 +80,43 @@ pub(crate) fn write_revision(
     next: &LoadedConfig,
     own: Option<&LoadedConfig>,
 ) -> Result<Vec<String>, CliError> {
+    let named = own.iter().flat_map(|own| own.content.files.keys());
+    let public: BTreeSet<PathBuf> =
+        named.map(|file| real_path(&resolve(&next.directory, file))).collect();
+    let refusal = |name: &str, obstacle: &str| {
+        let text = format_args!("nothing was written, because {name:?} {obstacle}");
+        CliError::new(Exit::Local, text)
+    };
+    let mut folders = Vec::new();
     let mut files = Vec::new();
     for (name, text) in &next.content.files {
+        let is_folder = name.ends_with('/');
+        match read_public_file(&next.directory, name) {
+            Ok(present) if present == *text => continue,
+            // Another region may include the folder too, so its further files are not for this one to delete.
+            Ok(present) if is_folder => {
+                let listed: BTreeSet<&str> = text.lines().collect();
+                let Some(extra) = present.lines().find(|file| !listed.contains(file)) else {
+                    continue;
+                };
+                let obstacle = "is a team's file that the revision lacks, and the next apply would add it: \
+                                move it away, and repeat the command";
+                return Err(refusal(&format!("{name}{extra}"), obstacle));
+            }
+            Ok(_) | Err(_) => {}
+        }
+        if let Some(obstacle) = obstacle(name, next, own, &public) {
+            return Err(refusal(name, obstacle));
+        }
         let path = resolve(&next.directory, name);
-        if read_text(&path).is_ok_and(|present| present == *text) {
-            continue;
+        if is_folder {
+            folders.push(path);
+        } else {
+            files.push((path, text));
         }
-        if let Some(obstacle) = obstacle(name, next, own) {
-            let text = format_args!("nothing was written, because {name:?} {obstacle}");
-            return Err(CliError::new(Exit::Local, text));
-        }
-        files.push((path, text));
+    }
+    for path in &folders {
+        fs::create_dir_all(path).map_err(|error| CliError::unwritten(path, error))?;
     }
     // The region file is written last, so that it never names a file that is not there yet.
     files.push((config.to_owned(), &next.content.region));
@@ -99,8 +127,13 @@ pub(crate) fn write_revision(
 }
 
 /// Returns why a file of the revision must not be written, with the next step. `own` is the machine's
-/// present configuration, if it compiles.
-fn obstacle(name: &str, next: &LoadedConfig, own: Option<&LoadedConfig>) -> Option<&'static str> {
+/// present configuration, if it compiles, and `public` has the real paths of its public files.
+fn obstacle(
+    name: &str,
+    next: &LoadedConfig,
+    own: Option<&LoadedConfig>,
+    public: &BTreeSet<PathBuf>,
+) -> Option<&'static str> {
     let directory = &next.directory;
     let path = real_path(&resolve(directory, name));
     if own.into_iter().chain([next]).any(|machine| belongs_to(machine, &path)) {
@@ -108,8 +141,7 @@ fn obstacle(name: &str, next: &LoadedConfig, own: Option<&LoadedConfig>) -> Opti
             "is a secret, a setting or data of this machine: apply a revision that names another file",
         );
     }
-    let mut public = own.iter().flat_map(|own| own.content.files.keys());
-    let is_public = public.any(|file| real_path(&resolve(directory, file)) == path);
+    let is_public = public.contains(&path);
     // Hidden files, such as `.profile` or `.ssh/authorized_keys`, have a meaning for other programs.
     let is_plain = |component: Component<'_>| match component {
         Component::Normal(part) => is_public || !part.as_encoded_bytes().starts_with(b"."),

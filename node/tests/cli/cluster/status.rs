@@ -105,6 +105,7 @@ fn json_output_has_stable_names() {
         "borders": [], "signing_keys": [], "last_drill": null, "next": null, "next_step": null,
         "balancer_proofs": {},
         "backup": null,
+        "stand_in_ends": [],
         "traffic": null,
         "provider_subjects_until": {},
         "erasures": {

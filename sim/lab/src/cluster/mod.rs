@@ -295,6 +295,12 @@ impl TestLab {
         fs::write(file, changed).unwrap();
     }
 
+    /// Names a stand-in in the region file of a node. `stand_in` is an index in [`REGIONS`].
+    pub fn name_stand_in(&self, node: usize, stand_in: usize) {
+        let line = self.sites[node].region().stand_in_line(REGIONS[stand_in]);
+        self.edit(node, |text| text.replacen("\n[listen]", &format!("{line}\n[listen]"), 1));
+    }
+
     /// Puts the files of a running node in force in its region.
     pub fn apply(&self, node: usize) {
         wait_for("a node that applies its files", || {

@@ -185,6 +185,13 @@ fn kind_for(mutant: &str) -> Kind {
         | "stand-in-omits-home-keys"
         | "window-ignored" => Kind::OneAddress,
         "window-starts-no-rotation" => Kind::KeyAfterWindow,
+        "never-omits-assertion"
+        | "never-omits-border"
+        | "never-omits-gateway"
+        | "never-omits-introspection"
+        | "never-omits-logout"
+        | "never-omits-onward"
+        | "never-omits-stand-in" => Kind::Guarantees,
         "copy-not-awaited" => Kind::CopyNotDelivered,
         "outage-not-reported" => Kind::StandInEvacuated,
         "return-not-advised" => Kind::ApplyWhileEvacuated,
@@ -239,7 +246,7 @@ mod tests {
     #[test]
     fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 44);
+        assert_eq!(own.count(), 51);
     }
 
     /// How a world ends.

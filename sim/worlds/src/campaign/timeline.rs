@@ -13,7 +13,7 @@ use tracing_subscriber::{
 };
 
 use super::{Changes, Pace};
-use crate::world::{self, SITES};
+use crate::world::{self, Site};
 
 /// Width of a column, in characters.
 const WIDTH: usize = 34;
@@ -69,10 +69,13 @@ impl Replay {
         }
         let outcome = world::run(&self.changes.plan(self.seed, &self.pace));
         let outcome = outcome.map_err(|error| format!("seed {}: {error}", self.seed))?;
-        let events: Vec<Event<'_>> = outcome.trace.lines().filter_map(read).collect();
+        let sites = self.changes.kind.sites();
+        let sites = sites.get(..outcome.regions).unwrap_or(sites);
+        let events: Vec<Event<'_>> =
+            outcome.trace.lines().filter_map(|line| read(line, sites)).collect();
         let violated = outcome.violations.first().map(|violation| violation.at);
         let shown = events_around(&events, self.at.or(violated));
-        print!("{}", table(shown, outcome.regions));
+        print!("{}", table(shown, sites));
         for violation in &outcome.violations {
             println!("{:.3} s: {}: {}", violation.at, violation.invariant, violation.seen);
         }
@@ -80,7 +83,7 @@ impl Replay {
             fs::write(path, &outcome.trace).map_err(|e| format!("`{}`: {e}", path.display()))?;
         }
         if let Some(path) = &self.svg {
-            let drawing = render_svg(shown, outcome.regions);
+            let drawing = render_svg(shown, sites);
             fs::write(path, drawing).map_err(|e| format!("`{}`: {e}", path.display()))?;
         }
         Ok(())
@@ -95,10 +98,10 @@ fn write_logs(file: File, levels: Targets) {
     tracing_subscriber::registry().with(levels).with(lines).init();
 }
 
-fn read(line: &str) -> Option<Event<'_>> {
+fn read<'a>(line: &'a str, sites: &[Site]) -> Option<Event<'a>> {
     let (at, text) = line.trim_start().split_once("  ")?;
     // An event of a region's first machine needs no name in the region's column.
-    let own = SITES.iter().enumerate().find_map(|(place, site)| {
+    let own = sites.iter().enumerate().find_map(|(place, site)| {
         let event = |name: &str| text.strip_prefix(name)?.strip_prefix([' ', ':']);
         let [first, others @ ..] = site.machines;
         let is_other = others.into_iter().any(|name| event(name).is_some());
@@ -122,9 +125,9 @@ fn shortened(text: &str, signs: usize) -> String {
     text.chars().take(signs - 1).chain(['…']).collect()
 }
 
-fn table(events: &[Event<'_>], regions: usize) -> String {
+fn table(events: &[Event<'_>], sites: &[Site]) -> String {
     let mut text = format!("{:>9}  ", "s");
-    for site in SITES.iter().take(regions) {
+    for site in sites {
         let _ = write!(text, "{:<WIDTH$}", site.name); // Writing to a `String` cannot fail.
     }
     text.push('\n');
@@ -145,7 +148,8 @@ fn escaped(text: &str) -> String {
 }
 
 /// Draws the events as a self-contained SVG image with light and dark colours.
-fn render_svg(events: &[Event<'_>], regions: usize) -> String {
+fn render_svg(events: &[Event<'_>], sites: &[Site]) -> String {
+    let regions = sites.len();
     let left = 80;
     let width = 80 + regions * COLUMN;
     let height = (events.len() + 2) * ROW;
@@ -156,7 +160,7 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
          @media(prefers-color-scheme:dark){{svg{{background:#16181d}}text{{fill:#e6e6e6}}\
          .t{{fill:#999}}line{{stroke:#444}}}}</style>\n"
     );
-    for (place, site) in SITES.iter().take(regions).enumerate() {
+    for (place, site) in sites.iter().enumerate() {
         let x = left + place * COLUMN;
         // Writing to a `String` cannot fail.
         let _ = writeln!(
@@ -196,28 +200,29 @@ fn render_svg(events: &[Event<'_>], regions: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::world::SITES;
 
     const TRACE: &str = "    0.0000  3 regions, Local\n    8.1000  us-east issued token 0\n    9.0000  \
                          BEGINS Crash { region: 1 }\n   12.5000  VIOLATION I-R1: token 0 <&>\n";
 
     #[test]
     fn timeline_has_region_columns_and_shared_rows() {
-        let events: Vec<_> = TRACE.lines().filter_map(read).collect();
+        let events: Vec<_> = TRACE.lines().filter_map(|line| read(line, &SITES)).collect();
         assert_eq!(events[1], Event { at: 8.1, region: Some(1), text: "issued token 0" });
         let second = Event { at: 1.0, region: Some(1), text: "us-east-2 serves" };
-        assert_eq!(read("    1.0000  us-east-2 serves"), Some(second));
-        let shown = table(&events, 3);
+        assert_eq!(read("    1.0000  us-east-2 serves", &SITES), Some(second));
+        let shown = table(&events, &SITES[..3]);
         let place = |text: &str| shown.lines().find_map(|line| line.find(text)).unwrap();
         assert_eq!(place("us-east"), place("issued token 0"));
         assert!(shown.contains("== VIOLATION I-R1"), "{shown}");
-        let svg = render_svg(&events, 3);
+        let svg = render_svg(&events, &SITES[..3]);
         assert!(svg.contains("class=\"v\"") && svg.contains("token 0 &lt;&amp;&gt;"), "{svg}");
     }
 
     #[test]
     fn moment_is_shown_with_preceding_events() {
         let text: String = (0..200).map(|n| format!("  {n}.0000  x\n")).collect();
-        let events: Vec<_> = text.lines().filter_map(read).collect();
+        let events: Vec<_> = text.lines().filter_map(|line| read(line, &SITES)).collect();
         let shown = events_around(&events, Some(100.0));
         assert_eq!((shown[0].at, shown.last().unwrap().at), (61.0, 108.0));
         assert_eq!(events_around(&events, None).last().unwrap().at, 199.0);

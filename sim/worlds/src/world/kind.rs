@@ -10,6 +10,7 @@ use super::{
     faults::{self, Fault, PlannedFault},
     operations::Incident,
     region::Layout,
+    sites::{Site, sites},
     survivors,
 };
 
@@ -67,6 +68,9 @@ pub(crate) enum Kind {
     /// The same with one failover. The world then waits for 21 minutes or more, until the region signs with a key
     /// from after each window.
     KeyAfterWindow,
+    /// A region guarantees that some claims never leave the EU. Operators try to send them abroad by every
+    /// path, under random faults and long losses.
+    Guarantees,
     /// An operator applies changes in a region that is evacuated.
     ApplyWhileEvacuated,
     /// The first of two regions is lost, if `status` says that its stand-in is ready.
@@ -121,12 +125,14 @@ pub(super) struct Traits {
     pub(super) has_balancers: bool,
     /// `true` if the world lasts until keys have been rotated after each failover.
     pub(super) awaits_rotation: bool,
+    /// `true` if the first region gives a guarantee, which operators try to break.
+    pub(super) has_guarantees: bool,
 }
 
 impl Traits {
     /// Returns the duration of one step of the simulation.
     pub(super) const fn tick(self) -> Duration {
-        if self.has_balancers { LONG_TICK } else { TICK }
+        if self.has_balancers || self.has_guarantees { LONG_TICK } else { TICK }
     }
 }
 
@@ -134,6 +140,11 @@ impl Kind {
     /// Returns the name on the command line.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Returns the regions in the order in which these worlds use them.
+    pub(crate) fn sites(self) -> &'static [Site] {
+        sites(self.traits().has_guarantees)
     }
 
     /// Returns the fixed sequence of faults and commands, if the kind has one.
@@ -175,6 +186,7 @@ impl Kind {
             recovers: matches!(self, Self::Losses),
             has_balancers: matches!(self, Self::OneAddress | Self::KeyAfterWindow),
             awaits_rotation: matches!(self, Self::KeyAfterWindow),
+            has_guarantees: matches!(self, Self::Guarantees),
         }
     }
 
@@ -255,6 +267,7 @@ impl Kind {
                     ..Layout::new(3, 3)
                 }
             }
+            Self::Guarantees => Layout { has_guarantees: true, ..Layout::new(3, 3) },
             Self::DeciderLost => with_operators(2),
             Self::ApplyWhileEvacuated
             | Self::LogoutInGap
@@ -299,7 +312,7 @@ impl Kind {
             Self::HungHsms => faults::hung_hsms(machines, until),
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),
             Self::Operators => faults::losses(seed, layout, until),
-            Self::Losses => faults::around_recovery(seed, layout, until),
+            Self::Losses | Self::Guarantees => faults::around_recovery(seed, layout, until),
             // These worlds cause their faults while they run, and drills need none.
             Self::MajorityLost
             | Self::OneAddress

@@ -14,6 +14,7 @@ mod failovers;
 mod faults;
 mod formation;
 mod gateway;
+mod guarantees;
 mod history;
 mod invariants;
 mod keys;
@@ -67,6 +68,7 @@ use self::{
     faults::{Order, PlannedFault},
     formation::form,
     gateway::Gateway,
+    guarantees::Guarantees,
     invariants::{final_heads::FINAL_WITHIN, keys_awaited, one_federation},
     kind::Traits,
     loss::Loss,
@@ -90,7 +92,7 @@ pub(crate) use self::{
     invariants::{ALL as INVARIANTS, Invariant},
     kind::Kind,
     scale::{Load, ScaleReport, measure},
-    sites::SITES,
+    sites::{SITES, Site},
     time::elapsed,
     trace::Violation,
 };
@@ -432,6 +434,12 @@ impl World {
         if self.shared.traits.has_balancers {
             let world = OneAddress::new(Arc::clone(&self.shared), self.regions.clone(), self.until);
             self.simulation.client("address", async move { Ok(Box::pin(world.run(seed)).await?) });
+            return;
+        }
+        if self.shared.traits.has_guarantees {
+            let world = Guarantees::new(Arc::clone(&self.shared), self.regions.clone(), self.until);
+            self.simulation
+                .client("guarantees", async move { Ok(Box::pin(world.run(seed)).await?) });
             return;
         }
         if let Some(state) = self.shared.operations.clone() {

@@ -97,15 +97,16 @@ async fn serve(
     operator: MachineOperator,
 ) -> Result<String, WorldError> {
     let consensus = node.consensus();
+    // Worlds with operators or guarantees have their own operators. One with balancers needs only approvals.
+    let approves = shared.operations.is_none() && !shared.traits.has_guarantees;
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),
-        // A world with operators or balancers has its own.
-        Err(error) = operator.run(), if shared.operations.is_none() && !shared.traits.has_balancers => Err(error),
+        Err(error) = operator.run(), if approves && !shared.traits.has_balancers => Err(error),
         never = observe(shared, place, &consensus) => match never {},
-        never = approvals::operate(shared, region), if shared.operations.is_none() => match never {},
+        never = approvals::operate(shared, region), if approves => match never {},
     }
 }
 

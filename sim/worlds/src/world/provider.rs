@@ -1,7 +1,10 @@
 //! The global identity provider of the world: its tokens, its keys, and its outages.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -14,9 +17,9 @@ use exequatur_dev::kit::{
 use exequatur_lab::services::{AUTHORIZED_PARTY, LOGOUT_AUDIENCE, SCOPE};
 use exequatur_providers::{DocumentFetcher, FetchError, FetchRequest, RemoteUrl};
 use futures_util::future::BoxFuture;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{sites::Site, time};
+use super::{lock, sites::Site, time};
 
 /// The issuer (`iss`) of the provider's tokens.
 pub(crate) const ISSUER: &str = "https://login.example/realms/global";
@@ -45,6 +48,14 @@ pub(crate) struct Provider {
     client_key: Es256Key,
     minted: AtomicU64,
     down: AtomicBool,
+    posted: Mutex<Vec<PostedForm>>,
+}
+
+/// A form that a node has posted to another server than the provider. Nodes have one HTTP client for both.
+pub(crate) struct PostedForm {
+    pub(crate) at: Duration,
+    pub(crate) url: String,
+    pub(crate) body: Bytes,
 }
 
 /// A login of a user.
@@ -74,7 +85,13 @@ impl Provider {
     pub(crate) fn new() -> Result<Self, KeyError> {
         let minted = AtomicU64::new(0);
         let down = AtomicBool::new(false);
-        Ok(Self { key: Es256Key::generate()?, client_key: Es256Key::generate()?, minted, down })
+        let key = Es256Key::generate()?;
+        Ok(Self { key, client_key: Es256Key::generate()?, minted, down, posted: Mutex::default() })
+    }
+
+    /// Returns the forms that nodes have posted since the last call.
+    pub(crate) fn take_posted_forms(&self) -> Vec<PostedForm> {
+        std::mem::take(&mut *lock(&self.posted))
     }
 
     /// Makes the provider unavailable, or available again.
@@ -85,6 +102,16 @@ impl Provider {
     /// Creates a session and its access token for a user whose home region is `site`. The token has
     /// the form of Keycloak's tokens.
     pub(crate) fn mint(&self, site: &Site, person: u64) -> Result<Login, KeyError> {
+        self.mint_with(site, person, &[])
+    }
+
+    /// The same, with further claims.
+    pub(crate) fn mint_with(
+        &self,
+        site: &Site,
+        person: u64,
+        further: &[(&str, &str)],
+    ) -> Result<Login, KeyError> {
         let number = self.minted.fetch_add(1, Ordering::Relaxed);
         let now = time::now();
         let [subject, name, mail] = markers(site, person);
@@ -107,13 +134,22 @@ impl Provider {
             "email": format!("{mail}@example.com"),
             "region": site.name,
         });
-        let token = self.key.sign("JWT", &claims)?;
+        let token = self.key.sign("JWT", &extended(claims, further))?;
         let at = time::elapsed();
         Ok(Login { session, token, at, refresh_token: None })
     }
 
     /// Creates a logout token for a login (OpenID Connect Back-Channel Logout 1.0 section 2.4).
     pub(crate) fn log_out(&self, login: &Login) -> Result<String, KeyError> {
+        self.log_out_with(login, &[])
+    }
+
+    /// The same, with further claims.
+    pub(crate) fn log_out_with(
+        &self,
+        login: &Login,
+        further: &[(&str, &str)],
+    ) -> Result<String, KeyError> {
         let number = self.minted.fetch_add(1, Ordering::Relaxed);
         let now = time::now();
         let claims = json!({
@@ -125,7 +161,7 @@ impl Provider {
             "events": { "http://schemas.openid.net/event/backchannel-logout": {} },
             "sid": login.session,
         });
-        self.key.sign("logout+jwt", &claims)
+        self.key.sign("logout+jwt", &extended(claims, further))
     }
 
     /// Creates an assertion of [`SIGNING_CLIENT`] for the region at `site` (RFC 7523 section 2.2).
@@ -143,7 +179,7 @@ impl Provider {
         self.client_key.sign("client-authentication+jwt", &claims)
     }
 
-    fn document(&self, url: &str) -> Option<serde_json::Value> {
+    fn document(&self, url: &str) -> Option<Value> {
         match url.strip_prefix(ISSUER)? {
             DISCOVERY => Some(json!({
                 "issuer": ISSUER,
@@ -157,13 +193,27 @@ impl Provider {
     }
 }
 
+fn extended(mut claims: Value, further: &[(&str, &str)]) -> Value {
+    if let Some(members) = claims.as_object_mut() {
+        members.extend(further.iter().map(|(name, value)| ((*name).to_owned(), json!(value))));
+    }
+    claims
+}
+
 impl DocumentFetcher for Provider {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        _: FetchRequest,
+        request: FetchRequest,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
+            if let FetchRequest::Post(form) = request
+                && !url.as_str().starts_with(ISSUER)
+            {
+                let url = url.as_str().to_owned();
+                lock(&self.posted).push(PostedForm { at: time::elapsed(), url, body: form.body });
+                return Ok(Bytes::new());
+            }
             tokio::time::sleep(ROUND_TRIP).await;
             if self.down.load(Ordering::Relaxed) {
                 return Err(FetchError::Connect { reason: "the provider is down".to_owned() });

@@ -13,7 +13,7 @@ use std::{
 use exequatur_admin_api::MemoryConnector;
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
-use exequatur_dev::kit::AUDIENCE;
+use exequatur_dev::kit::{self, AUDIENCE};
 use exequatur_lab::{
     load::request::SecretClient,
     services::{
@@ -27,11 +27,12 @@ use super::{
     WorldError,
     database::Database,
     disk::{Image, OriginalImage, SimulatedDisk},
+    guarantees,
     keys::Keys,
     lock,
     operations::Rules,
     provider::{ISSUER, SIGNING_CLIENT, SIGNING_CLIENT_KEYS},
-    sites::{SITES, Site, may_judge, neighbour},
+    sites::{SITES, Site, may_judge, neighbour, sites},
     time::ClockOffsets,
 };
 
@@ -73,6 +74,8 @@ pub(crate) struct Layout {
     pub(crate) stand_ins: bool,
     /// `true` if the last region stands in for the first one too, which then has a client with assertions.
     pub(crate) has_balancers: bool,
+    /// `true` if the regions and their files are those of a world with [guarantees].
+    pub(crate) has_guarantees: bool,
     /// `true` if the world begins only when every node issues tokens. A world that only revokes needs
     /// no active keys, and their acknowledgements grow with the square of the regions.
     pub(crate) waits_for_keys: bool,
@@ -136,6 +139,7 @@ impl Layout {
             updated: false,
             stand_ins: false,
             has_balancers: false,
+            has_guarantees: false,
             waits_for_keys: true,
             spares: false,
             standbys: false,
@@ -236,7 +240,8 @@ pub(crate) fn machines(
     let numbers = (0..layout.all_regions()).map(number).collect::<Result<Vec<_>, _>>()?;
     let mut regions = Vec::<Region>::new();
     for home in layout.homes() {
-        let (Some(site), Some(number)) = (SITES.get(home), numbers.get(home)) else { break };
+        let site = sites(layout.has_guarantees).get(home);
+        let (Some(site), Some(number)) = (site, numbers.get(home)) else { break };
         let mut earlier = regions.iter().filter(|region| region.home == home);
         let host = site.machines.get(earlier.clone().count()).copied().unwrap_or_default();
         let (keys, database) = match earlier.next() {
@@ -325,15 +330,11 @@ pub(super) fn region_file(
     });
     let is_balanced = layout.has_balancers && home == 0;
     let stand_ins = [neighbour(home, count)].into_iter().chain(is_balanced.then_some(count - 1));
-    let stand_ins: Vec<String> = stand_ins
-        .filter_map(|place| SITES.get(place))
-        .map(|site| format!("{} = \"{}\"", site.name, site.jurisdiction))
+    let of_kit = |site: &Site| kit::Region { name: site.name, jurisdiction: site.jurisdiction };
+    let stand_in: String = stand_ins
+        .filter_map(|place| SITES.get(place).filter(|_| layout.stand_ins))
+        .map(|other| of_kit(site).stand_in_line(of_kit(other)))
         .collect();
-    let stand_in = if layout.stand_ins {
-        format!("stand_ins    = {{ {} }}\n", stand_ins.join(", "))
-    } else {
-        String::new()
-    };
     let failover = if layout.fails_over {
         format!("failover     = {{ after = \"{}s\" }}\n", FAILOVER_AFTER.as_secs())
     } else {
@@ -392,7 +393,11 @@ audience     = ["{AUDIENCE}"]
 home_region  = {{ from = "/region", values = ["{name}"] }}
 lifetime_max = "1h"
 {logouts}"#
-    ) + &service_tables(client, &others, borders);
+    );
+    if layout.has_guarantees {
+        return guarantees::first_file(&file, home, client);
+    }
+    file += &service_tables(client, &others, borders);
     let before = (home + count - 1) % count;
     if layout.stand_ins {
         file += &stand_in_table(named(before));

@@ -66,6 +66,18 @@ pub(crate) const SITES: [Site; 30] = [
     site!("in-south", "IN", (17.4, 78.5)),
 ];
 
+/// The regions of a world with guarantees, which needs two in one jurisdiction.
+const SITES_WITH_NEIGHBOUR: [Site; 3] = [
+    site!("eu-central", "EU", (50.1, 8.7)),
+    site!("us-east", "US", (39.0, -77.5)),
+    site!("eu-west", "EU", (53.3, -6.3)),
+];
+
+/// Returns the regions in the order in which a world uses them. Distances follow from that order alone.
+pub(super) const fn sites(has_guarantees: bool) -> &'static [Site] {
+    if has_guarantees { &SITES_WITH_NEIGHBOUR } else { &SITES }
+}
+
 /// Round-trip times between the first seven regions, in milliseconds. They are similar to those
 /// between cloud regions at these locations.
 const ROUND_TRIPS: [[u64; 7]; 7] = [

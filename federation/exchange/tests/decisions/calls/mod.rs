@@ -10,6 +10,7 @@ mod identity_assertions;
 mod properties;
 mod provider_ids;
 mod shapes;
+mod sources;
 
 use std::{
     cell::{Cell, RefCell},

@@ -3,13 +3,16 @@
 
 use super::*;
 
-const NAMED: &str = "stand_ins.ap-southeast = \"SG\"\n[listen]";
 const REACHES: &str = "reach its stand-in ap-southeast (SG)";
+
+fn named() -> String {
+    abroad("ap-southeast", "SG")
+}
 
 impl World {
     /// The second region names the third as its stand-in, and both approve that.
-    fn name_stand_in_of_receiver(&mut self) {
-        self.regions[US].edit("[listen]", NAMED);
+    pub(super) fn name_stand_in_of_receiver(&mut self) {
+        self.regions[US].edit("[listen]", &named());
         self.regions[AP].text += &STAND_IN.replace("eu-central", "us-east");
         for (from, to) in [(US, AP), (AP, US)] {
             self.approve(from, to).unwrap();
@@ -19,19 +22,19 @@ impl World {
     }
 
     /// Enters the stand-in in the document, whatever the regions have approved.
-    fn declare_stand_in_of_receiver(&mut self) {
+    pub(super) fn declare_stand_in_of_receiver(&mut self) {
         let [receiver, stand_in] = [US, AP].map(|region| self.name(region));
         self.document.regions.get_mut(&receiver).unwrap().roles.stand_ins = [stand_in].into();
     }
 
     /// Returns whether the first region sends anything to the second, once that has the border key.
-    fn is_border_open(&self) -> bool {
+    pub(super) fn is_border_open(&self) -> bool {
         let mut link = self.link().unwrap().clone();
         link.key = Some(1);
         link.approved().open_borders(&self.compiled(EU), &self.name(US)).has_border()
     }
 
-    fn awaited_by_receiver(&self) -> Option<Awaited> {
+    pub(super) fn awaited_by_receiver(&self) -> Option<Awaited> {
         let compiled = self.compiled(US);
         let link = self.regions[US].agreements.link(&compiled, &self.name(EU)).unwrap();
         link.awaited_for_stand_ins(&compiled, &self.name(EU))
@@ -75,7 +78,10 @@ fn sender_closes_a_border_if_the_receiver_does_not_wait() {
 #[test]
 fn introspection_is_a_border_too() {
     let mut world = World::new();
-    world.regions[EU].edit("[[client]]", "introspect_in = ['us-east']\n[[client]]");
+    world.regions[EU].edit(
+        "[[client]]",
+        "token = 'wrapped'\nintrospect_as = ['gateway']\nintrospect_in = ['us-east']\n[[client]]",
+    );
     world.regions[US].text += IMPORT;
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();
@@ -110,9 +116,9 @@ fn approval_of_a_stand_in_ends_with_its_removal_or_its_move() {
     let mut world = World::with_border();
     world.name_stand_in_of_receiver();
     world.approve(EU, US).unwrap();
-    world.regions[US].edit(NAMED, "[listen]");
+    world.regions[US].edit(&named(), "[listen]");
     world.talk();
-    world.regions[US].edit("[listen]", NAMED);
+    world.regions[US].edit("[listen]", &named());
     world.talk();
     world.approve(EU, US).unwrap();
 

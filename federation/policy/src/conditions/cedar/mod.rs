@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use cedar_policy::{AuthorizationError, Authorizer, EvaluationError, Policy, PolicyId, PolicySet};
 use serde_json::Value;
 
-use super::{ConditionError, ConditionPolicy, Facts, FleetingFact, Vocabulary, reads::Reads};
+use super::{ConditionError, ConditionPolicy, Facts, Vocabulary, reads::Reads};
 use guard::guard_all;
 use request::{CedarRequest, Names, ReadFacts};
 use results::Results;
@@ -24,8 +24,8 @@ pub(super) use compile::compile;
 pub(super) struct Evaluation {
     names: Names,
     reads: Reads,
-    /// The fleeting fact that each policy reads, in the order of the policies.
-    pub(super) fleeting: Vec<Option<FleetingFact>>,
+    /// What each policy reads by itself, in the order of the policies.
+    pub(super) own_reads: Vec<Reads>,
     all: PolicySet,
     /// The policies for requests with unreadable facts.
     guarded: PolicySet,
@@ -43,16 +43,16 @@ impl Evaluation {
         let forms = forms?;
         let mut reads = Reads::default();
         forms.iter().for_each(|form| reads.add(form));
-        let fleeting = forms.iter().map(|form| {
+        let own_reads = forms.iter().map(|form| {
             let mut own = Reads::default();
             own.add(form);
-            own.fleeting_fact()
+            own
         });
-        let fleeting = fleeting.collect();
+        let own_reads = own_reads.collect();
         let guarded = guard_all(policies.iter().map(Policy::id).zip(&forms))?;
         let all = PolicySet::from_policies(policies).ok()?;
         let results = Results::default();
-        Some(Self { names: Names::new()?, reads, fleeting, all, guarded, results })
+        Some(Self { names: Names::new()?, reads, own_reads, all, guarded, results })
     }
 
     /// Returns the positions of the policies that apply.

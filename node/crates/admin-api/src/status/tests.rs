@@ -686,6 +686,7 @@ fn no_approval_is_advised_that_ends_a_serving_stand_in() {
             incoming: None,
             keeping: None,
             stand_ins: StandIns::new(),
+            breach: None,
             is_approved,
             is_rejected: false,
             words: Vec::new(),
@@ -735,6 +736,7 @@ fn terms_for_records_are_not_called_a_border() {
             incoming: None,
             keeping: Some(Keeping::BASIC),
             stand_ins: StandIns::new(),
+            breach: None,
             is_approved: false,
             is_rejected,
             words: Vec::new(),
@@ -1053,6 +1055,19 @@ fn a_waiting_request_and_an_expiring_border_are_warnings_in_text_and_page() {
     for text in ["Something needs attention", request, border, "if eu is lost: us takes over"] {
         assert!(page.contains(text), "{text} is missing in {page}");
     }
+}
+
+#[test]
+fn a_stand_in_that_expires_soon_is_a_warning() {
+    let end = |(stand_in, days): (&str, u64)| crate::model::StandInEnd {
+        home: "eu".to_owned(),
+        stand_in: stand_in.to_owned(),
+        expires: UnixTime::from_seconds(days * 86_400),
+    };
+    let stand_in_ends = [("us", 7), ("ap", 31)].map(end).into();
+    let found = warnings(&Overview { stand_in_ends, ..Overview::default() }, NOW);
+    let expected = "the stand-in us of eu expires within 7 days, after 1970-01-07";
+    assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
 }
 
 #[test]

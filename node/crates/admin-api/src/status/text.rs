@@ -117,6 +117,15 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
             border.rule, border.to, from = border.from
         ))
     }));
+    found.extend(overview.stand_in_ends.iter().filter_map(|end| {
+        let notice = expiry_notice(end.expires, now)?;
+        Some(format!(
+            "the stand-in {stand_in} of {home} {notice}: to keep it, apply a later `expires` in `stand_ins` of \
+             {home}, which {stand_in} must approve",
+            stand_in = end.stand_in,
+            home = end.home
+        ))
+    }));
     let migrations = overview.provider_subjects_until.iter();
     found.extend(
         migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
@@ -477,6 +486,10 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
         Some(Proposal { is_rejected: true, .. }) => {
             writeln!(out, "this region has rejected {what}")?;
         }
+        Some(Proposal { breach: Some(_), .. }) => writeln!(
+            out,
+            "{what} would break a guarantee of this region: run `exequatur approve {region} --reject`{fault}"
+        )?,
         Some(_) => {
             writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
         }

@@ -224,6 +224,32 @@ impl AgreementKeeper {
         })
     }
 
+    /// Describes the paths of this region that a guarantee closes once a change is in force.
+    pub(super) async fn describe_closings(&self, change: &DocumentChange) -> Vec<String> {
+        let configured = self.configured();
+        if configured.compiled.guarantees.is_empty() {
+            return Vec::new();
+        }
+        let Ok(Some(next)) = change.apply(&configured.compiled.federation) else {
+            return Vec::new();
+        };
+        let described = run_blocking(&self.seams.blocking, move || {
+            let changed = configured.recompile(Some(next))?;
+            Ok(configured.compiled.describe_closings(&changed.compiled))
+        });
+        described.await.unwrap_or_else(|fault| {
+            vec![format!("whether a guarantee closes a path with it was not checked: {fault}")]
+        })
+    }
+
+    /// Adds the [closings](Self::describe_closings) to a proposal, if that is about a change.
+    pub(super) async fn add_closings(&self, proposal: &mut Proposal) {
+        let change = self.agreements().find_change(&self.federation_view().facts(), proposal.id);
+        if let Some(change) = change {
+            proposal.words.extend(Box::pin(self.describe_closings(&change)).await);
+        }
+    }
+
     /// Returns the regions whose users a stand-in serves now, and would no longer serve after a move or a
     /// removal. Other changes do not count: a region needs its admission in order to return, and its
     /// roles need no approval.

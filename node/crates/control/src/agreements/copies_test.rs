@@ -18,7 +18,7 @@ use super::{
     Approvals, ServedRevision as _, expected_homes,
     tests::{decide, proposal},
 };
-use crate::bench::{Machine, Region, service, socket, until};
+use crate::bench::{Machine, Region, STAND_IN_LINE, service, socket, until};
 
 const CONSENT: &str = "[[stand_in]]\nregion = 'eu-central'\n";
 /// A service with a claim of a class that the stand-in has not approved.
@@ -330,7 +330,7 @@ async fn terms_that_await_approval_stop_no_stand_in() {
 async fn neither_region_removes_a_stand_in_that_serves_without_consent() {
     let pair = Box::pin(Pair::new()).await;
     let Source::Files { mut content, path } = pair.eu.files(&service("old")) else { panic!() };
-    content.region = content.region.replace("stand_ins.us-east = 'US'\n", "");
+    content.region = content.region.replace(STAND_IN_LINE, "");
     let removals = [
         (&pair.home, Source::Files { content, path }, "region.stand_ins.us-east"),
         (&pair.stand_in, pair.us.files(""), "stand_in[\"eu-central\"]"),
@@ -482,7 +482,7 @@ async fn a_region_expects_its_role_as_a_stand_in_until_the_home_region_says_that
     assert!(is_expected(&Approvals::default()), "a lost database has no agreements");
 
     let Source::Files { mut content, path } = pair.eu.files(&service("old")) else { panic!() };
-    content.region = content.region.replace("stand_ins.us-east = 'US'\n", "");
+    content.region = content.region.replace(STAND_IN_LINE, "");
     let request = ApplyRequest::new(Source::Files { content, path });
     pair.home.send(&socket(), ApplyRequest { allow_irreversible: true, ..request }).await.unwrap();
     until("the statement of the home region", || !is_expected(&present())).await;

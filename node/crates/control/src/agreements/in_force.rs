@@ -105,8 +105,10 @@ pub fn served_copies(
                 (None, Some((approved, package))) => (approved.receives.stand_in.as_ref(), package),
                 (None, None) => (None, None),
             };
-            let terms =
-                terms.ok_or("both regions must approve the stand-in: see `exequatur approve`")?;
+            let terms = terms.ok_or(
+                "both regions must approve the stand-in, with a last day that has not passed: see \
+                 `exequatur approve`",
+            )?;
             let package = package.and_then(|package| package.stand_in.as_ref());
             let latest = approved(compiled, approvals, home)
                 .and_then(|(_, package)| package?.stand_in.as_ref());

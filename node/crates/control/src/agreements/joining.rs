@@ -191,7 +191,7 @@ impl AgreementKeeper {
                 sleep(CURRENT_LOOK).await;
             }
         };
-        within(STAGED_MAX, found).await.ok().flatten().ok_or_else(|| {
+        let mut proposal = within(STAGED_MAX, found).await.ok().flatten().ok_or_else(|| {
             let next = if is_host {
                 "see whether `exequatur run` there reaches this region"
             } else {
@@ -201,7 +201,9 @@ impl AgreementKeeper {
                 "no request of `{region}` has this fingerprint: compare it with the one that was \
                  printed there, and {next}"
             ))
-        })
+        })?;
+        Box::pin(self.add_closings(&mut proposal)).await;
+        Ok(proposal)
     }
 
     fn join_proposal(

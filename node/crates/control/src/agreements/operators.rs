@@ -26,6 +26,11 @@ impl AgreementKeeper {
     /// Returns what is not settled with other regions: requests to join, changes of the document, borders.
     pub async fn open_agreements(&self) -> Vec<OpenAgreement> {
         let mut open = self.open_changes();
+        for change in &mut open {
+            if let Some(proposal) = &mut change.proposal {
+                Box::pin(self.add_closings(proposal)).await;
+            }
+        }
         open.extend(self.open_borders().await);
         open
     }
@@ -192,6 +197,7 @@ impl AgreementKeeper {
         self.describe_service(document, change, &mut words);
         words.extend(self.agreements().describe_renewal(facts.compiled, change, renewal));
         words.extend(self.ends_service_of(document, change).iter().map(describe_outage));
+        words.extend(Box::pin(self.describe_closings(change)).await);
         let is_removal = matches!(change, DocumentChange::Remove(_));
         // What this region has staged follows from its decision, so it cannot keep the proposal alive.
         let here = &facts.compiled.policy.region;

@@ -19,6 +19,7 @@ use exequatur_membership::LoadedConfig;
 use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
 use exequatur_policy::{
     change::IrreversibleChange,
+    guarantee::weakenings,
     region_policy::RegionPolicy,
     revision::{
         Fingerprint, RevisionHeader, RevisionPointer, Trial, changed_tables, describe_change,
@@ -35,6 +36,7 @@ use super::{
     machines::MachineState,
     plan::{ComparedPlan, refused},
     queue::{gave_way, unless},
+    weakening::describe_weakenings,
 };
 use crate::sealed_store::{SealedError, with_deadline};
 
@@ -47,14 +49,14 @@ const LEDGER_MAX: Duration = Duration::from_secs(5);
 /// The interval at which the notes are read meanwhile.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of bits in the revision of the revision pointer's note that count the changes of a
-/// trial. The higher ones are at least the number of the revision, so a machine with an older one never
-/// writes its note back.
+/// trial or a consent. The higher ones are at least the number of the revision, so a machine with an older
+/// one never writes its note back.
 pub(super) const TRIAL_BITS: u32 = 20;
 /// The maximum length of a reason in bytes.
 const REASON_BYTES_MAX: usize = 256;
 
 /// The refusal of a change whose plan is of an earlier revision pointer.
-const OUTRUN: &str =
+pub(super) const OUTRUN: &str =
     "nothing was changed: another operator has just changed the configuration. Plan again";
 
 /// What an operator permits a revision to do. Each field is the flag of that name.
@@ -233,17 +235,22 @@ impl Revisions {
                  machine's copy of the last one: correct `[roles]`, and run `exequatur apply` on this machine"
                 .to_owned());
         }
-        let now = self.parts.seams.clock.now();
         let content = encode(&started.content).1;
+        let weakened = weakenings(&self.served.prepared.configured().compiled, &started.compiled);
+        // Without a copy, both sides are the files, perhaps with different federation documents.
+        if let Some(first) = weakened.first().filter(|_| self.served.digest != content) {
+            return Err(format!(
+                "the database has no revision, and the files weaken a guarantee of this machine's copy of \
+                 the last one: {first}. Correct the files, and run `exequatur apply` on this machine"
+            ));
+        }
+        let now = self.parts.seams.clock.now();
         let header = new_header(&started.compiled.policy, content, 1, FIRST_START, now);
         let made = async {
             self.archive.keep_content(&started.content).await?;
             let revision = self.archive.keep_header(header).await?;
             // Another machine may be faster. Its revision then counts.
-            Ok::<_, SealedError>(
-                self.replace_pointer(0, &RevisionPointer { number: 1, revision, trial: None })
-                    .await?,
-            )
+            Ok::<_, SealedError>(self.replace_pointer(0, &RevisionPointer::new(1, revision)).await?)
         };
         made.await
             .map(drop)
@@ -252,7 +259,7 @@ impl Revisions {
 
     /// Replaces the revision pointer whose note has the revision `before`. Returns the revision of
     /// the new note, or `None` if there is another revision pointer by now.
-    async fn replace_pointer(
+    pub(super) async fn replace_pointer(
         &self,
         before: u64,
         head: &RevisionPointer,
@@ -309,13 +316,11 @@ impl Revisions {
             plan, parent, rollback_to, removed, is_own_file, last_withdrawal, ..
         } = checked;
         let candidate = Arc::clone(&self.checked);
-        // The number is above the ledger's too, because a restored database may lack revisions that
-        // were announced.
-        let number = head
-            .as_ref()
-            .map_or(0, |head| head.number)
-            .max(self.announced().map_or(0, |announced| announced.version))
-            + 1;
+        let number = self.number_after(head.as_ref().map_or(0, |head| head.number));
+        // The ledger may have shown during the check that a lost revision has used the consent.
+        if plan.weakening_consent.as_ref().is_some_and(|consent| consent.revision != number) {
+            return Err(refused(OUTRUN));
+        }
         // The other machines read the content from the database in order to check it.
         self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
         let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
@@ -350,12 +355,13 @@ impl Revisions {
                     format!("revision {number}")
                 };
                 let values = &candidate.prepared.policy().values;
-                let lines = describe_change(
+                let mut lines = describe_weakenings(&plan);
+                lines.extend(describe_change(
                     &plan.difference,
                     &plan.irreversible,
                     values,
                     &candidate.content.files,
-                );
+                ));
                 action.describe(&format!("{kind} {digest}"), &lines).await?;
                 digest
             }
@@ -366,16 +372,15 @@ impl Revisions {
                 let target = format!("candidate {digest} for {}.{:02} %", share / 100, share % 100);
                 (RevisionPointer { trial, ..head }, target)
             }
-            _ => (
-                RevisionPointer { number, revision: digest, trial: None },
-                format!("revision {number} {digest}"),
-            ),
+            _ => (RevisionPointer::new(number, digest), format!("revision {number} {digest}")),
         };
         let note = self.commit(action, target, before.unwrap_or_default(), &next).await?;
         if is_own_file && next.trial.is_none() {
             self.matched = Some(digest);
         }
-        let equals = rollback_to.filter(|_| plan.kept_periods.is_empty() && !plan.keeps_roles);
+        let equals = rollback_to.filter(|_| {
+            plan.kept_periods.is_empty() && !plan.keeps_roles && !plan.keeps_guarantees
+        });
         Ok(ApplyOutcome { equals, warnings, ..self.confirm(note, next.number, &silent).await })
     }
 

@@ -394,7 +394,7 @@ impl CheckedRevision {
         let number = self.header.number;
         sealed.write(&encode(&self.bundle.content).0).await.map_err(unavailable)?;
         let (revision, is_signed_again) = self.write_headers(sealed, identity).await?;
-        let note = pointer_note(before, &RevisionPointer { number, revision, trial: None });
+        let note = pointer_note(before, &RevisionPointer::new(number, revision));
         let cell = HeadNote::of_region(&*sealed.store);
         let replaced = with_deadline(ANSWER_MAX, cell.replace(before, &note)).await;
         let installed = Installation::Installed { is_signed_again };

@@ -30,7 +30,7 @@ resources = ["https://api.eu-central.example/orders"]
 const AS_THEY_ARE: Installation = Installation::Installed { is_signed_again: false };
 const SIGNED_AGAIN: Installation = Installation::Installed { is_signed_again: true };
 
-async fn in_force(region: &Region) -> CheckedRevision {
+pub(super) async fn in_force(region: &Region) -> CheckedRevision {
     let bundle = RevisionBundle::read(&region.sealed()).await.unwrap().unwrap();
     bundle.check(&region.name, &[region.identity_key()]).unwrap()
 }
@@ -52,7 +52,7 @@ async fn stopped() -> (Arc<Region>, [CheckedRevision; 3]) {
     (region, [first, second, third])
 }
 
-fn standing(region: &Region) -> RegionStanding {
+pub(super) fn standing(region: &Region) -> RegionStanding {
     RegionStanding {
         state: RegionState::Evacuated,
         is_revoked: false,
@@ -63,7 +63,7 @@ fn standing(region: &Region) -> RegionStanding {
     }
 }
 
-async fn install(
+pub(super) async fn install(
     region: &Region,
     plan: &OfflinePlan,
     consent: Consent,
@@ -128,7 +128,7 @@ async fn a_pointer_to_a_lost_revision_gives_way_to_the_last_announced_one() {
     assert_eq!(second.replace_lost(&region.sealed()).await, Err(BundleError::Outrun));
     let region = region.with_empty_database().await;
     let sealed = region.sealed();
-    let lost = RevisionPointer { number: 4, revision: Fingerprint::new(b"lost"), trial: None };
+    let lost = RevisionPointer::new(4, Fingerprint::new(b"lost"));
     let note = pointer_note(0, &lost);
     assert!(HeadNote::of_region(&*sealed.store).replace(0, &note).await.unwrap());
     assert_eq!(third.install(&sealed).await, Err(BundleError::Missing { number: 4 }));

@@ -3,7 +3,10 @@
 //! A node does this for a deployer. For a viewer, the viewer's own program does it with the same facts, so
 //! both get the same plan, and the process that issues tokens compiles nothing for the least role.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use exequatur_admin_api::{AdminError, model::Plan, status::text::explain_missing_quorum};
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
@@ -14,10 +17,10 @@ use exequatur_policy::{
     change::{ActiveBlocks, AlgorithmChange, IrreversibleChange, later_moves, outdated_gateways},
     config::{CompiledConfig, ConfigValues, SourceFile, with_limits_table},
     federation::FederationDocument,
-    region_policy::RegionPolicy,
+    guarantee::weakenings,
     revision::{
         Fingerprint, History, MachineSettings, ProviderPeriod, RevisionContent, RevisionHeader,
-        Succession,
+        Succession, WeakeningConsent,
     },
 };
 use schemars::JsonSchema;
@@ -27,10 +30,11 @@ use super::{
     archive::encode,
     files::machine_changes,
     plan::{
-        add_differences, add_undone, ends_service, gap_warning, is_vouched_for, last_withdrawal,
-        refused, undone_lost, unusable,
+        add_differences, add_undone, ends_service, failed, gap_warning, is_vouched_for,
+        last_withdrawal, refused, undone_lost, unusable,
     },
     roles::refusal_error,
+    rollback::KeptParts,
 };
 
 /// What a viewer's plan says about itself.
@@ -45,6 +49,8 @@ pub struct PlanBasis {
     pub(super) content: RevisionContent,
     /// True if they are the revision in force, and false if they are the machine's last copy.
     pub(super) is_in_force: bool,
+    /// The machine's last copy, if the database has lost revisions and has other files.
+    pub(super) copy: Option<RevisionContent>,
     /// What the node knows of its region.
     pub(super) facts: PlanFacts,
 }
@@ -62,6 +68,8 @@ pub(super) struct PlanFacts {
     pub(super) parent: Option<Fingerprint>,
     /// An opaque text that changes with each revision and trial. The id of a plan depends on it.
     pub(super) pointer: String,
+    /// The consent to weakening guarantees that the next revision can use.
+    pub(super) consent: Option<WeakeningConsent>,
     /// True if a candidate is being tried.
     pub(super) has_trial: bool,
     /// True if the node cannot serve the revision in force.
@@ -119,6 +127,8 @@ pub(super) struct Change<'a> {
     /// The revision in force, or else the machine's last copy of it.
     pub(super) old: &'a LoadedConfig,
     pub(super) is_old_in_force: bool,
+    /// The machine's last copy, if it may be later than `old`. Its guarantees count too.
+    pub(super) copy: Option<&'a LoadedConfig>,
     /// `content` with the machine settings of the node.
     pub(super) new: &'a LoadedConfig,
     pub(super) content: &'a RevisionContent,
@@ -138,6 +148,32 @@ pub(super) struct Comparison {
     pub(super) algorithm_changes: Vec<AlgorithmChange>,
 }
 
+impl Change<'_> {
+    /// Refuses a breach that neither the revision in force nor the machine's copy has.
+    fn check_breaches(&self) -> Result<(), AdminError> {
+        let new = &self.new.compiled;
+        let after = |old: &LoadedConfig| Succession { old: &old.compiled, new }.check_breaches();
+        let checked = after(self.old).or_else(|refusal| self.copy.map_or(Err(refusal), after));
+        checked.map_err(|refusal| {
+            let mut error = refusal_error(&refusal);
+            if self.is_rollback {
+                error.message = format!(
+                    "a rollback keeps the guarantees in force, so the earlier revision must be edited and \
+                     applied (`exequatur config show NUMBER` prints it): {refusal}"
+                );
+            }
+            error
+        })
+    }
+
+    /// Returns the ways in which the change weakens the guarantees of either.
+    fn weakenings(&self) -> Vec<String> {
+        let known = std::iter::once(self.old).chain(self.copy);
+        let found = known.flat_map(|old| weakenings(&old.compiled, &self.new.compiled));
+        Vec::from_iter(BTreeSet::from_iter(found))
+    }
+}
+
 /// Returns whether a comparison needs the providers of earlier revisions. Few do.
 pub(super) fn needs_former_providers(old: &LoadedConfig, new: &LoadedConfig) -> bool {
     new.compiled.policy.new_readers_of_ids(&old.compiled.policy).next().is_some()
@@ -151,11 +187,34 @@ impl PlanBasis {
     /// The node would refuse the content, or this program cannot compile the revision in force.
     pub fn plan(
         self,
-        mut content: RevisionContent,
+        content: RevisionContent,
         document: FederationDocument,
         periods: &[ProviderPeriod],
     ) -> Result<Plan, AdminError> {
-        let Self { content: known, is_in_force, facts } = self;
+        self.compare(content, document, periods, false)
+    }
+
+    /// Does the same for a rollback to the revision that has this content.
+    ///
+    /// # Errors
+    /// As for [`Self::plan`].
+    pub fn plan_rollback(
+        self,
+        earlier: RevisionContent,
+        document: FederationDocument,
+        periods: &[ProviderPeriod],
+    ) -> Result<Plan, AdminError> {
+        self.compare(earlier, document, periods, true)
+    }
+
+    fn compare(
+        self,
+        mut content: RevisionContent,
+        document: FederationDocument,
+        periods: &[ProviderPeriod],
+        is_rollback: bool,
+    ) -> Result<Plan, AdminError> {
+        let Self { content: known, is_in_force, copy, facts } = self;
         let region = SourceFile { name: "the revision in force".to_owned(), text: known.region };
         let old = Sources {
             region,
@@ -164,24 +223,34 @@ impl PlanBasis {
             state: PathBuf::new(),
             files: Some(known.files),
         };
-        let old = old.compile();
-        let old = old.map_err(|findings| {
+        let unread = |fault: String| {
             AdminError::local(format!(
-                "this program cannot read {}\nuse the program of the node's release",
-                first_error(&findings)
+                "this program cannot read {fault}\nuse the program of the node's release"
             ))
-        })?;
+        };
+        let old = old.compile().map_err(|findings| unread(first_error(&findings)))?;
+        let copy = copy.map(|copy| old.with_revision(&copy)).transpose().map_err(unread)?;
         facts.complete(&mut content);
-        let new = old.with_revision(&content).map_err(unusable)?;
+        let mut new = old.with_revision(&content).map_err(unusable)?;
+        let mut kept = KeptParts::default();
+        if is_rollback {
+            kept = KeptParts::keep(&mut content, &new.compiled, &old, copy.as_ref())
+                .map_err(failed)?;
+        }
+        if !kept.is_empty() {
+            new = old.with_revision(&content).map_err(unusable)?;
+        }
         let Comparison { mut plan, .. } = facts.compare(&Change {
             old: &old,
             is_old_in_force: is_in_force,
+            copy: copy.as_ref(),
             new: &new,
             content: &content,
             periods,
-            is_rollback: false,
+            is_rollback,
             matched: None,
         })?;
+        kept.add_to(&mut plan);
         facts.add_machine_differences(&mut plan, &old, &content.region);
         plan.warnings.push(NOT_CHECKED.to_owned());
         Ok(plan)
@@ -208,6 +277,8 @@ impl PlanFacts {
         let new = &change.new.compiled;
         let succession = Succession { old, new };
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
+        change.check_breaches()?;
+        let weakens = change.weakenings();
         new.policy.check_provider_ids(&old.policy, self.now).map_err(refused)?;
         let latest = self.revisions.last();
         let history = History(&self.revisions);
@@ -225,6 +296,8 @@ impl PlanFacts {
             ends_trial: self.has_trial,
             irreversible: self.irreversible(old, new),
             needs_admin: succession.admin_keys(),
+            weakening_consent: self.consent.clone().filter(|consent| consent.covers(&weakens)),
+            weakens,
             ..Plan::default()
         };
         if needs_former_providers(change.old, change.new) {
@@ -258,8 +331,7 @@ impl PlanFacts {
                 plan.warnings.extend(self.outage_warning(new, &cause).filter(|_| has_changes));
             })
             .ok();
-        let old_policy = in_force.map(|in_force| &in_force.compiled.policy);
-        let removed = add_differences(&mut plan, old_policy, &new.policy, history);
+        let removed = add_differences(&mut plan, in_force.map(|_| old), new, history);
         Ok(Comparison { plan, digest, removed, last_withdrawal, algorithm_changes })
     }
 
@@ -279,7 +351,7 @@ impl PlanFacts {
     fn warnings(&self, change: &Change<'_>, algorithm_changes: &[AlgorithmChange]) -> Vec<String> {
         let new = &change.new.compiled;
         let mut warnings = Vec::from_iter(self.gap.as_deref().map(gap_warning));
-        warnings.extend(self.outlook_warnings(&new.policy));
+        warnings.extend(self.outlook_warnings(new));
         for change in algorithm_changes {
             warnings.push(change.warning());
             warnings.extend(self.young_key_warning(change));
@@ -305,7 +377,8 @@ impl PlanFacts {
 
     /// Returns what will not work as the file says: borders and claims that expire, and stand-ins that cannot
     /// take over.
-    fn outlook_warnings(&self, policy: &RegionPolicy) -> Vec<String> {
+    fn outlook_warnings(&self, compiled: &CompiledConfig) -> Vec<String> {
+        let policy = &compiled.policy;
         let expiring = policy.transfers.values().filter_map(|rule| rule.expiry_warning(self.now));
         let unready = policy.stand_ins.iter().filter(|_| !self.has_quorum_without_region);
         let unready = unready.map(|stand_in| {
@@ -318,7 +391,8 @@ impl PlanFacts {
         });
         let ending =
             policy.resources.values().filter_map(|resource| resource.migration_warning(self.now));
-        expiring.chain(ending).chain(unready).collect()
+        let stand_ins = compiled.stand_in_warnings(self.now).map(|(_, warning)| warning);
+        expiring.chain(stand_ins).chain(ending).chain(unready).collect()
     }
 
     /// Returns a warning if services may lack the key of resources that name an algorithm. That key signs as

@@ -3,7 +3,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use exequatur_membership::{LoadedConfig, Sources, first_error, read_text, resolve};
+use exequatur_membership::{LoadedConfig, Sources, first_error, read_public_file, read_text};
 use exequatur_policy::{
     config::{ChangedValue, ConfigPart, ConfigValues, SourceFile},
     revision::{Fingerprint, RevisionContent},
@@ -28,8 +28,9 @@ pub(super) fn read(
 ) -> Result<Arc<ValidFiles>, String> {
     let name = path.display().to_string();
     let text = read_text(path).map_err(|error| format!("`{name}` cannot be read: {error}"))?;
+    // The names in the teams' folder are among the files, so an added or a removed file is a difference too.
     let is_same = |(file, content): (&String, &String)| {
-        read_text(&resolve(&started.directory, file)).is_ok_and(|found| found == *content)
+        read_public_file(&started.directory, file).is_ok_and(|found| found == *content)
     };
     if let Some(known) = known.filter(|known| known.is_complete && known.content.region == text)
         && known.content.files.iter().all(is_same)

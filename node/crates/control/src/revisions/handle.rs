@@ -9,7 +9,10 @@ use exequatur_admin_api::{
         ShownCandidate, ShownRevision, Source,
     },
 };
-use exequatur_policy::{operator::Roles, revision::ProviderPeriod};
+use exequatur_policy::{
+    operator::Roles,
+    revision::{ProviderPeriod, WeakeningConsent},
+};
 use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
@@ -104,6 +107,23 @@ impl RevisionsHandle {
         let action = action.clone();
         self.ask(Lane::Rollbacks, |task| {
             Box::pin(async move { task.withdraw(&action, reason).await })
+        })
+        .await
+    }
+
+    /// Consents to a change of the revision `seen` that has exactly these weakenings.
+    ///
+    /// # Errors
+    /// Another revision is in force, or the node cannot record or save the consent.
+    pub async fn weaken(
+        &self,
+        action: &RecordedAction,
+        seen: u64,
+        weakenings: Vec<String>,
+    ) -> Result<WeakeningConsent, AdminError> {
+        let action = action.clone();
+        self.ask(Lane::Changes, move |task| {
+            Box::pin(async move { task.weaken(&action, seen, &weakenings).await })
         })
         .await
     }

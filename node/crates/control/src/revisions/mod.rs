@@ -21,10 +21,14 @@ mod offline;
 mod plan;
 mod queue;
 mod roles;
+mod rollback;
 mod saved;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod weakening;
+#[cfg(test)]
+mod weakening_test;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,6 +58,7 @@ use exequatur_policy::{
     agreement::CopyLabel,
     client::ClientAuth,
     config::sets_machine_limits,
+    guarantee::recorded_guarantees,
     machine::{FigureGap, MachineName},
     operator::Roles,
     revision::{
@@ -362,6 +367,12 @@ impl Revisions {
         reader.ledger().config(reader.own().region).and_then(|row| row.own)
     }
 
+    /// Returns the number of the revision after the one that the database has. It is above the ledger's too,
+    /// because a restored database may lack revisions that were announced.
+    fn number_after(&self, stored: u64) -> u64 {
+        stored.max(self.announced().map_or(0, |announced| announced.version)) + 1
+    }
+
     async fn read_notes(&mut self) -> Result<(), StoreError> {
         let notes =
             with_deadline(NOTE_MAX, self.parts.sealed.store.notes(NoteQuery::Small)).await?;
@@ -521,6 +532,7 @@ impl Revisions {
             operator,
             reason,
             changes,
+            guarantees: recorded_guarantees(&self.served.prepared.configured().compiled.guarantees),
         };
         if let Err(error) = self.record(event).await {
             tracing::error!(revision, error, "cannot record that a revision is in force");
@@ -685,7 +697,8 @@ impl Revisions {
             broken.map(|fault| format!("the files of this machine cannot be applied: {fault}"));
         let mut warnings: Vec<String> =
             [broken, self.watch.refusal(), unsaved].into_iter().flatten().collect();
-        warnings.extend(self.served.prepared.configured().compiled.describe_conflicts());
+        let compiled = &self.served.prepared.configured().compiled;
+        warnings.extend(compiled.describe_conflicts().chain(compiled.describe_closed_exits()));
         match &self.state.fault {
             Some(fault) => self.health_check.cannot_introspect(fault.clone()),
             None if warnings.is_empty() => self.health_check.ready(),
@@ -699,6 +712,7 @@ impl Revisions {
         self.overview.send_replace(ConfigurationOverview {
             revision: Some(loaded.header.clone()),
             other_files: other_files.collect(),
+            weakening_consent: self.open_consent(),
             trial: trial.map(|(trial, header)| {
                 let comparison = loaded.trial.as_ref().map(|(_, tried)| tried.comparison());
                 let comparison = comparison.unwrap_or_default();

@@ -2,12 +2,17 @@
 //!
 //! A recovery needs this if the newest revision that it has found is older than the one that the ledger has
 //! announced. A node refuses clients then, because the older one may have a client that was removed.
+//!
+//! A recovery must not wait for an edit, so it differs from an apply in what concerns guarantees. Files that
+//! lack one get it back, and a path that breaks one closes. Only other weakenings are refused.
 
 use exequatur_admin_api::model::Plan;
 use exequatur_core::time::UnixTime;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::{
     change::{ActiveBlocks, IrreversibleChange},
+    config::{CompiledConfig, add_guarantees},
+    guarantee::{lacking_guarantees, weakenings},
     revision::{Fingerprint, History, RevisionHeader, Succession, changed_tables, describe_change},
 };
 
@@ -34,10 +39,31 @@ pub struct OfflinePlan {
     pub number: u64,
     /// True if the files are a lost revision that the ledger has announced, and get its number.
     pub is_announced: bool,
+    /// The guarantees of that revision that the files lack, as sentences. The new revision has them too.
+    pub kept_guarantees: Vec<String>,
     base: CheckedRevision,
     configured: LoadedConfig,
     removed: Vec<Fingerprint>,
     last_withdrawal: Option<u64>,
+}
+
+/// Returns the files with the guarantees of `old` that they lack, and these as sentences.
+fn with_guarantees_of(
+    old: &LoadedConfig,
+    files: &LoadedConfig,
+) -> Result<(LoadedConfig, Vec<String>), String> {
+    let lacking = lacking_guarantees(&old.compiled, &files.compiled);
+    if lacking.is_empty() {
+        return Ok((files.clone(), Vec::new()));
+    }
+    let mut content = files.content.clone();
+    content.region = add_guarantees(&content.region, &old.content.region, &lacking)
+        .map_err(|error| error.to_string())?;
+    let completed = files.with_revision(&content).map_err(|fault| {
+        format!("they lack a guarantee of the last known revision, and cannot have it: {fault}")
+    })?;
+    let kept = lacking.iter().filter_map(|position| old.compiled.guarantees.get(*position));
+    Ok((completed, kept.map(ToString::to_string).collect()))
 }
 
 impl OfflinePlan {
@@ -52,8 +78,7 @@ impl OfflinePlan {
         files: &LoadedConfig,
         standing: Option<&RegionStanding>,
     ) -> Result<Self, String> {
-        let configured = files.with_revision(&files.content)?;
-        let new = &configured.compiled;
+        let given = files.with_revision(&files.content)?;
         let old = files.with_revision(&base.bundle().content).ok();
         let latest = base.header();
         let announced = standing.and_then(|standing| standing.revision);
@@ -62,6 +87,15 @@ impl OfflinePlan {
             let is_other = old.as_ref().is_some_and(|old| !old.compiled.has_digest(&own.digest.0));
             own.version > latest.number || own.version == latest.number && is_other
         });
+        // The lost revision had the consent to whatever it has weakened.
+        let is_lost =
+            |config: &CompiledConfig| lost.is_some_and(|own| config.has_digest(&own.digest.0));
+        let (configured, kept_guarantees) = match old.as_ref().filter(|_| !is_lost(&given.compiled))
+        {
+            Some(old) => with_guarantees_of(old, &given)?,
+            None => (given.clone(), Vec::new()),
+        };
+        let new = &configured.compiled;
         let equal = lost.filter(|own| own.version > latest.number && new.has_digest(&own.digest.0));
         let values = Fingerprint(new.policy.values.digest());
         let has_changes = lost.is_some() || latest.values != values;
@@ -73,6 +107,9 @@ impl OfflinePlan {
         let mut plan = Plan { revision: Some(latest.number), has_changes, ..Plan::default() };
         if let Some(old) = old.as_ref().map(|old| &old.compiled) {
             Succession { old, new }.check().map_err(|refusal| refusal.to_string())?;
+            if !is_lost(new) {
+                plan.weakens = weakenings(old, new);
+            }
             // Without the ledger, the number of blocked users is unknown.
             let assumed = ActiveBlocks {
                 has_subjects: true,
@@ -93,10 +130,13 @@ impl OfflinePlan {
             plan.irreversible.push(IrreversibleChange::unknown());
         }
         let minimum = standing.and_then(|standing| standing.minimum_revision);
-        plan.undoes_lost = lost.and_then(|lost| undone_lost(lost, minimum, base.history(), new));
+        // The added guarantees must not hide that the files are those of an earlier revision.
+        let written = if is_lost(new) { new } else { &given.compiled };
+        plan.undoes_lost =
+            lost.and_then(|lost| undone_lost(lost, minimum, base.history(), written));
         let history = History(base.history());
         if has_changes {
-            add_undone(&mut plan, history, values, None);
+            add_undone(&mut plan, history, Fingerprint(written.policy.values.digest()), None);
         }
         let known = u64::try_from(base.history().len()).unwrap_or(u64::MAX);
         if known < latest.number || lost.is_some() {
@@ -120,19 +160,42 @@ impl OfflinePlan {
                  serves only the new copy: nothing until it has approved and received that"
             ));
         }
-        let old_policy = old.as_ref().map(|old| &old.compiled.policy);
-        let removed = add_differences(&mut plan, old_policy, &new.policy, history);
+        let removed =
+            add_differences(&mut plan, old.as_ref().map(|old| &old.compiled), new, history);
         let is_announced = equal.is_some();
         let base = base.clone();
-        Ok(Self { plan, number, is_announced, base, configured, removed, last_withdrawal })
+        Ok(Self {
+            plan,
+            number,
+            is_announced,
+            kept_guarantees,
+            base,
+            configured,
+            removed,
+            last_withdrawal,
+        })
+    }
+
+    /// Returns the configuration that would be in force: the files, with the guarantees that they lack.
+    #[must_use]
+    pub const fn configured(&self) -> &LoadedConfig {
+        &self.configured
     }
 
     /// Checks that the operator permits all that the plan would do. `command` is the one to repeat with a
     /// flag, such as `recover`.
     ///
     /// # Errors
-    /// Says what needs which of the flags `--overwrite`, `--restore-credentials` and `--allow-irreversible`.
+    /// Says what needs which of the flags `--overwrite`, `--restore-credentials` and `--allow-irreversible`,
+    /// or that the files weaken a guarantee, which no flag permits.
     pub fn check(&self, consent: Consent, command: &str) -> Result<(), String> {
+        if !self.plan.weakens.is_empty() {
+            return Err(format!(
+                "they weaken a guarantee, which a recovery never does: {}. Once the region's node runs, \
+                 `exequatur config weaken --reason TEXT` and `exequatur apply` put them in force",
+                self.plan.weakens.join("; ")
+            ));
+        }
         check_consent(&self.plan, consent, command)
     }
 

@@ -18,12 +18,9 @@ use exequatur_ledger::{CutRow, KeyPurpose, Ledger, PolicyVersion};
 use exequatur_membership::LoadedConfig;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_policy::{
-    change::{ActiveBlocks, AffectedData, AlgorithmChange, IrreversibleChange, Summary},
+    change::{ActiveBlocks, AffectedData, AlgorithmChange, Difference, IrreversibleChange},
     client::{ClientAuth, ClientId},
-    config::{
-        CompiledConfig, ConfigPart, StandInCopy, keep_longer_periods, keep_roles, with_limits_table,
-    },
-    region_policy::RegionPolicy,
+    config::{CompiledConfig, ConfigPart, StandInCopy, with_limits_table},
     revision::{
         Credentials, Fingerprint, History, RevisionContent, RevisionHeader, secret_fingerprint,
         without_queries,
@@ -38,6 +35,7 @@ use super::{
     },
     files::with_peer_port,
     queue::unless,
+    rollback::KeptParts,
 };
 
 /// A plan, with what a check and an apply need of it.
@@ -121,8 +119,16 @@ impl Revisions {
             },
             None => (self.served.content.clone(), false),
         };
+        let copy = is_in_force && self.has_later_copy(&history.revisions);
+        let copy = copy.then(|| self.with_own_settings(self.served.content.clone())).transpose()?;
         let facts = self.plan_facts(history, &self.served.prepared.configured().compiled);
-        Ok(PlanBasis { content: self.with_own_settings(content)?, is_in_force, facts })
+        Ok(PlanBasis { content: self.with_own_settings(content)?, is_in_force, copy, facts })
+    }
+
+    /// Returns whether the database has lost revisions, of which this machine's copy may be one.
+    fn has_later_copy(&self, history: &[RevisionHeader]) -> bool {
+        self.is_behind_ledger
+            && history.last().is_some_and(|header| header.content != self.served.digest)
     }
 
     pub(super) async fn plan(
@@ -216,8 +222,8 @@ impl Revisions {
         let now = self.parts.seams.clock.now();
         let ledger = self.parts.ledger.ledger();
         let region = self.parts.ledger.own().region;
-        let (note, head) = self.head.clone().unzip();
-        let parent = history.revisions.last().and(head.as_ref()).map(|head| head.revision);
+        let head = self.head.as_ref().map(|(_, head)| head);
+        let parent = history.revisions.last().and(head).map(|head| head.revision);
         let states =
             std::iter::once(&self.state).chain(self.machines.running().map(|(_, state)| state));
         let set_limits: BTreeSet<bool> = states.map(|machine| machine.sets_limits).collect();
@@ -240,7 +246,9 @@ impl Revisions {
             revisions: history.revisions,
             gap: history.gap,
             parent,
-            pointer: format!("{note:?} {parent:?}"),
+            // A consent is not part of it, so a plan that was reviewed before the consent still applies.
+            pointer: format!("{:?} {parent:?}", head.map(|head| (head.revision, &head.trial))),
+            consent: self.open_consent(),
             has_trial: head.is_some_and(|head| head.running_trial().is_some()),
             has_fault: self.state.fault.is_some(),
             is_behind_ledger: self.is_behind_ledger,
@@ -300,27 +308,18 @@ impl Revisions {
         let in_force = self.in_force(revisions).await;
         // Without the revision in force, the machine's last copy is the best that is known of it.
         let old = Arc::clone(in_force.as_ref().unwrap_or(self.served.prepared.configured()));
+        let copy = in_force.is_some() && self.has_later_copy(revisions);
+        let copy = copy.then(|| Arc::clone(self.served.prepared.configured()));
         let matched = if is_own_file { self.matched_in(revisions).await } else { None };
         let facts = self.plan_facts(history, &old.compiled);
         facts.complete(&mut content);
         let mut configured = self.compile(content.clone()).await.map_err(unusable)?;
-        let mut kept_periods = Vec::new();
-        // A shorter retention period would delete audit records, which no later revision can bring
-        // back.
+        let mut kept = KeptParts::default();
         if rollback_to.is_some() {
-            let earlier = &configured.compiled.settings.audit;
-            let kept = keep_longer_periods(&content.region, earlier, &old.compiled.settings.audit);
-            if let Some(longer) = kept.map_err(failed)? {
-                content.region = longer.text;
-                kept_periods = longer.kept;
-                configured = self.compile(content.clone()).await.map_err(unusable)?;
-            }
+            kept = KeptParts::keep(&mut content, &configured.compiled, &old, copy.as_deref())
+                .map_err(failed)?;
         }
-        let keeps_roles = rollback_to.is_some()
-            && configured.compiled.settings.roles != old.compiled.settings.roles;
-        // A rollback must not give roles back to an operator who was removed since.
-        if keeps_roles {
-            content.region = keep_roles(&content.region, &old.content.region).map_err(failed)?;
+        if !kept.is_empty() {
             configured = self.compile(content.clone()).await.map_err(unusable)?;
         }
         let periods = if needs_former_providers(&old, &configured) {
@@ -332,6 +331,7 @@ impl Revisions {
             .compare(&Change {
                 old: &old,
                 is_old_in_force: in_force.is_some(),
+                copy: copy.as_deref(),
                 new: &configured,
                 content: &content,
                 periods: &periods,
@@ -339,14 +339,13 @@ impl Revisions {
                 matched,
             })?;
         // Success would let the operator believe that a mistake before that revision is undone.
-        if is_unnamed_rollback && keeps_roles && !plan.has_changes {
-            return Err(refused(
-                "nothing was changed: the last revision has changed only roles, which a rollback keeps. \
-                 To go back further, name a revision: `exequatur config history` lists them",
-            ));
+        if let Some(tables) = kept.tables().filter(|_| is_unnamed_rollback && !plan.has_changes) {
+            return Err(refused(format!(
+                "nothing was changed: the last revision has changed only {tables}, which a rollback \
+                 keeps. To go back further, name a revision: `exequatur config history` lists them"
+            )));
         }
-        plan.kept_periods = kept_periods;
-        plan.keeps_roles = keeps_roles;
+        kept.add_to(&mut plan);
         let with_port = is_own_file.then(|| with_peer_port(&self.started, &content)).flatten();
         plan.opens_peer_port =
             with_port.as_ref().and_then(|next| next.compiled.settings.listen.peer);
@@ -563,19 +562,21 @@ fn rollback_warning(in_force: &RevisionHeader) -> Option<String> {
     })
 }
 
-/// Adds the differences between two policies to a plan. Returns the credentials that go.
+/// Adds the differences between two configurations to a plan. Returns the credentials that go.
 pub(super) fn add_differences(
     plan: &mut Plan,
-    old: Option<&RegionPolicy>,
-    new: &RegionPolicy,
+    old: Option<&CompiledConfig>,
+    new: &CompiledConfig,
     history: History<'_>,
 ) -> Vec<Fingerprint> {
-    plan.difference = old.map(Summary::new).unwrap_or_default().difference(&Summary::new(new));
-    plan.difference
-        .changed
-        .retain(|change| ConfigPart::from_key(&change.key) == ConfigPart::Revision);
+    plan.difference = Difference::between(old, new);
+    for keys in [&mut plan.difference.changed, &mut plan.difference.defaults] {
+        keys.retain(|change| ConfigPart::from_key(&change.key) == ConfigPart::Revision);
+    }
     // The check reports files that cannot be read.
     plan.difference.unreadable.clear();
+    let old = old.map(|old| &old.policy);
+    let new = &new.policy;
     let clients = old.into_iter().flat_map(|old| old.clients.keys());
     let removed = clients.filter(|id| !new.clients.contains_key(*id));
     plan.removed_clients = removed.map(ToString::to_string).collect();

@@ -9,7 +9,7 @@ use exequatur_policy::{
     revision::{Author, AuthorRefusal, Fingerprint, Succession},
 };
 
-use super::{Revisions, plan::ComparedPlan, watch::WATCH};
+use super::{Revisions, plan::ComparedPlan, watch::WATCH, weakening::next_step};
 
 /// Returns the error of a machine that does not know the roles in force. The roles that it knew last
 /// may name an operator who was removed since.
@@ -22,10 +22,14 @@ pub(super) fn unknown_roles() -> AdminError {
 
 pub(super) fn refusal_error(refusal: &AuthorRefusal) -> AdminError {
     let cause = match refusal {
-        AuthorRefusal::NeedsAdmin(_) | AuthorRefusal::NoDeployer => Cause::NotPermitted,
-        AuthorRefusal::DropsRoles | AuthorRefusal::GrantByWatch | AuthorRefusal::LastAdmin => {
-            Cause::Refused
+        AuthorRefusal::NeedsAdmin(_) | AuthorRefusal::NoDeployer | AuthorRefusal::OwnConsent => {
+            Cause::NotPermitted
         }
+        AuthorRefusal::Breaks { .. }
+        | AuthorRefusal::DropsRoles
+        | AuthorRefusal::GrantByWatch
+        | AuthorRefusal::LastAdmin
+        | AuthorRefusal::Weakens { .. } => Cause::Refused,
     };
     AdminError::new(cause, refusal)
 }
@@ -67,11 +71,22 @@ impl Revisions {
             _ if operator.is_local() => Author::Socket,
             // No URI in a table of roles has this form.
             WATCH => Author::Watch,
-            _ if self.roles.borrow().is_none() => return Err(unknown_roles()),
+            // The machine's copy may be from before a role was removed, or a guarantee was given.
+            _ if self.roles.borrow().is_none() || compared.in_force.is_none() => {
+                return Err(unknown_roles());
+            }
             uri => Author::Certified(uri),
         };
         let old = compared.in_force.as_ref().unwrap_or(self.served.prepared.configured());
         let succession = Succession { old: &old.compiled, new: &compared.configured.compiled };
-        succession.check_author(author).map_err(|refusal| refusal_error(&refusal))
+        succession.check_author(author).map_err(|refusal| refusal_error(&refusal))?;
+        let plan = &compared.plan;
+        author.check_weakenings(&plan.weakens, plan.weakening_consent.as_ref()).map_err(|refusal| {
+            let mut error = refusal_error(&refusal);
+            if matches!(refusal, AuthorRefusal::Weakens { .. }) {
+                error.message = format!("{refusal}. {}", next_step(compared));
+            }
+            error
+        })
     }
 }

@@ -26,12 +26,12 @@ fn rollback() -> ApplyRequest {
     ApplyRequest::new(Source::Revision(None))
 }
 
-fn shadow(source: Source) -> ApplyRequest {
+pub(super) fn shadow(source: Source) -> ApplyRequest {
     let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
     ApplyRequest { trial: Some((0, limits)), ..ApplyRequest::new(source) }
 }
 
-async fn head(region: &Region) -> NoteRow {
+pub(super) async fn head(region: &Region) -> NoteRow {
     region
         .store
         .notes(NoteQuery::All)
@@ -363,7 +363,7 @@ async fn the_providers_ids_cannot_stay_beside_pseudonyms_for_ever() {
 }
 
 /// Runs rounds of the watch, with so much time between them that each may apply.
-async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
+pub(super) async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
     for _ in 0..rounds {
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(11)).await;
@@ -374,7 +374,7 @@ async fn watch_rounds(revisions: &mut Revisions, rounds: usize) {
     Box::pin(revisions.poll()).await.unwrap();
 }
 
-fn faults(machine: &Machine) -> String {
+pub(super) fn faults(machine: &Machine) -> String {
     format!("{:?}", machine.health.faults())
 }
 

@@ -7,6 +7,7 @@ mod bucket;
 mod completeness;
 mod export;
 mod files;
+mod guarantees;
 mod plan;
 mod selection;
 mod verdict;
@@ -16,6 +17,7 @@ mod wording;
 pub use self::{
     bucket::BucketPlace,
     export::{BundleExport, ExportOutput, LeftOut},
+    guarantees::PeriodGuarantees,
     selection::{Selection, SelectionError, Sink},
     verdict::Verdict,
     verify::{BundleCheck, read_keys},

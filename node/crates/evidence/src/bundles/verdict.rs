@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::{
     completeness::{self, NOT_CHECKED, RESTORE},
+    guarantees::PeriodGuarantees,
     wording::{
         COMMAND, describe_checkpoint, describe_records, describe_window, name_logs, name_ranges,
         name_records,
@@ -37,6 +38,8 @@ pub struct Verdict {
     pub completeness: Option<Completeness>,
     /// The same in sentences.
     pub conclusion: Vec<String>,
+    /// The guarantees that were in force in the period, or `None` if there is no period.
+    pub guarantees: Option<PeriodGuarantees>,
     /// What the signatures and hashes prove.
     pub proven: Vec<String>,
     /// The records and logs that the bundle lacks.
@@ -164,6 +167,7 @@ impl Verdict {
             findings,
             completeness,
             conclusion,
+            guarantees: None,
             proven,
             not_in_the_file: lacking,
             failover_windows: Vec::new(),

@@ -3,8 +3,9 @@
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use exequatur_archive::{
-    CarriedKeys, ClaimedPeriod, Fault, KeyList, Keys, PeriodCheck, PeriodFileError, ProvenRecord,
-    Repository, Scope, Verifier, VerifyError, WindowRow, archive_regions, claimed_period,
+    CarriedKeys, ClaimedPeriod, Fault, GuaranteeCheck, KeyList, Keys, PeriodCheck, PeriodFileError,
+    ProvenRecord, Repository, Scope, Verifier, VerifyError, WindowRow, archive_regions,
+    claimed_period,
 };
 use exequatur_platform::error_chain::with_causes;
 use exequatur_store::LogId;
@@ -14,6 +15,7 @@ use super::{
     bucket::BucketPlace,
     completeness::RESTORE,
     files::{BundleFiles, refused},
+    guarantees::PeriodGuarantees,
     verdict::Verdict,
     wording::{COMMAND, name_logs},
 };
@@ -94,9 +96,11 @@ impl BundleCheck {
         let scope =
             Scope { demanded, malformed_periods: claimed.malformed, links: files.links().clone() };
         let mut check = period.clone().map(PeriodCheck::new);
+        let mut guarantees = GuaranteeCheck::default();
         let verified = verifier.verify_within(&*files, &scope, &mut |record| {
             if let Some(check) = &mut check {
                 check.note(record);
+                guarantees.note(record);
             }
             if period.as_ref().is_none_or(|period| period.contains(&record.at)) {
                 read(record);
@@ -125,7 +129,9 @@ impl BundleCheck {
                         Some(carried.names().iter().map(|name| with_fingerprint(name)).collect()),
                     )
                 };
-                let mut verdict = Verdict::new(findings, completeness);
+                let guarantees = (completeness.as_ref())
+                    .map(|found| PeriodGuarantees::new(guarantees.decide(found, &findings)));
+                let mut verdict = Verdict { guarantees, ..Verdict::new(findings, completeness) };
                 verdict.name_windows(WindowRow::from_lists(self.lists(&carried), period.as_ref()));
                 verdict.not_in_the_file.retain(|lacking| !not_checked.contains(lacking));
                 verdict.conclusion.extend(foreign.iter().map(|log| {

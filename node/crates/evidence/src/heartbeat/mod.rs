@@ -55,6 +55,8 @@ pub struct HeartbeatWriter {
     pub clock: Arc<dyn Clock>,
     /// Returns `audit.heartbeat` of the revision in force.
     pub interval: Box<dyn Fn() -> Duration + Send + Sync>,
+    /// Returns the guarantees of the configuration that the node serves, as records have them.
+    pub guarantees: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The time of the region's last recovery, if the database may have lost commits before it.
     pub recovered_at: Option<UnixTime>,
 }
@@ -118,7 +120,7 @@ impl HeartbeatWriter {
     }
 
     async fn keep_beating(&self) -> Infallible {
-        let mut last = Heartbeat { known_at: UnixTime::default(), logs: Vec::new() };
+        let mut last = Heartbeat::default();
         let mut began = Instant::now();
         loop {
             self.wait(began, Duration::MAX, || false).await;
@@ -184,6 +186,7 @@ impl HeartbeatWriter {
         let now = self.clock.now();
         // The clock may have been set back.
         last.known_at = last.known_at.min(now);
+        last.guarantees = (self.guarantees)();
         let record = AuditRecord::new(now, None, Event::Heartbeat(last.clone()));
         if let Err(error) = self.log.record_only(&record).await {
             tracing::warn!(%error, "cannot write a heartbeat to the audit log: the node tries again");

@@ -152,6 +152,7 @@ impl Region {
             log,
             clock: Arc::<HandClock>::clone(&self.clock),
             interval: Box::new(|| Duration::from_millis(10)),
+            guarantees: Box::new(Vec::new),
             recovered_at: None,
         }
     }
@@ -184,7 +185,7 @@ impl Region {
 }
 
 fn nothing_known() -> Heartbeat {
-    Heartbeat { known_at: UnixTime::default(), logs: Vec::new() }
+    Heartbeat::default()
 }
 
 fn event() -> Event {
@@ -236,7 +237,7 @@ async fn an_idle_node_writes_heartbeats_that_name_a_node_without_an_anchor() {
         never = Box::pin(node.run()) => match never {},
         () = written => {}
     }
-    let Heartbeat { known_at, logs } = region.last_heartbeat().await;
+    let Heartbeat { known_at, logs, .. } = region.last_heartbeat().await;
     assert_eq!(known_at, region.clock.now());
     let logs: Vec<_> = logs.into_iter().map(|row| (row.log, row.ended)).collect();
     assert_eq!(logs, [open(OWN), open(OTHER)]);

@@ -1,8 +1,10 @@
 //! Reports from the answers of regions, as they are on the wire.
 
+use exequatur_fixtures::region::RegionFiles;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::processing::PermittedTransfer;
 
 const DAY: u32 = 86_400;
 
@@ -77,12 +79,32 @@ fn a_report_says_what_a_region_has_not_told() {
         "your name there: at-us\n    claims: roles",
         "This region has not told your name at orders.",
         "has not told the values of the stored claims of 1 token",
+        "sent to a wrong region: that region could read it, but it leaves no trace in this copy.",
         "These regions were not searched: ap",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(!text.contains("exequatur") && !text.contains("--"), "{text}");
     assert!(report.faults().concat().contains("incomplete in us: it has not told the values"));
+}
+
+#[test]
+fn a_permitted_transfer_names_the_source_of_each_claim() {
+    let text = |files: RegionFiles| {
+        let policy = files.policy();
+        let mut report = report(answered(Reason::Home, &[], 0), answered(Reason::StandIn, &[], 0));
+        let transfer = PermittedTransfer::new(&policy.transfers["eu-us-support"], &policy);
+        report.processing.transfers.push(transfer);
+        written(&report)
+    };
+    let files = RegionFiles::example("eu-central");
+    let before = text(files.clone());
+    assert!(
+        before.contains("claims: roles (made from your /realm_access/roles: map);"),
+        "{before}"
+    );
+    let after = text(files.replace("\"/realm_access/roles\"", "\"/groups\""));
+    assert!(after.contains("claims: roles (made from your /groups: map);"), "{after}");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use super::{Reason, RegionReport, Report, destination, stored};
 use crate::{
     accounts::PersonBlock,
+    processing::PermittedClaim,
     wording::{amounts, list, with_names},
 };
 
@@ -346,10 +347,11 @@ fn purposes(report: &Report) -> Vec<String> {
         format!("The service {service} may get your name there; {}", claims_or_none(claims))
     }));
     lines.extend(processing.transfers.iter().map(|transfer| {
+        let claims: Vec<String> = transfer.claims.iter().map(claim_with_source).collect();
         format!(
             "{} may get a name for you; {}; purposes: {}; legal basis: {}",
             destination_place(report, &transfer.to),
-            claims_or_none(&transfer.claims),
+            claims_or_none(&claims),
             list(&transfer.purposes),
             basis(&transfer.legal_basis)
         )
@@ -387,9 +389,24 @@ fn limits(report: &Report) -> Vec<String> {
             "Blocks in other regions, and your names at their services for which no record is left."
                 .to_owned(),
         );
+        lines.push(
+            "A token that an application has sent to a wrong region: that region could read it, but it leaves \
+             no trace in this copy."
+                .to_owned(),
+        );
     }
     lines.extend(with_names("These regions were not searched", &report.not_searched));
     lines
+}
+
+fn claim_with_source(claim: &PermittedClaim) -> String {
+    let PermittedClaim { name, source, action } = claim;
+    match (source, action.as_str()) {
+        (None, _) => format!("{name} (a fixed value)"),
+        (Some(source), "keep") => format!("{name} (your {source}, unchanged)"),
+        (Some(source), "when") => format!("{name} (depends on your {source})"),
+        (Some(source), _) => format!("{name} (made from your {source}: {action})"),
+    }
 }
 
 fn claims_or_none(claims: &[String]) -> String {

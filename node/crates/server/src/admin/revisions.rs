@@ -18,7 +18,7 @@ use exequatur_policy::{
     change::{AffectedData, Count},
     federation::FederationDocument,
     operator::Permission,
-    revision::Fingerprint,
+    revision::{Fingerprint, WeakeningConsent},
 };
 use exequatur_privacy::{CustodianSource, retention_error};
 use schemars::JsonSchema;
@@ -33,6 +33,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
     api.with(|parts| parts.control.clone())
         .record(apply_revision)
         .record(withdraw_candidate)
+        .record(weaken_guarantees)
         .read(get_plan_basis)
         .read(list_revisions)
         .read(get_revision)
@@ -198,6 +199,61 @@ async fn withdraw_candidate(
 ) -> Result<Option<ApplyOutcome>, AdminError> {
     let (WithdrawCandidate { reason }, action) = request.into_parts();
     control.revisions()?.withdraw(&action, reason).await
+}
+
+/// Consents to a change that weakens guarantees in exactly these ways. The consent replaces an earlier one,
+/// and ends with the next revision, or after 7 days. Over the network, another operator must apply the change.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WeakenGuarantees {
+    /// The member `revision` of the plan. The request is refused if another revision is in force.
+    pub revision: u64,
+    /// The member `weakens` of the plan: at least one sentence, each of them one line.
+    pub weakenings: Vec<String>,
+    /// The reason, as one line of at most 200 characters. Only this region's audit log gets it.
+    pub reason: String,
+}
+
+impl AdminRequest for WeakenGuarantees {
+    type Reply = WeakeningConsent;
+    const ROUTE: Route = Route::post("/v1/revisions/weaken");
+    const PERMISSION: Permission = Permission::Privacy;
+    const BYTES_MAX: usize = 256 * 1024;
+
+    fn check(&self) -> Result<(), AdminError> {
+        // Readers of the audit log show the sentences on a terminal.
+        let is_line = |text: &String| !text.is_empty() && !text.contains(char::is_control);
+        if self.weakenings.is_empty() || !self.weakenings.iter().all(is_line) {
+            let text = "`weakenings` must have at least one sentence, and each must be one line";
+            return Err(AdminError::malformed(text));
+        }
+        Ok(())
+    }
+}
+
+impl RecordedRequest for WeakenGuarantees {
+    const ACTION: Action = Action::WeakenGuarantee;
+    const EXAMPLE: &'static str = r#"{
+        "revision": 1,
+        "weakenings": ["us-east (US) is a new or changed destination"],
+        "reason": "assessment 2027-14"
+    }"#;
+
+    fn audit_target(&self) -> Option<String> {
+        Some(format!("change of revision {}", self.revision))
+    }
+
+    fn reason(&self) -> Option<&str> {
+        Some(&self.reason)
+    }
+}
+
+async fn weaken_guarantees(
+    control: RegionControl,
+    request: Recorded<WeakenGuarantees>,
+) -> Result<WeakeningConsent, AdminError> {
+    let (WeakenGuarantees { revision, weakenings, .. }, action) = request.into_parts();
+    control.revisions()?.weaken(&action, revision, weakenings).await
 }
 
 /// Returns the revisions and candidates, the oldest first.

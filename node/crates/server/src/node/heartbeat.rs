@@ -9,6 +9,7 @@ use exequatur_evidence::{
 };
 use exequatur_issuance::keyring::Signers;
 use exequatur_platform::failpoint;
+use exequatur_policy::guarantee::recorded_guarantees;
 
 use crate::revision::ActiveRevision;
 
@@ -41,6 +42,8 @@ impl HeartbeatParts {
             let interval = revisions.borrow().compiled.settings.audit.heartbeat_interval();
             Duration::from_secs(interval.seconds().into())
         };
+        let served = active.settings.configured.subscribe();
+        let guarantees = move || recorded_guarantees(&served.borrow().compiled.guarantees);
         HeartbeatWriter {
             region,
             ledger: Arc::new(ledger),
@@ -48,6 +51,7 @@ impl HeartbeatParts {
             log: state.audit.clone(),
             clock: Arc::clone(&state.clock),
             interval: Box::new(interval),
+            guarantees: Box::new(guarantees),
             recovered_at: self.recovered_at,
         }
     }

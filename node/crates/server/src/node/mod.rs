@@ -43,7 +43,9 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::{health::Health, metrics::Metrics},
 };
-use exequatur_policy::{config::NodeSettings, machine::MachineName};
+use exequatur_policy::{
+    config::NodeSettings, guarantee::recorded_guarantees, machine::MachineName,
+};
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher, ViewAge};
 use exequatur_store::{AdvisoryLock, AdvisoryLockError, StoreError};
 use exequatur_traces::{DatabaseSystem, Export, NodeFacts, Traces};
@@ -487,11 +489,14 @@ impl<M: Machine> Node<M> {
             let facade = &active.facade;
             let policy = facade.load().policy().digest;
             let ring = &key_rotator.keys;
+            let guarantees =
+                recorded_guarantees(&active.settings.configured.borrow().compiled.guarantees);
             let mut records = StartRecords::new(
                 state.clock.as_ref(),
                 ring,
                 &policy,
                 revision,
+                guarantees,
                 operators_authorities,
             );
             // The first attempt precedes the listeners, so that `/readyz` never passes without it.

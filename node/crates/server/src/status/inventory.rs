@@ -1,8 +1,11 @@
 //! The borders and the keys of a region, for an overview.
 
-use exequatur_admin_api::model::{BorderOverview, KeyOverview};
+use exequatur_admin_api::model::{BorderOverview, KeyOverview, StandInEnd};
 use exequatur_control::approved;
-use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_core::{
+    region::{RegionId, RegionNumber},
+    time::UnixTime,
+};
 use exequatur_ledger::{
     KeyPurpose, KeyState, Ledger,
     revocation::{RevocationStatus, RevocationView},
@@ -56,12 +59,34 @@ pub(super) fn borders(
             rule,
             from: home.to_string(),
             to: policy.region.to_string(),
-            claims: terms.claims.into_iter().collect(),
+            claims: terms.claims.names().cloned().collect(),
             purposes: terms.purposes.into_iter().collect(),
             expires: terms.expires,
         }));
     }
     borders
+}
+
+/// Returns the ends of the region's stand-ins, and then those of its own roles as a stand-in.
+pub(super) fn stand_in_ends(served: &PreparedRevision) -> Vec<StandInEnd> {
+    let compiled = &served.configured.compiled;
+    let here = &compiled.policy.region;
+    let agreed =
+        |other: &RegionId| approved(compiled, &served.approvals, other).map(|(terms, _)| terms);
+    let end = |home: &RegionId, stand_in: &RegionId, expires| StandInEnd {
+        home: home.to_string(),
+        stand_in: stand_in.to_string(),
+        expires,
+    };
+    let own = compiled.policy.stand_ins.iter().filter_map(|stand_in| {
+        let expires = agreed(stand_in).and_then(|terms| terms.stand_in_end);
+        Some(end(here, stand_in, expires.or_else(|| compiled.stand_in_end(stand_in))?))
+    });
+    let roles = compiled.homes.keys().filter_map(|home| {
+        let held = served.approvals.copies.get(home).and_then(|(held, _)| held.terms.end());
+        Some(end(home, here, held.or_else(|| agreed(home)?.receives.stand_in_end())?))
+    });
+    own.chain(roles).collect()
 }
 
 /// Returns the newest active key of each purpose.

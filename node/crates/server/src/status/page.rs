@@ -114,9 +114,14 @@ fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
         let stand_in = home.served_by.clone().unwrap_or_default();
         ([home.region.clone(), stand_in, home.is_evacuated_automatically.to_string()], 1)
     }));
-    meters.border_not_after.show(overview.borders.iter().map(|border| {
+    let borders = overview.borders.iter().map(|border| {
         ([border.rule.clone(), border.from.clone(), border.to.clone()], border.expires.seconds())
-    }));
+    });
+    // The parentheses set these series apart from those of transfers.
+    let stand_ins = overview.stand_in_ends.iter().map(|end| {
+        (["(stand-in)".to_owned(), end.home.clone(), end.stand_in.clone()], end.expires.seconds())
+    });
+    meters.border_not_after.show(borders.chain(stand_ins));
 }
 
 async fn answer(State(page): State<Arc<StatusPage>>, uri: Uri) -> Response {

@@ -9,7 +9,7 @@ use exequatur_privacy::Eraser;
 
 use super::{
     federation::FederationWatch,
-    inventory::{borders, signing_keys},
+    inventory::{borders, signing_keys, stand_in_ends},
 };
 use crate::revision::ActiveRevision;
 
@@ -46,6 +46,7 @@ impl Reporter {
                 .flat_map(|region| state.logout_channels.logout_clients(&region.policy))
                 .collect(),
             borders: borders(&served, &state.revocations.current(), state.clock.now()),
+            stand_in_ends: stand_in_ends(&served),
             provider_subjects_until: (served.own.policy.resources.values())
                 .filter_map(|resource| Some((resource.id.clone(), resource.migration_end()?)))
                 .collect(),

@@ -142,6 +142,7 @@ fn requests_need_the_roles_that_the_guide_names() {
         ),
         ("responder", "pseudonyms/find pseudonyms/revoke blocks/check"),
         ("admin", "pseudonyms/lift"),
+        ("privacy", "revisions/weaken"),
         ("privacy", "subjects/report subjects/erase subjects/identify subjects/map holds"),
         ("admin", "agreements/decide invites revocations/lift revocations/key revocations/region"),
         ("admin", "holds/release disclosures/keys audit/personal-data keys/rotate nodes/remove"),

@@ -336,7 +336,8 @@ mod long {
 
     #[test]
     fn a_period_is_complete_once_a_later_heartbeat_has_a_checkpoint() {
-        let audited = Audited::with("\n[audit]\nheartbeat = \"1s\"\n");
+        let never = "[[never]]\nclaims = ['/email']\noutside = ['EU']\n";
+        let audited = Audited::with(&format!("\n[audit]\nheartbeat = \"1s\"\n{never}"));
         audited.run("init").done();
         let _node = audited.region.serve();
         audited.record(3);
@@ -363,6 +364,15 @@ mod long {
         );
         let report = audited.run("audit evidence logs.tar --keys keys.json --output json").json();
         assert_eq!(report["verification"]["completeness"]["verdict"], "complete");
+        let guarantee = "`/email` never leaves EU";
+        let guarantees = &report["verification"]["guarantees"];
+        assert_eq!(guarantees["regions"][0]["throughout"], json!([guarantee]));
+        audited.run("audit evidence logs.tar --keys keys.json --out report.html").done();
+        let page = fs::read_to_string(audited.region.path("report.html")).unwrap();
+        assert!(said.contains(guarantee), "{said}");
+        for part in ["eu-central: in force throughout", "Not covered by any guarantee"] {
+            assert!(said.contains(part) && page.contains(part), "{part}: {said}{page}");
+        }
         assert!(audited.verify("logs.tar --to 2999-01-01").failed(4).contains("is not proven"));
 
         let found = export("--output json").json()["completeness"].clone();

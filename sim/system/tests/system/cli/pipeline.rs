@@ -9,6 +9,7 @@ use exequatur_lab::harness::{
         region::{Region, SECOND_CLIENT, answers, document},
         running::{CLOSED, ORDERS, Running},
     },
+    files::REGIONS,
     markdown::blocks,
     region::REGION,
     site,
@@ -412,7 +413,8 @@ fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     let alone = Region::new().run(&["config", "export"]);
     assert!(alone.failed(0).contains("warning: the result has only this region"), "{}", alone.err);
 
-    let region = Region::with(&REGION.replace("[region]", "[region]\nstand_ins.us-east = 'US'"));
+    let named = format!("[region]\n{}", REGIONS[0].stand_in_line(REGIONS[1]));
+    let region = Region::with(&REGION.replace("[region]", &named));
     // Clients keep one address, so their file is complete without the stand-in.
     let exported = region.run(&["config", "export"]);
     assert!(
@@ -423,7 +425,10 @@ fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     // The balancer's is not.
     let balancer = region.run(&["config", "export", "haproxy", "--machine", "127.0.0.1"]);
     assert!(balancer.failed(1).contains("names the stand-in `us-east`"), "{}", balancer.out);
-    assert!(region.run(&["region", "transfers"]).done().contains("## Stand-ins\n\nUnknown"));
+    let register = region.run(&["region", "transfers"]).done();
+    for part in ["| stand-in | us-east | US |", "Unknown without the federation document"] {
+        assert!(register.contains(part), "{part}: {register}");
+    }
     let added = region.run(&["config", "add-client", "billing", "--resource", "orders", "--print"]);
     assert!(added.done().contains(ORDERS));
     let federation = region.file("document.json", &document());

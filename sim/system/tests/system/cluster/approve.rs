@@ -169,9 +169,8 @@ fn a_new_stand_in_of_the_receiver_waits_for_the_sender_and_interrupts_no_border(
         World::form_with(Plan::PRODUCT, |lab| add_transfer_rule(lab, HOME, "support", OTHER));
     let lab = &world.lab;
     let [receiver, stand_in] = [OTHER, THIRD].map(|region| REGIONS[region]);
-    let named = format!("stand_ins.{} = '{}'\n\n[listen]", stand_in.name, stand_in.jurisdiction);
     world.grant_with(true);
-    lab.edit(OTHER, |text| text.replacen("\n[listen]", &named, 1));
+    lab.name_stand_in(OTHER, THIRD);
     let applied = lab.sites[OTHER].node.apply().unwrap();
     assert!(applied.contains("with a border to here (eu-central)"), "{applied}");
     let approve = |at: usize| {
@@ -195,7 +194,7 @@ fn a_new_stand_in_of_the_receiver_waits_for_the_sender_and_interrupts_no_border(
     });
     wait_until("the register", || {
         let register = lab.sites[HOME].exequatur(&["region", "transfers"]).done();
-        register.contains("In a failover of us-east, the tokens for that region reach ap-southeast")
+        register.contains("| stand-in of a receiver | ap-southeast, in place of us-east | SG |")
     });
     let grant = world.ask_for_grant("ada");
     assert_eq!(world.redeem(OTHER, grant.json["access_token"].as_str().unwrap()).status, 200);

@@ -26,11 +26,7 @@ const PATH: &str = "/for/eu-central";
 
 /// Lets the stand-in serve the region's users. The lab's operators approve that.
 pub(super) fn prepare(lab: &TestLab) {
-    name_stand_in(lab, HOME);
-}
-
-fn name_stand_in(lab: &TestLab, node: usize) {
-    lab.edit(node, |text| text.replacen("\n[listen]", "stand_ins.us-east = \"US\"\n\n[listen]", 1));
+    lab.name_stand_in(HOME, OTHER);
 }
 
 impl World {
@@ -105,7 +101,7 @@ fn a_removed_stand_in_loses_its_role_while_another_region_is_down() {
     };
     wait_until("the stand-in", || is_exported(&world.lab) && has_role(&world.lab) == Some(true));
     world.lab.stop(THIRD);
-    world.lab.edit(HOME, |text| text.replace("stand_ins.us-east = \"US\"\n", ""));
+    world.lab.edit(HOME, |text| text.replace(&REGIONS[HOME].stand_in_line(REGIONS[OTHER]), ""));
     world.lab.apply(HOME);
     assert!(!is_exported(&world.lab));
     wait_until("the withdrawal", || has_role(&world.lab) == Some(false));
@@ -502,7 +498,7 @@ mod long {
         let home = REGIONS[HOME].name;
         let mut world = World::form_with(Plan { balancer: true, ..Plan::PRODUCT }, |lab| {
             prepare(lab);
-            name_stand_in(lab, THIRD);
+            lab.name_stand_in(THIRD, OTHER);
         });
         world.exchange(HOME, "ada");
         wait_until("a stand-in that is ready", || {

@@ -19,7 +19,7 @@ const PARTS: [&str; 14] = [
     "2  The rules in region.toml apply to each claim",
     "3  The region issues a regional token in ",
     "4  A service verifies the token with the region's public keys",
-    "5  A client revokes the token, and every region refuses it",
+    "5  A client revokes a token, and every region refuses it",
     "6  The region refuses a token whose home region is us-east",
     "7  The region records each token before it signs it",
     "8  The rule eu-us-support lets a user access a service in us-east",

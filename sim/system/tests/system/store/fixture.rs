@@ -335,7 +335,7 @@ fn record(log: LogId, seq: u64) -> SealedRecord {
             let end = LogEnd { records: 276, until: at(280), lost_from: None };
             let logs = [(OLD, Some(end)), (OWN, None)];
             let logs = logs.map(|(log, ended)| RegionLog { log: log.to_string(), ended }).into();
-            encode(Event::Heartbeat(Heartbeat { known_at: at(seq), logs }))
+            encode(Event::Heartbeat(Heartbeat { known_at: at(seq), logs, guarantees: Vec::new() }))
         }
         790 => pruning(OWN),
         791 => pruning(OLD),

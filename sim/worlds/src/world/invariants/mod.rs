@@ -16,6 +16,8 @@ pub(super) mod elected;
 pub(super) mod evacuated;
 pub(super) mod evidence_kept;
 pub(super) mod final_heads;
+pub(super) mod guarantee_tried;
+pub(super) mod guaranteed;
 pub(super) mod ids;
 pub(super) mod key_follows_window;
 pub(super) mod key_in_window;
@@ -81,7 +83,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 60] = [
+pub(crate) const ALL: [&Invariant; 62] = [
     &revoked_at_home::IS,
     &refusal_is_final::IS,
     &revoked_everywhere::IS,
@@ -142,6 +144,8 @@ pub(crate) const ALL: [&Invariant; 60] = [
     &once_a_side::IS,
     &recorded_by_owner::IS,
     &seamless_return::IS,
+    &guaranteed::IS,
+    &guarantee_tried::IS,
 ];
 
 /// A region's answer about a token, with the known facts.

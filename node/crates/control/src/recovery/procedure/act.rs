@@ -28,7 +28,8 @@ use super::{
     plan::{RecoveryAction, RecoveryPlan, RevisionChoice},
 };
 use crate::{
-    BundleError, HeadNote, RenewalError, RevisionBundle, SavedRevision, SealedStore, SealingKeys,
+    BundleError, HeadNote, OfflinePlan, RenewalError, RevisionBundle, SavedRevision, SealedStore,
+    SealingKeys,
     recovery::{
         LostPart, RecoveredRevision, Recovery, RevisionOrigin, UsedBackup, backup::Backup,
         leave_recovery_note,
@@ -128,7 +129,11 @@ async fn restore(
     let secrets = findings.secrets.as_ref().ok_or("the region's secrets are missing")?;
     // The request to join describes the region. That of older files could end the stand-in's service.
     let configured = &match plan.revision {
-        RevisionChoice::Files => findings.configured.with_revision(&request.files.content)?,
+        RevisionChoice::Files => {
+            // The revision may have guarantees that the files lack.
+            let files = findings.offline.as_ref().map_or(request.files, OfflinePlan::configured);
+            findings.configured.with_revision(&files.content)?
+        }
         RevisionChoice::Found | RevisionChoice::None => findings.configured.clone(),
     };
     let now = machine.seams().clock.now();

@@ -112,9 +112,10 @@ impl Machine {
                 clock: Arc::clone(&seams.clock),
                 // Only the task's own loop reads this.
                 interval: Box::new(|| Duration::MAX),
+                guarantees: Box::new(Vec::new),
                 recovered_at: None,
             },
-            last: Heartbeat { known_at: UnixTime::default(), logs: Vec::new() },
+            last: Heartbeat::default(),
             beaten_at: seams.clock.now(),
             saved: None,
             writer: tasks,

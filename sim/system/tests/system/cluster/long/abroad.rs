@@ -19,7 +19,7 @@ const ABROAD: usize = 1;
 const ELSEWHERE: usize = 2;
 
 /// Lets the service of the first region ask in the second, which is given a key for it, and in the
-/// third, which is not.
+/// third, which is not. The service gets a claim, so its tokens must be wrapped.
 fn open_the_border(lab: &TestLab) {
     let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
     for node in [ABROAD, ELSEWHERE] {
@@ -33,7 +33,8 @@ fn open_the_border(lab: &TestLab) {
         let named = format!("introspect_as = [\"{CLIENT}\"]\n");
         assert!(text.contains(&named), "{text}");
         let abroad = REGIONS[ABROAD].name;
-        text.replacen(&named, &format!("{named}introspect_in = [\"{abroad}\"]\n"), 1)
+        let wrapped = format!("{named}token = \"wrapped\"\nintrospect_in = [\"{abroad}\"]\n");
+        text.replacen(&named, &wrapped, 1)
     });
 }
 

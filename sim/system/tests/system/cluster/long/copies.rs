@@ -98,11 +98,7 @@ fn evacuate(world: &World, home: usize, askers: &[impl Fn() -> Answer]) {
 #[test]
 fn applies_in_an_evacuated_region_fail_no_request_on_any_machine_of_the_stand_in() {
     let url = database("copies_applies");
-    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| {
-        lab.edit(US, |text| {
-            text.replacen("\n[listen]", "stand_ins.eu-central = \"EU\"\n\n[listen]", 1)
-        });
-    });
+    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| lab.name_stand_in(US, EU));
     let second = world.lab.add_machine(&url);
     world.lab.start(second);
     let id = world.lab.sites[second].id().unwrap().to_owned();

@@ -107,11 +107,7 @@ fn machines_that_share_a_key_store_share_the_next_key() {
 
 fn check_two_machines(is_shared: bool) {
     let url = database(if is_shared { "failover_keys_shared" } else { "failover_keys" });
-    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| {
-        lab.edit(US, |text| {
-            text.replacen("\n[listen]", "stand_ins.eu-central = \"EU\"\n\n[listen]", 1)
-        });
-    });
+    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| lab.name_stand_in(US, EU));
     let first = wait_for("a waiting key", || listed(&world, "waiting").pop());
     let second = world.lab.add_machine(&url);
     if is_shared {

@@ -172,11 +172,7 @@ fn a_logout_that_one_machine_of_a_stand_in_acknowledges_holds_at_all_of_them() {
     const LOST: usize = 1;
     let name = REGIONS[LOST].name;
     let url = database("logouts_machines");
-    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| {
-        lab.edit(LOST, |text| {
-            text.replacen("\n[listen]", "stand_ins.eu-central = \"EU\"\n\n[listen]", 1)
-        });
-    });
+    let mut world = World::start(Plan::PRODUCT, Some(&url), |lab| lab.name_stand_in(LOST, FIRST));
     let second = world.lab.add_machine(&url);
     world.lab.start(second);
     let id = world.lab.sites[second].id().unwrap().to_owned();

@@ -81,8 +81,7 @@ fn connect(lab: &TestLab) {
     add_transfer_rule(lab, US, "support-back", EU);
     add_import_rule(lab, EU, US);
     stand_in::prepare(lab);
-    let line = format!("stand_ins.{HOME} = \"{}\"\n\n[listen]", REGIONS[EU].jurisdiction);
-    lab.edit(AP, |text| text.replacen("\n[listen]", &line, 1));
+    lab.name_stand_in(AP, EU);
 }
 
 /// Waits until a person of one region gets a token in another.

@@ -86,7 +86,11 @@ fn wider_terms_of_a_stand_in_apply_to_users_only_after_their_region_has_approved
         let text = register();
         !text.contains("Proposed") && text.contains("the archive `far` in `BR` (place ")
     });
-    assert!(register().contains("it refuses an erasure for 2000d"));
+    for part in
+        ["it refuses an erasure for 2000d", "| audit copy | archive `far` of us-east | BR |"]
+    {
+        assert!(register().contains(part), "{part}");
+    }
     fs::write(world.lab.sites[HOME].path("person"), "grace").unwrap();
     at_home(&["subject", "erase", "--upstream", "global", "--from", "person"]).refused(4);
     world.lab.finish();

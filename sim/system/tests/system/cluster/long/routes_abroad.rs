@@ -150,7 +150,8 @@ fn only_a_region_that_home_names_learns_where_to_forward() {
     assert_eq!(home(ABROAD, &world.exchange(HOME, "ada").token), REGIONS[HOME].name);
     assert_eq!(home(THIRD, &global), "");
     let register = world.lab.sites[HOME].exequatur(&["region", "transfers"]).done();
-    let passage = format!("may pass through the gateway of {}", REGIONS[ABROAD].name);
+    let passage =
+        format!("bodies and answers | gateway | {}, which forwards to", REGIONS[ABROAD].name);
     assert!(register.contains(&passage), "{register}");
 
     world.lab.edit(HOME, |text| text.replacen("\ngateway = {", "\n# gateway = {", 1));

@@ -118,13 +118,15 @@ impl Tiebreaker {
     }
 }
 
-/// Checks that nothing for clients, services or data protection names the tiebreaker.
+/// Checks that nothing for clients or services names the tiebreaker, and that it gets only the ledger.
 fn check_hidden_from_users(world: &World) {
     let home = &world.lab.sites[EU];
     let metadata = world.get_public(EU, "/.well-known/openid-configuration").unwrap().body;
     let exported = home.exequatur(&["config", "export"]).done();
     let transfers = home.exequatur(&["region", "transfers"]).done();
-    for text in [metadata, exported, transfers] {
+    let rows: Vec<&str> = transfers.lines().filter(|line| line.contains(NAME)).collect();
+    assert!(matches!(rows[..], [row] if row.contains("| ledger |")), "{transfers}");
+    for text in [metadata, exported] {
         assert!(text.contains("us-east") && !text.contains(NAME), "{text}");
     }
     world.lab.edit(US, |text| format!("{text}\n[[stand_in]]\nregion = \"{NAME}\"\n"));

@@ -110,9 +110,7 @@ pub(super) fn copy_machine(lab: &mut TestLab, first: usize) -> usize {
 fn write_rules(lab: &TestLab) {
     add_transfer_rule(lab, EU, "support-abroad", AP);
     add_import_rule(lab, AP, EU);
-    lab.edit(US, |text| {
-        text.replacen("\n[listen]", "stand_ins.eu-central = \"EU\"\n\n[listen]", 1)
-    });
+    lab.name_stand_in(US, EU);
     let archives = lab.sites[EU].path("archives");
     fs::create_dir_all(archives.join("shared")).unwrap();
     lab.edit(EU, |text| {

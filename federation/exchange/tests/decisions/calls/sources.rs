@@ -1,0 +1,78 @@
+//! Tests that what a region has stored for a chain leaves it only while the rules that made it still apply.
+
+use exequatur_verify::jose::UnverifiedJws;
+use serde_json::{Map, Value, json};
+
+use super::{
+    super::{borders::person, world::with},
+    BILLING, EU_CENTRAL, ORDERS, Region, Regions,
+};
+
+const ADDRESS: &str = "eva@example.com";
+
+/// Returns a file in which both services and the border have the claim `tier`.
+fn with_tier(from: &str) -> String {
+    let rule = format!(
+        "[[claim]]\nupstream = 'global'\nfrom = '{from}'\nclass = 'technical'\naction = 'rename'\nto = 'tier'\n"
+    );
+    format!("{}\n{rule}", EU_CENTRAL.replace("= [\"roles\"", "= [\"tier\", \"roles\""))
+}
+
+/// Puts another revision in force in the first region, which keeps what it has stored.
+fn apply(regions: &mut Regions, file: &str) {
+    regions.eu.world = Region::new(file).world;
+    regions.poll();
+}
+
+fn first(regions: &Regions) -> String {
+    regions.first_of(&with(&person(), &json!({"email": ADDRESS, "plan": "gold"})))
+}
+
+/// Returns the payload of the border grant at the end of a chain.
+fn crossing(regions: &Regions, first: &str) -> Map<String, Value> {
+    let grant = regions.grant(&regions.eu.call("orders-api", first, BILLING).unwrap());
+    UnverifiedJws::parse(&grant).unwrap().payload().clone()
+}
+
+#[test]
+fn a_stored_claim_of_another_source_does_not_cross() {
+    let mut regions = Regions::with(&with_tier("/email"));
+    let earlier = first(&regions);
+    assert_eq!(crossing(&regions, &earlier)["tier"], ADDRESS);
+
+    apply(&mut regions, &with_tier("/plan"));
+    let grant = crossing(&regions, &earlier);
+    assert_eq!((grant.get("tier"), &grant["exq_unreadable"]), (None, &json!(["tier"])));
+    assert_eq!(grant["roles"], json!(["reader", "editor"]));
+    assert_eq!(crossing(&regions, &first(&regions))["tier"], "gold");
+}
+
+#[test]
+fn a_stored_claim_without_a_digest_does_not_cross() {
+    let regions = Regions::new();
+    let token = first(&regions);
+    for stored in regions.eu.stored.borrow_mut().values_mut() {
+        stored.remove("sources").unwrap();
+    }
+    let grant = crossing(&regions, &token);
+    assert_eq!((grant.get("roles"), &grant["exq_unreadable"]), (None, &json!(["roles"])));
+}
+
+#[test]
+fn a_stored_application_of_another_source_enters_no_token_that_another_region_reads() {
+    let read = EU_CENTRAL.replacen(
+        "sector      = \"billing\"",
+        "sector = 'billing'\ntoken = 'wrapped'\nazp = true\nintrospect_as = ['billing-api']\n\
+         introspect_in = ['us-east']",
+        1,
+    );
+    let profile = "preset = \"keycloak\"\nprofile = { client = ['/azp', '/email'] }";
+    let mut regions = Regions::with(&read.replacen("preset = \"keycloak\"", profile, 1));
+    let earlier = first(&regions);
+    let second = regions.eu.call("orders-api", &earlier, BILLING).unwrap();
+
+    apply(&mut regions, &read);
+    assert_eq!(regions.eu.call("orders-api", &earlier, BILLING), Err("subject_token_revoked"));
+    regions.eu.call("billing-api", &second, ORDERS).unwrap();
+    regions.eu.call("orders-api", &first(&regions), BILLING).unwrap();
+}

@@ -1,0 +1,169 @@
+//! Where one claim can go.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    flow::Data,
+    register::{FlowState, Register, RegisterEntry},
+};
+use crate::{
+    claims::{Pointer, PointerError},
+    guarantee::Guarantee,
+};
+
+/// The claim that a reader asks about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimQuestion {
+    /// The text as it was given, which may be the name of a regional claim.
+    name: String,
+    /// The location that it means in the global token.
+    pointer: Pointer,
+}
+
+/// Where one claim can go.
+#[derive(Clone, Debug)]
+pub struct ClaimAnswer<'r> {
+    /// Where it can go and where not, and what holds that. It begins in lower case, so that the caller can
+    /// say first how far the answer reaches.
+    pub sentence: String,
+    /// How the question was read, in whole sentences.
+    pub notes: Vec<String>,
+    /// The flows that can contain the claim or a value that is derived from it, also those that have ended.
+    pub entries: Vec<&'r RegisterEntry>,
+}
+
+impl ClaimQuestion {
+    /// Reads a JSON Pointer such as `/email`, or a name such as `email`.
+    ///
+    /// # Errors
+    /// The text is empty, too long, or an invalid pointer.
+    pub fn parse(text: &str) -> Result<Self, PointerError> {
+        let pointer = if text.starts_with('/') {
+            Pointer::new(text)?
+        } else {
+            Pointer::new(&format!("/{}", text.replace('~', "~0").replace('/', "~1")))?
+        };
+        Ok(Self { name: text.to_owned(), pointer })
+    }
+
+    /// Returns the text as it was given.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Register<'_> {
+    /// Answers for the claim of the global token that the question names, and for the regional claim with
+    /// that name. A reader often knows only what services call a claim.
+    #[must_use]
+    pub fn for_claim(&self, question: &ClaimQuestion) -> ClaimAnswer<'_> {
+        let ClaimQuestion { name, pointer } = question;
+        let regional = self.compiled.policy.claim_sources.get(name);
+        let sources = regional.iter().flat_map(|claim| &claim.sources);
+        let mut locations: BTreeSet<&Pointer> = sources.flat_map(|source| &source.claim).collect();
+        let mut notes = Vec::new();
+        if regional.is_some() {
+            let from: Vec<String> = locations.iter().map(|claim| format!("`{claim}`")).collect();
+            let from = if from.is_empty() { "a constant".to_owned() } else { from.join(" and ") };
+            notes.push(format!(
+                "`{name}` is the name of a claim that this region makes from {from}. The answer includes it."
+            ));
+        }
+        let is_read = self.reads(pointer);
+        if regional.is_none() && !is_read {
+            notes.push(format!(
+                "No claim rule of this region reads `{pointer}`, so only a whole token can carry it. The answer \
+                 is the same for a misspelt name."
+            ));
+        }
+        let is_only_regional = regional.is_some() && !is_read;
+        let subject = if is_only_regional {
+            format!("this region's claim `{name}`")
+        } else if locations.iter().any(|claim| *claim != pointer) {
+            format!("`{pointer}` or this region's claim `{name}`")
+        } else {
+            format!("`{pointer}`")
+        };
+        if !is_only_regional {
+            locations.insert(pointer);
+        }
+        let is_meant = |entry: &&RegisterEntry| {
+            let data = &entry.flow.data;
+            data.has_claim(pointer)
+                || (regional.is_some()
+                    && matches!(data, Data::Claim(source) if source.name == *name))
+        };
+        let entries: Vec<&RegisterEntry> = self.entries.iter().filter(is_meant).collect();
+        let reach = self.describe_reach(&entries);
+        let hold = describe_hold(&self.compiled.guarantees, &locations);
+        ClaimAnswer { sentence: format!("{subject} {reach}; {hold}."), notes, entries }
+    }
+
+    /// Returns whether a rule or a field of the protocol reads the claim, or a part of it.
+    fn reads(&self, pointer: &Pointer) -> bool {
+        let mut ruled = self.compiled.policy.rules.iter().flat_map(|rule| &rule.from);
+        let mut data = self.entries.iter().map(|entry| &entry.flow.data);
+        ruled.any(|claim| overlap(claim, pointer))
+            || data.any(|data| matches!(data, Data::Claim(source) if source.reads(pointer)))
+    }
+
+    fn describe_reach(&self, entries: &[&RegisterEntry]) -> String {
+        let policy = &self.compiled.policy;
+        // For each receiver, those abroad first: whether all that it gets is derived.
+        let mut receivers = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| entry.state == FlowState::Open) {
+            let flow = &entry.flow;
+            let key = (!self.is_abroad(flow), &flow.receiver.name, &flow.receiver.jurisdiction);
+            let is_derived =
+                matches!(&flow.data, Data::Claim(source) if source.derivation.is_some());
+            *receivers.entry(key).or_insert(true) &= is_derived;
+        }
+        if receivers.is_empty() {
+            return format!("does not leave {}", policy.region);
+        }
+        let limit = if receivers.keys().all(|(is_at_home, ..)| *is_at_home) {
+            format!("does not leave {}", policy.jurisdiction)
+        } else {
+            "nowhere else".to_owned()
+        };
+        let names = receivers.into_iter().map(|((_, name, place), is_derived)| {
+            let place = place.as_ref().map_or("unknown jurisdiction", |place| place.as_str());
+            let form = if is_derived { ", only as a derived value" } else { "" };
+            format!("{name} ({place}{form})")
+        });
+        format!("can go to {}, and {limit}", names.collect::<Vec<_>>().join(" and "))
+    }
+}
+
+/// Says which guarantees cover the whole of each of these claims.
+fn describe_hold(guarantees: &[Guarantee], claims: &BTreeSet<&Pointer>) -> String {
+    let covers_all = |guarantee: &&Guarantee| {
+        let is_covered =
+            |claim: &Pointer| guarantee.covered_claims().any(|own| own.contains(claim));
+        !claims.is_empty() && claims.iter().copied().all(is_covered)
+    };
+    let holds = guarantees.iter().filter(covers_all).map(|guarantee| {
+        let places: Vec<&str> = guarantee.outside.iter().map(|place| place.as_str()).collect();
+        let kinds: Vec<String> =
+            guarantee.except.iter().map(|kind| format!("`{}`", kind.as_str())).collect();
+        let except = if kinds.is_empty() {
+            String::new()
+        } else {
+            format!(", except as {}", kinds.join(" or "))
+        };
+        format!("a guarantee ({}) keeps it in {}{except}", guarantee.place, places.join(" and "))
+    });
+    let holds: Vec<String> = holds.collect();
+    if !holds.is_empty() {
+        return holds.join(", and ");
+    }
+    let mut covered = guarantees.iter().flat_map(|guarantee| guarantee.covered_claims());
+    let is_partly_covered = covered.any(|own| claims.iter().any(|claim| overlap(own, claim)));
+    let part = if is_partly_covered { "all of it" } else { "it" };
+    format!("only today's files hold that, because no guarantee covers {part}")
+}
+
+fn overlap(one: &Pointer, other: &Pointer) -> bool {
+    one.contains(other) || other.contains(one)
+}

@@ -1,0 +1,229 @@
+//! The register, and its answers for one claim and for one legal basis.
+
+use exequatur_core::{region::RegionId, time::UnixTime};
+use serde_json::json;
+
+use super::{ClaimQuestion, FlowPath, FlowState, Register};
+use crate::{
+    config::{CompiledConfig, SourceFile, compile},
+    federation::FederationDocument,
+    keeping::Keeping,
+    residency::LegalBasisCode,
+};
+
+const FEDERATION: &str = include_str!("../../../../region-configs/federation.json");
+/// The first second of 2027.
+const NOW: UnixTime = UnixTime::from_seconds(1_798_761_600);
+
+const REGION: &str = r#"
+[region]
+name         = "eu-central"
+jurisdiction = "EU"
+issuer       = "https://eu-central.id.example"
+stand_ins    = { eu-west = "EU" }
+[listen]
+plain_http = true
+[keys]
+provider = "software"
+software = { file = "keys", passphrase_file = "passphrase" }
+[store]
+url = "sqlite:region.db"
+
+[[upstream]]
+name        = "global"
+preset      = "keycloak"
+issuer      = "https://login.example.com/realms/global"
+audience    = ["https://exequatur.example"]
+home_region = { from = "/home_region", values = ["eu"], services = "here" }
+
+[[claim]]
+from   = "/plan"
+class  = "technical"
+action = "rename"
+to     = "tier"
+
+[[claim]]
+from   = "/birthdate"
+class  = "identity"
+action = { coarsen = "age-over", years = 18 }
+to     = "adult"
+
+[[transfer]]
+id          = "support"
+to          = "us-east"
+clients     = { edge = "eu-edge" }
+purposes    = ["support"]
+legal_basis = { code = "adequacy-decision" }
+claims      = ["tier", "adult"]
+limits      = { expires = 2027-06-30 }
+owner       = "privacy-office"
+
+[[resource]]
+id          = "urn:a:orders"
+exchange_as = ["edge"]
+calls       = [{ to = "us-east" }]
+
+[[client]]
+id     = "edge"
+auth   = { secret_sha256 = ["sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"] }
+grants = ["token-exchange"]
+
+[[client.route]]
+host     = "api.example"
+path     = "/reports/"
+resource = "https://api.us.example/reports"
+border   = { to = "us-east", purpose = "support", secret_file = "us" }
+"#;
+
+const US_STAND_IN: &str = "us-east = { jurisdiction = 'US', legal_basis = { code = 'standard-clauses' }, \
+                           owner = 'privacy-office', expires = 2099-12-31 }";
+
+fn compiled_with(text: &str, document: Option<&FederationDocument>) -> CompiledConfig {
+    let file = SourceFile { name: "region.toml".to_owned(), text: text.to_owned() };
+    compile(&file, document, &|_| Err("no such file".to_owned())).unwrap()
+}
+
+fn compiled(text: &str) -> CompiledConfig {
+    compiled_with(text, Some(&FederationDocument::parse(FEDERATION).unwrap()))
+}
+
+fn with_guarantee(keys: &str) -> String {
+    format!("[[never]]\noutside = ['EU']\n{keys}\n{REGION}")
+}
+
+/// Returns the sentence and the notes for a claim.
+fn answer(text: &str, claim: &str) -> (String, String) {
+    let compiled = compiled(text);
+    let register = Register::new(&compiled, true, &[], NOW);
+    let answer = register.for_claim(&ClaimQuestion::parse(claim).unwrap());
+    (answer.sentence, answer.notes.concat())
+}
+
+fn border_state(register: &Register<'_>) -> FlowState {
+    register.entries.iter().find(|entry| entry.flow.path == FlowPath::BorderGrant).unwrap().state
+}
+
+#[test]
+fn receivers_abroad_come_first() {
+    let compiled = compiled(REGION);
+    let register = Register::new(&compiled, true, &[], NOW);
+    let mut places: Vec<&str> = (register.entries.iter())
+        .map(|entry| entry.flow.receiver.jurisdiction.as_ref().unwrap().as_str())
+        .collect();
+    places.dedup();
+    assert_eq!(places, ["SG", "US", "EU"]);
+}
+
+#[test]
+fn a_flow_expires_at_the_end_of_its_last_day() {
+    let compiled = compiled(REGION);
+    let end = compiled.policy.transfers["support"].limits.expires.seconds();
+    let state =
+        |now| border_state(&Register::new(&compiled, true, &[], UnixTime::from_seconds(now)));
+    assert_eq!([state(end - 1), state(end)], [FlowState::Open, FlowState::Expired]);
+}
+
+#[test]
+fn a_missing_document_makes_no_border_look_closed() {
+    let alone = compiled_with(&with_guarantee("claims = ['/email']"), None);
+    assert!(!alone.breaches.is_empty());
+    assert_eq!(border_state(&Register::new(&alone, false, &[], NOW)), FlowState::Open);
+
+    let breaking = compiled(&with_guarantee("claims = ['/plan']"));
+    assert_eq!(border_state(&Register::new(&breaking, true, &[], NOW)), FlowState::Closed);
+}
+
+#[test]
+fn the_answer_for_a_claim_tells_a_guarantee_from_todays_files() {
+    let reach = "`/email` can go to eu-west (EU), and does not leave EU";
+    let (sentence, notes) = answer(REGION, "email");
+    assert_eq!(
+        sentence,
+        format!("{reach}; only today's files hold that, because no guarantee covers it.")
+    );
+    assert!(notes.contains("No claim rule of this region reads `/email`"), "{notes}");
+
+    let (sentence, _) = answer(&with_guarantee("classes = ['contact']"), "/email");
+    assert_eq!(sentence, format!("{reach}; a guarantee (line 1) keeps it in EU."));
+
+    let (sentence, _) = answer(&with_guarantee("claims = ['/address/country']"), "/address");
+    assert!(sentence.ends_with("no guarantee covers all of it."), "{sentence}");
+}
+
+#[test]
+fn the_answer_for_a_claim_names_an_exception_and_no_closed_path() {
+    let excepted = with_guarantee("claims = ['/birthdate']\nexcept = ['age-over']");
+    assert_eq!(
+        answer(&excepted, "/birthdate").0,
+        "`/birthdate` can go to us-east (US, only as a derived value) and eu-west (EU), and nowhere else; a \
+         guarantee (line 1) keeps it in EU, except as `age-over`."
+    );
+    let strict = with_guarantee("claims = ['/birthdate']").replace("eu-west = \"EU\"", "");
+    let (sentence, _) = answer(&strict, "/birthdate");
+    assert!(sentence.starts_with("`/birthdate` does not leave eu-central;"), "{sentence}");
+}
+
+#[test]
+fn a_name_also_means_the_regional_claim() {
+    let (sentence, notes) = answer(REGION, "tier");
+    assert!(
+        sentence.starts_with("this region's claim `tier` can go to us-east (US) and"),
+        "{sentence}"
+    );
+    assert!(notes.contains("makes from `/plan`"), "{notes}");
+
+    // The guarantee is about the provider's `/tier`, and the label carries other data abroad.
+    let (sentence, _) = answer(&with_guarantee("claims = ['/tier']"), "tier");
+    assert!(
+        sentence.contains("us-east (US)") && sentence.contains("only today's files"),
+        "{sentence}"
+    );
+}
+
+#[test]
+fn a_fallen_basis_stops_the_clients_routes_and_calls_of_a_border() {
+    let compiled = compiled(REGION);
+    let register = Register::new(&compiled, true, &[], NOW);
+    let answer = register.for_basis(LegalBasisCode::AdequacyDecision);
+    assert!(answer.entries.iter().all(|entry| entry.flow.path == FlowPath::BorderGrant));
+    let [border] = answer.dependents.as_slice() else { panic!("{:?}", answer.dependents) };
+    assert_eq!(border.name, "The border `support` to us-east (US)");
+    assert_eq!(
+        border.effects,
+        [
+            "These applications can no longer take users there for `support`: `edge`.",
+            "The gateway refuses requests to `api.example/reports/`.",
+            "The service `urn:a:orders` can no longer call us-east for these purposes.",
+        ]
+    );
+    assert!(border.step.contains("`exequatur revoke transfer support`"), "{}", border.step);
+    assert!(register.for_basis(LegalBasisCode::Consent).entries.is_empty());
+}
+
+#[test]
+fn a_fallen_basis_says_whether_a_stand_in_is_left() {
+    let outage = |stand_ins: &str| {
+        let compiled = compiled(&REGION.replace("eu-west = \"EU\"", stand_ins));
+        let register = Register::new(&compiled, true, &[], NOW);
+        register.for_basis(LegalBasisCode::StandardClauses).dependents[0].effects[0].clone()
+    };
+    assert!(outage(US_STAND_IN).starts_with("No other stand-in is left"));
+    assert!(outage(&format!("eu-west = 'EU', {US_STAND_IN}")).ends_with(": eu-west (EU)."));
+}
+
+#[test]
+fn the_archive_of_a_host_depends_on_its_own_basis_and_on_that_of_the_border() {
+    let compiled = compiled(REGION);
+    let archives = json!([{ "name": "far", "jurisdiction": "BR", "legal_basis": "consent" }]);
+    let terms = Keeping { archives: serde_json::from_value(archives).unwrap(), ..Keeping::BASIC };
+    let host = RegionId::new("us-east").unwrap();
+    let register = Register::new(&compiled, true, &[(&host, &terms)], NOW);
+
+    let own = register.for_basis(LegalBasisCode::Consent);
+    assert_eq!(own.entries.len(), 1);
+    assert_eq!(own.dependents[0].name, "The archive `far` (BR) through us-east");
+
+    let of_border = register.for_basis(LegalBasisCode::AdequacyDecision);
+    assert!(of_border.entries.contains(&own.entries[0]));
+    assert_eq!(of_border.dependents.len(), 1);
+}

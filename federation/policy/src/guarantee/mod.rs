@@ -1,0 +1,19 @@
+//! Guarantees: claims that never leave some jurisdictions, whatever else the files say.
+//!
+//! A guarantee holds in two ways. A change that would [break](Breach) one is refused. And because a
+//! breach can also come from another region or from a recovery, which cannot be refused, the compilation
+//! closes each exit that has one: no policy that a node serves has a breach.
+//!
+//! That leaves changes that make a guarantee say less, which [`weakenings`] finds. They need the
+//! consent of the role `privacy`.
+
+mod closing;
+mod rule;
+#[cfg(test)]
+mod tests;
+mod weakening;
+
+pub(crate) use closing::close;
+pub(crate) use rule::claims_of_classes;
+pub use rule::{Breach, Guarantee, breaches, recorded_guarantees};
+pub use weakening::{lacking_guarantees, new_breaches, weakenings};
