@@ -17,11 +17,18 @@ use crate::facade::{
     state::{Facade, logout_channels::LogoutChannels},
 };
 
+/// Returns true in the mutant of this name. It changes two functions, because [`check_copies`] would refuse
+/// the logout that [`duty`] ignores, and the provider would send it again.
+fn is_logout_left_to_home() -> bool {
+    failpoint!("logout-left-to-home", true);
+    false
+}
+
 fn duty(facade: &Facade, home: RegionNumber) -> LogoutDuty {
-    failpoint!("logout-left-to-home", {
+    if is_logout_left_to_home() {
         let serves = facade.issuance_gate.not_serving_refusal().is_none();
-        if serves && is_for_home(facade) { LogoutDuty::Apply } else { LogoutDuty::None }
-    });
+        return if serves && is_for_home(facade) { LogoutDuty::Apply } else { LogoutDuty::None };
+    }
     facade.shared.revocations.ledger().load().ledger.logout_duty(facade.seal.region, home)
 }
 
@@ -99,7 +106,7 @@ impl HomeFacts {
 /// it. Without a copy the machine has no digest key, while another machine or a later copy may serve
 /// that region's users.
 pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<(), RequestRefusal> {
-    if is_for_home(facade) {
+    if is_for_home(facade) || is_logout_left_to_home() {
         return Ok(());
     }
     // The age is read first, so that the ledger is at least as new as it says.
