@@ -288,7 +288,7 @@ fn border(
 }
 
 /// Returns a requirement, or its absence, if it needs a sentence. One that the other side lacks needs none:
-/// whoever meets it has had access without it, and gains nothing.
+/// a caller that meets it has had access without it, and gains nothing.
 fn requirement<T>(own: Option<T>, is_set_in_other: bool) -> Option<Option<T>> {
     (own.is_none() || is_set_in_other).then_some(own)
 }

@@ -193,7 +193,7 @@ impl Rewrite<'_> {
         if !is_path || is_file_content(&text) {
             return text;
         }
-        // Whoever applies the files reads this path, and the revision carries what it finds.
+        // The command `apply` reads this path, and the revision carries what it finds.
         if text.split('/').any(|name| name.is_empty() || name.starts_with('.')) {
             self.outside.push(Spanned::new(span.clone(), text.clone()));
         }

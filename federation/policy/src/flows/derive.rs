@@ -203,7 +203,7 @@ impl<'c> Region<'c> {
         Delivery { path, receiver, data: self.with_pseudonym(sources), basis: Some(basis) }
     }
 
-    /// Returns what whoever holds a token for a resource can read.
+    /// Returns what the holder of a token for a resource can read.
     fn token(&self, resource: &Resource) -> Vec<Data> {
         let claims = if resource.form == TokenForm::Jwt { resource.claims.as_slice() } else { &[] };
         let fields = Fields {

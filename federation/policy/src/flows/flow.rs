@@ -55,7 +55,7 @@ pub enum Data {
     ProviderNotice,
     /// A value that is made of one claim.
     Claim(Source),
-    /// A keyed pseudonym of the user, and of whoever acts for the user.
+    /// A keyed pseudonym of the user, and of each actor (RFC 8693 section 4.1).
     Pseudonym,
     /// The public parts of audit records. They have digests and names of claims, but no values.
     Records,
@@ -143,7 +143,7 @@ pub struct Place {
     pub line: usize,
 }
 
-/// The legal basis of a flow, with whoever answers for it and its end.
+/// The legal basis of a flow, with its owner and its last day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Basis {
     /// The code and the note.

@@ -1,7 +1,7 @@
 //! Compares the guarantees of two configurations.
 //!
 //! A guarantee rests on what the files declare: where a receiver is, which class a claim has, and how little
-//! an excepted value says. Whoever could change those could get round it without a breach. So such a change
+//! an excepted value says. A change of those could bypass it without a breach. So such a change
 //! counts as weakening, like the removal of the guarantee itself.
 
 use std::collections::BTreeSet;

@@ -158,7 +158,7 @@ impl Author<'_> {
         };
         match self {
             Self::Certified(uri) if uri == consent.account => Err(AuthorRefusal::OwnConsent),
-            // Whoever has the machine can give any name, so a second one would prove nothing.
+            // A local operator can give any name, so a second one would prove nothing.
             Self::Certified(_) | Self::Socket | Self::Watch => Ok(()),
         }
     }

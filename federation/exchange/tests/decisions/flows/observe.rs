@@ -382,7 +382,7 @@ fn searched(text: &str, kind: Data) -> BTreeSet<Item> {
     planted_in("text", text).into_iter().chain([Item::Kind(kind)]).collect()
 }
 
-/// Returns what whoever gets a token of the provider can read.
+/// Returns what the receiver of a provider's token can read.
 fn whole(token: &str, kind: Data) -> BTreeSet<Item> {
     let payload = Value::Object(payload(token.as_bytes()));
     let present =
