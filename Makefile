@@ -88,7 +88,7 @@ sign push announce:
 sdk: ## only the SDK, for Python, TypeScript, Java and Go, in target/packages
 	.ci/sdk.sh
 
-test-release: ## builds a release, and runs the commands of node/docs/install.md in a new system (needs root and micromamba)
+test-release: ## builds a release, and runs the commands of node/docs/operate/install.md in a new system (needs root and micromamba)
 	.ci/test-release.sh $(ARGS)
 
 test-reproducible: ## builds a release in two folders, and requires the same bytes

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs node/docs/first-production-region.md: .ci/first-region.sh EXEQUATUR. Needs root.
+# Runs node/docs/start/production.md: .ci/first-region.sh EXEQUATUR. Needs root.
 #
 # systemd-nspawn boots each server of the page from this machine's own system, below an overlay that keeps all changes in
 # memory. The servers share a bridge in a network namespace that reaches nothing else. This script is the page's laptop.
@@ -15,7 +15,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 REPOSITORY=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
-readonly REPOSITORY DOCS=$REPOSITORY/node/docs PAGE=first-production-region.md REGION=/etc/exequatur/region.toml
+readonly REPOSITORY DOCS=$REPOSITORY/node/docs PAGE=start/production.md REGION=/etc/exequatur/region.toml
 readonly WORK=/run/first-region UNTIL=', until you see the output below' ISSUER=https://login.example.com/realms/global
 # Only ends a wait that never succeeds.
 readonly WAIT_SECONDS=300
@@ -329,7 +329,7 @@ check_limits() {
     prints eu-1 'openssl s_client -connect eu-3.example:8445 || true' 'issuer=CN…eu-central nodes'
 }
 
-# The commands of backup.md work with the mounts of the service, and the first shares open the timer's backup.
+# The commands of operate/backup.md work with the mounts of the service, and the first shares open the timer's backup.
 check_backup() {
     local folder=/var/backups/exequatur text commands share said
     [[ $(on eu-1 stat --format '%U %a' "$folder") == 'exequatur 700' ]]
@@ -340,16 +340,16 @@ check_backup() {
     [[ $said == *'the whole file opens'* && $said != *'not compared'* ]]
     on eu-1 find "$folder" -type f -delete
     for text in 'backup first.backup' 'backup verify first.backup' '--operator timer'; do
-        commands=$(block backup.md sh "$text")
+        commands=$(block operate/backup.md sh "$text")
         in_service env --chdir "$folder" EXEQUATUR_OPERATOR=alice bash -euo pipefail -c "$commands"
     done
 }
 
-# The audit stream of production.md and the folder archive of archive.md work under the unit.
+# The audit stream of operate/machines.md and the folder archive of audit/archive.md work under the unit.
 check_audit() {
     {
-        block production.md toml '[[audit.stream]]'
-        block archive.md toml 'file:'
+        block operate/machines.md toml '[[audit.stream]]'
+        block audit/archive.md toml 'file:'
         echo 'every = "10s"'
     } >>"$WORK/laptop/eu-central/region.toml"
     on eu-1 install -d -o exequatur -m 0700 /var/lib/exequatur-archive/audit

@@ -56,7 +56,7 @@ write_files() {
 
     cp "$FILES/debian/copyright" CHANGELOG.md LICENSE-* "$documents/"
     # The pages link to other files, so all of them keep their folders.
-    cp -r --dereference --parents README.md node/docs "$FILES"/{aws,helm,Containerfile,vault-policy.hcl} federation/docs \
+    cp -r --dereference --parents README.md node/docs "$FILES"/{aws,helm,Containerfile,vault-policy.hcl} \
         region-configs "$documents/"
     python3 "$FILES/components.py" licenses >"$documents/third-party-licenses"
     gzip -9n "$usr/share/man/man1"/* "$documents/third-party-licenses"

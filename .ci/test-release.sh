@@ -2,12 +2,12 @@
 # Tests a release: .ci/test-release.sh [--program FILE]. Needs root and micromamba.
 #
 # The Debian package is built, and installed in a new Debian system, which systemd-nspawn boots without a network.
-# There, the commands of node/docs/install.md get a token from a region whose provider is that of `exequatur-dev demo`,
+# There, the commands of node/docs/operate/install.md get a token from a region whose provider is that of `exequatur-dev demo`,
 # update the package, return to the old one and remove it. `--program` packages a program that is already built.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly PACKAGES=$PWD/target/packages PAGE=node/docs/install.md
+readonly PACKAGES=$PWD/target/packages PAGE=node/docs/operate/install.md
 # What the new system needs besides apt: the commands of the page, and jq to read answers.
 readonly INCLUDED=ca-certificates,curl,dbus,jq,sudo,systemd
 # The page updates to the next patch release.

@@ -23,7 +23,7 @@ MANIFESTS = [
     ("sim/fuzz/Cargo.lock", r'^name = "exequatur[\w-]*"\nversion = "{}"$'),
     ("sim/fuzz/Cargo.toml", r'^version = "{}"$'),
     ("node/docs/openapi.yaml", r"^  version: {}$"),
-    ("node/docs/kubernetes.md", r"name: exequatur\n +version: {}$"),
+    ("node/docs/operate/kubernetes.md", r"name: exequatur\n +version: {}$"),
     ("sim/interop/platforms/helm.py", r"name: exequatur, version: {},"),
     ("node/packaging/Containerfile", r"exequatur:{}"),
     ("node/packaging/helm/Chart.yaml", r"^(?:version|appVersion): {}$"),
@@ -36,7 +36,7 @@ MANIFESTS = [
 ]
 # In the pages, a version is a copy only as part of the name of a file, an image or a module. Elsewhere it says which
 # release behaves in some way, and must stay.
-PAGES = [(pages, r"\bexequatur(?:[a-z_-]*[_:-]|\.example/\S*@v){}") for pages in ["node/docs/*.md", "node/sdk/*/*.md"]]
+PAGES = [(pages, r"\bexequatur(?:[a-z_-]*[_:-]|\.example/\S*@v){}") for pages in ["node/docs/*/*.md", "node/sdk/*/*.md"]]
 
 RUST_SOURCE = ("Cargo.toml", r'^rust-version = "{}"$')
 RUST = [

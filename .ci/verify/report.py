@@ -12,7 +12,7 @@ import re
 from benchmarks import BENCHMARKS
 from results import BLOCK, REPORTED, Refusal, git, read
 
-PAGE = "sim/docs/verification.md"
+PAGE = "node/docs/internals/verification.md"
 BLOCK_START = re.compile(r"^ *<!-- report:", re.MULTILINE)
 NOT_MEASURED = "not measured"
 # A node keeps a token for its lifetime, here five minutes, and for ten minutes after that.

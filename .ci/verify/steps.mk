@@ -1,5 +1,5 @@
 # The steps of a release, for the Makefile. The target verify/STEP runs one command, and records its result in
-# target/verify/STEP.json. sim/docs/verification.md says when a result counts.
+# target/verify/STEP.json. node/docs/internals/verification.md says when a result counts.
 
 # $(call variants,ENUM,FILE) gives the variants as the command line spells them. The lists come from the sources, so that
 # a new world, drill or trial is a step at once, and so that no build is needed to tell which results are missing.

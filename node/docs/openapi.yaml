@@ -104,7 +104,7 @@ paths:
         "429": {$ref: "#/components/responses/Retry"}
         "503": {$ref: "#/components/responses/Retry"}
   /verify:
-    description: See gateways.md. Unknown and empty parameters are refused. `DPoP` needs all `X-Forwarded` headers.
+    description: See services/gateways.md. Unknown and empty parameters are refused. `DPoP` needs all `X-Forwarded` headers.
     parameters: &forwarded
       - {$ref: "#/components/parameters/DPoP"}
       - {name: X-Forwarded-Method, in: header, schema: {type: string}}
@@ -235,7 +235,7 @@ paths:
     get:
       operationId: followRevocations
       summary: Follow the feed of revocations
-      description: For clients in `introspect_as` of a resource. See "The feed" in resource-servers.md.
+      description: For clients in `introspect_as` of a resource. See "The feed" in services/resource-servers.md.
       security: *clientInHeaders
       responses: &feed
         "200":

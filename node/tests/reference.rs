@@ -13,35 +13,35 @@ use clap::{
 use exequatur_cli::Cli;
 use exequatur_policy::config::{KeyDoc, keys};
 
-/// Guides to commands: the command, and the address of the guide from `node/docs`.
+/// Guides to commands: the command, and the address of the guide from `node/docs/reference`.
 const GUIDES: [(&str, &str); 27] = [
-    ("exequatur backup", "backup.md#back-up"),
-    ("exequatur apply", "changes.md#change-the-configuration"),
-    ("exequatur plan", "changes.md#change-the-configuration"),
-    ("exequatur config", "changes.md#change-the-configuration"),
-    ("exequatur audit", "operations.md#an-audit-log-that-others-know"),
-    ("exequatur audit incident", "key-custody.md#a-key-may-have-been-stolen"),
-    ("exequatur config export", "clients.md#a-library-that-finds-the-home-region"),
-    ("exequatur node", "operations.md#changes-of-members"),
-    ("exequatur recover", "backup.md#recover-a-region"),
-    ("exequatur config explain", "../../region-configs/reference.md#configuration-reference"),
-    ("exequatur config test", "../../region-configs/README.md#a-change-that-is-reviewed"),
-    ("exequatur drill", "drills.md#drills-with-real-clients"),
-    ("exequatur keys", "key-custody.md#custody-of-keys"),
-    ("exequatur region", "federation-setup.md#add-a-region"),
-    ("exequatur region move-votes", "federation-setup.md#choose-which-of-two-regions-decides"),
-    ("exequatur config export resource", "resource-servers.md#how-clients-find-the-region"),
-    ("exequatur config export spring", "java.md#settings-from-the-region"),
-    ("exequatur config export quarkus", "java.md#settings-from-the-region"),
-    ("exequatur config export kafka", "java.md#settings-from-the-region"),
-    ("exequatur revoke", "../../federation/docs/revocation.md#what-is-revoked-everywhere"),
-    ("exequatur revoke check", "from-a-log-to-the-person.md#ask-whether-a-person-is-blocked"),
-    ("exequatur run", "one-region.md#one-region"),
-    ("exequatur region evacuate", "failover.md#evacuate-a-region"),
-    ("exequatur region return", "failover.md#bring-a-region-back"),
-    ("exequatur node copy-store", "one-region.md#grow"),
-    ("exequatur-dev test-issuer", "test-issuer.md#a-test-issuer"),
-    ("exequatur region transfers", "auditors.md#find-out-what-can-leave-a-region"),
+    ("exequatur backup", "../operate/backup.md#back-up"),
+    ("exequatur apply", "../operate/changes.md#change-the-configuration"),
+    ("exequatur plan", "../operate/changes.md#change-the-configuration"),
+    ("exequatur config", "../operate/changes.md#change-the-configuration"),
+    ("exequatur audit", "../operate/operations.md#an-audit-log-that-others-know"),
+    ("exequatur audit incident", "../operate/key-custody.md#a-key-may-have-been-stolen"),
+    ("exequatur config export", "../services/clients.md#a-library-that-finds-the-home-region"),
+    ("exequatur node", "../operate/operations.md#changes-of-members"),
+    ("exequatur recover", "../operate/backup.md#recover-a-region"),
+    ("exequatur config explain", "../reference/configuration.md#configuration-reference"),
+    ("exequatur config test", "../providers/rules.md#a-change-that-is-reviewed"),
+    ("exequatur drill", "../operate/drills.md#drills-with-real-clients"),
+    ("exequatur keys", "../operate/key-custody.md#custody-of-keys"),
+    ("exequatur region", "../operate/federation-setup.md#add-a-region"),
+    ("exequatur region move-votes", "../operate/federation-setup.md#choose-which-of-two-regions-decides"),
+    ("exequatur config export resource", "../services/resource-servers.md#how-clients-find-the-region"),
+    ("exequatur config export spring", "../services/java.md#settings-from-the-region"),
+    ("exequatur config export quarkus", "../services/java.md#settings-from-the-region"),
+    ("exequatur config export kafka", "../services/java.md#settings-from-the-region"),
+    ("exequatur revoke", "../reference/revocation.md#what-is-revoked-everywhere"),
+    ("exequatur revoke check", "../audit/from-a-log-to-the-person.md#ask-whether-a-person-is-blocked"),
+    ("exequatur run", "../operate/one-region.md#one-region"),
+    ("exequatur region evacuate", "../operate/failover.md#evacuate-a-region"),
+    ("exequatur region return", "../operate/failover.md#bring-a-region-back"),
+    ("exequatur node copy-store", "../operate/one-region.md#grow"),
+    ("exequatur-dev test-issuer", "../services/test-issuer.md#a-test-issuer"),
+    ("exequatur region transfers", "../audit/auditors.md#find-out-what-can-leave-a-region"),
 ];
 
 #[test]
@@ -50,8 +50,8 @@ fn the_reference_pages_are_up_to_date() {
     let admin_api = format!("{:#}\n", exequatur_server::admin::openapi());
     let pages = [
         ("node/docs/admin-openapi.json", admin_api),
-        ("node/docs/cli.md", commands()),
-        ("region-configs/reference.md", configuration()),
+        ("node/docs/reference/cli.md", commands()),
+        ("node/docs/reference/configuration.md", configuration()),
     ];
     let mut outdated = Vec::new();
     for (name, expected) in pages {
@@ -191,11 +191,11 @@ fn markdown(text: &str) -> String {
 fn configuration() -> String {
     let mut page = header("Configuration reference", "the schema of the configuration files");
     page.push_str("\n`exequatur config explain KEY` prints the description of a key.\n");
-    page.push_str("[Region configurations](README.md) explains the files with examples.\n");
+    page.push_str("[Region configurations](../providers/rules.md) explains the files with examples.\n");
     page.push_str(
         "\nA key that is marked as a **machine setting** belongs to one machine. A node reads it from its own \
          file when it\nstarts, and `exequatur apply` does not change it: see [Machine \
-         settings](../node/docs/changes.md#machine-settings).\nAll other keys belong to the revision.\n",
+         settings](../operate/changes.md#machine-settings).\nAll other keys belong to the revision.\n",
     );
     let docs = keys();
     let docs: Vec<&KeyDoc> = docs.iter().collect();

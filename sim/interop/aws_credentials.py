@@ -1,4 +1,4 @@
-"""The trials of node/docs/aws-credentials.md. Each region has its keys in KMS, and an archive in S3."""
+"""The trials of node/docs/operate/aws-credentials.md. Each region has its keys in KMS, and an archive in S3."""
 
 import functools
 import os

@@ -1,4 +1,4 @@
-"""The trials of node/docs/aws-kms.md."""
+"""The trials of node/docs/operate/aws-kms.md."""
 
 import collections
 import hashlib
@@ -90,10 +90,10 @@ class Kms(Account):
     def guide(self, region):
         """Returns the page, with a shell in the directory of a region."""
         path = f"{self.program.parent}:{os.environ['PATH']}"
-        return Guide("aws-kms.md", region.directory, PATH=path, EXEQUATUR_OPERATOR="interop")
+        return Guide("operate/aws-kms.md", region.directory, PATH=path, EXEQUATUR_OPERATOR="interop")
 
     def try_setup(self):
-        """[The setup](aws-kms.md#set-it-up) among other keys: `init`, its ceremony record, and `keys doctor`."""
+        """[The setup](../operate/aws-kms.md#set-it-up) among other keys: `init`, its ceremony record, and `keys doctor`."""
         other_key = self.kms.create_key(KeyUsage="ENCRYPT_DECRYPT")["KeyMetadata"]["KeyId"]
         for number in range(OTHER_ALIASES):
             self.kms.create_alias(AliasName=f"alias/another-program/{number}", TargetKeyId=other_key)
@@ -243,7 +243,7 @@ class Kms(Account):
         require(self.aliases()["wrapping"] == wrapping, "the wrapping key stays")
 
     def try_lost_wrapping_key(self):
-        """`recover` without the wrapping key, and [a move to a new prefix](aws-kms.md#move-to-a-new-prefix)."""
+        """`recover` without the wrapping key, and [a move to a new prefix](../operate/aws-kms.md#move-to-a-new-prefix)."""
         region = self.begin("wrapping")
         pseudonym, wrapping = region.pseudonym(), self.aliases()["wrapping"]
         region.run("backup", BACKUP, *SHARES)

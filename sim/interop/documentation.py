@@ -1,8 +1,8 @@
-"""The tables of results in node/docs/interoperability.md."""
+"""The tables of results in node/docs/reference/interoperability.md."""
 
 import pathlib
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "node/docs/interoperability.md"
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "node/docs/reference/interoperability.md"
 # The folder of the components, and the heading of their table.
 KINDS = {
     "providers": "Identity providers",

@@ -76,7 +76,7 @@ class Federation:
             print(STAND_IN_ADDRESS, STAND_IN_HOST, file=hosts)
 
     def start(self):
-        """Follows federation-setup.md and balancer.md, and returns when the stand-in is ready."""
+        """Follows operate/federation-setup.md and operate/balancer.md, and returns when the stand-in is ready."""
         home, abroad = self.directory, self.abroad
         self.home.run("init")
         self.home.start()

@@ -1,4 +1,4 @@
-"""The programs of node/docs/go.md, which are in node/sdk/examples."""
+"""The programs of node/docs/services/go.md, which are in node/sdk/examples."""
 
 import os
 import re
@@ -104,7 +104,7 @@ class OfflineService(GoService):
     example = ""
 
     def try_home(self):
-        """[Tokens of the home region](go.md#offline), with checks of `aud`, `typ` and `cnf`."""
+        """[Tokens of the home region](../services/go.md#offline), with checks of `aud`, `typ` and `cnf`."""
         self.require_checks(self.serve(self.example, "-issuer", ISSUER))
         answer = self.region.post("token", auth=("untyped", SECRET), grant_type="client_credentials")
         require(answer.ok, "the region issues a token with another `typ`", answer.text)

@@ -1,4 +1,4 @@
-"""A region in a namespace of its own, with all that node/docs/kubernetes.md takes for granted."""
+"""A region in a namespace of its own, with all that node/docs/operate/kubernetes.md takes for granted."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from process import require, run, wait_for
 from region import CLIENT, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE
 from worker import ADDRESS, PODS
 
-PAGE = TOP / "node/docs/kubernetes.md"
+PAGE = TOP / "node/docs/operate/kubernetes.md"
 PASSWORD = "password-of-the-database"
 QUOTA = "requests.cpu=1,requests.memory=3Gi,limits.cpu=8,limits.memory=4Gi"
 SHRINK_REFUSAL = "the region has 3 pods"

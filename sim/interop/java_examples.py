@@ -1,4 +1,4 @@
-"""The programs of node/docs/java.md, which are in node/sdk/examples, and the two regions that they meet."""
+"""The programs of node/docs/services/java.md, which are in node/sdk/examples, and the two regions that they meet."""
 
 import contextlib
 import datetime

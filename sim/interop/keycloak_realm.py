@@ -1,4 +1,4 @@
-"""The realm of node/docs/keycloak.md, and what its administrators, users and applications do."""
+"""The realm of node/docs/providers/keycloak.md, and what its administrators, users and applications do."""
 
 import hmac
 import time

@@ -1,4 +1,4 @@
-"""What the recipes of node/docs/mesh.md have in common: Envoy in front of services, and a caller who tries to cheat."""
+"""What the recipes of node/docs/services/mesh.md have in common: Envoy in front of services, and a caller who tries to cheat."""
 
 import base64
 import dataclasses

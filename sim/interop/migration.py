@@ -1,4 +1,4 @@
-"""Follows node/docs/existing-accounts.md while users send requests and sign up.
+"""Follows node/docs/services/existing-accounts.md while users send requests and sign up.
 
 `make interop ARGS=accounts` does that with Keycloak. As a program, this file does it with an imitation of Keycloak, on
 free ports and without a sandbox:
@@ -25,7 +25,7 @@ from imitation import Imitation
 from process import SECONDS_MAX, require, wait_for
 from region import RESOURCE, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
 
-PAGE = "existing-accounts.md"
+PAGE = "services/existing-accounts.md"
 GO_BACK = "\n### Go back\n"
 # Accounts of users who have left. `subject map` needs three requests for them.
 FORMER_USERS = 25_000
@@ -160,7 +160,7 @@ class Traffic:
 
 
 class Migration:
-    """The page, in the shell of a `Guide` that has followed steps 1 to 4 of keycloak.md.
+    """The page, in the shell of a `Guide` that has followed steps 1 to 4 of providers/keycloak.md.
 
     `new_user` adds a user at the provider, and returns a function that logs that user in. `replacements` are pairs of
     an address on the page and the real one.
@@ -283,7 +283,7 @@ def main(program, directory, database_url):
 
     variables = environment(database_url) | {"EXEQUATUR_OPERATOR": "test"}
     variables["PATH"] = f"{pathlib.Path(program).parent}:{variables['PATH']}"
-    guide = Guide("keycloak.md", directory, **variables)
+    guide = Guide("providers/keycloak.md", directory, **variables)
     try:
         # This takes the place of the steps that start Keycloak and add Mina.
         mint = f"http://127.0.0.1:{provider.server_port}/mint"

@@ -1,4 +1,4 @@
-"""A Spring Boot service at the three levels of node/docs/java.md, with the files of `config export spring`."""
+"""A Spring Boot service at the three levels of node/docs/services/java.md, with the files of `config export spring`."""
 
 import contextlib
 import subprocess
@@ -92,7 +92,7 @@ class SpringServices(JavaExamples):
         return 'refuses the default `typ`; with `typ = "JWT"`, **accepts the tokens of other services**'
 
     def try_offline(self):
-        """[Offline](java.md#offline) with exported settings, after a start while a stand-in serves."""
+        """[Offline](../services/java.md#offline) with exported settings, after a start while a stand-in serves."""
         command = self.region.command("config", "export", "spring", RESOURCE)
         done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True)
         require(done.returncode == 1 and 'typ = "JWT"' in done.stderr, "the export names the `typ`", done.stderr)
@@ -108,7 +108,7 @@ class SpringServices(JavaExamples):
         return 'works with `typ = "JWT"`; accepts revoked tokens'
 
     def try_introspection(self):
-        """[By introspection](java.md#by-introspection): audience and revocation, at home and at a stand-in."""
+        """[By introspection](../services/java.md#by-introspection): audience and revocation, at home and at a stand-in."""
         self.export(RESOURCE, "introspection")
 
         def require_level():
@@ -132,7 +132,7 @@ class SpringServices(JavaExamples):
             expect(200, of_stand_in, "the stand-in's token after the return")
 
     def try_library(self):
-        """The same with [the starter](java.md#with-the-library), after a start while a stand-in serves."""
+        """The same with [the starter](../services/java.md#with-the-library), after a start while a stand-in serves."""
         self.export(RESOURCE, "library")
         with contextlib.ExitStack() as stack:
             of_home = self.token()

@@ -30,7 +30,7 @@ credentials_file = "s3.credentials"
 
 
 def permissions(bucket):
-    """Returns the statements of a policy with the permissions that node/docs/archive.md names."""
+    """Returns the statements of a policy with the permissions that node/docs/audit/archive.md names."""
     objects = ["s3:GetObject", "s3:PutObject", "s3:GetObjectRetention"]
     return [
         {"Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": [f"arn:aws:s3:::{bucket}"]},

@@ -1,4 +1,4 @@
-//! Says which guarantees were in force in a period (`audit-format.md`, section "Guarantees").
+//! Says which guarantees were in force in a period (`reference/audit-format.md`, section "Guarantees").
 //!
 //! A node names the guarantees that it serves in the record of its start, of each revision, and in each
 //! heartbeat. So the answer follows from signed records, and not from a configuration of today.

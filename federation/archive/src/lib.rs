@@ -1,5 +1,5 @@
 //! Audit logs as files (C2SP `tlog-tiles`), and their verification with public keys alone.
-//! `federation/docs/audit-format.md` defines the format.
+//! `node/docs/reference/audit-format.md` defines the format.
 //!
 //! This crate opens no file: its caller lists and reads them.
 

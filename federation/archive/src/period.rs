@@ -1,4 +1,4 @@
-//! Decides whether a bundle has every record of a period (`audit-format.md`, section "Periods").
+//! Decides whether a bundle has every record of a period (`reference/audit-format.md`, section "Periods").
 //!
 //! The exporter chooses the checkpoints, the tiles and the heartbeats. A checkpoint that has not grown
 //! may be that of a node which served while it was cut off. So nothing follows from the time of a

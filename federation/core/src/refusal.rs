@@ -136,7 +136,7 @@ catalogue! {
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
     SUBJECT_TOKEN_CLAIMS = "subject_token_claims", 400 InvalidRequest,
         "The subject token's claims do not satisfy a rule of this region.",
-        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/entra.md`.";
+        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/providers/entra.md`.";
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
         "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `upstream.profile`.";

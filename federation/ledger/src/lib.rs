@@ -2,7 +2,7 @@
 //!
 //! A region makes a [`Proposal`] of a [`Command`]. Consensus puts proposals into one order, several
 //! in a [`Batch`], and every node applies them to the same state. This crate does not depend on
-//! consensus, the clock or storage. `federation/docs/ledger.md` explains commands, trust, time,
+//! consensus, the clock or storage. `node/docs/internals/ledger.md` explains commands, trust, time,
 //! limits, formats and membership.
 
 mod admission;

@@ -235,7 +235,7 @@ fn keys_at_a_time(purpose: KeyPurpose, periods: &Periods, kept: u64) -> u64 {
     life.div_ceil(periods.replaced_after(purpose).seconds().into())
 }
 
-/// The figures are those of `node/docs/limits.md`.
+/// The figures are those of `node/docs/reference/limits.md`.
 #[test]
 fn no_setting_fills_the_table_of_keys_or_the_jwk_set() {
     let margin = u64::from(PURGE_MARGIN.seconds());

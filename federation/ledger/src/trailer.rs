@@ -1,5 +1,5 @@
 //! The data of a token that revocations are matched against, and its bytes. Tokens carry it sealed,
-//! and the database stores it. `federation/docs/token-exchange.md` defines the format.
+//! and the database stores it. `node/docs/internals/token-exchange.md` defines the format.
 
 use std::{collections::BTreeSet, fmt};
 

@@ -124,7 +124,7 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    /// The figures are those of `node/docs/limits.md`.
+    /// The figures are those of `node/docs/reference/limits.md`.
     #[test]
     fn tables_of_revocations_hold_the_documented_rates() {
         let per_second = |rows: u64, hours: u64| {

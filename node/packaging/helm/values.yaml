@@ -1,4 +1,4 @@
-# One release is one region. node/docs/kubernetes.md describes the installation.
+# One release is one region. node/docs/operate/kubernetes.md describes the installation.
 
 # Required: the region file without [listen], [store], [cluster] and the key store. Use `--set-file rules=rules.toml`.
 rules: ""
@@ -140,7 +140,7 @@ networkPolicy:
   # Further rules, as in a NetworkPolicy.
   extraIngress: []
 
-# For each container. See "Sizing" in node/docs/production.md, and add twice the size of the ledger to the memory.
+# For each container. See "Sizing" in node/docs/operate/machines.md, and add twice the size of the ledger to the memory.
 # The request holds a full cache of tokens with the default of `limits.cache_mib`. The limit leaves room for the load.
 resources:
   requests: { cpu: 100m, memory: 448Mi }

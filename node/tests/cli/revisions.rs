@@ -15,7 +15,7 @@ use rustix::process::Signal;
 #[test]
 fn the_commands_of_the_guide_work_in_their_order() {
     let lab = Running::start();
-    let page = include_str!("../../docs/changes.md");
+    let page = include_str!("../../docs/operate/changes.md");
     let add_rule = |id: &str| lab.write(&(lab.text() + &CLOSED.replace("closed", id)));
     let mut said = String::new();
     let mut commands = 0;

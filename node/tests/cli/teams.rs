@@ -45,7 +45,7 @@ fn status(lab: &Running, client: &str, secret: &str, resource: &str) -> u16 {
 /// Writes the files of the page, and runs its commands. Returns their number.
 fn follow_guide(lab: &Running) -> usize {
     let mut commands = 0;
-    for block in blocks(include_str!("../../docs/teams.md")) {
+    for block in blocks(include_str!("../../docs/services/teams.md")) {
         let text = block.lines.join("\n") + "\n";
         match block.lines[0].strip_prefix("# ") {
             Some("region.toml") => lab.write(&format!("{REGION}\n{text}")),

@@ -54,7 +54,7 @@ fn unproven_claims(page: &SourceFile) -> Vec<Violation> {
 
 #[test]
 fn each_claim_of_the_threat_model_names_a_test() {
-    let page = file("federation/docs/threat-model.md");
+    let page = file("node/docs/internals/threat-model.md");
     assert_none(&unproven_claims(&page));
     let attackers: Vec<&str> = page.text.split("\n### ").skip(1).collect();
     assert!(!attackers.is_empty());
@@ -65,7 +65,7 @@ fn each_claim_of_the_threat_model_names_a_test() {
 
 #[test]
 fn each_promise_for_production_names_a_test() {
-    let page = file("node/docs/faults.md").text;
+    let page = file("node/docs/reference/faults.md").text;
     for title in ["What a region survives", "What a federation survives"] {
         let section = page.split("\n## ").find(|text| text.starts_with(title));
         let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));

@@ -1,4 +1,4 @@
-"""The image, by the commands of node/docs/install.md, with Podman in the place of Docker."""
+"""The image, by the commands of node/docs/operate/install.md, with Podman in the place of Docker."""
 
 import os
 import re
@@ -49,7 +49,7 @@ class Container(Component):
         said = run(self.program, "config", "new", "--system", "--token", self.write("token.txt", token))
         secret = re.search(r"has this secret.*\n\s*(\S+)", said)[1]
         run("cp", "--archive", "/etc/exequatur", self.directory / "eu")
-        init, serve = re.findall(r"^docker (run .*)", (TOP / "node/docs/install.md").read_text(), re.MULTILINE)
+        init, serve = re.findall(r"^docker (run .*)", (TOP / "node/docs/operate/install.md").read_text(), re.MULTILINE)
         run("podman", *init.split(), cwd=self.directory)
         node = self.spawn("podman", *serve.split())
         container = wait_for("the container", lambda: run("podman", "ps", "--quiet").strip(), node)

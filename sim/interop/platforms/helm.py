@@ -1,4 +1,4 @@
-"""The chart, by the commands of node/docs/kubernetes.md. Most trials continue with the region of the last."""
+"""The chart, by the commands of node/docs/operate/kubernetes.md. Most trials continue with the region of the last."""
 
 import concurrent.futures
 import contextlib
@@ -201,7 +201,7 @@ class Helm(Component):
         self.worker.build(name, "FROM scratch\nCOPY . /\nENV PATH=/usr/sbin\n", root)
 
     def try_balancer(self):
-        """[The balancer](kubernetes.md#add-the-balancer) with the exported file, and its metrics. One of its pods is
+        """[The balancer](../operate/kubernetes.md#add-the-balancer) with the exported file, and its metrics. One of its pods is
         replaced under load, with no failed request."""
         region, heading = self.region, "Add the balancer"
         values = block(heading, "yaml")

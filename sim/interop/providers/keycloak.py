@@ -1,4 +1,4 @@
-"""Keycloak, set up by the commands of node/docs/keycloak.md."""
+"""Keycloak, set up by the commands of node/docs/providers/keycloak.md."""
 
 import contextlib
 import http.server
@@ -173,7 +173,7 @@ class Keycloak(Component):
         os.environ["EXEQUATUR_OPERATOR"] = "interop"
         self.eu = self.new_node("eu", "127.0.0.1")
         variables = shell_environment(self.directory, self.program, os.environ["PATH"])
-        self.guide = Guide("keycloak.md", self.eu.directory, **variables)
+        self.guide = Guide("providers/keycloak.md", self.eu.directory, **variables)
 
     def follow_steps(self):
         for heading in [heading for heading in self.guide.sections if heading[0].isdigit()][1:]:
@@ -265,13 +265,13 @@ class Keycloak(Component):
                 self.shop.require_refusal(answer["access_token"], "service_not_allowed", "subject_ambiguous")
 
     def try_page(self):
-        """The steps of [Use Keycloak](keycloak.md), after which `status` has no warning about Keycloak."""
+        """The steps of [Use Keycloak](../providers/keycloak.md), after which `status` has no warning about Keycloak."""
         self.eu.run("status")
         for check in ["logouts", "user_api"]:
             self.eu.wait_for_warning(check, present=False)
 
     def try_table(self):
-        """Each cell of [what ends a regional token](keycloak.md#what-ends-a-regional-token)."""
+        """Each cell of [what ends a regional token](../providers/keycloak.md#what-ends-a-regional-token)."""
         for channel in [BACK_CHANNEL, EVENTS, USER_API]:
             self.require_column(self.shop, channel)
 

@@ -1,4 +1,4 @@
-"""Keycloak, whose users get a home claim by the commands of node/docs/home-claim.md."""
+"""Keycloak, whose users get a home claim by the commands of node/docs/providers/home-claim.md."""
 
 import json
 import os
@@ -40,7 +40,7 @@ class KeycloakHome(Component):
         os.environ["EXEQUATUR_OPERATOR"] = "interop"
         self.eu = self.new_node("eu", "127.0.0.1")
         variables = shell_environment(self.directory, self.program, os.environ["PATH"])
-        self.guide = Guide("keycloak.md", self.eu.directory, **variables)
+        self.guide = Guide("providers/keycloak.md", self.eu.directory, **variables)
         for heading in steps(self.guide)[:4]:
             self.guide.follow(heading)
         self.shop = Shop(self.eu.issuer, (self.eu.directory / "shop.curl").read_text().split(":")[1].strip())
@@ -58,8 +58,8 @@ class KeycloakHome(Component):
         return grant("shop", "password", username=name, password=PASSWORD)["access_token"]
 
     def try_page(self):
-        """The steps of [Fill in the home claim](home-claim.md)."""
-        self.guide.open("home-claim.md")
+        """The steps of [Fill in the home claim](../providers/home-claim.md)."""
+        self.guide.open("providers/home-claim.md")
         *earlier, last = steps(self.guide)
         for heading in earlier:
             self.guide.follow(heading)

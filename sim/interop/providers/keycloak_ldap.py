@@ -44,7 +44,7 @@ objectClass: pwdPolicy
 pwdAttribute: userPassword
 pwdLockout: TRUE
 """
-# What node/docs/keycloak.md recommends, with a shorter time.
+# What node/docs/providers/keycloak.md recommends, with a shorter time.
 SHORT_CACHE = {"cachePolicy": "MAX_LIFESPAN", "maxLifespan": "1000"}
 BY_ENTRY = 'profile = { subject = ["/ldap_id", "/sub"] }'
 

@@ -1,4 +1,4 @@
-"""A service whose accounts have Keycloak's ids, moved to pseudonyms by node/docs/existing-accounts.md."""
+"""A service whose accounts have Keycloak's ids, moved to pseudonyms by node/docs/services/existing-accounts.md."""
 
 import os
 import uuid
@@ -35,7 +35,7 @@ class Accounts(Component):
         variables |= shell_environment(self.directory, self.program, variables["PATH"])
         self.folder = self.directory / "eu"
         self.folder.mkdir()
-        self.guide = Guide("keycloak.md", self.folder, **variables)
+        self.guide = Guide("providers/keycloak.md", self.folder, **variables)
         for heading in [heading for heading in self.guide.sections if heading[0].isdigit()][:4]:
             self.guide.follow(heading)
         self.realm = Realm(self.guide.run('printf %s "$KC_CLI_PASSWORD"'))
@@ -48,6 +48,6 @@ class Accounts(Component):
         return lambda: grant("shop", "password", username=name, password=PASSWORD)["access_token"]
 
     def try_page(self):
-        """The steps of [Keep the accounts](existing-accounts.md) and their ways back, without a failed request or a
+        """The steps of [Keep the accounts](../services/existing-accounts.md) and their ways back, without a failed request or a
         wrong account."""
         Migration(self.guide, self.folder, self.new_user).run()

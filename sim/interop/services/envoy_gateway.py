@@ -113,7 +113,7 @@ class EnvoyGateway(Mesh):
         self.require_outage()
 
     def try_files(self):
-        """`egctl` accepts each resource of the [files](mesh.md#envoy-gateway), and a route without a policy is closed."""
+        """`egctl` accepts each resource of the [files](../services/mesh.md#envoy-gateway), and a route without a policy is closed."""
         statuses = {key: value for key, value in self.translation.items() if key != "xds"}
         resources = list(members(statuses, "status"))
         expected = sorted((resource["kind"], resource["metadata"]["name"]) for resource in documents(self.text))

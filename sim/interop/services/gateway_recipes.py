@@ -38,7 +38,7 @@ OF_QUESTION = [
 ]
 # What a server appends to the key of a WebSocket (RFC 6455, section 1.3).
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
-# The statuses that gateways.md promises if a question gets no answer, where that is not only 503.
+# The statuses that services/gateways.md promises if a question gets no answer, where that is not only 503.
 UNDECIDED = {"caddy": [502, 503, 504], "traefik": [500, 503]}
 # The addresses of a reverse proxy before the region, and of a server in its place that only records.
 FRONT, RECORDER = "127.0.0.3", "127.0.0.4"
@@ -277,7 +277,7 @@ class GatewayRecipes(Proofs, FederatedService):
         self.require_refused("a bound token without a proof", 401, lambda: ask(token))
 
     def try_requests(self, proxy):
-        """[The files](gateways.md): valid, refused and revoked tokens, DPoP, and forged headers. The service
+        """[The files](../services/gateways.md): valid, refused and revoked tokens, DPoP, and forged headers. The service
         never gets the gateway's secret."""
         with self.gateway(proxy):
             self.require_decisions()
@@ -320,7 +320,7 @@ class GatewayRecipes(Proofs, FederatedService):
         require(upgrade(forged(token), ["Upgrade"]) == 401, "a WebSocket needs a valid token")
 
     def try_headers(self, proxy):
-        """The service and the region get [their headers](gateways.md#headers-that-a-client-sends), also if the client
+        """The service and the region get [their headers](../services/gateways.md#headers-that-a-client-sends), also if the client
         names them in `Connection`: with a global token, DPoP and a WebSocket. Other `Exequatur…` headers are removed.
         """
         with self.gateway(proxy, swaps=True):
@@ -369,7 +369,7 @@ class GatewayRecipes(Proofs, FederatedService):
         require(status in promised, f"a request gets one of {promised} if its question has no answer", status)
 
     def try_reverse_proxy(self, proxy):
-        """A region [behind Caddy or Traefik](gateways.md#a-proxy-in-front-of-the-region)."""
+        """A region [behind Caddy or Traefik](../services/gateways.md#a-proxy-in-front-of-the-region)."""
         needs_trust = []
         for name in ("caddy", "traefik"):
             with self.resolving(HOST, FRONT):
@@ -387,7 +387,7 @@ class GatewayRecipes(Proofs, FederatedService):
         return "works; DPoP only if that proxy trusts the gateway" if needs_trust[0] else None
 
     def try_failover(self, proxy):
-        """[A failover](gateways.md#in-a-failover) and the return, with the tokens of both sides. The stand-in gets no
+        """[A failover](../services/gateways.md#in-a-failover) and the return, with the tokens of both sides. The stand-in gets no
         question before it serves."""
         with self.gateway(proxy):
             before, sent = self.token(), requests_to_stand_in()

@@ -24,7 +24,7 @@ class GoServices(GoService):
         return service
 
     def try_introspection(self):
-        """[Tokens introspected](go.md#by-asking-the-region), at home and at a stand-in."""
+        """[Tokens introspected](../services/go.md#by-asking-the-region), at home and at a stand-in."""
         flags = ["-endpoint", f"{ISSUER}/introspect", "-client-id", CLIENT]
         self.require_online(self.require_failover(lambda: self.serve("go-introspection", *flags)).accepts)
 
@@ -36,7 +36,7 @@ class GoServices(GoService):
         self.require_proofs(service)
 
     def try_library(self):
-        """The same with [Exequatur's library](go.md#with-the-library)."""
+        """The same with [Exequatur's library](../services/go.md#with-the-library)."""
         flags = ["-issuer", ISSUER]
         self.require_proofs(self.require_failover(lambda: self.serve("go-library", *flags)))
         token = self.token()

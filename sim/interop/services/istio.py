@@ -148,7 +148,7 @@ class Istio(Mesh):
         wait_for(f"the line `{asked}`", lambda: asked in log.read_text())
         hosts = {line.split()[0].lower() for line in log.read_text().splitlines()}
         require(hosts == set(names), "the router gets questions only for the service's names", hosts)
-        return "works if it [leads the service's names to the region](mesh.md#a-proxy-in-front-of-the-region)"
+        return "works if it [leads the service's names to the region](../services/mesh.md#a-proxy-in-front-of-the-region)"
 
     def try_faults(self):
         """Wrong credentials, an unknown certificate, and a host that is not listed: 503, 500 and 403, and nothing passes."""
@@ -170,7 +170,7 @@ class Istio(Mesh):
         self.require_outage(following=[self.direct, self.routed])
 
     def try_types(self):
-        """The [files](mesh.md#istio) have only fields of `istio.io/api`, and Kubernetes accepts them by Istio's CRDs."""
+        """The [files](../services/mesh.md#istio) have only fields of `istio.io/api`, and Kubernetes accepts them by Istio's CRDs."""
 
         def has_type(message, value):
             try:

@@ -37,7 +37,7 @@ class Nimbus(JavaExamples):
         require(origin(output[0]) == (ISSUER, RESOURCE), "the token is for the resource", origin(output[0]))
 
     def try_home(self):
-        """[Metadata, an exchange, verification and introspection](java.md#nimbus-without-spring)."""
+        """[Metadata, an exchange, verification and introspection](../services/java.md#nimbus-without-spring)."""
         self.require_region()
         return "works with a verifier for the type `at+jwt`"
 

@@ -1,4 +1,4 @@
-"""A small company gets Exequatur by node/docs/unchanged.md and move-a-service.md, and changes no source file.
+"""A small company gets Exequatur by node/docs/services/unchanged.md and services/move-a-service.md, and changes no source file.
 
 The trials build on each other, in the order of the pages.
 """
@@ -20,7 +20,7 @@ from providers.keycloak import INSTALL
 from small_company import ANU, EVA, JOB, KEYCLOAK, KEYCLOAK_JAVA, LEAVER, ORIGIN, PEOPLE, PORTS, PROVIDER, SOURCES, URI
 from small_company import VISITOR, Company, call, readable, start_keycloak
 
-PAGE, MOVE = "unchanged.md", "move-a-service.md"
+PAGE, MOVE = "services/unchanged.md", "services/move-a-service.md"
 COMMANDS_MAX, LINES_MAX = 6, 30
 # In the order of their moves: `orders` calls `invoices`.
 SERVICES = ["invoices", "accounts", "orders"]
@@ -219,7 +219,7 @@ class Unchanged(Component):
         self.require_applications(EVA, None)
 
     def try_first_region(self):
-        """[The first region](unchanged.md) takes at most 6 commands and 30 lines by hand, with the moves of all
+        """[The first region](../services/unchanged.md) takes at most 6 commands and 30 lines by hand, with the moves of all
         services. No request to the API fails, and the browser stays logged in."""
         self.machines["eu"].path("token.txt").write_text(EVA.token())
         self.reader.follow(MOVE, "Prepare nginx")
@@ -240,7 +240,7 @@ class Unchanged(Component):
         return f"works with {commands} commands and {lines} lines"
 
     def try_way_back(self):
-        """The three services [move back](move-a-service.md) and over again under load, without a failed request."""
+        """The three services [move back](../services/move-a-service.md) and over again under load, without a failed request."""
         # The wrong order shows that the load notices a failure: `orders` passes on a token that `invoices` refuses.
         self.move("Go back", "invoices")
         with Load(self.accounts) as load:

@@ -1,4 +1,4 @@
-//! A cluster of Vault with Raft storage and TLS, which is set up as `node/docs/vault.md` describes.
+//! A cluster of Vault with Raft storage and TLS, which is set up as `node/docs/operate/vault.md` describes.
 
 use std::{
     path::{Path, PathBuf},

@@ -139,7 +139,7 @@ tests:
             exp_annotations:
               summary: eu2 does not answer
               description: "It was eu-2, node 178fa89a13ccd1a7."
-              runbook: operations.md#a-node-does-not-answer
+              runbook: operate/operations.md#a-node-does-not-answer
 
   - name: lost audit records are one alert of the region, which ends when they are acknowledged
     interval: 1m

@@ -17,7 +17,7 @@ tests:
             exp_annotations:
               summary: eu-central issues no tokens, and us-east would serve some or all of its users
               description: "One operator of us-east, or of another region in service, runs: exequatur region evacuate eu-central"
-              runbook: operations.md#when-a-region-is-lost
+              runbook: operate/operations.md#when-a-region-is-lost
 
   - name: an automatic evacuation is a ticket, until the stand-in fails too
     interval: 1m
@@ -111,7 +111,7 @@ tests:
             exp_annotations:
               summary: eu-central is out of service, and its stand-in is us-east
               description: "Repair it, and run in another region: exequatur region return eu-central"
-              runbook: operations.md#a-region-is-out-of-service
+              runbook: operate/operations.md#a-region-is-out-of-service
 
   - name: a region's own report of its drill is enough
     interval: 1m

@@ -2,7 +2,7 @@
 //! one for each reader, and the sealed trailer that carries them.
 //!
 //! Everything here is a function of its arguments. Nothing here generates random numbers, stores
-//! keys or knows which tokens are revoked. `federation/docs/token-exchange.md` defines the format.
+//! keys or knows which tokens are revoked. `node/docs/internals/token-exchange.md` defines the format.
 
 mod actors;
 mod block;

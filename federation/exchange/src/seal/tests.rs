@@ -103,7 +103,7 @@ fn hex<const N: usize>(text: &str) -> [u8; N] {
     FixedBytes::<N>::from_hex(&digits).unwrap().0
 }
 
-/// The files were made by another program from `federation/docs/token-exchange.md`.
+/// The files were made by another program from `node/docs/internals/token-exchange.md`.
 #[test]
 fn trailer_bytes_match_the_released_format() {
     let full_bytes = hex(include_str!("../../../testdata/golden/trailer-2/full.hex"));
@@ -130,7 +130,7 @@ fn block_bytes_match_the_released_format() {
     assert!(key.open(digest(&token()), &full_block) == Ok(full()));
 }
 
-/// Python's `hmac` has derived the key from `federation/docs/token-exchange.md`.
+/// Python's `hmac` has derived the key from `node/docs/internals/token-exchange.md`.
 #[test]
 fn the_first_block_is_sealed_for_the_home_region_under_its_newest_digest_key() {
     let key =

@@ -196,7 +196,7 @@ mod tests {
         assert!(table.has_room(region(1), &next));
     }
 
-    /// The figures are those of `node/docs/limits.md`.
+    /// The figures are those of `node/docs/reference/limits.md`.
     #[test]
     fn the_table_holds_the_documented_rates() {
         let mut table = Erasures::default();

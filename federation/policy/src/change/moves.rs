@@ -17,7 +17,7 @@ pub fn later_moves(config: &CompiledConfig) -> Vec<String> {
              gets a value of another region later moves there: blocks and audit records stay in \
              {region}, so a blocked user gets tokens again, and the user's pseudonyms change, so \
              services no longer find the account. Fill in the claim before users get their first \
-             tokens: see home-claim.md in the documentation",
+             tokens: see providers/home-claim.md in the documentation",
             claims.join(" and ")
         )
     });

@@ -129,7 +129,7 @@ pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Resul
 pub(crate) fn print_last_line(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
     let files = if directory.is_kept() { "is kept" } else { "is removed" };
     page.heading(&format!("Stopped. {} {files}.", directory.path().display()))?;
-    page.note("To build such a federation yourself, follow node/docs/tutorial.md.")?;
+    page.note("To build such a federation yourself, follow node/docs/operate/three-regions.md.")?;
     page.flush()
 }
 

@@ -1,4 +1,4 @@
-//! Forms a federation with the commands of `node/docs/tutorial.md`.
+//! Forms a federation with the commands of `node/docs/operate/three-regions.md`.
 //!
 //! All regions are admitted before the
 //! second one starts, so that no other region has to agree.

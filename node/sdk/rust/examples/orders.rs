@@ -1,4 +1,4 @@
-//! A service that serves only requests with a valid token. `node/docs/resource-servers.md` shows it.
+//! A service that serves only requests with a valid token. `node/docs/services/resource-servers.md` shows it.
 
 use axum::{Extension, Router, routing::get};
 use exequatur_sdk::{Access, Config, RequireLayer, Verifier};

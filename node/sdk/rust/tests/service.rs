@@ -17,7 +17,7 @@ use region::{AUDIENCE, LIST, Region, revoked};
 use serde_json::json;
 use tower::ServiceExt as _;
 
-const PAGE: &str = include_str!("../../../docs/resource-servers.md");
+const PAGE: &str = include_str!("../../../docs/services/resource-servers.md");
 const EXAMPLE: &str = include_str!("../examples/orders.rs");
 
 fn headers(token: &str) -> HeaderMap {

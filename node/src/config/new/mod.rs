@@ -400,7 +400,7 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
     });
     let overage = draft.shape().filter(Shape::hides_groups).map(|_| {
         "this user has too many groups for the provider's token, so the file has no rule for `/groups`: \
-         if services read that claim, start from another user's token, and see `node/docs/entra.md`"
+         if services read that claim, start from another user's token, and see `node/docs/providers/entra.md`"
             .to_owned()
     });
     [unverifiable, lifetime, audience, unaddressed, personal, bound, one_kind, unrouted, overage]

@@ -11,7 +11,7 @@ meshConfig:
       statusOnError: "503"                        # by default 403, which a client would not try again
       includeRequestHeadersInCheck: [authorization, dpop]
       includeAdditionalHeadersInCheck:
-        # `printf %s 'orders-check:SECRET' | base64 --wrap=0`. The MeshConfig is no Secret: see node/docs/mesh.md.
+        # `printf %s 'orders-check:SECRET' | base64 --wrap=0`. The MeshConfig is no Secret: see node/docs/services/mesh.md.
         exequatur-authorization: "Basic CREDENTIALS"
         # A DPoP proof names the request. Envoy fills these in.
         x-forwarded-method: "%REQ(:METHOD)%"

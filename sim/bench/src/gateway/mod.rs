@@ -1,5 +1,5 @@
 //! `exequatur-bench gateway`: the checks of a gateway that has many active users.
-//! `sim/docs/benchmarks.md` describes the method.
+//! `node/docs/internals/benchmarks.md` describes the method.
 
 mod checks;
 mod defaults;

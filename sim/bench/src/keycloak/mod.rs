@@ -1,5 +1,5 @@
 //! `exequatur-bench keycloak`: the token exchange of a node beside that of Keycloak, and what it costs to ask
-//! Keycloak about users before a refresh. `sim/docs/benchmarks.md` describes the method.
+//! Keycloak about users before a refresh. `node/docs/internals/benchmarks.md` describes the method.
 
 mod realm;
 mod region;
@@ -33,7 +33,7 @@ use super::{
     store::traffic,
 };
 
-/// The settings for one core. `sim/docs/benchmarks.md` gives their reasons.
+/// The settings for one core. `node/docs/internals/benchmarks.md` gives their reasons.
 const JAVA_OPTIONS: &str =
     "-XX:ActiveProcessorCount=1 -XX:+UseSerialGC -Xms512m -Xmx512m -XX:MetaspaceSize=256m";
 /// Keycloak has a thread for each request. Once its core is busy, more threads only cost time.

@@ -1,5 +1,5 @@
 // Command verifiers compares the time for a token of our verifiers with that of go-oidc and of Spring's decoder.
-// sim/docs/benchmarks.md describes the method.
+// node/docs/internals/benchmarks.md describes the method.
 package main
 
 import (

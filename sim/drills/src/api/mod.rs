@@ -1,6 +1,6 @@
 //! Drills that watch an API, as its users see it.
 //!
-//! The home region is set up as in `node/docs/first-production-region.md`: three machines on
+//! The home region is set up as in `node/docs/start/production.md`: three machines on
 //! PostgreSQL behind HAProxy. It has a stand-in, and fails over by itself. A third region confirms
 //! its loss.
 //!

@@ -128,7 +128,7 @@ impl ApiStage {
         Ok(())
     }
 
-    /// Restarts every machine of the federation, one after the other, as `update.md` says.
+    /// Restarts every machine of the federation, one after the other, as `operate/update.md` says.
     async fn update_machines(&mut self) -> Result<(), LabError> {
         self.begins("all machines are updated, one after the other".to_owned());
         let newest = built::program("exequatur")?;

@@ -7,7 +7,7 @@ use exequatur_testkit::wait::retry;
 use super::{TestLab, files::REGIONS, site::CommandOutput, wait_for, wait_until};
 
 /// The page with the steps of an update.
-pub const UPDATE_PAGE: &str = include_str!("../../../../node/docs/update.md");
+pub const UPDATE_PAGE: &str = include_str!("../../../../node/docs/operate/update.md");
 
 impl TestLab {
     /// Adds a machine with the files and keys of the first one, and runs `init` there.
@@ -42,7 +42,7 @@ impl TestLab {
         self.edit(machine, |text| text.replace("127.0.0.1:0", &operations));
     }
 
-    /// Runs the gate of `update.md` once.
+    /// Runs the gate of `operate/update.md` once.
     pub fn gate(&self, machine: usize) -> CommandOutput {
         let line = UPDATE_PAGE.lines().find_map(|line| line.strip_prefix("until sudo ")).unwrap();
         let gate = format!("sudo {}", line.split_once("; do ").unwrap().0);

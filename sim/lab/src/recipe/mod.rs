@@ -17,7 +17,7 @@ pub use self::{
 /// The guides in the source tree from which this program was built.
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/docs");
 
-/// Returns the text of a page in `node/docs`, such as `production.md`.
+/// Returns the text of a page in `node/docs`, such as `operate/machines.md`.
 ///
 /// # Errors
 /// The source tree of this program no longer has the page.

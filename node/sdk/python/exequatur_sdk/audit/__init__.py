@@ -1,4 +1,4 @@
-"""Verifies an audit bundle as federation/docs/audit-format.md defines it.
+"""Verifies an audit bundle as node/docs/reference/audit-format.md defines it.
 
 Each module follows one or two sections of that page. The folder imports nothing else of `exequatur_sdk`, so a copy of
 it runs alone, with `python -m audit`.

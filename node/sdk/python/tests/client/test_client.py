@@ -152,7 +152,7 @@ class Details(ClientTest):
         return jwt.decode(text, import_key(jwk), algorithms=["ES256"]).claims
 
     def test_the_documented_key_signs_assertions_that_its_public_set_verifies(self):
-        section = (SDK.parent / "docs/clients.md").read_text().split("### Signed assertions\n")[1]
+        section = (SDK.parent / "docs/services/clients.md").read_text().split("### Signed assertions\n")[1]
         example = textwrap.dedent(section.split("```python\n")[1].split("```")[0])
         self.addCleanup(os.umask, os.umask(0o022))
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
@@ -165,7 +165,7 @@ class Details(ClientTest):
         self.assertEqual(self.verified(Key(private).assertion("shop", "https://eu.id.example"), public)["sub"], "shop")
 
     def test_the_example_of_the_documentation_works(self):
-        page = (SDK.parent / "docs/clients.md").read_text()
+        page = (SDK.parent / "docs/services/clients.md").read_text()
         example = page.split("```python\n")[1].split("```")[0]
         known = self.federation.file["regions"]
         regions = {"eu-central": known["eu"], "us-east": known["us"]}

@@ -1,4 +1,4 @@
-"""The examples of `node/docs/resource-servers.md`, as they are shown there but for the address of the region."""
+"""The examples of `node/docs/services/resource-servers.md`, as they are shown there but for the address of the region."""
 
 import importlib.util
 import json
@@ -19,7 +19,7 @@ from werkzeug.serving import make_server
 from tests.verify.server import Server
 
 logging.getLogger("werkzeug").setLevel(logging.ERROR)
-PAGE = pathlib.Path(__file__).parents[4] / "docs/resource-servers.md"
+PAGE = pathlib.Path(__file__).parents[4] / "docs/services/resource-servers.md"
 SHOWN_ISSUER = "https://eu.id.example"
 
 

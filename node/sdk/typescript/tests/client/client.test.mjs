@@ -141,7 +141,7 @@ test('a key signs assertions and proofs with the nonce of each region', async ()
 });
 
 test('the example of the documentation works', async () => {
-  const page = readFileSync(new URL('../../../../docs/clients.md', import.meta.url), 'utf8');
+  const page = readFileSync(new URL('../../../../docs/services/clients.md', import.meta.url), 'utf8');
   const example = page.split('```js\n')[1].split('```')[0].replaceAll('https://api.us.example', federation.url('us'));
   const { eu, us } = federation.file.regions;
   const file = { regions: { 'eu-central': eu, 'us-east': us }, home_regions: { [STAFF.iss]: { fixed: 'eu-central' } } };

@@ -1,4 +1,4 @@
-// The examples of `node/docs/resource-servers.md`, as they are shown there but for the address of the region.
+// The examples of `node/docs/services/resource-servers.md`, as they are shown there but for the address of the region.
 
 import assert from 'node:assert/strict';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { TestRegion } from '../../dist/verify/testing.js';
 
 const SHOWN_ISSUER = 'https://eu.id.example';
-const page = await readFile(new URL('../../../../docs/resource-servers.md', import.meta.url), 'utf8');
+const page = await readFile(new URL('../../../../docs/services/resource-servers.md', import.meta.url), 'utf8');
 
 /** Writes the block of the page that its first line names to where it finds its packages, and returns its address. */
 async function example(name, issuer) {

@@ -1,5 +1,5 @@
 //! The drill `region-recovery`: the home region is destroyed, and an operator recovers it from an old
-//! backup with the commands of `node/docs/backup.md`.
+//! backup with the commands of `node/docs/operate/backup.md`.
 
 mod checks;
 mod operator;

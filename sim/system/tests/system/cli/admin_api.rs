@@ -14,7 +14,7 @@ use exequatur_server::admin::openapi;
 use exequatur_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-const PAGE: &str = include_str!("../../../../../node/docs/admin-api.md");
+const PAGE: &str = include_str!("../../../../../node/docs/operate/admin-api.md");
 
 /// A running node whose operators connect over TCP.
 struct Api {

@@ -190,7 +190,7 @@ fn a_rollback_keeps_the_longer_periods_and_only_the_flag_shortens_them() {
 
 #[test]
 fn a_provider_that_moves_as_the_guide_says_keeps_blocks_pseudonyms_and_erasure() {
-    let page = include_str!("../../../../../node/docs/changes.md");
+    let page = include_str!("../../../../../node/docs/operate/changes.md");
     let line = |key: &str| page.lines().map(str::trim).find(|line| line.starts_with(key)).unwrap();
     let key = Key::ec();
     let lab = Running::start_in(with_provider(&key));

@@ -1,4 +1,4 @@
-//! A region whose configuration is in a repository: the workflow of `node/docs/changes.md`, and the
+//! A region whose configuration is in a repository: the workflow of `node/docs/operate/changes.md`, and the
 //! commands on a machine whose file is old.
 
 use std::{collections::BTreeMap, fs, process::Command};
@@ -19,7 +19,7 @@ use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{certificate::Authority, keys::Key};
 use serde_json::json;
 
-const PAGE: &str = include_str!("../../../../../node/docs/changes.md");
+const PAGE: &str = include_str!("../../../../../node/docs/operate/changes.md");
 
 /// A node that operators reach over TCP, and a checkout of its region file.
 struct Pipeline {

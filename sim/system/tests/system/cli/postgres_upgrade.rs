@@ -1,4 +1,4 @@
-//! Follows `node/docs/upgrade-postgresql.md`, from Debian's PostgreSQL to that of conda-forge.
+//! Follows `node/docs/operate/upgrade-postgresql.md`, from Debian's PostgreSQL to that of conda-forge.
 
 /// What `make interop` runs.
 mod interop {
@@ -17,7 +17,7 @@ mod interop {
     use rustix::process::Signal;
     use tempfile::TempDir;
 
-    const PAGE: &str = include_str!("../../../../../node/docs/upgrade-postgresql.md");
+    const PAGE: &str = include_str!("../../../../../node/docs/operate/upgrade-postgresql.md");
 
     /// The machine of the database.
     struct Database {

@@ -1,5 +1,5 @@
 //! `audit verify` and the verifier in Python give the same answers. Each was written from
-//! `federation/docs/audit-format.md`, so a difference shows a fault in one of them, or in that page.
+//! `node/docs/reference/audit-format.md`, so a difference shows a fault in one of them, or in that page.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Follows `node/docs/tutorial.md` as a reader does, and counts what the reader has to do.
+//! Follows `node/docs/operate/three-regions.md` as a reader does, and counts what the reader has to do.
 //!
 //! A `shell-session` block has commands, each after the prompt of its terminal, and parts of their
 //! output. A `diff` block edits a file, and any other block with a file's name in its first line is
@@ -95,7 +95,7 @@ impl Tutorial {
     /// Follows the page until the drill. Returns the requests that have failed.
     pub(super) fn set_up() -> (Self, Vec<String>) {
         let host = loopback_host(0);
-        let page = root().join("node/docs/tutorial.md");
+        let page = root().join("node/docs/operate/three-regions.md");
         let mut tutorial = Self {
             jobs: BTreeMap::new(),
             started: BTreeMap::new(),

@@ -92,7 +92,7 @@ fn a_check_names_the_earlier_block_that_lasts_longer() {
 
 #[test]
 fn the_commands_of_the_guide_work_in_their_order() {
-    let page = include_str!("../../../../../node/docs/from-a-log-to-the-person.md");
+    let page = include_str!("../../../../../node/docs/audit/from-a-log-to-the-person.md");
     let lab = Lab::start();
     let token = lab.issued();
     // Commands stand in blocks and in sentences. Those with the file are complete.

@@ -107,7 +107,7 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn each_alert_names_real_metrics_and_a_runbook_step() {
     let text = fs::read_to_string(root().join(RULES)).unwrap();
-    let page = fs::read_to_string(root().join("node/docs/production.md")).unwrap();
+    let page = fs::read_to_string(root().join("node/docs/operate/machines.md")).unwrap();
     let series = series();
     let alerts = alerts(&text);
     assert!(alerts.len() > 10, "{} alerts were found", alerts.len());
@@ -130,7 +130,7 @@ fn each_alert_names_real_metrics_and_a_runbook_step() {
         let alert = format!("`{name}`");
         let step = format!("({runbook})");
         let is_listed = page.lines().any(|line| line.contains(&alert) && line.contains(&step));
-        assert!(is_listed, "production.md does not list {alert} with {step}");
+        assert!(is_listed, "operate/machines.md does not list {alert} with {step}");
     }
 }
 

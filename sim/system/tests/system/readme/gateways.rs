@@ -1,4 +1,4 @@
-//! The steps for nginx in `node/docs/gateways.md`: the exported file, behind an nginx that a company
+//! The steps for nginx in `node/docs/services/gateways.md`: the exported file, behind an nginx that a company
 //! has already, asks the region of the page. `cluster::long::gateways::routes` sends valid tokens.
 
 use std::{fs, net::TcpStream, process::Command};
@@ -27,7 +27,7 @@ fn the_steps_on_the_page_protect_a_service_behind_an_existing_nginx() {
     let [front, gateway] = [(); 2].map(|()| free_port().unwrap());
     let service = Pages::start();
     service.put("/orders/", &json!({ "orders": [] }));
-    let page = fs::read_to_string(root().join("node/docs/gateways.md")).unwrap();
+    let page = fs::read_to_string(root().join("node/docs/services/gateways.md")).unwrap();
     let own =
         [("127.0.0.1:8080", service.address.to_string()), ("127.0.0.1:8480", gateway.to_string())];
     let page = replaced(&page, &own);

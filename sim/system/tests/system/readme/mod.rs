@@ -39,7 +39,7 @@ const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/stat
 /// The pages whose commands need Keycloak. `providers/keycloak.py` and `services/accounts.py` in
 /// `sim/interop` run them.
 const RUN_BY_INTEROP: [&str; 3] =
-    ["node/docs/existing-accounts.md", "node/docs/home-claim.md", "node/docs/keycloak.md"];
+    ["node/docs/services/existing-accounts.md", "node/docs/providers/home-claim.md", "node/docs/providers/keycloak.md"];
 
 /// Tells SoftHSM2 where its slots are.
 const SLOTS: &str = "export SOFTHSM2_CONF=$PWD/softhsm2.conf";

@@ -1,5 +1,5 @@
-//! The distribution's nginx and HAProxy in front of real nodes, as `node/docs/production.md` and
-//! `first-production-region.md` configure them. Also the whole of the second page.
+//! The distribution's nginx and HAProxy in front of real nodes, as `node/docs/operate/machines.md` and
+//! `start/production.md` configure them. Also the whole of the second page.
 
 use std::{fs, net::SocketAddr, path::Path};
 

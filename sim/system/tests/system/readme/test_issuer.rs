@@ -1,4 +1,4 @@
-//! The page `node/docs/test-issuer.md`: its tests pass, and its scripts reach a test issuer that ends
+//! The page `node/docs/services/test-issuer.md`: its tests pass, and its scripts reach a test issuer that ends
 //! with them.
 
 use std::{fs, net::TcpStream, path::Path, process::Command};
@@ -23,7 +23,7 @@ fn command(directory: &Path) -> Command {
 }
 
 fn page() -> String {
-    fs::read_to_string(root().join("node/docs/test-issuer.md")).unwrap()
+    fs::read_to_string(root().join("node/docs/services/test-issuer.md")).unwrap()
 }
 
 #[test]

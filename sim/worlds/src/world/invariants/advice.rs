@@ -6,7 +6,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-O5",
     holds: "once the faults have ended, an operator who only runs the next command that `status` names, where it says, \
             reaches a healthy federation in at most ten steps",
-    source: "`node/docs/monitoring.md`",
+    source: "`node/docs/operate/monitoring.md`",
 };
 
 /// The greatest number of steps. Waiting counts as one.

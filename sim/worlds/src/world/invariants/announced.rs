@@ -9,7 +9,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C10",
     holds: "the ledger has the feature levels and the version of each running node",
-    source: "`federation/docs/ledger.md`, feature levels",
+    source: "`node/docs/internals/ledger.md`, feature levels",
 };
 
 pub(in super::super) fn check(region: &str, consensus: &Consensus) -> Option<String> {

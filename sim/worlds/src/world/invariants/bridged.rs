@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-C14",
     holds: "within 60 s after one link of the leader breaks, the region that reaches both ends leads without a \
             command; from then on, every region has a fresh view and acknowledges logouts",
-    source: "`federation/docs/ledger.md`, the leader",
+    source: "`node/docs/internals/ledger.md`, the leader",
 };
 
 /// The time for the move. The leader must find the region silent, and then look three times. Each look can

@@ -11,7 +11,7 @@ use super::{
 pub(crate) static IS: Invariant = Invariant {
     id: "I-O2",
     holds: "a command that exits with 0 has its effect, and causes no outage that it did not announce",
-    source: "`node/docs/cli.md`, exit codes",
+    source: "`node/docs/reference/cli.md`, exit codes",
 };
 
 /// The time for which users may be unserved while they move to or from a stand-in: each region learns of

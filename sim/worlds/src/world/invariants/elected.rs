@@ -8,7 +8,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-C9",
     holds: "while a majority of the voters is connected, no more than 10 s pass without a leader, also if no \
             HSM answers",
-    source: "`federation/docs/ledger.md`, voters",
+    source: "`node/docs/internals/ledger.md`, voters",
 };
 
 /// `led` is the last time at which a leader was in contact with a majority.

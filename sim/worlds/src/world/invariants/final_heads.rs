@@ -9,7 +9,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-A4",
     holds: "without faults, most witnesses cosign a tree head over each audit record within 25 s",
-    source: "`federation/docs/ledger.md`, checkpoints",
+    source: "`node/docs/internals/ledger.md`, checkpoints",
 };
 
 /// Time from the anchoring of a record until a final checkpoint must cover it. A head is marked

@@ -8,7 +8,7 @@ use super::{super::tokens::TokenIndex, Invariant};
 pub(crate) static IS: Invariant = Invariant {
     id: "I-K5",
     holds: "no token is signed with a key that a region does not know",
-    source: "`federation/docs/ledger.md`, `ActivateKey`",
+    source: "`node/docs/internals/ledger.md`, `ActivateKey`",
 };
 
 /// The error id of a region that does not know the key of a token.

@@ -11,7 +11,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-R6",
     holds: "a node has applied every entry that a leader had committed before the time in its \
             `Exequatur-As-Of`",
-    source: "`federation/docs/revocation.md`, how fresh a view is",
+    source: "`node/docs/reference/revocation.md`, how fresh a view is",
 };
 
 /// The committed entries of each epoch, with the time at which a leader first had each.

@@ -198,12 +198,12 @@ mod tests {
 
     #[test]
     fn documentation_lists_every_invariant() {
-        let written = include_str!("../../../../docs/simulator.md");
+        let written = include_str!("../../../../../node/docs/internals/simulator.md");
         let ids: BTreeSet<&str> = ALL.iter().map(|invariant| invariant.id).collect();
         assert_eq!(ids.len(), ALL.len());
         for Invariant { id, holds, source } in ALL {
             let row = format!("| {id} | {holds} | {source} |");
-            assert!(written.contains(&row), "sim/docs/simulator.md lacks the row\n{row}");
+            assert!(written.contains(&row), "node/docs/internals/simulator.md lacks the row\n{row}");
         }
     }
 }

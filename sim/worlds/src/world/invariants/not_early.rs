@@ -6,7 +6,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-T1",
     holds: "no region deletes a row of its database before its end, whatever time a leader claims",
-    source: "`federation/docs/ledger.md`, time",
+    source: "`node/docs/internals/ledger.md`, time",
 };
 
 /// `early` is the number of rows that were deleted before their end.

@@ -6,7 +6,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-C6",
     holds: "after the permanent loss of a majority, both survivors continue in one new epoch, whatever their \
             operators try first",
-    source: "`federation/docs/ledger.md`, the next epoch",
+    source: "`node/docs/internals/ledger.md`, the next epoch",
 };
 
 /// `founded` is the number of federations that were founded, and `taking_part` the number of

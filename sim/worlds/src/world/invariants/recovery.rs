@@ -6,7 +6,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-R7",
     holds: "within 36 s of the last fault, every region serves its clients and refuses every revoked token; \
             delayed revocations are then known in every region",
-    source: "`federation/docs/revocation.md`, how fresh a view is",
+    source: "`node/docs/reference/revocation.md`, how fresh a view is",
 };
 
 pub(in super::super) fn check(

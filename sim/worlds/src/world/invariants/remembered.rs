@@ -12,7 +12,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C7",
     holds: "a start forgets no revocation that the node had applied",
-    source: "`node/docs/internals.md`, start and stop",
+    source: "`node/docs/internals/node.md`, start and stop",
 };
 
 /// Compares the last state before a start with the first one after it.

@@ -18,7 +18,7 @@ use super::{
 pub(crate) static IS: Invariant = Invariant {
     id: "I-D1",
     holds: "no identifying data of a person crosses a border, not even in a border grant, in any of twelve encodings",
-    source: "`federation/docs/cross-border.md`",
+    source: "`node/docs/reference/borders.md`",
 };
 
 /// Searches network traffic and files for personal data. To prove that the search works, it also

@@ -10,7 +10,7 @@ use super::{super::region::Region, Invariant};
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C8",
     holds: "after a power failure at any time, a node can start from its disk",
-    source: "`federation/docs/ledger.md`, rollback guards",
+    source: "`node/docs/internals/ledger.md`, rollback guards",
 };
 
 /// `facts` are those of the region's disk after a power failure, or the reason why it cannot be read.

@@ -5,7 +5,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C11",
     holds: "after a drill, a region serves its users again, and its stand-in no longer does",
-    source: "`node/docs/drills.md`, run",
+    source: "`node/docs/operate/drills.md`, run",
 };
 
 /// `served` and `served_elsewhere` are `true` if the region and its stand-in serve the region's

@@ -7,7 +7,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-A5",
     holds: "a failover of the database loses a record only if the node that wrote it dies before it can save it \
             again",
-    source: "`node/docs/faults.md`, promises",
+    source: "`node/docs/reference/faults.md`, promises",
 };
 
 /// `may_be_lost` is true if the database has lost the token's commit, and its node died.

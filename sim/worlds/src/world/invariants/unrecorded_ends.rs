@@ -6,7 +6,7 @@ use super::{super::tokens::TokenIndex, Invariant};
 pub(crate) static IS: Invariant = Invariant {
     id: "I-A6",
     holds: "a token whose record is lost becomes inactive, and is marked in its status list",
-    source: "`node/docs/faults.md`, promises",
+    source: "`node/docs/reference/faults.md`, promises",
 };
 
 /// `valid` contains the tokens without a record that are active or unmarked after the recovery.

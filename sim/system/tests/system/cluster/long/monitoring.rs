@@ -1,4 +1,4 @@
-//! `node/docs/monitoring.md`: the status page in Chromium, and the dashboard's queries in Prometheus.
+//! `node/docs/operate/monitoring.md`: the status page in Chromium, and the dashboard's queries in Prometheus.
 //! Screenshots are in `target/tmp`.
 
 use std::{env, fs, path::Path, process::Command};
@@ -218,7 +218,7 @@ fn every_query_of_the_dashboard_returns_numbers() {
     let mut world = World::form_with(Plan::PRODUCT, stand_in::prepare);
     let directory = tempfile::tempdir().unwrap();
     let read = |name: &str| fs::read_to_string(root().join("node/docs").join(name)).unwrap();
-    let page = read("monitoring.md");
+    let page = read("operate/monitoring.md");
     let mut texts = blocks(&page).into_iter().map(|block| block.lines.join("\n"));
     let mut settings = texts.find(|text| text.contains("scrape_configs")).unwrap();
     for (node, host) in ["eu1", "us1", "ap1"].into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! "A user who moves" in `node/docs/operations.md`.
+//! "A user who moves" in `node/docs/operate/operations.md`.
 
 use exequatur_lab::{cluster::http::exchange_of, harness::files::REGIONS};
 use exequatur_testkit::jwt::payload_of;

@@ -15,7 +15,7 @@ use exequatur_server::admin::status::GetOperator;
 
 use super::super::revocation::World;
 
-const GUIDE: &str = include_str!("../../../../../../node/docs/roles.md");
+const GUIDE: &str = include_str!("../../../../../../node/docs/operate/roles.md");
 const ON_CALL: &str = "\"spiffe://example/operator/on-call\"   = [\"responder\", \"auditor\"]\n";
 const FIRST_ROLES: &str = "[roles]\n\"spiffe://example/operator/lead\" = \"admin\"\n\
                            \"spiffe://example/operator/former\" = \"admin\"\n";

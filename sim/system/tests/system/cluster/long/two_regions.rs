@@ -51,7 +51,7 @@ impl Tiebreaker {
         fs::remove_file(site.path("region.toml")).unwrap();
         let mut new = Self { process: None, site, _directory: directory };
 
-        let page = fs::read_to_string(root().join("node/docs/federation-setup.md")).unwrap();
+        let page = fs::read_to_string(root().join("node/docs/operate/federation-setup.md")).unwrap();
         let section =
             page.split("\n## ").find(|text| text.starts_with("Add a tiebreaker")).unwrap();
         let section = section.replace("\n   ", "\n");

@@ -1,4 +1,4 @@
-//! A running node whose keys are in a real Vault, and the commands of `node/docs/vault.md`.
+//! A running node whose keys are in a real Vault, and the commands of `node/docs/operate/vault.md`.
 
 use std::fs;
 
@@ -77,7 +77,7 @@ fn recovers(lab: &Lab) -> String {
 #[test]
 fn the_commands_of_the_guide_lead_to_a_region() {
     let vault = Vault::start_empty(1);
-    let page = fs::read_to_string(root().join("node/docs/vault.md")).unwrap();
+    let page = fs::read_to_string(root().join("node/docs/operate/vault.md")).unwrap();
     fs::copy(root().join("node/packaging/vault-policy.hcl"), vault.path("vault-policy.hcl"))
         .unwrap();
     fs::copy(vault.ca_file(), vault.path("vault-ca.pem")).unwrap();

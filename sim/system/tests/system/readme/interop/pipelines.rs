@@ -1,4 +1,4 @@
-//! The recipes of `node/docs/pipelines.md`: the jobs of four platforms, each with a token as its
+//! The recipes of `node/docs/services/pipelines.md`: the jobs of four platforms, each with a token as its
 //! platform documents it, reach a real database through a real Vault, and leave nothing behind.
 
 use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
@@ -47,7 +47,7 @@ const ADMINISTRATOR: &str = "administrator";
 
 #[test]
 fn pipeline_jobs_get_short_lived_database_credentials() {
-    let page = fs::read_to_string(root().join("node/docs/pipelines.md")).unwrap();
+    let page = fs::read_to_string(root().join("node/docs/services/pipelines.md")).unwrap();
     let scratch = scratch(&page);
     let directory = scratch.path();
     let pages = Pages::start();

@@ -52,7 +52,7 @@ impl MetricsSample {
         Self(values)
     }
 
-    /// Adds what the rules name of HAProxy's `metrics`, with the labels that `monitoring.md` gives the
+    /// Adds what the rules name of HAProxy's `metrics`, with the labels that `operate/monitoring.md` gives the
     /// balancer of `region`.
     pub(crate) fn with_balancer(mut self, region: &str, metrics: &str) -> Self {
         let rules = fs::read_to_string(root().join(RULES)).unwrap();

@@ -1,5 +1,5 @@
 //! A failover behind the exported balancer: clients and gateways know only the region's address, and
-//! a drill finds out whether that is so. Also the commands of `node/docs/balancer.md`.
+//! a drill finds out whether that is so. Also the commands of `node/docs/operate/balancer.md`.
 
 use std::{fs, process::Command};
 
@@ -217,7 +217,7 @@ fn require_failover_of(names: &[&'static str]) {
 
 /// Returns the commands of the page's block with this title.
 fn commands(title: &str) -> String {
-    let page = require(read_page("balancer.md"));
+    let page = require(read_page("operate/balancer.md"));
     let block = require(part(&page, &format!("# {title}\n"), "```"));
     block.trim_end_matches(['`', '\n', ' ']).to_owned()
 }

@@ -4,7 +4,7 @@
 //! 200, and unless an introspection says "active". Two cases are counted apart, and no other:
 //!
 //! - The users of the region with a stand-in follow it as the client libraries do. While an evacuation
-//!   or a return spreads, both regions can send a request on to the other one, as `update.md` says.
+//!   or a return spreads, both regions can send a request on to the other one, as `operate/update.md` says.
 //! - If the whole machine stands still, deadlines pass and views become stale. The time in which a
 //!   stopping node waits for HAProxy passes too. That excuses a missing answer, or 502 to 504.
 

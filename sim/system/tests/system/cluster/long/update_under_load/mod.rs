@@ -1,4 +1,4 @@
-//! A federation is updated with the commands of `node/docs/update.md`, while clients use every region.
+//! A federation is updated with the commands of `node/docs/operate/update.md`, while clients use every region.
 //! This program plays the next release too, with the feature level that only tests have. [`load`] says
 //! what counts as a failed request.
 //!

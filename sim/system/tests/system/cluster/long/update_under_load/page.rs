@@ -1,4 +1,4 @@
-//! Types the commands of `node/docs/update.md` on a machine of the lab.
+//! Types the commands of `node/docs/operate/update.md` on a machine of the lab.
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 
