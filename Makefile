@@ -3,7 +3,7 @@
 
 .DEFAULT_GOAL := help
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-gateway bench-keycloak bench-keys bench-store bench-traces
-.PHONY: help demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
+.PHONY: help book demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
 .PHONY: ci version sign push announce mutants advisories bench-build
 .PHONY: verify verify-series verify-status report
 
@@ -15,6 +15,9 @@ help: ## this list
 demo: ## three regions on loopback: what each sees of a user, a revocation, a failover within the EU
 	cargo build --profile demo -p exequatur -p exequatur-dev
 	target/demo/exequatur-dev demo $(ARGS)
+
+book: ## the documentation as a book with search in target/book; checks its links
+	.ci/book.sh
 
 screenshot: ## renews the picture of the status page in the README
 	cargo build --profile demo -p exequatur -p exequatur-dev

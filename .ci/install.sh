@@ -11,6 +11,7 @@
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
 # - publish: Buildah, and cosign and Helm from conda-forge in target/publish
+# - book: mdBook, its preprocessor for Mermaid, and the link checker lychee, in target/book-tools
 # - rust-linters: rustfmt and Clippy
 # - shellcheck: the linter of the scripts in .ci
 # - nextest, deny, fuzz, mutants: cargo subcommands
@@ -41,6 +42,7 @@ readonly VAULT=2.0.1
 readonly OAUTH2_PROXY=7.15.1
 readonly NEW_POSTGRESQL=18.6
 readonly HELM=kubernetes-helm==3.19.0
+readonly BOOK_TOOLS=(mdbook==0.5.2 mdbook-mermaid==0.17.0 lychee==0.23.0)
 readonly MINIO=(minio-server==2025.01.20.14.49.07 minio-client==2025.08.13.08.35.41)
 
 say() { printf '%s\n' "install: $*" >&2; }
@@ -164,6 +166,10 @@ find_missing() {
             need_program systemd-nspawn systemd-container
             ;;
         publish) need_program buildah buildah ;;
+        book)
+            need_program python3 python3
+            command -v micromamba >/dev/null || need_compiler
+            ;;
         shellcheck) need_program shellcheck shellcheck ;;
         java)
             if [[ ! $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] || ((BASH_REMATCH[1] < JAVA_MIN)); then
@@ -278,6 +284,16 @@ install_from_conda() {
     conda_create "$PWD/$folder" "$@"
 }
 
+# With micromamba, the tools come from conda-forge in seconds. Otherwise cargo builds those that are missing.
+install_book_tools() {
+    if command -v micromamba >/dev/null; then
+        install_from_conda target/book-tools "${BOOK_TOOLS[@]}"
+    elif [[ ! -d target/book-tools/conda-meta ]]; then
+        say "${BOOK_TOOLS[*]} from source in target/book-tools (some minutes, once)"
+        cargo install --locked --quiet --root target/book-tools "${BOOK_TOOLS[@]/==/@}"
+    fi
+}
+
 # Succeeds if a program is a Go that can build the modules of this repository.
 is_current_go() {
     local version
@@ -355,6 +371,7 @@ for what in "$@"; do
     case $what in
         release-tests) install_from_conda target/helm "$HELM" ;;
         publish) install_from_conda target/publish cosign==3.0.4 "$HELM" ;;
+        book) install_book_tools ;;
         rust-linters) install_rust_linters ;;
         nextest) install_cargo_subcommand cargo-nextest 0.9.151 0.9.132 ;;
         deny) install_cargo_subcommand cargo-deny 0.20.2 0.19.0 ;;

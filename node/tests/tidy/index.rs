@@ -1,14 +1,18 @@
-//! The indexes of the guides and of the findings are complete.
+//! The contents of the book and the index of the findings are complete.
 
 use super::tree::{file, files};
 
+/// mdBook leaves out a page that its table of contents lacks, without a warning.
 #[test]
-fn the_index_has_every_guide() {
-    let index = file("node/docs/README.md").text;
-    for page in files(&["md"]) {
-        let name = page.path.rsplit('/').next().unwrap();
-        let is_guide = page.is_within("node/docs") || page.is_within("federation/docs");
-        assert!(!is_guide || index.contains(&format!("{name})")), "{}", page.path);
+fn the_book_has_every_page_once() {
+    let contents = file("node/docs/SUMMARY.md").text;
+    let pages = files(&["md"]);
+    let names = pages.iter().filter_map(|page| page.path.strip_prefix("node/docs/"));
+    let names: Vec<_> = names.filter(|name| *name != "SUMMARY.md").collect();
+    assert!(!names.is_empty());
+    for name in names {
+        let count = contents.matches(&format!("]({name})")).count();
+        assert_eq!(count, 1, "node/docs/SUMMARY.md must list {name} once");
     }
 }
 
