@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs node/docs/start/production.md: .ci/first-region.sh EXEQUATUR. Needs root.
+# Runs node/docs/start/production.md, and the pages that continue it: .ci/first-region.sh EXEQUATUR. Needs root.
 #
 # systemd-nspawn boots each server of the page from this machine's own system, below an overlay that keeps all changes in
 # memory. The servers share a bridge in a network namespace that reaches nothing else. This script is the page's laptop.
@@ -15,11 +15,12 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 REPOSITORY=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
-readonly REPOSITORY DOCS=$REPOSITORY/node/docs PAGE=start/production.md REGION=/etc/exequatur/region.toml
+readonly REPOSITORY DOCS=$REPOSITORY/node/docs REGION=/etc/exequatur/region.toml
 readonly WORK=/run/first-region UNTIL=', until you see the output below' ISSUER=https://login.example.com/realms/global
 # Only ends a wait that never succeeds.
 readonly WAIT_SECONDS=300
-declare -rA SERVERS=([lb]=10.0.0.10 [eu-1]=10.0.0.11 [eu-2]=10.0.0.12 [eu-3]=10.0.0.13 [db]=10.0.0.20 [monitor]=10.0.0.30)
+declare -rA SERVERS=([lb]=10.0.0.10 [eu-1]=10.0.0.11 [eu-2]=10.0.0.12 [eu-3]=10.0.0.13 [db]=10.0.0.20 [monitor]=10.0.0.30
+    [gw]=10.0.0.40)
 readonly LAPTOP=10.0.0.5 PROVIDER=10.0.0.6
 
 fail() {
@@ -110,14 +111,16 @@ block() {
     fail "$1 has no $2 block with: $3"
 }
 
+# Runs the blocks of a page: follow_page PAGE
 follow_page() {
     local languages blocks index text first path machines machine expected
-    read_blocks "$PAGE"
-    ((${#blocks[@]} > 0)) || fail "$PAGE has no blocks"
+    read_blocks "$1"
+    ((${#blocks[@]} > 0)) || fail "$1 has no blocks"
     for ((index = 0; index < ${#blocks[@]}; index++)); do
+        [[ ${languages[index]} != mermaid ]] || continue
         text=${blocks[index]}
         first=${text%%$'\n'*}
-        [[ ${first%"$UNTIL"} =~ ^#\ (([~/][^ ]*)\ )?on\ (.+)$ ]] || fail "a block of $PAGE names no machine: $first"
+        [[ ${first%"$UNTIL"} =~ ^#\ (([~/][^ ]*)\ )?on\ (.+)$ ]] || fail "a block of $1 names no machine: $first"
         path=${BASH_REMATCH[2]} machines=${BASH_REMATCH[3]//,/} expected=''
         if [[ -z $path && ${languages[index + 1]:-} == text ]]; then
             index=$((index + 1))
@@ -140,7 +143,7 @@ follow_page() {
 # Does what the page asks for in words, and checks what can be checked only before the first `init`.
 before_block() {
     case $1 in
-        *'@base64d'*) cp "$WORK/provider/token.txt" "$WORK/laptop/eu-central/" ;;
+        *'config new'*) cp "$WORK/provider/token.txt" "$WORK/laptop/eu-central/" ;;
         *'ssh eu-1.example '*'exequatur init'*) check_refusals ;;
     esac
 }
@@ -207,8 +210,8 @@ start_provider() (
     jq -n --arg issuer "$ISSUER" '{$issuer, jwks_uri: ($issuer + "/keys")}' >metadata.json
     header=$(printf '{"alg":"RS256","typ":"JWT","kid":"1"}' | base64url)
     claims=$(jq -cjn --arg iss "$ISSUER" '(now | floor) as $iat | {$iss, $iat, exp: ($iat + 7200), jti: "1", typ: "Bearer",
-        sub: "6f1c0a52-3d0e-4c57-9b1a-2f6f5f0f7c11", sid: "session", azp: "shop", aud: "https://exequatur.example",
-        scope: "organization orders:read", organization: ["acme-eu"]}' | base64url)
+        sub: "6f1c0a52-3d0e-4c57-9b1a-2f6f5f0f7c11", sid: "session", azp: "shop", aud: "shop-api",
+        scope: "profile email", email: "ada@example.com", realm_access: {roles: ["reader"]}}' | base64url)
     echo "$header.$claims.$(printf %s "$header.$claims" | openssl dgst -sha256 -sign signing.key | base64url)" >token.txt
     cat >haproxy.cfg <<HAPROXY
 frontend provider
@@ -219,6 +222,8 @@ frontend provider
     http-request return content-type application/json file metadata.json if { path_end /openid-configuration }
 HAPROXY
     /usr/sbin/haproxy -D -f haproxy.cfg
+    # `config new` on the laptop fetches the provider's keys.
+    mount --bind ca.pem /etc/ssl/certs/ca-certificates.crt
 )
 
 # Boots a server: boot SERVER EXEQUATUR CGROUP...
@@ -270,6 +275,9 @@ start_servers() {
     on db pg_createcluster --port 5432 "$version" main >/dev/null
     on db systemctl daemon-reload
     on db systemctl start postgresql
+    # The service answers with the token that the gateway has given it.
+    # shellcheck disable=SC2016
+    write_on gw /etc/nginx/conf.d/service.conf 'server { listen 127.0.0.1:8101; return 200 "$http_authorization\n"; }'
 }
 
 as_node() { on eu-1 sudo -u exequatur EXEQUATUR_OPERATOR=alice "$@"; }
@@ -293,26 +301,26 @@ refused() {
     [[ $said == *"$words"* && ! $said =~ chown[^\`]*\ (/etc/exequatur|/var/lib)[\ \`] ]]
 }
 
-set_anchor() { on eu-1 sed -i "s|^anchor = .*|anchor = \"$1\"|" "$REGION"; }
+set_guard() { on eu-1 sed -i "s|^rollback_guard = .*|rollback_guard = \"$1\"|" "$REGION"; }
 
 # A folder that `init` cannot use is refused by its key, before there are keys.
 check_refusals() {
     local before
     before=$(find "$WORK/tokens" -name '*.object')
-    set_anchor /var/lib/elsewhere/node
-    refused cluster.anchor as_node exequatur init
-    set_anchor anchor
+    set_guard /var/lib/elsewhere/node
+    refused cluster.rollback_guard as_node exequatur init
+    set_guard guard
     on eu-1 chmod 0755 /etc/exequatur
-    refused cluster.anchor as_node exequatur init
+    refused cluster.rollback_guard as_node exequatur init
     on eu-1 chmod 1775 /etc/exequatur
-    set_anchor /var/lib/exequatur-anchor/node
+    set_guard /var/lib/exequatur-guard/node
     [[ $(find "$WORK/tokens" -name '*.object') == "$before" ]]
 }
 
 check_service() {
     on eu-1 systemd-analyze --man=no verify exequatur.service
     on eu-1 systemd-analyze --threshold=20 --no-pager security exequatur.service >/dev/null
-    on eu-1 test -d /var/lib/exequatur/cluster -a -s /var/lib/exequatur-anchor/node
+    on eu-1 test -d /var/lib/exequatur/cluster -a -s /var/lib/exequatur-guard/node
     [[ -z $(on eu-1 find /etc/exequatur -user exequatur) ]]
     refused 'Read-only file system' in_service touch /etc/exequatur/rules
     as_node exequatur keys doctor
@@ -345,10 +353,44 @@ check_backup() {
     done
 }
 
-# The audit stream of operate/machines.md and the folder archive of audit/archive.md work under the unit.
+# Prints the claims of the token that the service gets through the gateway.
+claims_at_service() {
+    type_on laptop call | jq -eR 'select(startswith("Bearer ")) | split(".")[1] | gsub("-"; "+") | gsub("_"; "/") | @base64d | fromjson'
+}
+
+check_gateway() {
+    claims_at_service | jq -e '.iss == "https://eu-central.id.example" and .realm_access.roles == ["reader"] and .email == null'
+}
+
+# Destroys the nodes' state, the database and the HSM's token, and prepares new ones as operate/recover.md says in words.
+lose_region() {
+    local folder=/var/backups/exequatur node
+    as_node sh -c "cd $folder; mv [0-9]*.backup eu-central.backup"
+    for node in eu-1 eu-2 eu-3; do on "$node" systemctl stop exequatur; done
+    for node in eu-1 eu-2 eu-3; do on "$node" find /var/lib/exequatur /var/lib/exequatur-guard -mindepth 1 -delete; done
+    on db sudo -iu postgres psql --set ON_ERROR_STOP=1 -c 'DROP DATABASE exequatur' -c 'CREATE DATABASE exequatur OWNER exequatur'
+    find "$WORK/tokens" -mindepth 1 -delete
+    type_on laptop "$(block start/production.md sh --init-token)"
+    # shellcheck disable=SC2016
+    type_on laptop 'for node in $nodes; do put $node exequatur /etc/exequatur $node_files; done'
+}
+
+gets_new_token_for_same_user() {
+    claims_at_service | jq -e --argjson before "$1" '.sub == $before.sub and .jti != $before.jti'
+}
+
+check_recovery() {
+    local before
+    before=$(claims_at_service)
+    lose_region
+    follow_page operate/recover.md
+    wait_until gets_new_token_for_same_user "$before"
+}
+
+# The audit stream of operate/siem.md and the folder archive of audit/archive.md work under the unit.
 check_audit() {
     {
-        block operate/machines.md toml '[[audit.stream]]'
+        block operate/siem.md toml '[[audit.stream]]'
         block audit/archive.md toml 'file:'
         echo 'every = "10s"'
     } >>"$WORK/laptop/eu-central/region.toml"
@@ -374,10 +416,10 @@ check_folders_outside_the_unit() {
     on eu-1 systemctl restart exequatur
     wait_until says ReadWritePaths= as_node exequatur status
     on eu-1 systemctl stop exequatur
-    on eu-1 mv /var/lib/exequatur-anchor/node /srv/outside/
-    set_anchor /srv/outside/node
+    on eu-1 mv /var/lib/exequatur-guard/node /srv/outside/
+    set_guard /srv/outside/node
     on eu-1 systemctl start exequatur
-    wait_until says "for \`cluster.anchor\`" on eu-1 journalctl --unit exequatur --no-pager
+    wait_until says "for \`cluster.rollback_guard\`" on eu-1 journalctl --unit exequatur --no-pager
     write_on eu-1 /etc/systemd/system/exequatur.service.d/override.conf $'[Service]\nReadWritePaths=/srv/outside\n'
     on eu-1 systemctl daemon-reload
     on eu-1 systemctl restart exequatur
@@ -405,10 +447,14 @@ inside() {
     make_laptop "$1"
     start_provider
     start_servers "$@"
-    follow_page
+    follow_page start/production.md
+    check_gateway
+    check_backup
+    check_recovery
+    follow_page operate/node-certificates.md
+    follow_page operate/rehearse-a-replacement.md
     check_service
     check_limits
-    check_backup
     check_audit
     check_folders_outside_the_unit
     echo "first-region: passed after $SECONDS s"

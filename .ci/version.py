@@ -23,7 +23,7 @@ MANIFESTS = [
     ("sim/fuzz/Cargo.lock", r'^name = "exequatur[\w-]*"\nversion = "{}"$'),
     ("sim/fuzz/Cargo.toml", r'^version = "{}"$'),
     ("node/docs/openapi.yaml", r"^  version: {}$"),
-    ("node/docs/operate/kubernetes.md", r"name: exequatur\n +version: {}$"),
+    ("node/docs/reference/kubernetes.md", r"name: exequatur\n +version: {}$"),
     ("sim/interop/platforms/helm.py", r"name: exequatur, version: {},"),
     ("node/packaging/Containerfile", r"exequatur:{}"),
     ("node/packaging/helm/Chart.yaml", r"^(?:version|appVersion): {}$"),

@@ -1,6 +1,6 @@
-# Prometheus rules and alerts for Exequatur. `runbook` names the step in the documentation (node/docs).
+# Prometheus rules and alerts for Exequatur. `runbook` is the path of the alert's page in the book (node/docs).
 groups:
-  # The share of requests that miss an objective: see operate/monitoring.md.
+  # The share of requests that miss an objective: see reference/metrics.md.
   - name: exequatur-objectives
     rules:
       - record: exequatur:errors:ratio_rate5m
@@ -71,7 +71,7 @@ groups:
 
   - name: exequatur
     rules:
-      # A drill excuses what it causes, and only until its region must be back: see operate/drills.md.
+      # A drill excuses what it causes, and only until its region must be back: see reference/drills.md.
       - record: exequatur:drill:in_time
         expr: exequatur_drill_seconds_left{drill!="leader_loss"} > -90 or exequatur_drill_seconds_left > 0
       # The node's own region is silent, so the node hears no other region and no leader.
@@ -128,7 +128,7 @@ groups:
           description: >-
             One operator of {{ $labels.stand_in }}, or of another region in service, runs:
             exequatur region evacuate {{ $labels.home }}
-          runbook: operate/operations.md#when-a-region-is-lost
+          runbook: runbooks/evacuation-needed.md
 
       # Only a silent drill causes an automatic evacuation.
       - alert: ExequaturRegionOutOfService
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: "{{ $labels.home }} is out of service, and its stand-in is {{ or $labels.stand_in \"none\" }}"
           description: "Repair it, and run in another region: exequatur region return {{ $labels.home }}"
-          runbook: operate/operations.md#a-region-is-out-of-service
+          runbook: runbooks/region-out-of-service.md
 
       # A balancer that runs checks its stand-ins at all times. Without one, no client gets an answer.
       - alert: ExequaturStandInNotReached
@@ -153,7 +153,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.stand_in }} stands in for {{ $labels.home }}, but gets neither requests nor checks of a balancer"
-          runbook: operate/operations.md#a-stand-in-gets-no-requests
+          runbook: runbooks/stand-in-not-reached.md
 
       # The balancer may not forward, or the region may have no clients at this hour.
       - alert: ExequaturStandInNotReached
@@ -164,7 +164,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.stand_in }} stands in for {{ $labels.home }}, but gets no requests"
-          runbook: operate/operations.md#a-stand-in-gets-no-requests
+          runbook: runbooks/stand-in-not-reached.md
 
       # The switch may have lasted for a second, and its effect on services stays. So the alert stays for an hour.
       - alert: ExequaturSwitchWithoutEvacuation
@@ -174,7 +174,7 @@ groups:
           summary: "the balancer of {{ $labels.home }} has sent requests to {{ $labels.stand_in }}, and no evacuation is known"
           description: >-
             Services may have taken keys from that stand-in. Run in {{ $labels.home }}: exequatur keys advice
-          runbook: operate/operations.md#a-balancer-has-switched-without-an-evacuation
+          runbook: runbooks/switch-without-evacuation.md
 
       # A node that is cut off finds every stand-in unready, so the best report counts.
       - alert: ExequaturStandInFails
@@ -185,7 +185,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.home }} is out of service, and {{ $labels.stand_in }} does not serve all of its users"
-          runbook: operate/operations.md#a-stand-in-is-not-ready
+          runbook: runbooks/stand-in-fails.md
 
       # A drill takes a region away, which may be a stand-in, a voter or the second region of an evacuation.
       - alert: ExequaturStandInNotReady
@@ -197,14 +197,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.stand_in }} would not serve the users of {{ $labels.home }} if that region were lost"
-          runbook: operate/operations.md#a-stand-in-is-not-ready
+          runbook: runbooks/stand-in-not-ready.md
 
       - alert: ExequaturStandInServesOlderCopy
         expr: max by (namespace, home, stand_in) (exequatur_stand_in_older_copy) == 1
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.stand_in }} serves what {{ $labels.home }} has withdrawn"
-          runbook: operate/operations.md#a-stand-in-serves-an-older-copy
+          runbook: runbooks/stand-in-serves-older-copy.md
 
       # A rule that has been expired for a month is taken to be so on purpose.
       - alert: ExequaturBorderExpires
@@ -212,14 +212,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the border {{ $labels.rule }} from {{ $labels.home }} to {{ $labels.to }} expires within 30 days, or has expired"
-          runbook: operate/operations.md#a-border-expires
+          runbook: runbooks/border-expires.md
 
       - alert: ExequaturDrillOverdue
         expr: exequatur_drill_seconds_left <= -90
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} sees no return from the drill {{ $labels.drill }}"
-          runbook: operate/drills.md#a-drill-is-overdue
+          runbook: runbooks/drill-overdue.md
 
       - alert: ExequaturDown
         expr: up{job="exequatur"} == 0 unless on (namespace, region) exequatur:region:served_elsewhere
@@ -231,7 +231,7 @@ groups:
           description: >-
             {{ range $labels.instance | printf "last_over_time(exequatur_machine_info{instance=%q}[1d])" | query -}}
             It was {{ .Labels.machine }}, node {{ .Labels.node_id }}.{{ end }}
-          runbook: operate/operations.md#a-node-does-not-answer
+          runbook: runbooks/down.md
 
       - alert: ExequaturRegionSilent
         expr: >-
@@ -242,40 +242,40 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not hear from {{ $labels.other_region }}"
-          runbook: operate/operations.md#a-region-is-silent
+          runbook: runbooks/region-silent.md
 
       - alert: ExequaturNotReady
         expr: >-
-          exequatur_condition_ready == 0
+          exequatur_health_check_ready == 0
           unless on (namespace, region) exequatur:region:served_elsewhere
-          unless (exequatur_condition_ready{condition="revocation_view"} and on (instance) exequatur:drill:silent_here)
+          unless (exequatur_health_check_ready{check="revocation_view"} and on (instance) exequatur:drill:silent_here)
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot issue tokens: {{ $labels.condition }}"
-          runbook: operate/operations.md#a-health-check-fails
+          summary: "{{ $labels.instance }} cannot issue tokens: {{ $labels.check }}"
+          runbook: runbooks/not-ready.md
 
       - alert: ExequaturDegraded
         expr: >-
-          exequatur_condition_degraded{condition!~"audit_check|audit_checkpoints|audit_loss|backup|forged_tokens"} == 1
-          unless (exequatur_condition_degraded{condition="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
-          unless (exequatur_condition_degraded{condition="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
-          unless (exequatur_condition_degraded{condition=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
-          unless (exequatur_condition_degraded{condition="revocation_view"} and on (instance) exequatur:drill:silent_here)
+          exequatur_health_check_degraded{check!~"audit_check|audit_checkpoints|audit_loss|backup|forged_tokens"} == 1
+          unless (exequatur_health_check_degraded{check="stand_ins"} and on (instance) exequatur:drill:in_time{drill!="leader_loss"})
+          unless (exequatur_health_check_degraded{check="issuance"} and on (instance) exequatur:drill:in_time{drill!="leader_loss", other_region=""})
+          unless (exequatur_health_check_degraded{check=~"consensus|regions"} and on (instance) exequatur:drill:in_time{drill="silent_region_loss"})
+          unless (exequatur_health_check_degraded{check="revocation_view"} and on (instance) exequatur:drill:silent_here)
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has a problem: {{ $labels.condition }}"
-          runbook: operate/operations.md#a-health-check-fails
+          summary: "{{ $labels.instance }} has a problem: {{ $labels.check }}"
+          runbook: runbooks/degraded.md
 
       # Every machine of the region reports the loss, until an operator acknowledges it.
       - alert: ExequaturAuditRecordsLost
-        expr: max by (namespace, region) (exequatur_condition_degraded{condition="audit_loss"}) == 1
+        expr: max by (namespace, region) (exequatur_health_check_degraded{check="audit_loss"}) == 1
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.region }} has recorded a loss of audit records"
           description: "When you know the cause, run `exequatur audit acknowledge-lost-records`."
-          runbook: operate/operations.md#audit-records-are-lost
+          runbook: runbooks/audit-records-lost.md
 
       # The series ends when the key is revoked, and with a restart. The range keeps it for a collector that was late.
       - alert: ExequaturTokenForged
@@ -286,7 +286,7 @@ groups:
           description: >-
             Services that verify offline accept such tokens. Find out who can use that key store, and run in
             {{ $labels.key_region }}: exequatur keys revoke -- {{ $labels.kid }}
-          runbook: operate/operations.md#a-token-was-forged
+          runbook: runbooks/token-forged.md
 
       - alert: ExequaturAuditLogChanged
         expr: exequatur_audit_check_changed_logs > 0
@@ -294,7 +294,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found a changed audit log"
           description: "`exequatur status` on that machine names the log and the change."
-          runbook: operate/operations.md#an-audit-log-was-changed
+          runbook: runbooks/audit-log-changed.md
 
       # The age reaches the time of two passes. A pass reads several thousand records a second, so the
       # limit grows with the logs. A long pass that stands still for a day does not wait for that limit.
@@ -306,7 +306,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not read its audit logs again in time"
-          runbook: operate/operations.md#the-check-of-the-audit-logs-is-overdue
+          runbook: runbooks/audit-check-overdue.md
 
       - alert: ExequaturRequestsFail
         expr: >-
@@ -316,7 +316,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses requests: {{ $labels.outcome }}"
-          runbook: operate/operations.md#requests-fail
+          runbook: runbooks/requests-fail.md
 
       - alert: ExequaturErrorBudgetBurn
         expr: >-
@@ -327,7 +327,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.region }} uses up a month's budget of failed requests within five days"
-          runbook: operate/operations.md#requests-fail
+          runbook: runbooks/error-budget-burn.md
 
       - alert: ExequaturErrorBudgetBurn
         expr: >-
@@ -336,7 +336,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.region }} uses up a month's budget of failed requests within 30 days"
-          runbook: operate/operations.md#requests-fail
+          runbook: runbooks/error-budget-burn.md
 
       - alert: ExequaturLatencyBudgetBurn
         expr: >-
@@ -346,7 +346,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.region }} uses up a month's budget of slow requests within five days"
-          runbook: operate/operations.md#requests-are-slow
+          runbook: runbooks/latency-budget-burn.md
 
       - alert: ExequaturLatencyBudgetBurn
         expr: >-
@@ -355,7 +355,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.region }} uses up a month's budget of slow requests within 30 days"
-          runbook: operate/operations.md#requests-are-slow
+          runbook: runbooks/latency-budget-burn.md
 
       # This alert names a cause. If clients suffer from it, the alerts of their requests page.
       - alert: ExequaturKeyAccessBudgetBurn
@@ -366,14 +366,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the key store of {{ $labels.region }} is slow, or refuses signatures, more often than its objective allows"
-          runbook: operate/operations.md#the-key-store-misses-its-objective
+          runbook: runbooks/key-access-budget-burn.md
 
       - alert: ExequaturConnectionsRefused
         expr: increase(exequatur_connections_refused_total[5m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} closes connections at its limit"
-          runbook: operate/operations.md#requests-are-slow
+          runbook: runbooks/connections-refused.md
 
       # A single burst of tokens evicts some entries too, and leaves the range before the alert fires.
       - alert: ExequaturCacheTooSmall
@@ -383,49 +383,49 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps evicting valid tokens from its cache"
           description: "Raise `limits.cache_mib` and the memory limit, and restart the node. Or add machines."
-          runbook: operate/operations.md#the-cache-of-tokens-is-too-small
+          runbook: runbooks/cache-too-small.md
 
       - alert: ExequaturHandlerPanicked
         expr: increase(exequatur_handler_panics_total[1h]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a defect"
-          runbook: operate/operations.md#a-defect
+          runbook: runbooks/handler-panicked.md
 
       - alert: ExequaturInvariantViolated
         expr: exequatur_invariant_violations_total > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} violated {{ $labels.id }}"
-          runbook: operate/operations.md#a-defect
+          runbook: runbooks/invariant-violated.md
 
       - alert: ExequaturCertificateExpires
         expr: (exequatur_certificate_not_after_seconds > 0) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          runbook: operate/operations.md#a-certificate-expires
+          runbook: runbooks/certificate-expires.md
 
       - alert: ExequaturPeerCertificateExpires
         expr: (exequatur_peer_certificate_not_after_seconds > 0) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "the certificate of {{ $labels.instance }} for other nodes expires in {{ $value | humanizeDuration }}"
-          runbook: operate/operations.md#a-certificate-expires
+          runbook: runbooks/peer-certificate-expires.md
 
       - alert: ExequaturAdminCertificateExpires
         expr: (exequatur_admin_certificate_not_after_seconds > 0) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "the certificate of {{ $labels.instance }} for operators expires in {{ $value | humanizeDuration }}"
-          runbook: operate/operations.md#a-certificate-expires
+          runbook: runbooks/admin-certificate-expires.md
 
       - alert: ExequaturCertificateUnreadable
         expr: increase(exequatur_certificate_reload_failures_total[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot load its new certificate"
-          runbook: operate/operations.md#a-certificate-expires
+          runbook: runbooks/certificate-unreadable.md
 
       - alert: ExequaturViewStale
         expr: >-
@@ -436,7 +436,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} may lack revocations of other regions"
-          runbook: operate/operations.md#revocations-do-not-spread
+          runbook: runbooks/view-stale.md
 
       - alert: ExequaturRevocationsPending
         expr: exequatur_revocations_pending > 0
@@ -444,21 +444,21 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} revocations of {{ $labels.instance }} have not reached the other regions"
-          runbook: operate/operations.md#revocations-do-not-spread
+          runbook: runbooks/revocations-pending.md
 
       - alert: ExequaturRevocationsRejected
         expr: increase(exequatur_revocations_rejected_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "the federation refused revocations of {{ $labels.instance }}"
-          runbook: operate/operations.md#revocations-do-not-spread
+          runbook: runbooks/revocations-rejected.md
 
       - alert: ExequaturStatusListsFail
         expr: increase(exequatur_status_list_failures_total[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot publish revoked tokens"
-          runbook: operate/operations.md#revocations-do-not-spread
+          runbook: runbooks/status-lists-fail.md
 
       - alert: ExequaturLedgerNearlyFull
         expr: exequatur_ledger_logouts_used_ratio > 0.7
@@ -466,7 +466,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the room for logouts is {{ $value | humanizePercentage }} full"
-          runbook: operate/operations.md#the-room-for-logouts-is-nearly-full
+          runbook: runbooks/ledger-nearly-full.md
 
       - alert: ExequaturCheckpointsLate
         expr: exequatur_audit_checkpoint_wait_seconds > 60 unless on (instance) exequatur:drill:silent_here
@@ -474,7 +474,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "audit records of {{ $labels.instance }} have no checkpoint, so they are neither archived nor deleted"
-          runbook: operate/operations.md#checkpoints-are-late-or-lack-cosignatures
+          runbook: runbooks/checkpoints-late.md
 
       # Archives and deletions go on. The cause is in other regions, and has an alert of its own.
       - alert: ExequaturCheckpointsLackCosignatures
@@ -483,7 +483,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "the checkpoints of {{ $labels.instance }} have fewer cosignatures than verifiers demand by default"
-          runbook: operate/operations.md#checkpoints-are-late-or-lack-cosignatures
+          runbook: runbooks/checkpoints-lack-cosignatures.md
 
       - alert: ExequaturAuditStreamLate
         expr: exequatur_audit_stream_lag_seconds > 300
@@ -491,7 +491,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the audit stream {{ $labels.stream }} of {{ $labels.instance }} is behind"
-          runbook: operate/operations.md#an-audit-stream-is-late
+          runbook: runbooks/audit-stream-late.md
 
       # Every region sees every erasure of the ledger. What is held back lawfully raises no alert.
       - alert: ExequaturErasureWaits
@@ -500,7 +500,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.region }} knows of an erasure that some region has not carried out"
-          runbook: operate/operations.md#an-erasure-is-open
+          runbook: runbooks/erasure-waits.md
 
       # Every node of a region reports the same backup. The age is -1 in a region that has never made one.
       - alert: ExequaturBackupOutdated
@@ -510,4 +510,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the last backup of {{ $labels.region }} is more than two days old, or lacks a secret"
-          runbook: operate/backup.md#when-the-last-backup-is-outdated
+          runbook: runbooks/backup-outdated.md

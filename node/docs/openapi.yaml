@@ -104,7 +104,7 @@ paths:
         "429": {$ref: "#/components/responses/Retry"}
         "503": {$ref: "#/components/responses/Retry"}
   /verify:
-    description: See services/gateways.md. Unknown and empty parameters are refused. `DPoP` needs all `X-Forwarded` headers.
+    description: See reference/verify-endpoint.md. Unknown and empty parameters are refused. `DPoP` needs all `X-Forwarded` headers.
     parameters: &forwarded
       - {$ref: "#/components/parameters/DPoP"}
       - {name: X-Forwarded-Method, in: header, schema: {type: string}}
@@ -123,7 +123,7 @@ paths:
         - {name: resource, in: query, description: Required without `route`, schema: {$ref: "#/components/schemas/Text"}}
         - {name: scope, in: query, schema: {$ref: "#/components/schemas/Strings"}}
         - {name: role, in: query, schema: {$ref: "#/components/schemas/Strings"}}
-        - {name: swap, in: query, description: Exchange a global token, schema: {type: boolean, default: false}}
+        - {name: exchange, in: query, description: Exchange a global token, schema: {type: boolean, default: false}}
         - {name: client_id, in: query, description: For a certificate that several gateways have, schema: {$ref: "#/components/schemas/Text"}}
       responses: &verdict
         "200":
@@ -166,7 +166,7 @@ paths:
           in: path
           required: true
           description: |
-            `resource=RESOURCE[;scope=S][;role=R][;swap=true][;client_id=ID]`. Only the values are percent-encoded.
+            `resource=RESOURCE[;scope=S][;role=R][;exchange=true][;client_id=ID]`. Only the values are percent-encoded.
             `route=NAME[;client_id=ID]` takes the rest from that `[[client.route]]` of the client, and
             `-[;client_id=ID]` from the route for `X-Forwarded-Host`.
           schema: {$ref: "#/components/schemas/Text"}
@@ -235,7 +235,7 @@ paths:
     get:
       operationId: followRevocations
       summary: Follow the feed of revocations
-      description: For clients in `introspect_as` of a resource. See "The feed" in services/resource-servers.md.
+      description: For clients in `introspect_as` of a resource. See "The feed" in reference/verification-of-tokens.md.
       security: *clientInHeaders
       responses: &feed
         "200":
@@ -582,7 +582,7 @@ components:
         resource: {$ref: "#/components/schemas/Text"}
         scope: {$ref: "#/components/schemas/Strings"}
         role: {$ref: "#/components/schemas/Strings"}
-        swap: {type: string, enum: ["true", "false"]}
+        exchange: {type: string, enum: ["true", "false"]}
     TokenRequest:
       type: object
       allOf: [{$ref: "#/components/schemas/ClientCredentials"}]
@@ -704,10 +704,10 @@ components:
       properties: {live: {type: boolean}, reason: {type: string}}
     Readiness:
       type: object
-      required: [ready, conditions]
+      required: [ready, checks]
       properties:
         ready: {type: boolean}
-        conditions:
+        checks:
           type: array
           items:
             type: object

@@ -262,9 +262,9 @@ mod tests {
     const REGION: &str = r#"
         region = { name = "eu-central", jurisdiction = "EU", issuer = "https://eu.id.example" }
         listen = { plain_http = true }
-        keys = { provider = "software", software = { file = "keys", passphrase_file = "passphrase" } }
+        keys = { store = "software", software = { file = "keys", passphrase_file = "passphrase" } }
         store = { url = "sqlite:region.db" }
-        [[upstream]]
+        [[provider]]
         name = "global"
         issuer = "https://login.example.com"
         audience = ["https://exequatur.example"]
@@ -289,7 +289,7 @@ mod tests {
         let configured = Files::new("region.toml".into()).sources(region, None).compile().unwrap();
         let refusal = |claim: &str| {
             let lines = format!(
-                "[[transfer]]\nid = 'out'\nto = 'https://out.example'\njurisdiction = 'US'\n\
+                "[[border]]\nid = 'out'\nto = 'https://out.example'\njurisdiction = 'US'\n\
                  clients.orders-gateway = 'ours'\npurposes = ['support']\nclaims = ['{claim}']\n\
                  legal_basis.code = 'contract'\nlimits.expires = 2099-12-31\nowner = 'privacy-office'\n"
             );

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 
 /// Words that users try, each with the command that does the job. A word that is the name of a
 /// command elsewhere in the tree needs no entry.
-const GUESSES: [(&str, &str); 52] = [
+const GUESSES: [(&str, &str); 54] = [
     ("audit check", "exequatur audit verify FILE"),
     ("audit keys", "exequatur audit export keys"),
     ("audit logs", "exequatur audit show --logs"),
@@ -59,11 +59,13 @@ const GUESSES: [(&str, &str); 52] = [
     ("policy compare", "exequatur apply --shadow"),
     ("policy revert", "exequatur config rollback"),
     ("policy", "exequatur apply"),
+    ("region transfers", "exequatur region flows"),
     ("region list", "exequatur status"),
     ("reload", "exequatur apply"),
     ("resource", "exequatur config export resource"),
     ("restore", "exequatur recover"),
     ("revoke list", "exequatur revoke show, or exequatur revoke status-list"),
+    ("revoke transfer", "exequatur revoke border ID"),
     ("serve", "exequatur run"),
     ("stand-in check", "exequatur status"),
     ("stand-in stop", "exequatur region return"),
@@ -72,8 +74,8 @@ const GUESSES: [(&str, &str); 52] = [
     ("store", "exequatur node copy-store"),
     ("test-issuer", "exequatur-dev test-issuer"),
     ("token", "exequatur-dev token"),
-    ("transfer resume", "exequatur revoke lift --transfer RULE"),
-    ("transfer", "exequatur region transfers, or exequatur revoke transfer RULE"),
+    ("transfer resume", "exequatur revoke lift --border ID"),
+    ("transfer", "exequatur region flows, or exequatur revoke border ID"),
 ];
 
 #[derive(Debug, Args)]

@@ -21,7 +21,7 @@ use exequatur_membership::{
     check_unused_ledger, has_database, node_id,
 };
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
-use exequatur_policy::{config::KeyProvider, revision::Succession};
+use exequatur_policy::{config::KeyStoreSettings, revision::Succession};
 use exequatur_server::node::Host;
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
@@ -317,7 +317,7 @@ impl Ceremony {
         let region = &configured.compiled.policy.region;
         let is_due =
             !made.is_empty() || !witnesses.is_empty() || !CeremonyRecord::exists(region, directory);
-        if !is_due || matches!(settings.keys.provider, KeyProvider::Software { .. }) {
+        if !is_due || matches!(settings.keys.store, KeyStoreSettings::Software { .. }) {
             return Ok(None);
         }
         let store = key_store(configured)?;

@@ -118,7 +118,8 @@ impl Plan {
             let old = compile(old)?.compiled;
             let new = compile(new)?.compiled;
             // `apply` refuses these changes, so a pipeline must not let them pass.
-            let checked = new.policy.check_provider_ids(&old.policy, SystemClock::start().now());
+            let checked =
+                new.policy.check_provider_subjects(&old.policy, SystemClock::start().now());
             checked.map_err(|text| CliError::new(Exit::Refused, text))?;
             let checked = Succession { old: &old, new: &new }.check_breaches();
             checked.map_err(|refusal| CliError::new(Exit::Refused, refusal))?;

@@ -22,7 +22,7 @@ use exequatur_server::admin::{
     revocations::{
         BlockTarget, BlockedSubject, LiftBlock, RequestedRevocation, RevocationReceipt,
         RevocationRequest, RevokeClient, RevokeRegion, RevokeSession, RevokeStatusList,
-        RevokeSubject, RevokeToken, SuspendTransfer,
+        RevokeSubject, RevokeToken, SuspendBorder,
     },
 };
 use exequatur_verify::status_list::ListId;
@@ -48,7 +48,7 @@ region's audit log, without the user's id. Other regions receive only a digest o
 until the block expires or is lifted. A block lasts at most 400 days, and can be renewed.
 
 The id of a user or session is read from the file in --from, or from standard input with `--from
--`. It is the value of the claim that `subject` or `session` of the `[[upstream]]` names: `sub`
+-`. It is the value of the claim that `subject` or `session` of the `[[provider]]` names: `sub`
 and `sid` for most providers, `oid` for Entra, `uid` for Okta. The file must contain nothing else.
 An e-mail address or a name matches no user.
 
@@ -65,11 +65,11 @@ now, 3 refused, 4 in force in this region only, so far (the node keeps sending i
 token matched.
 
 Examples:
-  exequatur revoke subject --upstream global --from person.txt
-  exequatur revoke subject --upstream global --from - --mode block --for 30d
+  exequatur revoke subject --provider global --from person.txt
+  exequatur revoke subject --provider global --from - --mode block --for 30d
   exequatur revoke subject --pseudonym --from sub.txt --reason 'ticket 4711'
-  exequatur revoke check --upstream global --from person.txt
-  exequatur revoke lift --upstream global --from person.txt
+  exequatur revoke check --provider global --from person.txt
+  exequatur revoke lift --provider global --from person.txt
   exequatur revoke client orders-gateway --mode block --for 1h
   exequatur revoke region ap-southeast")]
 pub(super) enum Revoke {
@@ -77,7 +77,7 @@ pub(super) enum Revoke {
     Check(check::Check),
     /// Revoke the tokens of a client, or block it.
     Client(Client),
-    /// Lift the block of a user, service or client, or resume a transfer rule.
+    /// Lift the block of a user, service or client, or resume a border.
     Lift(Lift),
     /// Revoke everything that a region has issued.
     Region(Region),
@@ -91,8 +91,8 @@ pub(super) enum Revoke {
     Subject(Subject),
     /// Revoke one token of the region.
     Token(Token),
-    /// Suspend a transfer rule, and revoke what was issued under it.
-    Transfer(Transfer),
+    /// Suspend a border, and revoke what was issued under it.
+    Border(Border),
 }
 
 #[derive(Debug, Args)]
@@ -113,25 +113,25 @@ pub(super) struct Client {
 #[derive(Debug, Args)]
 pub(super) struct Lift {
     /// The blocked client.
-    #[arg(long, value_name = "CLIENT", conflicts_with_all = ["upstream", "from"])]
+    #[arg(long, value_name = "CLIENT", conflicts_with_all = ["provider", "from"])]
     client: Option<String>,
-    /// `id` of the suspended `[[transfer]]`.
-    #[arg(long, value_name = "RULE", conflicts_with_all = ["client", "upstream", "from", "home"])]
-    transfer: Option<String>,
-    /// Name of the `[[upstream]]` of the blocked user or service.
-    #[arg(long, value_name = "NAME", group = "person", required_unless_present_any = ["client", "transfer", "pseudonym"], requires = "from")]
-    upstream: Option<String>,
+    /// `id` of the suspended `[[border]]`.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["client", "provider", "from", "home"])]
+    border: Option<String>,
+    /// Name of the `[[provider]]` of the blocked user or service.
+    #[arg(long, value_name = "NAME", group = "person", required_unless_present_any = ["client", "border", "pseudonym"], requires = "from")]
+    provider: Option<String>,
     /// The file has the `sub` of a token of this region, as a service has logged it.
-    #[arg(long, group = "person", requires = "from", conflicts_with_all = ["client", "transfer", "tenant", "service", "home"])]
+    #[arg(long, group = "person", requires = "from", conflicts_with_all = ["client", "border", "tenant", "service", "home"])]
     pseudonym: bool,
     /// Tenant at the provider, if it has several.
-    #[arg(long, value_name = "TENANT", requires = "upstream")]
+    #[arg(long, value_name = "TENANT", requires = "provider")]
     tenant: Option<String>,
     /// The subject is a service.
-    #[arg(long, requires = "upstream")]
+    #[arg(long, requires = "provider")]
     service: bool,
     /// Who has blocked the user. A block of the other origin stays.
-    #[arg(long, value_enum, default_value_t = Origin::Operator, conflicts_with_all = ["client", "transfer", "service"])]
+    #[arg(long, value_enum, default_value_t = Origin::Operator, conflicts_with_all = ["client", "border", "service"])]
     origin: Origin,
     /// File with the id or the pseudonym of the user or service, or `-` for standard input.
     #[arg(long, value_name = "FILE", requires = "person")]
@@ -216,10 +216,10 @@ pub(super) struct Token {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The rule permits no transfer until the suspension ends, or until `exequatur revoke lift --transfer`.")]
-pub(super) struct Transfer {
-    /// `id` of the `[[transfer]]`.
-    #[arg(value_name = "RULE")]
+No user crosses the border until the suspension ends, or until `exequatur revoke lift --border`.")]
+pub(super) struct Border {
+    /// `id` of the `[[border]]`.
+    #[arg(value_name = "ID")]
     rule: String,
     /// Duration, as in `90s`, `15m`, `2h` or `30d`. The default is the longest.
     #[arg(long = "for", value_name = "TIME", value_parser = Ttl::parse, default_value = "400d")]
@@ -250,9 +250,9 @@ struct Home {
 /// A value at an identity provider.
 #[derive(Debug, Args)]
 struct ProviderArguments {
-    /// Name of the `[[upstream]]`.
+    /// Name of the `[[provider]]`.
     #[arg(long, value_name = "NAME")]
-    upstream: String,
+    provider: String,
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
@@ -308,7 +308,7 @@ impl Revoke {
             Self::Region(region) => region.run(output),
             Self::Session(Session { of, home, why, change }) => {
                 let request = RevokeSession {
-                    upstream: of.upstream.clone(),
+                    provider: of.provider.clone(),
                     tenant: of.tenant.clone(),
                     value: personal_value(&of.from)?,
                     home: home.home.clone(),
@@ -322,9 +322,9 @@ impl Revoke {
                     RevokeToken { token: personal_value(from)?, reason: why.reason.clone() };
                 ask(output, &request, change)
             }
-            Self::Transfer(Transfer { rule, length, why, change }) => {
+            Self::Border(Border { rule, length, why, change }) => {
                 let reason = why.reason.clone();
-                ask(output, &SuspendTransfer { rule: rule.clone(), block: *length, reason }, change)
+                ask(output, &SuspendBorder { rule: rule.clone(), block: *length, reason }, change)
             }
         }
     }
@@ -370,17 +370,17 @@ impl Subject {
             |length| format!("subject --mode block --for {length}"),
         );
         match self.of.subject(output, self.change.connection(), &command, block.is_some())? {
-            NamedSubject::Id(BlockedSubject { upstream, tenant, value, service }) => {
+            NamedSubject::Id(BlockedSubject { provider, tenant, value, service }) => {
                 let home = self.home.home.clone();
                 let request =
-                    RevokeSubject { upstream, tenant, value, service, block, home, reason };
+                    RevokeSubject { provider, tenant, value, service, block, home, reason };
                 ask(output, &request, &self.change)
             }
             NamedSubject::Pseudonym(subject) => {
-                let PseudonymRevocation { upstream, tenant, service, revoked } =
+                let PseudonymRevocation { provider, tenant, service, revoked } =
                     self.change.send(&RevokePseudonym { subject, block, reason })?.reply;
                 let party = RevokedParty {
-                    upstream: &upstream,
+                    provider: &provider,
                     tenant: tenant.as_deref(),
                     value: "",
                     service,
@@ -443,19 +443,19 @@ impl Lift {
         let subject = person::link(output, self.change.connection(), from, command, true)?;
         let lifted = self.change.send(&LiftPseudonymBlock { subject, account, reason })?.reply;
         // The text of a lift names nothing of its party.
-        let party = RevokedParty { upstream: "", tenant: None, value: "", service: false };
+        let party = RevokedParty { provider: "", tenant: None, value: "", service: false };
         answer_without_id(output, party, RevocationMode::Lift, &lifted)
     }
 
     fn target(&self) -> Result<BlockTarget, CliError> {
-        if let Some(rule) = &self.transfer {
-            return Ok(BlockTarget::Transfer(rule.clone()));
+        if let Some(rule) = &self.border {
+            return Ok(BlockTarget::Border(rule.clone()));
         }
-        match (&self.client, &self.upstream, &self.from) {
+        match (&self.client, &self.provider, &self.from) {
             (Some(client), ..) => Ok(BlockTarget::Client(client.clone())),
-            (None, Some(upstream), Some(from)) => {
+            (None, Some(provider), Some(from)) => {
                 let subject = BlockedSubject {
-                    upstream: upstream.clone(),
+                    provider: provider.clone(),
                     tenant: self.tenant.clone(),
                     value: personal_value(from)?,
                     service: self.service,
@@ -466,8 +466,7 @@ impl Lift {
                 })
             }
             (None, ..) => {
-                let text =
-                    "name a person with --upstream and --from, or add --client or --transfer";
+                let text = "name a person with --provider and --from, or add --client or --border";
                 Err(CliError::new(Exit::Local, text))
             }
         }

@@ -114,7 +114,7 @@ fn write(
     if !receipt.is_empty() {
         writeln!(out, "receipt: {receipt}")?;
     }
-    let RevocationTarget::Subject(RevokedParty { upstream, service, .. }) = revocation.target
+    let RevocationTarget::Subject(RevokedParty { provider, service, .. }) = revocation.target
     else {
         return Ok(());
     };
@@ -153,10 +153,10 @@ fn write(
     } else if *may_return {
         writeln!(
             out,
-            "`{upstream}` may send tokens without the time of the login (`auth_time`). Then it can take a minute until \
+            "`{provider}` may send tokens without the time of the login (`auth_time`). Then it can take a minute until \
              new logins are accepted, and tokens refreshed from an old login are accepted too. End the session at \
              the provider as well, or use --mode block. If all its tokens have `auth_time`, add \
-             `{{ at = \"/auth_time\", present = true }}` to `required_claims` of the `[[upstream]]`"
+             `{{ at = \"/auth_time\", present = true }}` to `required_claims` of the `[[provider]]`"
         )?;
     }
     Ok(())
@@ -175,7 +175,7 @@ fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEff
                 The URI in `status` of a token names the region that issued it: revoke there"
             .to_owned();
     };
-    let RevokedParty { upstream, service, .. } = party;
+    let RevokedParty { provider, service, .. } = party;
     let (whom, key) = if matches!(revocation.target, RevocationTarget::Session(_)) {
         ("session", "session")
     } else if service {
@@ -221,7 +221,7 @@ fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEff
         ));
     }
     text.push_str(&format!(
-        " Check the value as well: it must be what `{key}` of the upstream `{upstream}` names, not an e-mail address"
+        " Check the value as well: it must be what `{key}` of the provider `{provider}` names, not an e-mail address"
     ));
     text
 }
@@ -230,7 +230,7 @@ fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEff
 fn command(revocation: &RequestedRevocation<'_>, party: &RevokedParty<'_>) -> String {
     let is_session = matches!(revocation.target, RevocationTarget::Session(_));
     let kind = if is_session { "session" } else { "subject" };
-    let mut command = format!("exequatur revoke {kind} --upstream {}", party.upstream);
+    let mut command = format!("exequatur revoke {kind} --provider {}", party.provider);
     if let Some(tenant) = party.tenant {
         command.push_str(&format!(" --tenant {tenant}"));
     }
@@ -268,7 +268,7 @@ mod tests {
     }
 
     const fn party(service: bool) -> RevokedParty<'static> {
-        RevokedParty { upstream: "global", tenant: None, value: "carl@example.com", service }
+        RevokedParty { provider: "global", tenant: None, value: "carl@example.com", service }
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "the table has a case without one")]
@@ -341,7 +341,7 @@ mod tests {
                 effect(0, false, &["ap-southeast", "eu-central"]),
                 "people at home in `us-east` only",
                 "If the person belongs to `ap-southeast` or `eu-central`, nothing has ended: run `exequatur revoke \
-                 subject --upstream global --from FILE` there",
+                 subject --provider global --from FILE` there",
             ),
             ((person(false), CUT), effect(0, false, &[]), "only", "not an e-mail address"),
             (
@@ -349,14 +349,14 @@ mod tests {
                 effect(0, false, &["eu-central"]),
                 "only",
                 "If the person belongs to `eu-central`, nothing is blocked: run `exequatur revoke subject \
-                 --upstream global --mode block --for 3600s --from FILE`",
+                 --provider global --mode block --for 3600s --from FILE`",
             ),
             ((person(true), CUT), effect(0, false, &[]), "services in `us-east`", "this service"),
             (
                 (RevocationTarget::Session(party(false)), CUT),
                 effect(0, false, &["eu-central"]),
                 "only",
-                "what `session` of the upstream `global` names",
+                "what `session` of the provider `global` names",
             ),
             (
                 (RevocationTarget::List(ListId::new(1)), CUT),
@@ -389,7 +389,7 @@ mod tests {
         let session = RevocationTarget::Session(party(false));
         let (_, message) = render_output(Format::Text, session, CUT, effect, true, false);
         let expected = "The home region of the session is `eu-central`, and nothing has ended: run \
-                        `exequatur revoke session --upstream global --from FILE` there";
+                        `exequatur revoke session --provider global --from FILE` there";
         assert!(message.contains(expected), "{message}");
     }
 

@@ -4,7 +4,7 @@
 #[path = "reference/protocol.rs"]
 mod protocol;
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use clap::{
     Arg, Command, CommandFactory as _,
@@ -19,29 +19,35 @@ const GUIDES: [(&str, &str); 27] = [
     ("exequatur apply", "../operate/changes.md#change-the-configuration"),
     ("exequatur plan", "../operate/changes.md#change-the-configuration"),
     ("exequatur config", "../operate/changes.md#change-the-configuration"),
-    ("exequatur audit", "../operate/operations.md#an-audit-log-that-others-know"),
-    ("exequatur audit incident", "../operate/key-custody.md#a-key-may-have-been-stolen"),
+    ("exequatur audit", "../reference/audit-integrity.md#integrity-of-audit-logs"),
+    ("exequatur audit incident", "../operate/stolen-key.md#revoke-a-stolen-key"),
     ("exequatur config export", "../services/clients.md#a-library-that-finds-the-home-region"),
-    ("exequatur node", "../operate/operations.md#changes-of-members"),
-    ("exequatur recover", "../operate/backup.md#recover-a-region"),
+    ("exequatur node", "../operate/replace-a-machine.md#replace-a-machine"),
+    ("exequatur recover", "../operate/recover.md#recover-a-region"),
     ("exequatur config explain", "../reference/configuration.md#configuration-reference"),
-    ("exequatur config test", "../providers/rules.md#a-change-that-is-reviewed"),
-    ("exequatur drill", "../operate/drills.md#drills-with-real-clients"),
-    ("exequatur keys", "../operate/key-custody.md#custody-of-keys"),
-    ("exequatur region", "../operate/federation-setup.md#add-a-region"),
-    ("exequatur region move-votes", "../operate/federation-setup.md#choose-which-of-two-regions-decides"),
-    ("exequatur config export resource", "../services/resource-servers.md#how-clients-find-the-region"),
+    ("exequatur config test", "../providers/test-rules.md#test-the-rules"),
+    ("exequatur drill", "../operate/drills.md#drill-the-loss-of-a-region"),
+    ("exequatur keys", "../reference/keys.md#keys-and-secrets"),
+    ("exequatur region", "../operate/add-a-region.md#add-a-region"),
+    (
+        "exequatur region move-votes",
+        "../reference/federation.md#choose-which-of-two-regions-decides",
+    ),
+    (
+        "exequatur config export resource",
+        "../services/resource-servers.md#how-clients-find-the-region",
+    ),
     ("exequatur config export spring", "../services/java.md#settings-from-the-region"),
     ("exequatur config export quarkus", "../services/java.md#settings-from-the-region"),
     ("exequatur config export kafka", "../services/java.md#settings-from-the-region"),
-    ("exequatur revoke", "../reference/revocation.md#what-is-revoked-everywhere"),
-    ("exequatur revoke check", "../audit/from-a-log-to-the-person.md#ask-whether-a-person-is-blocked"),
+    ("exequatur revoke", "../operate/revoke.md#revoke-or-block"),
+    ("exequatur revoke check", "../reference/blocks.md#ask-whether-a-person-is-blocked"),
     ("exequatur run", "../operate/one-region.md#one-region"),
     ("exequatur region evacuate", "../operate/failover.md#evacuate-a-region"),
     ("exequatur region return", "../operate/failover.md#bring-a-region-back"),
     ("exequatur node copy-store", "../operate/one-region.md#grow"),
-    ("exequatur-dev test-issuer", "../services/test-issuer.md#a-test-issuer"),
-    ("exequatur region transfers", "../audit/auditors.md#find-out-what-can-leave-a-region"),
+    ("exequatur-dev test-issuer", "../services/test-issuer.md#test-a-service-with-a-test-issuer"),
+    ("exequatur region flows", "../audit/flows.md#find-out-what-can-leave-a-region"),
 ];
 
 #[test]
@@ -73,20 +79,67 @@ fn every_guide_belongs_to_a_command() {
     }
 }
 
+/// The number of commands from which an option is described once, at the top of the page.
+const SHARED_FROM: usize = 5;
+
+/// An argument's row: how it is typed, its default and its meaning.
+type ArgumentRow = [String; 3];
+
+const ARGUMENT_COLUMNS: [&str; 3] = ["argument", "default", "meaning"];
+
 /// The reference of all commands, in Markdown.
 fn commands() -> String {
-    let mut page = header("Command line", "the help texts of the programs");
-    page.push_str("\nEvery command also has the options `--help` and `--output`.\n");
-    for program in [Cli::command(), exequatur_dev::Cli::command()] {
+    let programs = [Cli::command(), exequatur_dev::Cli::command()].map(|program| {
         let mut program = program.disable_help_subcommand(true);
         program.build();
-        describe(&program, &mut page);
+        program
+    });
+    let shared = shared_options(&programs);
+    let mut page = header("Command line", "the help texts of the programs");
+    page.push_str(
+        "\n## Shared options\n\nEvery command has the options `--help` and `--output`. The following \
+         options mean the same in each command\nthat lists them as shared.\n",
+    );
+    page.push_str(&table(ARGUMENT_COLUMNS, &shared));
+    for program in &programs {
+        describe(program, &shared, &mut page);
     }
     page
 }
 
+/// Returns the options that at least [`SHARED_FROM`] commands have with the same default and meaning.
+fn shared_options(programs: &[Command]) -> Vec<ArgumentRow> {
+    let mut counts = BTreeMap::<ArgumentRow, usize>::new();
+    let mut commands: Vec<&Command> = programs.iter().collect();
+    while let Some(command) = commands.pop() {
+        for option in arguments(command).filter(|arg| !arg.is_positional()) {
+            *counts.entry(argument(option)).or_default() += 1;
+        }
+        commands.extend(subcommands(command));
+    }
+    counts.retain(|_, count| *count >= SHARED_FROM);
+    let shared: Vec<ArgumentRow> = counts.into_keys().collect();
+    // A command lists a shared option by its name alone.
+    let is_ambiguous = shared.windows(2).any(|pair| pair[0][0] == pair[1][0]);
+    assert!(!is_ambiguous, "give two shared options different names, or one meaning: {shared:?}");
+    shared
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|command| !command.is_hide_set())
+}
+
+/// Returns the arguments of a command, without those that every command has.
+fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    let is_program = !full_name(command).contains(' ');
+    let everywhere: &[&str] = if is_program { &["help"] } else { &["help", "output"] };
+    command
+        .get_arguments()
+        .filter(|arg| !arg.is_hide_set() && !everywhere.contains(&arg.get_id().as_str()))
+}
+
 /// Appends the section of a command, and those of its subcommands.
-fn describe(command: &Command, page: &mut String) {
+fn describe(command: &Command, shared: &[ArgumentRow], page: &mut String) {
     let name = full_name(command);
     let level = if name.matches(' ').count() < 2 { "##" } else { "###" };
     let usage = command.clone().render_usage().to_string();
@@ -94,10 +147,7 @@ fn describe(command: &Command, page: &mut String) {
     let usage = fenced(&usage.join("\n"));
     page.push_str(&format!("\n{level} `{name}`\n\n{}\n\n{usage}", summary_sentence(command)));
 
-    let subcommands: Vec<&Command> =
-        command.get_subcommands().filter(|command| !command.is_hide_set()).collect();
-    let rows: Vec<[String; 2]> = subcommands
-        .iter()
+    let rows: Vec<[String; 2]> = subcommands(command)
         .map(|command| {
             let link = format!("[`{}`](#{})", command.get_name(), anchor(full_name(command)));
             [link, summary_sentence(command)]
@@ -105,13 +155,19 @@ fn describe(command: &Command, page: &mut String) {
         .collect();
     page.push_str(&table(["command", "purpose"], &rows));
 
-    let described_above: &[&str] = if name.contains(' ') { &["help", "output"] } else { &["help"] };
-    let (positional, options): (Vec<&Arg>, Vec<&Arg>) = command
-        .get_arguments()
-        .filter(|arg| !arg.is_hide_set() && !described_above.contains(&arg.get_id().as_str()))
-        .partition(|arg| arg.is_positional());
-    let rows: Vec<[String; 3]> = positional.into_iter().chain(options).map(argument).collect();
-    page.push_str(&table(["argument", "default", "meaning"], &rows));
+    let (positional, options): (Vec<&Arg>, Vec<&Arg>) =
+        arguments(command).partition(|arg| arg.is_positional());
+    let (shared_rows, own_rows): (Vec<ArgumentRow>, Vec<ArgumentRow>) =
+        positional.into_iter().chain(options).map(argument).partition(|row| shared.contains(row));
+    page.push_str(&table(ARGUMENT_COLUMNS, &own_rows));
+    // A group of commands has only the options that its commands list again.
+    if !shared_rows.is_empty() && !command.is_subcommand_required_set() {
+        let names = shared_rows
+            .iter()
+            .map(|[typed, ..]| format!("`{}`", typed.trim_matches('`').split(' ').next().unwrap()));
+        let names: Vec<String> = names.collect();
+        page.push_str(&format!("\n[Shared options](#shared-options): {}.\n", names.join(", ")));
+    }
 
     if let Some(notes) = command.get_after_help() {
         page.push_str(&markdown(&notes.to_string()));
@@ -120,8 +176,8 @@ fn describe(command: &Command, page: &mut String) {
         let (_, heading) = address.split_once('#').unwrap_or_default();
         page.push_str(&format!("\nGuide: [{}]({address})\n", heading.replace('-', " ")));
     }
-    for command in subcommands {
-        describe(command, page);
+    for command in subcommands(command) {
+        describe(command, shared, page);
     }
 }
 
@@ -134,8 +190,7 @@ fn summary_sentence(command: &Command) -> String {
     command.get_about().map(sentence).unwrap_or_default()
 }
 
-/// An argument's row: how it is typed, its default and its meaning.
-fn argument(arg: &Arg) -> [String; 3] {
+fn argument(arg: &Arg) -> ArgumentRow {
     let defaults: Vec<String> = arg
         .get_default_values()
         .iter()
@@ -191,11 +246,13 @@ fn markdown(text: &str) -> String {
 fn configuration() -> String {
     let mut page = header("Configuration reference", "the schema of the configuration files");
     page.push_str("\n`exequatur config explain KEY` prints the description of a key.\n");
-    page.push_str("[Region configurations](../providers/rules.md) explains the files with examples.\n");
+    page.push_str(
+        "[The parts of a region file](region-file.md) explains the files with examples.\n",
+    );
     page.push_str(
         "\nA key that is marked as a **machine setting** belongs to one machine. A node reads it from its own \
          file when it\nstarts, and `exequatur apply` does not change it: see [Machine \
-         settings](../operate/changes.md#machine-settings).\nAll other keys belong to the revision.\n",
+         settings](../operate/machine-settings.md).\nAll other keys belong to the revision.\n",
     );
     let docs = keys();
     let docs: Vec<&KeyDoc> = docs.iter().collect();

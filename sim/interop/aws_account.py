@@ -23,7 +23,7 @@ ADMINISTRATOR = Identity("AKIAADMINISTRATOR", "secret-of-the-administrator")
 # A user with the nodes' policy.
 USER = Identity("AKIANODE", "secret-of-the-node")
 FROM_FILE = 'credentials_file = "aws.credentials"'
-KEYS = """provider = "aws-kms"
+KEYS = """store = "aws-kms"
 
 [keys.aws_kms]
 region       = "{region}"
@@ -210,7 +210,7 @@ class Account(Component):
         for file in ["tls.pem", "tls.key"]:
             shutil.copy(self.directory / file, directory)
         self.write(directory / "aws.credentials", f"{USER.key}:{USER.secret}\n").chmod(0o600)
-        region = RecordedRegion(directory, self.program, upstream=self.provider.upstream, **tables)
+        region = RecordedRegion(directory, self.program, provider_lines=self.provider.provider_lines, **tables)
         region.provider = self.provider
         self.regions.append(region)
         return region

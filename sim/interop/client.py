@@ -22,16 +22,16 @@ resources = ["{RESOURCE}"]
 class Client(Component):
     """A library that gets tokens from a region, and a service at `SERVICE` that introspects them."""
 
-    # Other lines of the `[[upstream]]`, and other arguments of the `Region`.
-    upstream, tables = "", {}
+    # Other lines of the `[[provider]]`, and other arguments of the `Region`.
+    provider_lines, tables = "", {}
     # What the service answers to every request with an active token.
     content = {}
 
     def start(self):
         super().start()
         self.provider = Imitation()
-        upstream = f"{self.provider.upstream}\n{self.upstream}"
-        self.region = Region(self.directory, self.program, upstream=upstream, **self.tables)
+        provider_lines = f"{self.provider.provider_lines}\n{self.provider_lines}"
+        self.region = Region(self.directory, self.program, provider_lines=provider_lines, **self.tables)
         self.region.run("init")
         self.region.start()
         # The tokens that the service has accepted.

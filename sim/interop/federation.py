@@ -43,11 +43,11 @@ tls        = {{{{ certificate = "tls.pem", private_key = "tls.key" }}}}
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name        = "global"
 audience    = ["https://exequatur.example"]
 home_region = {{{{ from = "/region", values = ["us"] }}}}
-{{upstream}}
+{{provider_lines}}
 """
 
 
@@ -64,19 +64,19 @@ class Federation:
         self.directory, self.program = directory, program
         self.provider = Imitation()
         users = 'home_region = { from = "/region", values = ["eu"], missing = "here" }'
-        upstream = f"{self.provider.upstream}\n{users}"
+        provider_lines = f"{self.provider.provider_lines}\n{users}"
         listen = {"port": HOME_PORT, "listen": 'peer = "127.0.0.1:8445"'}
-        self.home = Region(directory, program, upstream=upstream, **listen, **tables)
+        self.home = Region(directory, program, provider_lines=provider_lines, **listen, **tables)
         self.home.provider = self.provider
         self.abroad = directory / "us"
         self.abroad.mkdir()
-        (self.abroad / "region.toml").write_text(STAND_IN.format(upstream=self.provider.upstream, keys=keys_abroad))
+        (self.abroad / "region.toml").write_text(STAND_IN.format(provider_lines=self.provider.provider_lines, keys=keys_abroad))
         network.certify(self.abroad, directory, [STAND_IN_HOST])
         with open("/etc/hosts", "a") as hosts:
             print(STAND_IN_ADDRESS, STAND_IN_HOST, file=hosts)
 
     def start(self):
-        """Follows operate/federation-setup.md and operate/balancer.md, and returns when the stand-in is ready."""
+        """Follows operate/add-a-region.md, stand-in.md and balancer.md, and returns when the stand-in is ready."""
         home, abroad = self.directory, self.abroad
         self.home.run("init")
         self.home.start()

@@ -62,10 +62,10 @@ class Guide(Shell):
         super().__init__(directory, **environment)
         self.open(name)
 
-    def open(self, name):
-        """Turns to a page. The shell stays as it is."""
-        text = (TOP / "node/docs" / name).read_text(encoding="utf-8")
-        self.sections = dict(section.split("\n", 1) for section in text.split("\n## ")[1:])
+    def open(self, *names):
+        """Turns to a page, or to pages that continue each other. The shell stays as it is."""
+        texts = [(TOP / "node/docs" / name).read_text(encoding="utf-8") for name in names]
+        self.sections = dict(section.split("\n", 1) for text in texts for section in text.split("\n## ")[1:])
 
     def blocks(self, heading):
         """Returns the language and the text of each block in a section."""

@@ -19,7 +19,7 @@ from process import require, run, wait_for
 from region import CLIENT, RESOURCE, SECRET, SECRET_HASH, TOKEN_EXCHANGE, TOKEN_TYPE
 from worker import ADDRESS, PODS
 
-PAGE = TOP / "node/docs/operate/kubernetes.md"
+PAGES = sorted((TOP / "node/docs").glob("*/kubernetes*.md"))
 PASSWORD = "password-of-the-database"
 QUOTA = "requests.cpu=1,requests.memory=3Gi,limits.cpu=8,limits.memory=4Gi"
 SHRINK_REFUSAL = "the region has 3 pods"
@@ -36,7 +36,7 @@ issuer       = "https://{name}.example"
 [limits]
 access_token_ttl = "15m"
 
-[[upstream]]
+[[provider]]
 name        = "global"
 preset      = "keycloak"
 issuer      = "{provider}"
@@ -58,8 +58,8 @@ resources = ["{resource}"]
 
 
 def block(heading, language, number=0):
-    """Returns a block of code from a section of the page."""
-    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    """Returns a block of code from a section of the pages about Kubernetes. Only one of them has the heading."""
+    (section,) = [text.split("\n## ")[0] for page in PAGES for text in page.read_text().split(f"\n## {heading}\n")[1:]]
     return textwrap.dedent(re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)[number])
 
 

@@ -24,7 +24,7 @@ class Hsm(Component):
         self.prepare()
         self.write("pin", PIN).chmod(0o600)
         pkcs11 = f'module = "{self.library}", slot = "{self.slot}", pin_file = "pin"{self.settings}'
-        keys = f'provider = "pkcs11"\npkcs11 = {{ {pkcs11} }}'
+        keys = f'store = "pkcs11"\npkcs11 = {{ {pkcs11} }}'
         self.region = Region(self.directory, self.program, keys=keys)
 
     def prepare(self):

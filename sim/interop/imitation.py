@@ -26,8 +26,8 @@ class Imitation(http.server.ThreadingHTTPServer):
             context.load_cert_chain(certificates / "tls.pem", certificates / "tls.key")
             self.socket, host = context.wrap_socket(self.socket, server_side=True), f"https://{PROVIDER_HOST}"
         self.issuer = f"{host}:{self.server_port}{KEYCLOAK.REALM}"
-        # The lines of its `[[upstream]]`.
-        self.upstream = f'preset = "keycloak"\nissuer = "{self.issuer}"'
+        # The lines of its `[[provider]]`.
+        self.provider_lines = f'preset = "keycloak"\nissuer = "{self.issuer}"'
         # The addresses from which it got connections.
         self.peers = set()
         threading.Thread(target=self.serve_forever, daemon=True).start()

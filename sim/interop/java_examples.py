@@ -60,8 +60,8 @@ auth      = {{ secret_sha256 = ["{SECRET_HASH}"] }}
 grants    = ["token-exchange"]
 resources = ["{CATALOGUE}"]
 """
-TRANSFER = f"""
-[[transfer]]
+BORDER = f"""
+[[border]]
 id          = "catalogue"
 to          = "us"
 clients     = {{ {SHOP} = "{SHOP}" }}
@@ -160,7 +160,7 @@ class JavaExamples(Federated):
         """Lets `SHOP` take the home region's users to `CATALOGUE`."""
         federation = self.federation
         last_day = datetime.date.today() + datetime.timedelta(days=30)
-        self.region.write(more=self.region.tables["more"] + TRANSFER.replace("{last_day}", str(last_day)))
+        self.region.write(more=self.region.tables["more"] + BORDER.replace("{last_day}", str(last_day)))
         federation.ask(self.directory, "apply", "--yes")
         wait_for("the proposal of a border", lambda: federation.ask(federation.abroad, "approve")["agreements"])
         federation.ask(federation.abroad, "approve", "eu", "--yes")

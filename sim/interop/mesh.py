@@ -407,8 +407,8 @@ class Mesh(Proofs, Component):
             return "works for the names that Exequatur uses; `Exequatur-Other` reaches the service"
         return None
 
-    def try_swap(self):
-        """With `swap`, the service gets a regional token for the provider's, until the user is blocked."""
+    def try_exchange(self):
+        """With `exchange`, the service gets a regional token for the provider's, until the user is blocked."""
         for gateway in self.gateways:
             user = str(uuid.uuid4())
             token = self.global_token(sub=user, scope="orders:read invoices:read")
@@ -417,8 +417,8 @@ class Mesh(Proofs, Component):
             require(token not in str(passed) and user not in str(passed), "the service gets nothing of the global token")
             self.expect(403, "a global token without the scope", gateway, self.global_token(scope="invoices:read"))
             if "invoices" in gateway.places:
-                self.expect(401, "a global token where `swap` is off", gateway, token, service="invoices")
-            subject = ["--upstream", "global", "--from", self.write("user", user)]
+                self.expect(401, "a global token where `exchange` is off", gateway, token, service="invoices")
+            subject = ["--provider", "global", "--from", self.write("user", user)]
             self.region.run("revoke", "subject", *subject, "--mode", "block", "--for", "1d")
             self.expect(403, "the token of a blocked user", gateway, token)
 

@@ -26,7 +26,7 @@ from process import SECONDS_MAX, require, wait_for
 from region import RESOURCE, TOKEN_EXCHANGE, TOKEN_TYPE, decoded
 
 PAGE = "services/existing-accounts.md"
-GO_BACK = "\n### Go back\n"
+GO_BACK = "\n### Go back from step "
 # Accounts of users who have left. `subject map` needs three requests for them.
 FORMER_USERS = 25_000
 # What a token says about its user.

@@ -22,8 +22,8 @@ class Provider(Component):
     """An identity provider with two users and two clients, and a region whose users log in there."""
 
     issuer = "http://127.0.0.1:9000"
-    # The audience of its tokens, and other lines of its `[[upstream]]`.
-    audience, upstream = "https://exequatur.example", ""
+    # The audience of its tokens, and other lines of its `[[provider]]`.
+    audience, provider_lines = "https://exequatur.example", ""
     # What the client asks for.
     request = {"scope": "openid"}
     users = USERS
@@ -32,8 +32,8 @@ class Provider(Component):
         super().start()
         self.user = self.users[0]
         self.metadata = self.metadata_of(self.start_provider())
-        upstream = self.lines(f'logout_audience = ["{CLIENT}"]')
-        self.region = Region(self.directory, self.program, self.audience, upstream=upstream)
+        provider_lines = self.lines(f'logout_audience = ["{CLIENT}"]')
+        self.region = Region(self.directory, self.program, self.audience, provider_lines=provider_lines)
         self.region.run("init")
         self.region.start()
 
@@ -51,19 +51,19 @@ class Provider(Component):
         return {"username": self.user, "password": PASSWORD}
 
     def lines(self, *more):
-        """Returns the lines of the `[[upstream]]`."""
-        return "\n".join([f'issuer = "{self.issuer}"', self.upstream, *more])
+        """Returns the lines of the `[[provider]]`."""
+        return "\n".join([f'issuer = "{self.issuer}"', self.provider_lines, *more])
 
     def works(self):
-        """Returns the result of a trial that needs the lines of `upstream`."""
-        return f"works with {', '.join(f'`{line}`' for line in self.upstream.splitlines())}"
+        """Returns the result of a trial that needs `provider_lines`."""
+        return f"works with {', '.join(f'`{line}`' for line in self.provider_lines.splitlines())}"
 
     def introspect(self, *more):
         """Starts the region again so that it asks the provider about each token. `more` are keys of `introspection`."""
         self.write("secrets/region.secret", REGION_SECRET).chmod(0o600)
         credentials = f'client_id = "{REGION_CLIENT}", secret_file = "region.secret"'
         keys = [f'endpoint = "{self.metadata["introspection_endpoint"]}"', credentials, *more]
-        self.region.write(upstream=self.lines(f"introspection = {{ {', '.join(keys)} }}"))
+        self.region.write(provider_lines=self.lines(f"introspection = {{ {', '.join(keys)} }}"))
         self.region.start()
         self.user = self.users[1]
 

@@ -55,11 +55,11 @@ class Recipe:
         return re.search(r"\d+\.\d+\.\d+", run(self.command[0], self.version_option))[0]
 
     @contextlib.contextmanager
-    def running(self, directory, swaps=False):
-        """Runs the proxy at port 80. If it `swaps`, it accepts global tokens too."""
+    def running(self, directory, exchanges=False):
+        """Runs the proxy at port 80. If it `exchanges`, it accepts global tokens too."""
         self.target.mkdir(parents=True, exist_ok=True)
         for file in self.folder.iterdir():
-            text = file.read_text().replace(ROUTE, QUERY).replace(QUERY, f"{QUERY}&swap=true" if swaps else QUERY)
+            text = file.read_text().replace(ROUTE, QUERY).replace(QUERY, f"{QUERY}&exchange=true" if exchanges else QUERY)
             for shown, real in OWN.items():
                 text = text.replace(shown, real)
             (self.target / file.name).write_text(text)

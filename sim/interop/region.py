@@ -46,10 +46,10 @@ tls    = {{ certificate = "tls.pem", private_key = "tls.key" }}
 [store]
 url = "{store}"
 
-[[upstream]]
+[[provider]]
 name     = "global"
 audience = ["{audience}"]
-{upstream}
+{provider_lines}
 
 [[claim]]
 from   = "/realm_access/roles"
@@ -81,7 +81,7 @@ TABLES = {
     "port": 443,
     "listen": "",
     "store": "sqlite:region.db",
-    "keys": 'provider = "software"\nsoftware = { file = "keys.sealed", passphrase_file = "passphrase" }',
+    "keys": 'store = "software"\nsoftware = { file = "keys.sealed", passphrase_file = "passphrase" }',
     "resource": 'scopes = ["orders:read"]',
     "gateway": "",
     "more": "",
@@ -89,18 +89,18 @@ TABLES = {
 
 
 class Region:
-    """A region. `region`, `listen`, `upstream`, `resource`, `keys` and `gateway` are lines of these tables in its file,
+    """A region. `region`, `listen`, `provider_lines`, `resource`, `keys` and `gateway` are lines of these tables in its file,
     and `more` are further tables. `port` is its public port, and `store` the URL of its database.
 
-    Without an `upstream`, its users log in at an `Imitation`.
+    Without `provider_lines`, its users log in at an `Imitation`.
     """
 
     def __init__(self, directory, program, audience="https://exequatur.example", **tables):
         self.directory, self.program = directory, program
         self.process = None
-        if "upstream" not in tables:
+        if "provider_lines" not in tables:
             self.provider = Imitation()
-            tables["upstream"] = self.provider.upstream
+            tables["provider_lines"] = self.provider.provider_lines
         self.tables = TABLES
         self.write(audience=audience, **tables)
 

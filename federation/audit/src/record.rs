@@ -138,7 +138,7 @@ pub enum Event {
     /// with the resulting revocations.
     ProviderRevoked {
         /// The name of the provider.
-        upstream: String,
+        provider: String,
         /// `session`, `subject` for all sessions of the user, or `account`.
         kind: &'static str,
         /// The type of the security event, such as `account-disabled`, or the answer of a user API:
@@ -353,10 +353,10 @@ pub struct AuthorizedToken {
     /// True if a refresh token was used in place of the subject token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refreshed: bool,
-    /// The upstream that issued the subject token.
+    /// The provider that issued the subject token.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub upstream: Option<String>,
-    /// The tenant of that upstream.
+    pub provider: Option<String>,
+    /// The tenant of that provider.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// True if the subject is a service, not a person.
@@ -391,7 +391,7 @@ pub struct Border {
     /// The id that the client has at the destination. Only that client can redeem the grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Arc<str>>,
-    /// The `[[transfer]]` rule, if this region defines it.
+    /// The `[[border]]` table, if this region defines it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
     /// The purpose.

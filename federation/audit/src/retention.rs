@@ -189,16 +189,16 @@ impl RecordFacts {
             home: Option<Value>,
             border: Option<Value>,
             service: Option<IgnoredAny>,
-            upstream: Option<IgnoredAny>,
+            provider: Option<IgnoredAny>,
             parent_token_id: Option<IgnoredAny>,
         }
         match serde_json::from_slice(json) {
-            Ok(Members { at, event, client, home, border, service, upstream, parent_token_id }) => {
+            Ok(Members { at, event, client, home, border, service, provider, parent_token_id }) => {
                 let named = border.as_ref().and_then(|border| border.get("from")).or(home.as_ref());
-                // The chain of each user of this region begins with a token of one of its upstreams.
+                // The chain of each user of this region begins with a token of one of its providers.
                 let is_call_for_visitor = event == EventKind::TokenAuthorized.as_str()
                     && parent_token_id.is_some()
-                    && upstream.is_none()
+                    && provider.is_none()
                     && service.is_none();
                 let user = match named.and_then(Value::as_str) {
                     Some(region) => UserOrigin::Region(region.to_owned()),
@@ -345,12 +345,12 @@ mod tests {
         };
         let rules = Retention { guest_minimums: [("eu".to_owned(), None)].into(), ..rules() };
         for (members, is_retained) in [
-            (r#""upstream":"global""#, true),
-            (r#""upstream":"global","border":{"to":"eu"}"#, true),
-            (r#""upstream":"global","parent_token_id":"1""#, true),
+            (r#""provider":"global""#, true),
+            (r#""provider":"global","border":{"to":"eu"}"#, true),
+            (r#""provider":"global","parent_token_id":"1""#, true),
             (r#""service":true,"parent_token_id":"1""#, true),
-            (r#""upstream":"global","home":"ap""#, true),
-            (r#""upstream":"global","home":"eu""#, false),
+            (r#""provider":"global","home":"ap""#, true),
+            (r#""provider":"global","home":"eu""#, false),
             (r#""border":{"from":"eu"}"#, false),
             (r#""parent_token_id":"1""#, false),
         ] {

@@ -55,7 +55,7 @@ catalogue! {
         "Send each parameter once. Only `resource` and `audience` may repeat, and all values must name the same target.";
     GRANT_TYPE_UNSUPPORTED = "grant_type_unsupported", 400 UnsupportedGrantType,
         "This region does not support the grant type. Token exchange is `urn:ietf:params:oauth:grant-type:token-exchange`.",
-        "Use the whole URN, or `…:jwt-bearer` with a border grant: the region file needs an `[[import]]` and `listen.peer` for that. `client_credentials` is offered where `grants` of a client name it.";
+        "Use the whole URN, or `…:jwt-bearer` with a border grant: the region file needs an `[[inbound_border]]` and `listen.peer` for that. `client_credentials` is offered where `grants` of a client name it.";
     GRANT_NOT_ALLOWED = "grant_not_allowed", 400 UnauthorizedClient,
         "This client may not use this grant.",
         "Add the grant to `grants` of the client in the region file.";
@@ -76,13 +76,13 @@ catalogue! {
         "Send either the Authorization header, or a client assertion, or a secret in the body. A gateway sends one of `Exequatur-Authorization`, `Proxy-Authorization` and its certificate, and must not pass on these headers of its caller.";
     CLIENT_ASSERTION_AUDIENCE = "client_assertion_audience", 401 InvalidClient,
         "The client assertion must have this region's issuer as its only audience.",
-        "Set `aud` to the `issuer` of the metadata, as a single value (RFC 10070). In Quarkus, set `credentials.jwt.audience`. In Spring Security, call `setJwtClientAssertionCustomizer` of `NimbusJwtClientAuthenticationParametersConverter`. In Kafka, set `sasl.oauthbearer.assertion.claim.aud`. Or accept the token endpoint, which Spring and Quarkus send by default, with `assertion_audience = \"issuer-or-token-endpoint\"` in `auth` of the client. If a platform does not let its jobs choose `aud`, list its value in `client_assertion.audience` of the `[[upstream]]`.";
+        "Set `aud` to the `issuer` of the metadata, as a single value (RFC 10070). In Quarkus, set `credentials.jwt.audience`. In Spring Security, call `setJwtClientAssertionCustomizer` of `NimbusJwtClientAuthenticationParametersConverter`. In Kafka, set `sasl.oauthbearer.assertion.claim.aud`. Or accept the token endpoint, which Spring and Quarkus send by default, with `assertion_audience = \"issuer-or-token-endpoint\"` in `auth` of the client. If a platform does not let its jobs choose `aud`, list its value in `client_assertion.audience` of the `[[provider]]`.";
     CLIENT_ASSERTION_CLAIMS = "client_assertion_claims", 401 InvalidClient,
         "The client's token does not meet the requirements on its claims.",
-        "Compare the token's claims with `required_claims` of the client's `auth` and of its `[[upstream]]`.";
+        "Compare the token's claims with `required_claims` of the client's `auth` and of its `[[provider]]`.";
     CLIENT_ASSERTION_TIME = "client_assertion_time", 401 InvalidClient,
         "The client assertion is expired, not yet valid, or valid for too long.",
-        "Set `exp` a minute ahead, one hour at most, and check the client's clock. A token of an `[[upstream]]` must be younger than its `client_assertion.age_max`, an hour by default: get a new one.";
+        "Set `exp` a minute ahead, one hour at most, and check the client's clock. A token of a `[[provider]]` must be younger than its `client_assertion.age_max`, an hour by default: get a new one.";
     CLIENT_ASSERTION_REPLAYED = "client_assertion_replayed", 401 InvalidClient,
         "The client assertion was used before, or is older than a loss of the region's records.",
         "Create an assertion with a new `jti` and the current time as `iat` for each request.";
@@ -97,7 +97,7 @@ catalogue! {
         "Use the type `access_token`, `jwt` or `id_token` of RFC 8693 section 3.";
     SUBJECT_TOKEN_MALFORMED = "subject_token_malformed", 400 InvalidRequest,
         "The subject token is not a valid JWT.",
-        "Send the token exactly as the provider issued it. Opaque tokens need `introspection` of the `[[upstream]]`. Encrypted tokens are not accepted.";
+        "Send the token exactly as the provider issued it. Opaque tokens need `introspection` of the `[[provider]]`. Encrypted tokens are not accepted.";
     SUBJECT_TOKEN_WHITE_SPACE = "subject_token_white_space", 400 InvalidRequest,
         "The subject token contains a space or a line break.",
         "Send the token alone, without `Bearer` in front of it and without a line break at its end.";
@@ -106,16 +106,16 @@ catalogue! {
         "Configure the provider to put less into the token, such as only the groups that this region's rules read.";
     SUBJECT_TOKEN_ALGORITHM = "subject_token_algorithm", 400 InvalidRequest,
         "This region does not accept the signature algorithm of the subject token.",
-        "If `alg` begins with HS, the token is for its provider alone, as a refresh token of Keycloak is: send the access token. Otherwise add `alg` of the token's header to `algorithms` of the `[[upstream]]`. `exequatur config explain upstream.algorithms` lists the possible values. If it is none of them, choose another algorithm at the provider.";
+        "If `alg` begins with HS, the token is for its provider alone, as a refresh token of Keycloak is: send the access token. Otherwise add `alg` of the token's header to `algorithms` of the `[[provider]]`. `exequatur config explain provider.algorithms` lists the possible values. If it is none of them, choose another algorithm at the provider.";
     SUBJECT_TOKEN_UNTRUSTED = "subject_token_untrusted", 400 InvalidRequest,
         "The issuer or signature of the subject token does not belong to a trusted provider.",
-        "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
+        "Compare `iss` with the `[[provider]]` entries and the token's key with the provider's JWKS.";
     SUBJECT_TOKEN_KEY_AMBIGUOUS = "subject_token_key_ambiguous", 400 InvalidRequest,
         "More than four keys of the provider fit the subject token, and the first four do not verify it.",
         "Configure the provider to write `kid` into its tokens, and to publish each key under its own `kid`.";
     SUBJECT_TOKEN_KIND = "subject_token_kind", 400 InvalidRequest,
         "The subject token does not match `subject_token_type`.",
-        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `upstream.profile`. `exequatur config try TOKEN` names the requirement that the token does not meet.";
+        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `provider.profile`. `exequatur config try TOKEN` names the requirement that the token does not meet.";
     SUBJECT_TOKEN_TIMES_INVALID = "subject_token_times_invalid", 400 InvalidRequest,
         "The subject token has no `exp` or `iat`, or one of its times is invalid.",
         "Configure the provider to send `exp` and `iat` as numbers of seconds since 1970 (RFC 7519 section 2).";
@@ -124,13 +124,13 @@ catalogue! {
         "Get a fresh token from the provider. With `introspection`, Keycloak calls a token active only if its `aud` has the region's client: add an Audience mapper.";
     SUBJECT_TOKEN_NOT_YET_VALID = "subject_token_not_yet_valid", 400 InvalidRequest,
         "The subject token is not valid yet: its `iat` or `nbf` is in the future.",
-        "Correct the clock of the provider or of this node. `clock_slack` of the `[[upstream]]` sets how far the provider's clock may be ahead.";
+        "Correct the clock of the provider or of this node. `clock_slack` of the `[[provider]]` sets how far the provider's clock may be ahead.";
     SUBJECT_TOKEN_LIFETIME = "subject_token_lifetime", 400 InvalidRequest,
         "The subject token is valid for longer than this region accepts.",
-        "Configure a shorter lifetime at the provider, or raise `lifetime_max` of the `[[upstream]]`.";
+        "Configure a shorter lifetime at the provider, or raise `lifetime_max` of the `[[provider]]`.";
     SUBJECT_TOKEN_AUDIENCE = "subject_token_audience", 400 InvalidRequest,
         "The subject token has no audience of this federation.",
-        "Configure the provider to add a value of the upstream's `audience` to the token's `aud`: in Keycloak, with an Audience mapper. If its introspection responses name no audience, see `audience_optional` of `introspection`.";
+        "Configure the provider to add a value of `audience` of the `[[provider]]` to the token's `aud`: in Keycloak, with an Audience mapper. If its introspection responses name no audience, see `audience_optional` of `introspection`.";
     SUBJECT_TOKEN_BOUND = "subject_token_bound", 400 InvalidRequest,
         "The subject token is bound to a key (`cnf`) that this request does not prove.",
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
@@ -139,7 +139,7 @@ catalogue! {
         "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/providers/entra.md`.";
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
-        "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `upstream.profile`.";
+        "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `provider.profile`.";
     SUBJECT_ID_UNUSABLE = "subject_id_unusable", 400 InvalidRequest,
         "The target gets the provider's ids as `sub`, and this user's id could be taken for another party's.",
         "An id must not begin with `client:` or `client-sha256:`, or contain a control character. Give the user another id at the provider, or move the service to pseudonyms with `provider_subject_until`.";
@@ -160,16 +160,16 @@ catalogue! {
         "Send the token exactly as the provider issued it.";
     ACTOR_TOKEN_UNTRUSTED = "actor_token_untrusted", 400 InvalidRequest,
         "The issuer, algorithm or signature of the actor token does not belong to a trusted provider.",
-        "Compare `iss` and `alg` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
+        "Compare `iss` and `alg` with the `[[provider]]` entries and the token's key with the provider's JWKS.";
     ACTOR_TOKEN_KIND = "actor_token_kind", 400 InvalidRequest,
         "The actor token does not match `actor_token_type`.",
         "Send an access token as actor token.";
     ACTOR_TOKEN_TIME = "actor_token_time", 400 InvalidRequest,
         "The actor token is expired, not yet valid or valid for too long, or it has no `exp` or `iat`.",
-        "Get a fresh token from the provider. If it is refused too, compare its times with the clock of this node and with `lifetime_max` of the `[[upstream]]`.";
+        "Get a fresh token from the provider. If it is refused too, compare its times with the clock of this node and with `lifetime_max` of the `[[provider]]`.";
     ACTOR_TOKEN_AUDIENCE = "actor_token_audience", 400 InvalidRequest,
         "The actor token has no audience of this federation.",
-        "Configure the provider to add a value of the upstream's `audience` to the token's `aud`.";
+        "Configure the provider to add a value of `audience` of the `[[provider]]` to the token's `aud`.";
     ACTOR_TOKEN_BOUND = "actor_token_bound", 400 InvalidRequest,
         "The actor token is bound to a key (`cnf`) that this request does not prove.",
         "Send a `DPoP` header with a proof under the token's key.";
@@ -181,28 +181,28 @@ catalogue! {
         "The subject token's `may_act` claim must match the actor token, or the client if there is no actor token.";
     REQUESTER_NOT_ALLOWED = "requester_not_allowed", 400 InvalidRequest,
         "The token was not issued to this client.",
-        "Add the token's `aud`, `azp` or `client_id` to the client's `upstream_ids` for this provider. An ID token with several audiences is checked by `azp`. A token of this region is exchanged only by a client in `exchange_as` of the service that the token is for.";
+        "Add the token's `aud`, `azp` or `client_id` to the client's `provider_ids` for this provider. An ID token with several audiences is checked by `azp`. A token of this region is exchanged only by a client in `exchange_as` of the service that the token is for.";
     HOME_REGION_ELSEWHERE = "home_region_elsewhere", 400 InvalidRequest,
         "The home region of the token's subject is another region.",
         "Exchange the token at its home region. `home_issuer` names it: compare it with your own configuration first. To use a service of this region, get a border grant there.";
     HOME_REGION_UNKNOWN = "home_region_unknown", 400 InvalidRequest,
         "The token does not name the home region of its subject.",
-        "`exequatur config try TOKEN` says whether the claim is missing, has a wrong type, has a value that no region lists in `upstream.home_region.values`, or has values of different regions. Keycloak sends `organization` only with that client scope.";
+        "`exequatur config try TOKEN` says whether the claim is missing, has a wrong type, has a value that no region lists in `provider.home_region.values`, or has values of different regions. Keycloak sends `organization` only with that client scope.";
     SERVICE_NOT_ALLOWED = "service_not_allowed", 400 InvalidRequest,
         "Tokens of services are not accepted from this provider.",
-        "Set `upstream.home_region.services` in the file of the service's region. If the token is a person's, correct `service` in `upstream.profile`.";
+        "Set `provider.home_region.services` in the file of the service's region. If the token is a person's, correct `service` in `provider.profile`.";
     SUBJECT_AMBIGUOUS = "subject_ambiguous", 400 InvalidRequest,
-        "The token may be a person's or a service's. The region's `upstream.profile.service` and `upstream.profile.person` do not decide it.",
-        "`exequatur config try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
+        "The token may be a person's or a service's. The region's `provider.profile.service` and `provider.profile.person` do not decide it.",
+        "`exequatur config try TOKEN` names the marks of the token. In the `[[provider]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
     CLAIMS_NOT_ACCEPTED = "claims_not_accepted", 400 InvalidRequest,
         "The token does not meet the requirements that this region sets for tokens of its provider.",
-        "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur config try TOKEN` names the requirement.";
+        "Compare the token's claims with `required_claims` of the `[[provider]]`. `exequatur config try TOKEN` names the requirement.";
     TARGET_MISSING = "target_missing", 400 InvalidTarget,
         "The request names no target, and the region cannot infer one.",
         "Name one service by `resource` or `audience`, or ask for scopes that only one of the client's services has. For a border grant, name the other region's issuer by `audience`. For an identity assertion whose rule has several `resources`, also name one by `resource`.";
     TARGET_UNKNOWN = "target_unknown", 400 InvalidTarget,
         "The client may not get a token for this target.",
-        "Check `resource` or `audience` against the client's `resources`. For a border grant, name the other region's issuer, not the service there. For an identity assertion, `resource` must be in `resources` of the `[[transfer]]`.";
+        "Check `resource` or `audience` against the client's `resources`. For a border grant, name the other region's issuer, not the service there. For an identity assertion, `resource` must be in `resources` of the `[[border]]`.";
     TARGET_AMBIGUOUS = "target_ambiguous", 400 InvalidTarget,
         "The request names more than one target.",
         "Request a token for one service. If both `resource` and `audience` are present, they must name the same one. For a border grant, name only the other region's issuer.";
@@ -215,19 +215,19 @@ catalogue! {
     TARGET_FOR_RESIDENTS = "target_for_residents", 400 InvalidTarget,
         "The target knows its users by their ids at the provider, so it accepts no user of another region.",
         "Move the service to pseudonyms: replace `subject` of its `[[resource]]` by `provider_subject_until` and a `sector`.";
-    TRANSFER_NOT_ALLOWED = "transfer_not_allowed", 400 InvalidTarget,
-        "No approved transfer rule allows this client to get a border grant for that region.",
-        "Add a `[[transfer]]` that names the region and the client. Both regions must approve it: see `exequatur approve`.";
+    BORDER_NOT_ALLOWED = "border_not_allowed", 400 InvalidTarget,
+        "No approved border allows this client to get a border grant for that region.",
+        "Add a `[[border]]` that names the region and the client. Both regions must approve it: see `exequatur approve`.";
     SECOND_BORDER = "second_border", 400 InvalidTarget,
         "The user comes from another region, and cannot cross a second border.",
-        "Get a border grant for that region at the user's home region, with the global token. The home region needs a `[[transfer]]` to that region.";
-    TRANSFER_EXPIRED = "transfer_expired", 400 InvalidTarget,
-        "The transfer rule has expired.",
+        "Get a border grant for that region at the user's home region, with the global token. The home region needs a `[[border]]` to that region.";
+    BORDER_EXPIRED = "border_expired", 400 InvalidTarget,
+        "The border has expired.",
         "Ask the rule's owner to review it and to set a new `limits.expires`.";
-    TRANSFER_SUSPENDED = "transfer_suspended", 400 InvalidTarget,
-        "The transfer rule is suspended.",
-        "An operator of the region can resume it with `exequatur revoke lift --transfer`.";
-    TRANSFER_OF_SERVICE = "transfer_of_service", 400 InvalidTarget,
+    BORDER_SUSPENDED = "border_suspended", 400 InvalidTarget,
+        "The border is suspended.",
+        "An operator of the region can resume it with `exequatur revoke lift --border`.";
+    BORDER_OF_SERVICE = "border_of_service", 400 InvalidTarget,
         "The subject of the token is a service. Border grants are for people only.",
         "Exchange the service's global token in the other region.";
     TARGET_REGION_CLOSED = "target_region_closed", 400 InvalidTarget,
@@ -238,13 +238,13 @@ catalogue! {
         "Compare them with `authorization_details` of the `[[resource]]`. The request for a border grant has one, `[{\"type\":\"exequatur_purpose\",\"purpose\":\"…\"}]`; a grant that is redeemed, a refresh token and a client's own token have none.";
     AUTHORIZATION_DETAILS_NOT_ALLOWED = "authorization_details_not_allowed", 400 InvalidAuthorizationDetails,
         "The global token does not contain these authorization details.",
-        "Get a token with these details from the provider. If the provider's tokens are not to limit them, set `scopes = \"policy\"` in its `[[upstream]]`.";
+        "Get a token with these details from the provider. If the provider's tokens are not to limit them, set `scopes = \"policy\"` in its `[[provider]]`.";
     PURPOSE_MISSING = "purpose_missing", 400 InvalidAuthorizationDetails,
-        "The request does not name the purpose of the transfer.",
+        "The request does not name the purpose of the border crossing.",
         "Name one of the client's purposes in `authorization_details`.";
     PURPOSE_NOT_ALLOWED = "purpose_not_allowed", 400 InvalidAuthorizationDetails,
-        "No transfer rule allows this client this purpose for that region.",
-        "Compare `authorization_details` with `purposes` of the client's `[[transfer]]` rules.";
+        "No border allows this client this purpose for that region.",
+        "Compare `authorization_details` with `purposes` of the client's `[[border]]` tables.";
     SENDER_CONSTRAINT_REQUIRED = "sender_constraint_required", 400 InvalidTarget,
         "The target accepts only sender-constrained tokens.",
         "Send a `DPoP` header with a proof of possession (RFC 9449), or authenticate with a certificate. The token is then bound to that key.";
@@ -265,13 +265,13 @@ catalogue! {
         "Send at most 64 names of visible ASCII characters, separated by single spaces.";
     SCOPE_UNKNOWN = "scope_unknown", 400 InvalidScope,
         "The target has no scope with a requested name.",
-        "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[transfer]]` lists them. `openid` and `offline_access` are left out, so a request needs another scope beside them.";
+        "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[border]]` lists them. `openid` and `offline_access` are left out, so a request needs another scope beside them.";
     SCOPE_NOT_ALLOWED = "scope_not_allowed", 400 InvalidScope,
         "The target has the requested scope, but the subject token or the client's policy does not allow it.",
-        "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. If the provider's tokens have other scopes, set `scopes` of its `[[upstream]]`. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";
+        "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. If the provider's tokens have other scopes, set `scopes` of its `[[provider]]`. Over a border, `scopes` of the `[[border]]` there and of the `[[inbound_border]]` here must list them too. The node's log names the scope.";
     AUTHENTICATION_INSUFFICIENT = "authentication_insufficient", 400 InsufficientUserAuthentication,
         "The user's authentication is too weak or too old for the target.",
-        "Have the user authenticate again with `acr_values` and `max_age` of this answer. A border grant names only `limits.acr` of its `[[transfer]]`: where that is weaker, no login helps.";
+        "Have the user authenticate again with `acr_values` and `max_age` of this answer. A border grant names only `limits.acr` of its `[[border]]`: where that is weaker, no login helps.";
     CONDITION_NOT_MET = "condition_not_met", 400 InvalidTarget,
         "A condition of this region does not allow a token for this target in this situation.",
         "The node's log names the policy, by the request id. Whether another time, network, client or login helps depends on it: see the `[[condition]]` tables of the region file.";
@@ -280,7 +280,7 @@ catalogue! {
         "Get a new grant from the home region or the provider that issued it. Its answer says if the person must log in again.";
     GRANT_OF_ANOTHER_CLIENT = "grant_of_another_client", 400 InvalidGrant,
         "The grant was made for another client.",
-        "The home region's `[[transfer]]` names in `clients` the client that can redeem a border grant. An identity assertion names it in `client_id`.";
+        "The home region's `[[border]]` names in `clients` the client that can redeem a border grant. An identity assertion names it in `client_id`.";
     GRANT_BOUND = "grant_bound", 400 InvalidGrant,
         "The grant is bound to a key that this request does not prove.",
         "Send a `DPoP` header with a proof that is signed with the key for which the grant was issued.";
@@ -296,39 +296,39 @@ catalogue! {
     REFRESH_TOKEN_REUSED = "refresh_token_reused", 400 InvalidGrant,
         "The refresh token was used before.",
         "Exchange a global token again. The login and all of its tokens have ended, because another party may have the refresh token. A client that receives no answer may repeat its request within a minute.";
-    IMPORT_NOT_ALLOWED = "import_not_allowed", 400 InvalidGrant,
-        "This region has approved no transfer from that region with the grant's client, purpose and legal basis, or its last day has passed.",
-        "The home region's `[[transfer]]` must name them, and this region must approve it: see `exequatur approve`. The node's log names the term that is not met.";
+    INBOUND_BORDER_NOT_ALLOWED = "inbound_border_not_allowed", 400 InvalidGrant,
+        "This region has approved no border from that region with the grant's client, purpose and legal basis, or its last day has passed.",
+        "The home region's `[[border]]` must name them, and this region must approve it: see `exequatur approve`. The node's log names the term that is not met.";
     LOGOUT_TOKEN_UNACCEPTABLE = "logout_token_unacceptable", 400 InvalidRequest,
         "The provider has signed the token, but it is no logout token for this region, or it names nothing that can end.",
-        "`/readyz` names the fault. The token needs `iss`, `aud` (one of `logout_audience` of the `[[upstream]]`), `events` with `http://schemas.openid.net/event/backchannel-logout`, and `sub` or `sid` as in `profile`. Without `sid`, its `iat` must not be older than all tokens that are still valid.";
+        "`/readyz` names the fault. The token needs `iss`, `aud` (one of `logout_audience` of the `[[provider]]`), `events` with `http://schemas.openid.net/event/backchannel-logout`, and `sub` or `sid` as in `profile`. Without `sid`, its `iat` must not be older than all tokens that are still valid.";
     LOGOUT_TOKEN_UNTRUSTED = "logout_token_untrusted", 400 InvalidRequest,
         "The issuer or signature of the logout token does not belong to a trusted provider.",
-        "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";
+        "Compare `iss` with the `[[provider]]` entries and the token's key with the provider's JWKS.";
     LOGOUT_NOT_FORWARDED = "logout_not_forwarded", 503 TemporarilyUnavailable,
         "The logout or security event is in force in this region, but another region has not accepted it yet.",
         "Send it again. The node's log says which region did not answer, and how it answered.";
     EVENT_ISSUER = "event_issuer", 400 InvalidRequest,
         "The security event is from an unknown transmitter.",
-        "Write its exact `iss` as `security_events.issuer` of the `[[upstream]]`. It often differs from that of the provider's other tokens, if only by a slash.";
+        "Write its exact `iss` as `security_events.issuer` of the `[[provider]]`. It often differs from that of the provider's other tokens, if only by a slash.";
     EVENT_SIGNATURE = "event_signature", 400 InvalidRequest,
         "The signature of the security event is not valid.",
-        "Write the URL of the transmitter's keys as `security_events.jwks_uri` of the `[[upstream]]`, and its algorithm in `algorithms`.";
+        "Write the URL of the transmitter's keys as `security_events.jwks_uri` of the `[[provider]]`, and its algorithm in `algorithms`.";
     EVENT_AUDIENCE = "event_audience", 400 InvalidRequest,
         "The security event is for another receiver.",
-        "Add `aud` of the stream to `security_events.audience` of the `[[upstream]]`. A region that gets forwarded events needs that of the first region's stream.";
+        "Add `aud` of the stream to `security_events.audience` of the `[[provider]]`. A region that gets forwarded events needs that of the first region's stream.";
     EVENT_UNACCEPTABLE = "event_unacceptable", 400 InvalidRequest,
         "The security event or the request for Global Token Revocation has no effect.",
         "The description in the answer names the fault and the setting. Until it is repaired, `exequatur revoke subject` ends the user's tokens.";
     LOGOUT_NO_ROOM = "logout_no_room", 503 TemporarilyUnavailable,
         "Providers have used up their share of a table of the ledger, so the logout or event has no effect.",
-        "Send it again later: rows expire. An operator can end the login with `exequatur revoke`, and should set `lifetime_max` of the `[[upstream]]` to the real lifetime of its tokens, at most 48 h.";
+        "Send it again later: rows expire. An operator can end the login with `exequatur revoke`, and should set `lifetime_max` of the `[[provider]]` to the real lifetime of its tokens, at most 48 h.";
     RELEASE_PENDING = "release_pending", 503 TemporarilyUnavailable,
         "The event is stored, but a block of the account stays until the federation has agreed.",
         "The node sends the release until it has. To learn when it does, repeat the request after `Retry-After`.";
     TRANSMITTER_UNAUTHENTICATED = "transmitter_unauthenticated", 401 InvalidClient,
         "The request for Global Token Revocation has no valid token of a transmitter.",
-        "Send `Authorization: Bearer` with an unused JWT of the type `global-token-revocation+jwt`. Compare its `iss`, `aud` and `sub` with `issuer`, `audience` and `revocation_clients` in `security_events` of the `[[upstream]]`.";
+        "Send `Authorization: Bearer` with an unused JWT of the type `global-token-revocation+jwt`. Compare its `iss`, `aud` and `sub` with `issuer`, `audience` and `revocation_clients` in `security_events` of the `[[provider]]`.";
     TOKEN_OF_ANOTHER_CLIENT = "token_of_another_client", 400 InvalidGrant,
         "The token was issued to another client.",
         "A client can revoke its own tokens only.";
@@ -391,7 +391,7 @@ catalogue! {
         "Repeat the request after `Retry-After`.";
     ISSUER_REFUSES_REGION = "issuer_refuses_region", 503 TemporarilyUnavailable,
         "The provider refuses the region's credentials, so the subject token cannot be introspected.",
-        "An operator must correct the credentials in `introspection` of the `[[upstream]]`; `/readyz` says how.";
+        "An operator must correct the credentials in `introspection` of the `[[provider]]`; `/readyz` says how.";
     AUDIT_UNAVAILABLE = "audit_unavailable", 503 TemporarilyUnavailable,
         "The audit log cannot be written, so nothing is issued.",
         "Wait as `Retry-After` says; `/readyz` shows what is wrong with the database.";
@@ -475,13 +475,13 @@ catalogue! {
         "The log of the gateway's region names the other region's error id under this request id. `exequatur help` explains that id.";
     BORDER_MISCONFIGURED = "border_misconfigured", 400 InvalidRequest,
         "The gateway's route does not fit the configuration of the service's region.",
-        "The log of the gateway's region has the cause. In the other region, the client to which the `[[transfer]]` maps the gateway needs the secret in `border.secret_file`, the grant `jwt-bearer`, and the route's `resource` in its `resources`. That resource must take guests, and its tokens must be neither opaque nor bound to a key.";
+        "The log of the gateway's region has the cause. In the other region, the client to which the `[[border]]` maps the gateway needs the secret in `border.secret_file`, the grant `jwt-bearer`, and the route's `resource` in its `resources`. That resource must take guests, and its tokens must be neither opaque nor bound to a key.";
     BORDER_UNAVAILABLE = "border_unavailable", 503 TemporarilyUnavailable,
         "The region of the service cannot issue a token now.",
         "Repeat the request after `Retry-After`. The node must reach the token endpoint at the other region's issuer, and the system must trust its certificate. A border is closed during a failover of either region.";
     PARAMETER_NOT_ACCEPTED = "parameter_not_accepted", 400 InvalidRequest,
         "The request has a parameter that this endpoint does not accept, or a parameter without a valid value.",
-        "Send `route` and `client_id` only, or `resource`, `scope`, `role`, `swap` and `client_id`, and leave a parameter out instead of sending it without a value or with a blank one. One space separates two scopes. `swap` is `true` or `false`. In a path, begin with `/verify/route=` or `/verify/resource=`, percent-encode each value, and give `/verify/-` only `client_id`.";
+        "Send `route` and `client_id` only, or `resource`, `scope`, `role`, `exchange` and `client_id`, and leave a parameter out instead of sending it without a value or with a blank one. One space separates two scopes. `exchange` is `true` or `false`. In a path, begin with `/verify/route=` or `/verify/resource=`, percent-encode each value, and give `/verify/-` only `client_id`.";
     TOO_MANY_FEEDS = "too_many_feeds", 429 TemporarilyUnavailable,
         "There are too many open revocation feeds, of this client or in total.",
         "Open one feed for each process, and close feeds that are not read.";
@@ -490,7 +490,7 @@ catalogue! {
         "Log in at the application's identity provider. The application then exchanges the provider's token at this region's token endpoint.";
     NOT_FOUND = "not_found", 404 InvalidRequest,
         "The address does not exist.",
-        "Take addresses from the region's metadata. `/logout` exists if an `[[upstream]]` has `logout_audience`, and `/events` and `/global-token-revocation` if one has `security_events`.";
+        "Take addresses from the region's metadata. `/logout` exists if a `[[provider]]` has `logout_audience`, and `/events` and `/global-token-revocation` if one has `security_events`.";
     METHOD_NOT_ALLOWED = "method_not_allowed", 405 InvalidRequest,
         "The address does not support this method.",
         "Use the method of the `Allow` header.";

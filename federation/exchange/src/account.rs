@@ -15,7 +15,7 @@ use exequatur_ledger::revocation::{RevocableToken, RevocationView};
 use exequatur_policy::{
     client::ClientId,
     region_policy::RegionPolicy,
-    trust::Upstream,
+    trust::Provider,
     user_api::{AccountState, UserApi},
 };
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ use crate::{
 /// What a node has found out about the account behind a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccountFacts {
-    /// The upstream has no user API, or the login gets no token anyway.
+    /// The provider has no user API, or the login gets no token anyway.
     NotAsked,
     /// The API says that the account is enabled.
     Active,
@@ -46,7 +46,7 @@ pub enum AccountFacts {
 #[derive(Clone, Copy)]
 pub struct Account<'a> {
     /// The provider.
-    pub upstream: &'a Upstream,
+    pub provider: &'a Provider,
     /// The user's subject there.
     pub subject: &'a str,
     /// The user's id in the API.
@@ -78,16 +78,16 @@ impl<'a> Account<'a> {
         revocations: &RevocationView,
         now: UnixTime,
     ) -> Option<Self> {
-        let upstream = policy.upstreams.get(login.issuer())?;
-        let api = upstream.user_api.as_ref()?;
+        let provider = policy.providers.get(login.issuer())?;
+        let api = provider.user_api.as_ref()?;
         let first = RevocableToken::from_trailer(login.reference, &login.trailer);
         if login.client != *client || login.until <= now || revocations.is_revoked(&first, now) {
             return None;
         }
         let claims = login.token.claims();
         Some(Self {
-            upstream,
-            subject: claims.first_text(&upstream.profile.subject)?,
+            provider,
+            subject: claims.first_text(&provider.profile.subject)?,
             id: account_id(api, &login.token)?,
             ldap_id: claims.members().get("ldap_id").and_then(Value::as_str),
             login_began: login.began,
@@ -104,9 +104,9 @@ impl<'a> Account<'a> {
         keys: &SealKeys,
         now: UnixTime,
     ) -> Option<Leaver<'a>> {
-        let Self { upstream, subject, login_began, .. } = *self;
+        let Self { provider, subject, login_began, .. } = *self;
         let AccountFacts::Absent(absence) = facts else { return None };
-        if !absence.is_confirmed(upstream.user_api.as_ref()?, login_began) {
+        if !absence.is_confirmed(provider.user_api.as_ref()?, login_began) {
             return None;
         }
         let signal = match absence.state {
@@ -115,20 +115,20 @@ impl<'a> Account<'a> {
             AccountState::Active | AccountState::Locked | AccountState::Unmatched => return None,
         };
         // The provider dates its logins, and its clock may be ahead.
-        let up_to = now.plus(upstream.clock_slack);
+        let up_to = now.plus(provider.clock_slack);
         let replay = Replay {
             key: personal_replay_key(
                 keys,
                 "user API",
-                &upstream.issuer,
+                &provider.issuer,
                 &json!([subject, absence.at]),
             ),
             made_at: None,
-            expires: now.plus(logout_reach(policy, upstream)),
+            expires: now.plus(logout_reach(policy, provider)),
             refusal: refusal::REFRESH_TOKEN_UNACCEPTABLE,
         };
         let target =
-            RevocationTarget::LoggedOutPerson(RevokedParty::person(upstream, subject), up_to);
+            RevocationTarget::LoggedOutPerson(RevokedParty::person(provider, subject), up_to);
         Some(Leaver { signal, target, replay })
     }
 }
@@ -145,11 +145,11 @@ impl AccountFacts {
     /// revision or other machine grants `outage_max` anew.
     pub(crate) fn check(
         self,
-        upstream: &Upstream,
+        provider: &Provider,
         login: &StoredLogin,
         now: UnixTime,
     ) -> Result<Option<UnixTime>, Refusal> {
-        let Some(api) = &upstream.user_api else { return Ok(None) };
+        let Some(api) = &provider.user_api else { return Ok(None) };
         if account_id(api, &login.token).is_none() {
             let cause = "the global token of the login lacks `id_claim` of `user_api`";
             return Err(refusal::REFRESH_TOKEN_UNACCEPTABLE.because(cause));
@@ -168,7 +168,7 @@ impl AccountFacts {
         }
         let cause = format!(
             "the user API of `{}` has given no answer for {}",
-            upstream.name, api.outage_max
+            provider.name, api.outage_max
         );
         Err(refusal::USER_API_UNAVAILABLE.because(cause))
     }

@@ -21,7 +21,7 @@ use exequatur_policy::{
         KnownCertificate, SecretHash,
     },
     region_policy::RegionPolicy,
-    trust::{TimeFault, Upstream, check_times},
+    trust::{Provider, TimeFault, check_times},
 };
 use exequatur_verify::jose::{
     JwkSet, KeyId, UnverifiedJws, VerifiableAlgorithm, VerificationError,
@@ -78,7 +78,7 @@ impl CredentialKind {
         self,
         policy: &'policy RegionPolicy,
         jws: &UnverifiedJws,
-    ) -> Option<&'policy Upstream> {
+    ) -> Option<&'policy Provider> {
         match self {
             Self::Assertion => workload::claimed_provider(policy, jws.payload()),
             Self::Attestation => None,
@@ -101,7 +101,7 @@ impl<'policy> ClaimedKey<'policy> {
     pub fn read(policy: &'policy RegionPolicy, kind: CredentialKind, text: &str) -> Option<Self> {
         let jws = UnverifiedJws::parse(text).ok()?;
         let source = match kind.provider(policy, &jws) {
-            Some(upstream) => KeySource::Provider(&upstream.iss),
+            Some(provider) => KeySource::Provider(&provider.iss),
             None => {
                 let client = ClientId::new(jws.payload().get("sub")?.as_str()?);
                 KeySource::Client(policy.published_keys(&client)?)
@@ -133,8 +133,8 @@ fn accepted_algorithms<'policy>(
     kind: CredentialKind,
     jws: &UnverifiedJws,
 ) -> &'policy [VerifiableAlgorithm] {
-    if let Some(upstream) = kind.provider(policy, jws) {
-        return &upstream.algorithms;
+    if let Some(provider) = kind.provider(policy, jws) {
+        return &provider.algorithms;
     }
     let id = jws.payload().get("sub").and_then(Value::as_str).unwrap_or_default();
     let auth = policy.clients.get(&ClientId::new(id)).map(|client| &client.auth);

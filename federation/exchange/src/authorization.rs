@@ -17,7 +17,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     details::Detail,
     region_policy::RegionPolicy,
-    residency::{Destination, RuleEffect, TransferPurpose, TransferRule},
+    residency::{BorderPurpose, BorderRule, Destination, RuleEffect},
 };
 use exequatur_verify::{
     jose::{KeyId, SigningInput},
@@ -52,7 +52,7 @@ pub(crate) struct TokenContent {
     pub(crate) authentication: Authentication,
     /// All claims that the region releases. The target gets those that its rule lists.
     pub(crate) claims: RegionalClaims,
-    pub(crate) purpose: Option<TransferPurpose>,
+    pub(crate) purpose: Option<BorderPurpose>,
     pub(crate) details: Vec<Detail>,
     /// The subject of a token that belongs to a chain of calls. Its claims follow from the token.
     pub(crate) chain: Option<Box<StoredSubject>>,
@@ -113,18 +113,18 @@ pub enum Origin {
 pub struct ExchangeOrigin {
     /// The verified subject token, which the caller may cache.
     pub subject_token: Arc<VerifiedToken>,
-    /// Name of the upstream that issued the subject token.
-    pub upstream: String,
+    /// Name of the provider that issued the subject token.
+    pub provider: String,
     /// True if the subject token names its login session.
     pub names_session: bool,
-    /// The subject's value at the upstream. It belongs to the personal part of the record.
+    /// The subject's value at the provider. It belongs to the personal part of the record.
     pub party: Party,
     /// The actor, if the request had an actor token.
     pub actor: Option<Actor>,
     /// The effects of the claim rules, for the record.
     pub effects: Vec<RuleEffect>,
-    /// The transfer rule and its destination, if the token leaves the region.
-    pub transfer: Option<(String, Destination)>,
+    /// The border and its destination, if the token leaves the region.
+    pub border: Option<(String, Destination)>,
     /// True if the client used a refresh token.
     pub refreshed: bool,
     /// The time at which the login of that refresh token began.
@@ -141,7 +141,7 @@ pub struct CallOrigin {
     /// The time of the exchange from which the chain derives.
     pub(crate) began: Option<UnixTime>,
     /// The name of the provider at which the subject logged in, if this region is the home region.
-    pub upstream: Option<String>,
+    pub provider: Option<String>,
     /// The tenant of that provider.
     pub tenant: Option<String>,
     /// The subject, which is personal data.
@@ -153,8 +153,8 @@ pub struct CallOrigin {
     /// All claims that the region releases about the subject, for conditions. The exchanged token
     /// may lack some of them.
     pub released: RegionalClaims,
-    /// The transfer rule and its destination, if the token leaves the region.
-    pub transfer: Option<(String, Destination)>,
+    /// The border and its destination, if the token leaves the region.
+    pub border: Option<(String, Destination)>,
 }
 
 /// A border grant that was redeemed.
@@ -179,7 +179,7 @@ pub struct RedemptionOrigin {
 pub struct Actor {
     /// The actor token, verified.
     pub token: Arc<VerifiedToken>,
-    /// The actor's value at the upstream, which is personal data.
+    /// The actor's value at the provider, which is personal data.
     pub party: Party,
 }
 
@@ -237,22 +237,22 @@ impl Authorization {
 }
 
 impl Origin {
-    /// Returns the origin of a token for global tokens. `rule` is the transfer rule, if the token
+    /// Returns the origin of a token for global tokens. `rule` is the border, if the token
     /// leaves the region.
     pub(crate) fn exchange(
         subject: AdmittedToken<'_>,
         actor: Option<AdmittedToken<'_>>,
         effects: Vec<RuleEffect>,
-        rule: Option<&TransferRule>,
+        rule: Option<&BorderRule>,
     ) -> Self {
         Self::Exchange(Box::new(ExchangeOrigin {
-            upstream: subject.upstream.name.clone(),
+            provider: subject.provider.name.clone(),
             names_session: subject.session().is_some(),
             party: subject.party,
             actor: actor.map(|actor| Actor { token: actor.token, party: actor.party }),
             subject_token: subject.token,
             effects,
-            transfer: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
+            border: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
             refreshed: false,
             login_began: None,
         }))

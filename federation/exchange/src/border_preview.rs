@@ -9,7 +9,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     client::Grant,
     region_policy::{RegionPolicy, Resource},
-    residency::AcceptedTransfer,
+    residency::AcceptedBorder,
 };
 
 use crate::{grants::border_redemption::carried_scopes, token::UnsignedToken};
@@ -40,11 +40,11 @@ pub fn arrivals<'policy>(
         return Err(refusal::GRANT_NOT_ALLOWED.into());
     }
     let purpose = grant.purpose.as_ref().map(|purpose| purpose.name.as_str()).unwrap_or_default();
-    let rule = policy.imports.get(from).filter(|rule| rule.purposes.contains(purpose));
-    let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
+    let rule = policy.inbound_borders.get(from).filter(|rule| rule.purposes.contains(purpose));
+    let rule = rule.ok_or(refusal::INBOUND_BORDER_NOT_ALLOWED)?;
     // A preview has only the files of both regions, and no approvals.
     let claims = rule.claims.clone();
-    let accepted = AcceptedTransfer { claims, scopes: rule.scopes.clone(), until: grant.expires };
+    let accepted = AcceptedBorder { claims, scopes: rule.scopes.clone(), until: grant.expires };
     let payload = grant.to_payload();
     let services = client.resources.iter().filter_map(|id| policy.resources.get(id));
     let taken = |scope: &&str| accepted.scopes.contains(*scope);

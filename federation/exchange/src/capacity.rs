@@ -140,7 +140,7 @@ fn token_without_claims(
     client: &Client,
 ) -> UnsignedToken {
     let id = TokenId::new([0; 16]);
-    let classes = policy.upstreams.values().flat_map(|upstream| &upstream.acr_order);
+    let classes = policy.providers.values().flat_map(|provider| &provider.acr_order);
     let acr =
         resource.acr.as_ref().and_then(|floor| classes.chain([floor]).max_by_key(|acr| acr.len()));
     let key = || Confirmation::from_certificate_digest(&[0; 32]);

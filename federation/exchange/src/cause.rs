@@ -8,7 +8,7 @@ use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
     residency::ProjectionFault,
-    trust::{TimeFault, Upstream},
+    trust::{Provider, TimeFault},
 };
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, VerifiableAlgorithm, VerificationError};
 use serde_json::{Map, Value};
@@ -31,9 +31,9 @@ pub(crate) fn format_names(names: impl IntoIterator<Item = impl Display>) -> Str
 
 /// Returns the cause for a token of an unknown issuer.
 pub(crate) fn for_unknown_issuer(policy: &RegionPolicy) -> RefusalCause {
-    let known = format_names(policy.upstreams.keys());
+    let known = format_names(policy.providers.keys());
     let text = format!(
-        "`iss` is not the issuer of an `[[upstream]]`, nor in its `issuer_aliases`; trusted here: {known}"
+        "`iss` is not the issuer of a `[[provider]]`, nor in its `issuer_aliases`; trusted here: {known}"
     );
     RefusalCause::from(text).at(["/iss"])
 }
@@ -90,11 +90,11 @@ pub(crate) fn for_time(fault: TimeFault, slack: Ttl, lifetime_max: Ttl) -> Refus
 /// Returns the cause for a token that does not meet a requirement of `required_claims`, if there is
 /// one.
 pub(crate) fn for_required_claims(
-    upstream: &Upstream,
+    provider: &Provider,
     claims: &Map<String, Value>,
 ) -> Option<RefusalCause> {
-    let condition = upstream.first_unmet_claim(claims)?;
-    let text = format!("`{}` accepts a token only if {condition}", upstream.name);
+    let condition = provider.first_unmet_claim(claims)?;
+    let text = format!("`{}` accepts a token only if {condition}", provider.name);
     Some(RefusalCause::from(text).at(condition.member().map(Pointer::as_str)))
 }
 

@@ -11,7 +11,7 @@ use exequatur_policy::{
     conditions::{
         ConditionPolicy, Conditions, Effect, Facts, LoginFacts, Principal, RequestedTarget,
     },
-    trust::Upstream,
+    trust::Provider,
 };
 
 use crate::{
@@ -158,13 +158,13 @@ impl<'a> Subject<'a> {
                     Party::Service(_) => Principal::Workload,
                 };
                 // The token was admitted, so its provider is known.
-                let upstream = policy.upstreams.get(subject_token.issuer());
-                let login = upstream.map_or_else(Login::none, |upstream| {
-                    Login::from_claims(upstream, subject_token.claims())
+                let provider = policy.providers.get(subject_token.issuer());
+                let login = provider.map_or_else(Login::none, |provider| {
+                    Login::from_claims(provider, subject_token.claims())
                 });
                 let reads = policy.conditions.read("authentication");
                 let methods = reads.then(|| methods(subject_token.claims())).flatten();
-                let orders = upstream.map(|upstream: &Upstream| upstream.acr_order.as_slice());
+                let orders = provider.map(|provider: &Provider| provider.acr_order.as_slice());
                 Self { principal, login, methods, orders: orders.into_iter().collect() }
             }
             Origin::Grant(redeemed) => Self {
@@ -172,12 +172,12 @@ impl<'a> Subject<'a> {
                 login: Login::from_authentication(&redeemed.authentication, CLOCK_SLACK),
                 methods: None,
                 // A grant does not name the provider, so every provider's order must agree.
-                orders: policy.upstreams.values().map(|of| of.acr_order.as_slice()).collect(),
+                orders: policy.providers.values().map(|of| of.acr_order.as_slice()).collect(),
             },
             Origin::Call(called) => {
-                let own = called.upstream.as_ref();
-                let upstreams = policy.upstreams.values();
-                let upstreams = upstreams.filter(|of| own.is_none_or(|own| *own == of.name));
+                let own = called.provider.as_ref();
+                let providers = policy.providers.values();
+                let providers = providers.filter(|of| own.is_none_or(|own| *own == of.name));
                 Self {
                     principal: match &called.party {
                         KnownParty::Person { .. } => Principal::Person,
@@ -186,7 +186,7 @@ impl<'a> Subject<'a> {
                     },
                     login: Login::from_authentication(&called.authentication, CLOCK_SLACK),
                     methods: called.methods.clone(),
-                    orders: upstreams.map(|of| of.acr_order.as_slice()).collect(),
+                    orders: providers.map(|of| of.acr_order.as_slice()).collect(),
                 }
             }
             Origin::Own => Self {

@@ -158,7 +158,7 @@ pub(crate) fn exchange(
     actor: Option<AdmittedToken<'_>>,
 ) -> Result<Authorization, Refusal> {
     actor::check_may_act(context.client.client(), &subject, actor.as_ref())?;
-    requester::check_tenants(context.client, &asked.target, subject.upstream.tenant.as_ref())?;
+    requester::check_tenants(context.client, &asked.target, subject.provider.tenant.as_ref())?;
     // The actor is checked too, because its revocation ends what it does for others.
     revocation_check::check(context, std::iter::once(&subject).chain(&actor))?;
     let keeps = refresh_token::keeps(context, &asked.target, &subject, actor.as_ref());

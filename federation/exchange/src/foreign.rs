@@ -84,8 +84,8 @@ impl ForeignToken {
     ) -> Result<Self, ForeignTokenError> {
         let invalid = ForeignTokenError::NoToken;
         let (source, issuer) = source(jws, policy).ok_or_else(|| {
-            invalid(if jws.issuer().is_some_and(|issuer| policy.upstreams.contains_key(issuer)) {
-                "`iss` is an `[[upstream]]`: exchange the token first, or set `swap=true` at `/verify`"
+            invalid(if jws.issuer().is_some_and(|issuer| policy.providers.contains_key(issuer)) {
+                "`iss` is a `[[provider]]`: exchange the token first, or set `exchange=true` at `/verify`"
             } else {
                 "`iss` is not another region of the federation"
             })

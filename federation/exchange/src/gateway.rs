@@ -35,7 +35,7 @@ pub use border::{BorderToken, refusal_of_receiver};
 pub use home::{forwarding_home, other_home_of_global, other_home_of_regional};
 pub use identity::{GatewayEvidence, identify};
 pub use provider_key::ProviderKey;
-pub use question::{PathQuestion, missing_header, of_route, only_client_id, read_swap};
+pub use question::{PathQuestion, missing_header, of_route, only_client_id, read_exchange};
 
 /// The minimum remaining lifetime of a token that a gateway passes on, unless a new token would end
 /// at the same time. A service may need the token for a while.
@@ -127,10 +127,10 @@ impl<'policy> CheckedRequirements<'policy> {
     }
 
     /// Returns the requirements of a route to a service of another region. `resource` is its identifier
-    /// there. The transfer rule decides later, when the gateway asks for a border grant.
+    /// there. The border decides later, when the gateway asks for a border grant.
     ///
     /// # Errors
-    /// Returns [`refusal::HOME_REGION_NEEDED`] at a stand-in, and [`refusal::TRANSFER_NOT_ALLOWED`] if
+    /// Returns [`refusal::HOME_REGION_NEEDED`] at a stand-in, and [`refusal::BORDER_NOT_ALLOWED`] if
     /// the federation has no such region.
     pub fn across(
         policy: &'policy RegionPolicy,
@@ -142,7 +142,7 @@ impl<'policy> CheckedRequirements<'policy> {
         failover::check_at_home(policy, "a route with a border")?;
         let issuer = policy.region_issuers.get(&border.to).filter(|_| border.to != policy.region);
         let issuer = issuer.ok_or_else(|| {
-            refusal::TRANSFER_NOT_ALLOWED.because("`border.to` of the route is no other region")
+            refusal::BORDER_NOT_ALLOWED.because("`border.to` of the route is no other region")
         })?;
         Ok(Self { issuer, resource, border: Some(border), scopes, roles })
     }
@@ -182,7 +182,7 @@ impl<'policy> CheckedRequirements<'policy> {
         token: &ActiveClaims,
         presented: &Presentation<'_>,
     ) -> Result<Option<Replay>, Refusal> {
-        // An `[[import]]` limits only the scopes of another region's token, and a gateway need not
+        // An `[[inbound_border]]` limits only the scopes of another region's token, and a gateway need not
         // require any.
         if token.issuer() != self.issuer {
             return Err(
@@ -365,10 +365,10 @@ impl Denial {
             refusal::SUBJECT_TOKEN_CLAIMS,
             refusal::TARGET_TENANT,
             refusal::PURPOSE_NOT_ALLOWED,
-            refusal::TRANSFER_EXPIRED,
-            refusal::TRANSFER_NOT_ALLOWED,
-            refusal::TRANSFER_OF_SERVICE,
-            refusal::TRANSFER_SUSPENDED,
+            refusal::BORDER_EXPIRED,
+            refusal::BORDER_NOT_ALLOWED,
+            refusal::BORDER_OF_SERVICE,
+            refusal::BORDER_SUSPENDED,
         ];
         match refusal.code() {
             _ if refusal == refusal::TARGET_REGION_CLOSED => Self::Unavailable,

@@ -36,9 +36,9 @@ pub(crate) fn guest(context: &IssueContext<'_>, origin: &Origin) -> Option<Guest
         actor: None,
     };
     let at_provider = |token: &VerifiedToken, party: &Party, host| {
-        let upstream = policy.upstreams.get(token.issuer())?;
-        let issuer = upstream.issuer.as_str();
-        let tenant = upstream.tenant.as_deref();
+        let provider = policy.providers.get(token.issuer())?;
+        let issuer = provider.issuer.as_str();
+        let tenant = provider.tenant.as_deref();
         Some(pseudonym(pairwise, host, &Subject { issuer, tenant, value: party.value() }))
     };
     let stand_in =

@@ -231,7 +231,7 @@ pub fn introspect_foreign(
     if let Some(cause) = inactive_cause(revocable.as_ref(), &whole.accepted(), revocations, now) {
         return Introspection::inactive(cause);
     }
-    // No `[[import]]` accepts details, and the scopes alone may permit more than the token does.
+    // No `[[inbound_border]]` accepts details, and the scopes alone may permit more than the token does.
     if whole.payload().contains_key("authorization_details") {
         return Introspection::inactive(
             "a token with `authorization_details` holds only in its region",
@@ -304,7 +304,7 @@ fn accepted_scopes<'k>(
     resource: &'k Resource,
     token: &ForeignToken,
 ) -> Option<Vec<&'k str>> {
-    let accepted = policy.import_from(token.source())?.introspected_scopes(&resource.id)?;
+    let accepted = policy.inbound_border_from(token.source())?.introspected_scopes(&resource.id)?;
     let mut scopes = carried_scopes(&resource.scopes, token.token().payload());
     scopes.retain(|scope| accepted.contains(*scope));
     Some(scopes)

@@ -29,7 +29,7 @@ impl IssueContext<'_> {
         subject: &'s AdmittedToken<'_>,
     ) -> ProjectionInput<'s> {
         ProjectionInput {
-            upstream: &subject.upstream.name,
+            provider: &subject.provider.name,
             subject: token_subject(subject),
             pairwise: self.pairwise,
             now: self.now,

@@ -39,9 +39,9 @@ impl<'a> Pseudonyms<'a> {
         match &admitted.party {
             Party::Person(_) => self.person(&token_subject(admitted)),
             Party::Service(id) => {
-                let upstream = &admitted.upstream.name;
+                let provider = &admitted.provider.name;
                 let subject = token_subject(admitted);
-                self.name(service_subject(upstream, subject.tenant, id))
+                self.name(service_subject(provider, subject.tenant, id))
             }
         }
     }
@@ -53,8 +53,8 @@ impl<'a> Pseudonyms<'a> {
             KnownParty::Person { issuer, tenant, value } => {
                 self.person(&Subject { issuer, tenant: tenant.as_deref(), value })
             }
-            KnownParty::Service { upstream, tenant, value, .. } => {
-                self.name(service_subject(upstream, tenant.as_deref(), value))
+            KnownParty::Service { provider, tenant, value, .. } => {
+                self.name(service_subject(provider, tenant.as_deref(), value))
             }
         }
     }
@@ -97,8 +97,8 @@ fn is_plain(id: &str) -> bool {
 /// Returns the input of pseudonyms and digests: the person, or the service by its client id.
 pub(crate) fn token_subject<'s>(subject: &'s AdmittedToken<'_>) -> Subject<'s> {
     Subject {
-        issuer: &subject.upstream.issuer,
-        tenant: subject.upstream.tenant.as_deref(),
+        issuer: &subject.provider.issuer,
+        tenant: subject.provider.tenant.as_deref(),
         value: subject.party.value(),
     }
 }
@@ -131,8 +131,8 @@ pub(crate) enum KnownParty {
     Client(ClientId),
     /// A person, by the id at a provider, or by the `sub` of a border grant of another region.
     Person { issuer: String, tenant: Option<String>, value: String },
-    /// A service, by its client id at a provider. `upstream` is the name of the provider.
-    Service { upstream: String, issuer: String, tenant: Option<String>, value: String },
+    /// A service, by its client id at a provider. `provider` is the name of the provider.
+    Service { provider: String, issuer: String, tenant: Option<String>, value: String },
 }
 
 impl KnownParty {
@@ -145,7 +145,7 @@ impl KnownParty {
         match admitted.party {
             Party::Person(_) => Self::Person { issuer, tenant, value },
             Party::Service(_) => {
-                Self::Service { upstream: admitted.upstream.name.clone(), issuer, tenant, value }
+                Self::Service { provider: admitted.provider.name.clone(), issuer, tenant, value }
             }
         }
     }
@@ -176,8 +176,8 @@ impl KnownParty {
             Self::Person { issuer, tenant, value } => {
                 json!({ "issuer": issuer, "tenant": tenant, "value": value })
             }
-            Self::Service { upstream, issuer, tenant, value } => {
-                json!({ "upstream": upstream, "issuer": issuer, "tenant": tenant, "value": value })
+            Self::Service { provider, issuer, tenant, value } => {
+                json!({ "provider": provider, "issuer": issuer, "tenant": tenant, "value": value })
             }
         }
     }
@@ -191,22 +191,22 @@ impl KnownParty {
         let issuer = text("issuer")?;
         let tenant = text("tenant");
         let value = text("value")?;
-        Some(match text("upstream") {
-            Some(upstream) => Self::Service { upstream, issuer, tenant, value },
+        Some(match text("provider") {
+            Some(provider) => Self::Service { provider, issuer, tenant, value },
             None => Self::Person { issuer, tenant, value },
         })
     }
 }
 
-/// Returns the name that a service of a provider has in tokens. Names of upstreams and tenants
+/// Returns the name that a service of a provider has in tokens. Names of providers and tenants
 /// contain no colon, so the names of two services are never equal.
 ///
 /// A name that is too long for `sub` is replaced by its digest. A SPIFFE id may have 2,048 bytes,
 /// which is more than a whole token.
-fn service_subject(upstream: &str, tenant: Option<&str>, id: &str) -> String {
+fn service_subject(provider: &str, tenant: Option<&str>, id: &str) -> String {
     let name = match tenant {
-        Some(tenant) => format!("client:{upstream}:{tenant}:{id}"),
-        None => format!("client:{upstream}:{id}"),
+        Some(tenant) => format!("client:{provider}:{tenant}:{id}"),
+        None => format!("client:{provider}:{id}"),
     };
     if name.len() <= SUBJECT_BYTES_MAX {
         return name;

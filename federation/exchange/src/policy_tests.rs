@@ -165,8 +165,8 @@ impl PolicyTests {
         usually("iat", now.minus(AGE));
         usually("exp", now.plus(LIFETIME));
         let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
-        let upstream = policy.upstreams.get(issuer);
-        let typ = upstream.and_then(|upstream| upstream.profile.access_typ.first());
+        let provider = policy.providers.get(issuer);
+        let typ = provider.and_then(|provider| provider.profile.access_typ.first());
         let typ = typ.map_or("JWT", String::as_str);
         let part = |value: &Value| base64url(value.to_string().as_bytes());
         let header = part(&json!({"alg": "ES256", "typ": typ}));

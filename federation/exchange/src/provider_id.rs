@@ -6,7 +6,7 @@
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
-    provider_ids::is_usable_id,
+    provider_subjects::is_usable_id,
     region_policy::Resource,
     subject::{Subject, SubjectForm},
 };
@@ -48,7 +48,7 @@ pub(crate) fn of_resident(
 pub(crate) fn account_id(subject: &AdmittedToken<'_>) -> Option<String> {
     let Party::Service(name) = &subject.party else { return None };
     let claims = subject.token.claims();
-    let profile = &subject.upstream.profile;
+    let profile = &subject.provider.profile;
     let id = claims.first_text(&profile.subject)?;
     let clients = profile.client.iter().filter_map(|at| claims.at(at)?.as_str());
     let is_client_id = clients.chain([name.as_str()]).any(|client| client.eq_ignore_ascii_case(id));

@@ -5,7 +5,7 @@ use exequatur_core::{refusal::RefusalId, region::RegionId, time::UnixTime};
 use exequatur_ledger::CLOCK_SECONDS_APART_MAX;
 use exequatur_policy::{
     client::ClientId,
-    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::{RegionPolicy, TokenForm},
     residency::Destination,
 };
@@ -31,11 +31,11 @@ pub fn authorization_record(
         parent,
         parent_token_id,
         actor,
-        upstream,
+        provider,
         tenant,
         is_service,
         rules,
-        transfer,
+        border,
         from,
         personal,
     } = Source::new(policy, authorization);
@@ -44,9 +44,9 @@ pub fn authorization_record(
         Origin::Exchange(_) | Origin::Grant(_) | Origin::Own => token.txn,
     };
     // The purpose stays in the tokens of later calls, which cross no border.
-    let crosses = transfer.is_some() || from.is_some();
+    let crosses = border.is_some() || from.is_some();
     let border = token.purpose.as_ref().filter(|_| crosses).map(|purpose| {
-        let (rule, to) = transfer.unzip();
+        let (rule, to) = border.unzip();
         let legal_basis = purpose.legal_basis.as_str();
         let client = to.as_ref().map(|_| token.client.clone().into());
         let to = to.map(|to| to.as_str().to_owned());
@@ -68,7 +68,7 @@ pub fn authorization_record(
         txn: txn.map(|txn| txn.to_string()),
         actor_sha256: actor.map(|digest| base64url(&digest)),
         refreshed: matches!(&authorization.origin, Origin::Exchange(from) if from.refreshed),
-        upstream,
+        provider,
         tenant,
         service: is_service,
         border,
@@ -128,12 +128,12 @@ struct Source {
     /// The `jti` of the exchanged token, if this region issued it.
     parent_token_id: Option<String>,
     actor: Option<[u8; 32]>,
-    upstream: Option<String>,
+    provider: Option<String>,
     tenant: Option<String>,
     is_service: bool,
     rules: Vec<usize>,
-    /// The transfer rule and its target.
-    transfer: Option<(String, Destination)>,
+    /// The border and its target.
+    border: Option<(String, Destination)>,
     /// The region that issued the redeemed border grant.
     from: Option<RegionId>,
     personal: Option<PersonalData>,
@@ -149,7 +149,7 @@ impl Source {
             Origin::Exchange(exchanged) => exchanged,
             Origin::Own => return Self::default(),
             Origin::Call(called) => {
-                let CallOrigin { parent, upstream, tenant, party, transfer, .. } = &**called;
+                let CallOrigin { parent, provider, tenant, party, border, .. } = &**called;
                 let personal = party.subject().map(|subject| PersonalData {
                     issuer: subject.issuer.to_owned(),
                     subject: subject.value.to_owned(),
@@ -160,10 +160,10 @@ impl Source {
                 });
                 return Self {
                     parent_token_id: Some(parent.clone()),
-                    upstream: upstream.clone(),
+                    provider: provider.clone(),
                     tenant: tenant.clone(),
                     is_service: matches!(party, KnownParty::Service { .. }),
-                    transfer: transfer.clone(),
+                    border: border.clone(),
                     personal,
                     ..Self::default()
                 };
@@ -184,22 +184,22 @@ impl Source {
                 };
             }
         };
-        let ExchangeOrigin { subject_token, upstream, party, actor, effects, transfer, .. } =
+        let ExchangeOrigin { subject_token, provider, party, actor, effects, border, .. } =
             &**exchanged;
         let carried = |rule: usize| {
             policy.rules.get(rule).is_some_and(|r| token.claims.members().contains_key(&r.to))
         };
         let released = effects.iter().filter(|e| e.cause.is_none() && carried(e.rule));
-        let tenant = policy.upstreams.get(subject_token.issuer()).and_then(|u| u.tenant.clone());
+        let tenant = policy.providers.get(subject_token.issuer()).and_then(|u| u.tenant.clone());
         Self {
             parent: Some(*subject_token.digest()),
             parent_token_id: None,
             actor: actor.as_ref().map(|actor| *actor.token.digest()),
-            upstream: Some(upstream.clone()),
+            provider: Some(provider.clone()),
             tenant,
             is_service: matches!(party, Party::Service(_)),
             rules: released.map(|effect| effect.rule).collect(),
-            transfer: transfer.clone(),
+            border: border.clone(),
             from: None,
             personal: Some(PersonalData {
                 issuer: policy.issuer_of_subjects(subject_token.issuer()).to_owned(),

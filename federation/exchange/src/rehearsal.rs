@@ -22,7 +22,7 @@ use exequatur_policy::{
     residency::{Explanation, explain},
     reusable_subject,
     subject::PairwiseKey,
-    trust::Upstream,
+    trust::Provider,
 };
 use exequatur_verify::{
     jose::{Algorithm, JwkSet, JwsError, KeyId, UnverifiedJws, base64url, parse_object},
@@ -95,8 +95,8 @@ pub struct Rehearsal {
 /// The explanation of an admitted token.
 #[derive(Clone, Debug)]
 pub struct AdmittedSubject {
-    /// Name of the upstream.
-    pub upstream: String,
+    /// Name of the provider.
+    pub provider: String,
     /// True if the subject is a service, not a person.
     pub is_service: bool,
     /// The effect of every claim rule.
@@ -106,17 +106,17 @@ pub struct AdmittedSubject {
 }
 
 fn warnings(subject: &AdmittedToken<'_>) -> Vec<String> {
-    let AdmittedToken { upstream, token, party, .. } = subject;
+    let AdmittedToken { provider, token, party, .. } = subject;
     if matches!(party, Party::Service(_)) {
         return Vec::new();
     }
-    let lacks_id = upstream.user_api.as_ref().is_some_and(|api| account_id(api, token).is_none());
+    let lacks_id = provider.user_api.as_ref().is_some_and(|api| account_id(api, token).is_none());
     let lacks_id = lacks_id.then(|| {
         "the token lacks `id_claim` of `user_api`, so it gets no refresh token: let the provider add \
          that claim"
             .to_owned()
     });
-    let reusable = reusable_subject::warning(upstream, token.claims().members());
+    let reusable = reusable_subject::warning(provider, token.claims().members());
     reusable.into_iter().chain(lacks_id).collect()
 }
 
@@ -128,24 +128,24 @@ pub fn asserted_client<'policy>(
     token: &UnverifiedJws,
     named: Option<&str>,
 ) -> Option<&'policy Client> {
-    let upstream = token.issuer().and_then(|issuer| policy.upstreams.get(issuer));
+    let provider = token.issuer().and_then(|issuer| policy.providers.get(issuer));
     let clients =
         || policy.clients.values().filter(|client| named.is_none_or(|id| client.id.as_str() == id));
-    let is_exchanged = |upstream: &Upstream| {
+    let is_exchanged = |provider: &Provider| {
         let audience = elements(token.payload().get("aud").unwrap_or(&Value::Null));
-        upstream.profile.is_service(token.payload()) != Ok(true)
-            || audience.iter().any(|named| upstream.audience.iter().any(|ours| named == ours))
+        provider.profile.is_service(token.payload()) != Ok(true)
+            || audience.iter().any(|named| provider.audience.iter().any(|ours| named == ours))
     };
     let is_svid = token.issuer().is_none();
     if clients().any(|client| client.grants.contains(&Grant::TokenExchange))
-        && upstream.map_or(!is_svid, is_exchanged)
+        && provider.map_or(!is_svid, is_exchanged)
     {
         return None;
     }
     let workloads = clients().filter(|client| client.grants.contains(&Grant::ClientCredentials));
     let workloads = workloads.filter_map(|client| Some((client, client.workload()?)));
     let own = workloads
-        .filter(|(_, workload)| upstream.is_none_or(|upstream| upstream.name == workload.upstream));
+        .filter(|(_, workload)| provider.is_none_or(|provider| provider.name == workload.provider));
     // If none accepts the token, the rehearsal with any of them gives the cause.
     own.min_by_key(|(_, workload)| !workload.accepts(token.payload())).map(|(client, _)| client)
 }
@@ -239,7 +239,7 @@ fn rehearse_exchange(
         Some(kind) => admit_subject(policy, kind, subject, keys, now),
     };
     let explained = admitted.as_ref().ok().map(|subject| AdmittedSubject {
-        upstream: subject.upstream.name.clone(),
+        provider: subject.provider.name.clone(),
         is_service: matches!(subject.party, Party::Service(_)),
         explanation: explain(
             &policy.rules,

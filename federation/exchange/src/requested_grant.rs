@@ -153,7 +153,9 @@ pub fn precheck<'policy>(
         GRANT_CLIENT_CREDENTIALS if policy.grants(Grant::ClientCredentials) => {
             Grant::ClientCredentials
         }
-        GRANT_JWT_BEARER if !policy.imports.is_empty() || policy.takes_identity_assertions() => {
+        GRANT_JWT_BEARER
+            if !policy.inbound_borders.is_empty() || policy.takes_identity_assertions() =>
+        {
             Grant::JwtBearer
         }
         _ => return Err(refusal::GRANT_TYPE_UNSUPPORTED.into()),
@@ -175,7 +177,7 @@ pub fn precheck<'policy>(
                 }
                 TokenTarget::Resource(resource) => RequestedGrant::Own(resource),
                 // Only a token exchange can lead to another region.
-                TokenTarget::Beyond(_) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
+                TokenTarget::Beyond(_) => return Err(refusal::BORDER_NOT_ALLOWED.into()),
             }
         }
     };
@@ -227,7 +229,7 @@ fn refresh<'policy>(
         return Err(refusal::GRANT_NOT_ALLOWED.into());
     }
     let TokenTarget::Resource(resource) = target::resolve(policy, client.client(), request)? else {
-        return Err(refusal::TRANSFER_NOT_ALLOWED.into());
+        return Err(refusal::BORDER_NOT_ALLOWED.into());
     };
     scope::check_grammar(request.scope.as_deref())?;
     Ok(RequestedGrant::Refresh(resource))

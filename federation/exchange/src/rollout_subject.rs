@@ -38,7 +38,7 @@ pub fn rollout_subject(
     let of_token = |token: &VerifiedToken| of_claims(token.issuer(), token.claims(), false);
     let of_jws = |jws: &UnverifiedJws| {
         let issuer = jws.issuer()?;
-        if policy.upstreams.contains_key(issuer) {
+        if policy.providers.contains_key(issuer) {
             let is_assertion = jws.short_typ().as_deref() == Some(TYP_IDENTITY_ASSERTION);
             return of_claims(issuer, &GlobalClaims::new(jws.payload().clone()), is_assertion);
         }

@@ -114,7 +114,7 @@ fn numbers(context: &IssueContext<'_>, regions: &[RegionId]) -> impl Iterator<It
 }
 
 /// Returns the trailers of a token for a user of this region, with other digests for each reader. `rule`
-/// is the transfer rule, if the user leaves the region.
+/// is the border, if the user leaves the region.
 fn trailers_for_resident(
     context: &IssueContext<'_>,
     subject: Option<(Identity<'_>, LoginTime)>,

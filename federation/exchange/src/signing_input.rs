@@ -2,7 +2,7 @@
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
-    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::{TOKEN_BYTES_MAX, TokenForm},
 };
 use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};

@@ -12,7 +12,7 @@ use exequatur_core::{
 };
 use exequatur_policy::{
     claims::RegionalClaims, region_policy::RegionPolicy, revision::Fingerprint,
-    rollout::RulesVersion, trust::Upstream,
+    rollout::RulesVersion, trust::Provider,
 };
 use serde_json::{Map, Value, json};
 
@@ -110,17 +110,17 @@ impl StoredSubject {
         self
     }
 
-    /// Adds the claims that the rules of `policy` have released from a token of `upstream`.
+    /// Adds the claims that the rules of `policy` have released from a token of `provider`.
     pub(crate) fn with_released(
         mut self,
         policy: &RegionPolicy,
-        upstream: &Upstream,
+        provider: &Provider,
         released: RegionalClaims,
     ) -> Self {
         // The absence of a claim also tells something about its sources, so every name gets its digest.
         let all = policy.claim_sources.iter();
         self.sources = all.map(|(name, claim)| (name.clone(), shortened(claim.digest))).collect();
-        self.field_sources = field_sources(policy, upstream);
+        self.field_sources = field_sources(policy, provider);
         self.released = released;
         self
     }
@@ -147,9 +147,9 @@ impl StoredSubject {
     pub(crate) fn check_fields(
         &self,
         policy: &RegionPolicy,
-        upstream: &Upstream,
+        provider: &Provider,
     ) -> Result<(), Refusal> {
-        if self.field_sources == field_sources(policy, upstream) {
+        if self.field_sources == field_sources(policy, provider) {
             return Ok(());
         }
         let text = "another region can read the next token, and the way in which scopes, the login or \
@@ -299,8 +299,8 @@ fn claim_sources(policy: &RegionPolicy, name: &str) -> Option<String> {
     policy.claim_sources.get(name).map(|claim| shortened(claim.digest))
 }
 
-fn field_sources(policy: &RegionPolicy, upstream: &Upstream) -> Option<String> {
-    policy.field_sources.get(&upstream.name).copied().map(shortened)
+fn field_sources(policy: &RegionPolicy, provider: &Provider) -> Option<String> {
+    policy.field_sources.get(&provider.name).copied().map(shortened)
 }
 
 impl fmt::Debug for StoredSubject {

@@ -16,7 +16,7 @@ use exequatur_core::{
 use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, revocation::RevocableToken, trailer::Trailer};
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
-    residency::TransferPurpose, trust::issued_at,
+    residency::BorderPurpose, trust::issued_at,
 };
 use exequatur_verify::{
     jose::{
@@ -189,7 +189,7 @@ pub struct UnsignedToken {
     /// Claims that the region releases to this resource or region.
     pub claims: RegionalClaims,
     /// The purpose of a border crossing; `None` without one.
-    pub purpose: Option<TransferPurpose>,
+    pub purpose: Option<BorderPurpose>,
     /// The authorization details for the resource (RFC 9396).
     pub details: Vec<Detail>,
     /// The key that a user of the token must prove; `None` for a bearer token.

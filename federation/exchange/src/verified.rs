@@ -24,7 +24,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     region_policy::RegionPolicy,
-    trust::{TimeFault, Upstream, check_expiry, check_times},
+    trust::{Provider, TimeFault, check_expiry, check_times},
 };
 use exequatur_verify::jose::{
     JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm, VerificationError,
@@ -124,12 +124,12 @@ impl VerifiedToken {
 
     fn read(
         jws: UnverifiedJws,
-        upstream: &Upstream,
+        provider: &Provider,
         verified_by: Option<(PublicKey, VerifiableAlgorithm)>,
     ) -> Self {
         Self {
             digest: jws.digest(),
-            issuer: upstream.iss.clone(),
+            issuer: provider.iss.clone(),
             kid: jws.kid().map(str::to_owned),
             verified_by,
             typ: jws.short_typ(),
@@ -139,9 +139,9 @@ impl VerifiedToken {
 
     /// Checks that the issuer still publishes the key that verified the signature, and that the
     /// region still accepts the algorithm.
-    fn check_key(&self, upstream: &Upstream, keys: &JwkSet) -> Result<(), VerificationError> {
+    fn check_key(&self, provider: &Provider, keys: &JwkSet) -> Result<(), VerificationError> {
         let (key, algorithm) = self.verified_by.as_ref().ok_or(VerificationError::KeyUnknown)?;
-        if !upstream.algorithms.contains(algorithm) {
+        if !provider.algorithms.contains(algorithm) {
             return Err(VerificationError::Algorithm);
         }
         let mut named = keys.named(self.kid.as_deref());
@@ -172,7 +172,7 @@ pub enum TokenRole {
 #[derive(Clone, Debug)]
 pub struct AdmittedToken<'policy> {
     /// The provider that issued the token.
-    pub upstream: &'policy Upstream,
+    pub provider: &'policy Provider,
     /// The token.
     pub token: Arc<VerifiedToken>,
     /// The expiry time of the token, or of the stored login.
@@ -220,12 +220,12 @@ impl AdmittedToken<'_> {
 
     /// Returns the token's audience, from the claim in which the provider puts it.
     pub fn audience(&self) -> impl Iterator<Item = &str> {
-        token_audience(self.upstream, self.kind, self.token.claims())
+        token_audience(self.provider, self.kind, self.token.claims())
     }
 
     /// Returns the client that got the token from the provider.
     pub(crate) fn authorized_party(&self) -> Option<&str> {
-        self.token.claims().first_text(&self.upstream.profile.client)
+        self.token.claims().first_text(&self.provider.profile.client)
     }
 
     /// Returns the [authorized party](Self::authorized_party), if it can be `azp` of a regional token. Some
@@ -239,13 +239,13 @@ impl AdmittedToken<'_> {
     /// Returns the login session at the provider, if it names one.
     #[must_use]
     pub fn session(&self) -> Option<&str> {
-        session(self.upstream, self.token.claims()).and_then(Value::as_str)
+        session(self.provider, self.token.claims()).and_then(Value::as_str)
     }
 
     /// Returns the scopes of the token.
     #[must_use]
     pub fn scopes(&self) -> Vec<&str> {
-        match self.token.claims().first(&self.upstream.profile.scope) {
+        match self.token.claims().first(&self.provider.profile.scope) {
             Some(Value::String(list)) => list.split(' ').filter(|s| !s.is_empty()).collect(),
             Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).collect(),
             _ => Vec::new(),
@@ -268,8 +268,8 @@ pub fn admit(
     now: UnixTime,
 ) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(role);
-    let (upstream, token) = verify(policy, token, &ids)?;
-    admit_verified(policy, &ids, kind, upstream, token, now)
+    let (provider, token) = verify(policy, token, &ids)?;
+    admit_verified(policy, &ids, kind, provider, token, now)
 }
 
 /// Returns the refusal of a subject token that cannot be parsed.
@@ -287,14 +287,14 @@ pub(crate) fn admit_unsigned(
 ) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(TokenRole::Subject);
     let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
-    let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
-    let upstream =
-        upstream.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
-    if !upstream.algorithms.contains(&jws.claimed_algorithm()) {
-        return Err(ids.algorithm.because(cause::for_algorithm(&upstream.algorithms)));
+    let provider = policy.providers.get(jws.issuer().unwrap_or_default());
+    let provider =
+        provider.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
+    if !provider.algorithms.contains(&jws.claimed_algorithm()) {
+        return Err(ids.algorithm.because(cause::for_algorithm(&provider.algorithms)));
     }
-    let token = VerifiedToken::read(jws, upstream, None);
-    admit_verified(policy, &ids, kind, upstream, Arc::new(token), now)
+    let token = VerifiedToken::read(jws, provider, None);
+    admit_verified(policy, &ids, kind, provider, Arc::new(token), now)
 }
 
 /// Admits a stored token by the current policy. The caller has already checked who may use it.
@@ -305,14 +305,14 @@ pub(crate) fn admit_kept(
     expires: UnixTime,
 ) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(TokenRole::Subject);
-    let upstream = policy.upstreams.get(token.issuer());
-    let upstream =
-        upstream.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
+    let provider = policy.providers.get(token.issuer());
+    let provider =
+        provider.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
     // A stored login outlives its global token, so the token's times are not checked.
-    let service = check_addressing(policy, &ids, kind, upstream, &token, |_| Ok(()))?;
-    let party = party(upstream, token.claims(), service);
+    let service = check_addressing(policy, &ids, kind, provider, &token, |_| Ok(()))?;
+    let party = party(provider, token.claims(), service);
     let party = party.map_err(|cause| ids.claims.because(cause))?;
-    Ok(AdmittedToken { upstream, token, expires, party, kind, bound: KeyBinding::No })
+    Ok(AdmittedToken { provider, token, expires, party, kind, bound: KeyBinding::No })
 }
 
 /// Returns the value that names the subject of a provider's token. If the subject's home region is
@@ -324,10 +324,10 @@ pub(crate) fn subject_at_home<'c>(
     claims: &'c GlobalClaims,
     is_assertion: bool,
 ) -> Option<&'c str> {
-    let upstream = policy.upstreams.get(issuer)?;
-    let service = !is_assertion && is_service(upstream, claims).ok()?;
-    at_home(policy, upstream, claims, service).ok()?;
-    let profile = &upstream.profile;
+    let provider = policy.providers.get(issuer)?;
+    let service = !is_assertion && is_service(provider, claims).ok()?;
+    at_home(policy, provider, claims, service).ok()?;
+    let profile = &provider.profile;
     claims.first_text(if service { profile.service_name() } else { &profile.subject })
 }
 
@@ -337,28 +337,28 @@ fn check_addressing(
     policy: &RegionPolicy,
     ids: &Ids,
     kind: TokenType,
-    upstream: &Upstream,
+    provider: &Provider,
     token: &VerifiedToken,
     in_time: impl FnOnce(&GlobalClaims) -> Result<(), Refusal>,
 ) -> Result<bool, Refusal> {
     let claims = token.claims();
-    check_kind(upstream, kind, token.typ.as_deref(), claims.members())
+    check_kind(provider, kind, token.typ.as_deref(), claims.members())
         .map_err(|fault| ids.kind.because(fault.cause()))?;
     in_time(claims)?;
     let ours =
-        token_audience(upstream, kind, claims).any(|a| upstream.audience.iter().any(|o| o == a));
-    let unnamed = upstream.audience_optional && claims.first(&upstream.profile.audience).is_none();
+        token_audience(provider, kind, claims).any(|a| provider.audience.iter().any(|o| o == a));
+    let unnamed = provider.audience_optional && claims.first(&provider.profile.audience).is_none();
     if !ours && !unnamed {
-        let accepted = cause::format_names(&upstream.audience);
-        let text = format!("the audience is not in `audience` of the `[[upstream]]`: {accepted}");
-        let members = audience_members(upstream, kind);
+        let accepted = cause::format_names(&provider.audience);
+        let text = format!("the audience is not in `audience` of the `[[provider]]`: {accepted}");
+        let members = audience_members(provider, kind);
         return Err(ids
             .audience
             .because(RefusalCause::from(text).at(members))
-            .with_remedy(upstream.remedies.audience));
+            .with_remedy(provider.remedies.audience));
     }
-    let service = is_service(upstream, claims)?;
-    at_home(policy, upstream, claims, service)?;
+    let service = is_service(provider, claims)?;
+    at_home(policy, provider, claims, service)?;
     Ok(service)
 }
 
@@ -366,45 +366,45 @@ fn admit_verified<'policy>(
     policy: &'policy RegionPolicy,
     ids: &Ids,
     kind: TokenType,
-    upstream: &'policy Upstream,
+    provider: &'policy Provider,
     token: Arc<VerifiedToken>,
     now: UnixTime,
 ) -> Result<AdmittedToken<'policy>, Refusal> {
-    let service = check_addressing(policy, ids, kind, upstream, &token, |claims| {
+    let service = check_addressing(policy, ids, kind, provider, &token, |claims| {
         // Only `exp` may be read before the home region is known: see `admit`.
         check_expiry(claims.members(), now)
             .map(drop)
-            .map_err(|fault| ids.time_refusal(fault, upstream))
+            .map_err(|fault| ids.time_refusal(fault, provider))
     })?;
     let claims = token.claims();
     // RFC 9068 section 2.2 and OpenID Connect Core section 2 both require `iat`. Without it, the
     // lifetime of the token is unknown.
     if !claims.members().contains_key("iat") {
-        return Err(ids.time_refusal(TimeFault::Missing("iat"), upstream));
+        return Err(ids.time_refusal(TimeFault::Missing("iat"), provider));
     }
-    let expires = check_times(claims.members(), now, upstream.clock_slack, upstream.lifetime_max)
-        .map_err(|fault| ids.time_refusal(fault, upstream))?;
+    let expires = check_times(claims.members(), now, provider.clock_slack, provider.lifetime_max)
+        .map_err(|fault| ids.time_refusal(fault, provider))?;
     let expires = token.within_session(expires);
     if expires <= now {
         return Err(ids.expired.because(SESSION_ENDED));
     }
-    let party = party(upstream, claims, service).map_err(|cause| {
-        let is_named = service || claims.first(&upstream.profile.subject).is_some();
+    let party = party(provider, claims, service).map_err(|cause| {
+        let is_named = service || claims.first(&provider.profile.subject).is_some();
         if is_named {
             ids.claims.because(cause)
         } else {
-            ids.nameless.because(cause).with_remedy(upstream.remedies.subject)
+            ids.nameless.because(cause).with_remedy(provider.remedies.subject)
         }
     })?;
     let bound = KeyBinding::from_claims(claims.members());
-    Ok(AdmittedToken { upstream, token, expires, party, kind, bound })
+    Ok(AdmittedToken { provider, token, expires, party, kind, bound })
 }
 
 fn verify<'policy>(
     policy: &'policy RegionPolicy,
     TokenFacts { presented, keys }: TokenFacts,
     ids: &Ids,
-) -> Result<(&'policy Upstream, Arc<VerifiedToken>), Refusal> {
+) -> Result<(&'policy Provider, Arc<VerifiedToken>), Refusal> {
     let untrusted = || ids.untrusted.because(cause::for_unknown_issuer(policy));
     if let PresentedToken::Read(Err(fault)) = &presented {
         return Err(ids.parse_refusal(*fault));
@@ -413,17 +413,17 @@ fn verify<'policy>(
         let inactive = "the provider's introspection response says that the token is not active";
         let token = token.ok_or_else(|| {
             let remedy =
-                policy.introspected_upstream().map_or("", |upstream| upstream.remedies.inactive);
+                policy.introspected_provider().map_or("", |provider| provider.remedies.inactive);
             ids.expired.because(inactive).with_remedy(remedy)
         })?;
-        let upstream =
-            policy.upstreams.get(token.issuer()).filter(|upstream| upstream.introspected);
-        return Ok((upstream.ok_or_else(untrusted)?, token));
+        let provider =
+            policy.providers.get(token.issuer()).filter(|provider| provider.introspected);
+        return Ok((provider.ok_or_else(untrusted)?, token));
     }
     let issuer = presented.issuer().unwrap_or_default();
-    let upstream = policy.upstreams.get(issuer).ok_or_else(untrusted)?;
+    let provider = policy.providers.get(issuer).ok_or_else(untrusted)?;
     // A valid signature must not get round the provider's answer that the token is not active.
-    if upstream.introspected {
+    if provider.introspected {
         let text = "the provider's tokens are accepted by introspection, not by their signature";
         return Err(ids.untrusted.because(text));
     }
@@ -433,17 +433,17 @@ fn verify<'policy>(
     match presented {
         PresentedToken::Known(token) | PresentedToken::Verified(token) => {
             // The token may come from a cache, and the provider may have withdrawn its key since.
-            let checked = token.check_key(upstream, keys);
-            let because = |fault| cause::for_key(fault, &upstream.algorithms);
+            let checked = token.check_key(provider, keys);
+            let because = |fault| cause::for_key(fault, &provider.algorithms);
             checked.map_err(|fault| ids.signature_refusal(fault, because(fault)))?;
-            Ok((upstream, token))
+            Ok((provider, token))
         }
         PresentedToken::Introspected(_) => Err(ids.untrusted.into()),
         PresentedToken::Read(read) => {
             let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
-            let token = signed_by(jws, upstream, keys);
+            let token = signed_by(jws, provider, keys);
             let token = token.map_err(|(fault, cause)| ids.signature_refusal(fault, cause))?;
-            Ok((upstream, Arc::new(token)))
+            Ok((provider, Arc::new(token)))
         }
     }
 }
@@ -452,24 +452,24 @@ fn verify<'policy>(
 /// refusal.
 pub(crate) fn signed_by(
     jws: UnverifiedJws,
-    upstream: &Upstream,
+    provider: &Provider,
     keys: &JwkSet,
 ) -> Result<VerifiedToken, (VerificationError, RefusalCause)> {
-    let accepted = &upstream.algorithms;
+    let accepted = &provider.algorithms;
     let (key, algorithm) = keys
         .verify(&jws, accepted)
         .map_err(|fault| (fault, cause::for_signature(fault, &jws, accepted, keys)))?;
     let verified_by = (key.clone(), algorithm);
-    Ok(VerifiedToken::read(jws, upstream, Some(verified_by)))
+    Ok(VerifiedToken::read(jws, provider, Some(verified_by)))
 }
 
 fn token_audience<'c>(
-    upstream: &Upstream,
+    provider: &Provider,
     kind: TokenType,
     claims: &'c GlobalClaims,
 ) -> impl Iterator<Item = &'c str> + use<'c> {
     let found = match kind {
-        TokenType::AccessToken | TokenType::Jwt => claims.first(&upstream.profile.audience),
+        TokenType::AccessToken | TokenType::Jwt => claims.first(&provider.profile.audience),
         TokenType::IdToken => claims.members().get("aud"),
     };
     let (one, many) = match found {
@@ -482,23 +482,23 @@ fn token_audience<'c>(
 }
 
 /// Returns the members that [`token_audience`] reads.
-fn audience_members(upstream: &Upstream, kind: TokenType) -> Vec<&str> {
+fn audience_members(provider: &Provider, kind: TokenType) -> Vec<&str> {
     match kind {
         TokenType::AccessToken | TokenType::Jwt => {
-            upstream.profile.audience.iter().map(Pointer::as_str).collect()
+            provider.profile.audience.iter().map(Pointer::as_str).collect()
         }
         TokenType::IdToken => vec!["/aud"],
     }
 }
 
 /// Returns the first value that names a session. `null` and an empty text name none.
-fn session<'c>(upstream: &Upstream, claims: &'c GlobalClaims) -> Option<&'c Value> {
-    let mut values = upstream.profile.session.iter().filter_map(|at| claims.at(at));
+fn session<'c>(provider: &Provider, claims: &'c GlobalClaims) -> Option<&'c Value> {
+    let mut values = provider.profile.session.iter().filter_map(|at| claims.at(at));
     values.find(|value| !value.is_null() && *value != "")
 }
 
 /// Returns the subject of a token, or the reason why the token names none.
-fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Party, RefusalCause> {
+fn party(provider: &Provider, claims: &GlobalClaims, service: bool) -> Result<Party, RefusalCause> {
     let text = |pointers: &[Pointer], bytes_max: usize| -> Result<String, String> {
         let places = || cause::format_names(pointers);
         let found = claims.first(pointers);
@@ -508,17 +508,17 @@ fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Pa
             format!("the subject at {} is not a text of 1 to {bytes_max} bytes", places())
         })
     };
-    let profile = &upstream.profile;
+    let profile = &provider.profile;
     // The tenants of a provider may share its keys, so the token must name the tenant of its
     // issuer.
-    if let (Some(at), Some(tenant)) = (&profile.tenant, &upstream.tenant)
+    if let (Some(at), Some(tenant)) = (&profile.tenant, &provider.tenant)
         && claims.at(at).and_then(Value::as_str) != Some(tenant)
     {
         let text = format!("`{at}` is not the tenant of the issuer, `{tenant}`");
         return Err(RefusalCause::from(text).at([at.as_str()]));
     }
     // No logout and no revocation could end such a session.
-    if session(upstream, claims).is_some_and(|session| !session.is_string()) {
+    if session(provider, claims).is_some_and(|session| !session.is_string()) {
         let places = cause::format_names(&profile.session);
         let text = format!("the session at {places} is not a text; correct `profile.session`");
         return Err(RefusalCause::from(text).at(profile.session.iter().map(Pointer::as_str)));

@@ -40,7 +40,7 @@ mod decisions {
     mod outside_servers;
     mod own_tokens;
     mod properties;
-    mod provider_ids;
+    mod provider_subjects;
     mod reach;
     mod recorded_tokens;
     mod records;

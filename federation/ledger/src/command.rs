@@ -80,7 +80,7 @@ replicable! {
 }
 
 replicable! {
-    /// Revokes a token, a status list, a session, a person, a client or a transfer rule.
+    /// Revokes a token, a status list, a session, a person, a client or a border.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     pub struct Revoke {
         /// The region that owns the target.
@@ -106,8 +106,8 @@ replicable! {
         Subject(FixedBytes<16>),
         /// A client of the owner, by its number in that region.
         Client(u32),
-        /// A transfer rule of the owner, by its number in that region.
-        TransferRule(u32),
+        /// A border of the owner, by its number in that region.
+        BorderRule(u32),
         /// Every token of a status list.
         List(ListId),
         /// The account of a person at a provider, by the digest of [`Self::Subject`]. It can only be

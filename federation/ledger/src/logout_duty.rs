@@ -59,7 +59,7 @@ impl Owner {
             }
             (
                 _,
-                Target::Status(_) | Target::List(_) | Target::Client(_) | Target::TransferRule(_),
+                Target::Status(_) | Target::List(_) | Target::Client(_) | Target::BorderRule(_),
             ) => false,
         }
     }

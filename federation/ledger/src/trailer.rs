@@ -51,7 +51,7 @@ pub struct Trailer {
     pub login: LoginTime,
     /// The client that got the token.
     pub client: ClientReference,
-    /// The transfer rule under which the subject left its home region.
+    /// The border under which the subject left its home region.
     pub rule: Option<RuleReference>,
     /// The tokens that this one was derived from, the latest first. If one of them or its client is
     /// revoked, so is this token.
@@ -184,7 +184,7 @@ pub struct ClientReference {
     pub number: u32,
 }
 
-/// A transfer rule, by its number in the region that wrote it.
+/// A border, by its number in the region that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleReference {
     /// The region.

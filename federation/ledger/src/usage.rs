@@ -89,13 +89,13 @@ impl Ledger {
                     region: Some(region),
                     rows: owner.ended_logins,
                     limit: rules::LOGOUTS_PER_REGION_MAX,
-                    remedy: "with a shorter `lifetime_max` of the upstream, new rows expire sooner",
+                    remedy: "with a shorter `lifetime_max` of the provider, new rows expire sooner",
                 },
                 of("sessions", owner.sessions.len(), parts),
                 of("persons", owner.subjects.len(), parts),
                 of("accounts", owner.accounts.len(), parts),
                 of("clients", owner.clients.len(), rules::CLIENTS_PER_REGION_MAX),
-                of("transfer rules", owner.rules.len(), rules::RULES_PER_REGION_MAX),
+                of("borders", owner.rules.len(), rules::RULES_PER_REGION_MAX),
                 TableUsage { remedy: KEYS_REMEDY, ..of("keys", keys.rows, keys.limit) },
                 TableUsage {
                     remedy: "no log is ever removed. Keep the state directory when a machine is \

@@ -23,7 +23,7 @@ pub struct Call {
 pub enum Callee {
     /// A service of this region, by its id.
     Resource(String),
-    /// Another region. A `[[transfer]]` must allow the crossing too.
+    /// Another region. A `[[border]]` must allow the crossing too.
     Region(RegionId),
 }
 

@@ -75,10 +75,10 @@ pub struct Client {
     pub resources: Vec<String>,
     /// The scopes that the client may get for itself.
     pub scopes: Vec<String>,
-    /// The ids of the transfer rules that the client may use.
-    pub transfers: Vec<String>,
+    /// The ids of the borders that the client may use.
+    pub borders: Vec<String>,
     /// The client's names in global tokens. One must be the token's audience or authorized party.
-    pub upstream_ids: UpstreamIds,
+    pub provider_ids: ProviderIds,
     /// Controls whether tokens name the client as actor.
     pub acts_as: ActorMode,
     /// The key-bound global tokens that the client may exchange.
@@ -163,7 +163,7 @@ pub enum ClientAuth {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workload {
     /// The name of the provider.
-    pub upstream: String,
+    pub provider: String,
     /// The accepted values of `sub`.
     pub subject: WorkloadSubject,
     /// Requirements on other claims. A token must meet all of them, and those of the provider.
@@ -251,25 +251,25 @@ pub enum Grant {
 
 /// The names of a client in global tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UpstreamIds {
+pub enum ProviderIds {
     /// Every audience and authorized party is accepted.
     Any,
     /// The token's audience or authorized party must be in this list.
     Listed(Vec<String>),
-    /// The names at each provider, by the name of its upstream. Tokens of other providers are
+    /// The names at each provider, by the name of its table. Tokens of other providers are
     /// refused.
     ByProvider(BTreeMap<String, Self>),
 }
 
-impl UpstreamIds {
+impl ProviderIds {
     /// Returns the client's names at a provider, or `None` if every name is accepted.
     #[must_use]
-    pub fn at(&self, upstream: &str) -> Option<&[String]> {
+    pub fn at(&self, provider: &str) -> Option<&[String]> {
         match self {
             Self::Any => None,
             Self::Listed(names) => Some(names),
-            Self::ByProvider(providers) => match providers.get(upstream) {
-                Some(names) => names.at(upstream),
+            Self::ByProvider(providers) => match providers.get(provider) {
+                Some(names) => names.at(provider),
                 // `None` would accept every name, so an unlisted provider gets an empty list.
                 None => Some(&[]),
             },

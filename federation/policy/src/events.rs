@@ -42,7 +42,7 @@ pub const EVENT_TYPES: [(&str, &str, EventEffect); 17] = [
     ("risc", "recovery-information-changed", EventEffect::None),
 ];
 
-/// An upstream's own effect for some events.
+/// A provider's own effect for some events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectRule {
     /// A name of [`EVENT_TYPES`].

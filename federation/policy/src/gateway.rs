@@ -22,7 +22,7 @@ pub struct GatewayRequirements {
     /// The token needs all of these roles.
     pub roles: Vec<String>,
     /// True if a global token is exchanged for a regional one.
-    pub swap: bool,
+    pub exchange: bool,
     /// The border that the user crosses, if the service is in another region. Only a [`Route`] can have
     /// one, so that no gateway sends users abroad unless the region's file says so.
     pub border: Option<RouteBorder>,
@@ -33,7 +33,7 @@ pub struct GatewayRequirements {
 pub struct RouteBorder {
     /// The region of the service.
     pub to: RegionId,
-    /// The purpose, which selects the transfer rule.
+    /// The purpose, which selects the border.
     pub purpose: String,
     /// The name of the file in `folders.secrets` with the secret of the client that redeems grants in
     /// the other region.

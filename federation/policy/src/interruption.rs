@@ -33,8 +33,8 @@ impl Interruption {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::StoredLogins => "logins that the region keeps (`refresh_for`)",
-            Self::BorderCrossings => "users who go to other regions (`[[transfer]]`)",
-            Self::Arrivals => "users who come from other regions (`[[import]]`)",
+            Self::BorderCrossings => "users who go to other regions (`[[border]]`)",
+            Self::Arrivals => "users who come from other regions (`[[inbound_border]]`)",
             Self::ForeignIntrospection => "introspection in other regions (`introspect_in`)",
             Self::Calls => "calls for tokens that the region itself has issued (`calls`)",
         }
@@ -56,10 +56,10 @@ impl Interruption {
                 .map(|client| client.id.as_str())
                 .collect(),
             Self::BorderCrossings => clients
-                .filter(|client| !client.transfers.is_empty())
+                .filter(|client| !client.borders.is_empty())
                 .map(|client| client.id.as_str())
                 .collect(),
-            Self::Arrivals => policy.imports.keys().map(|region| region.as_str()).collect(),
+            Self::Arrivals => policy.inbound_borders.keys().map(|region| region.as_str()).collect(),
             Self::ForeignIntrospection => {
                 let read = policy
                     .resources

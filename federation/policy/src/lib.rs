@@ -24,7 +24,7 @@ pub mod machine;
 mod naming;
 pub mod operator;
 mod permit;
-pub mod provider_ids;
+pub mod provider_subjects;
 pub mod region_policy;
 pub mod remedies;
 pub mod residency;

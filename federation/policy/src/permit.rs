@@ -22,7 +22,7 @@ pub enum Topic {
     /// Requests that a client may make.
     Client,
     /// Users and data that the region accepts from another region.
-    Import,
+    InboundBorder,
     /// What authenticates a client or a node.
     Credential,
     /// Who may operate the node.

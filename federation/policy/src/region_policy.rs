@@ -27,10 +27,10 @@ use crate::{
     details::DetailTypes,
     federation::RegionGateway,
     flows::ClaimSources,
-    provider_ids::ProviderIds,
-    residency::{ClaimRule, ImportRule, TransferRule},
+    provider_subjects::ProviderSubjects,
+    residency::{BorderRule, ClaimRule, InboundBorder},
     subject::SubjectForm,
-    trust::Upstream,
+    trust::Provider,
     url::is_same_resource,
     values::ConfigValues,
 };
@@ -81,7 +81,7 @@ pub struct RegionPolicy {
     /// The numbers of all regions that have one, including this one.
     pub region_numbers: BTreeMap<RegionId, RegionNumber>,
     /// The global issuers, by exact `iss`.
-    pub upstreams: BTreeMap<String, Upstream>,
+    pub providers: BTreeMap<String, Provider>,
     /// The claim rules, in the order of the file.
     pub rules: Vec<ClaimRule>,
     /// The sources of each claim that these rules release, by its regional name.
@@ -91,10 +91,10 @@ pub struct RegionPolicy {
     pub field_sources: Arc<BTreeMap<String, Fingerprint>>,
     /// The conditions under which tokens are restricted or refused.
     pub conditions: Arc<Conditions>,
-    /// The transfer rules, by id.
-    pub transfers: BTreeMap<String, TransferRule>,
-    /// The import rules, by region. Users of regions without a rule are refused.
-    pub imports: BTreeMap<RegionId, ImportRule>,
+    /// The borders, by id.
+    pub borders: BTreeMap<String, BorderRule>,
+    /// The inbound borders, by region. Users of regions without a rule are refused.
+    pub inbound_borders: BTreeMap<RegionId, InboundBorder>,
     /// The services that accept this region's tokens, by id.
     pub resources: BTreeMap<String, Resource>,
     /// The registered clients.
@@ -195,7 +195,7 @@ pub struct Resource {
     /// The form of names in the tokens.
     pub subject: SubjectForm,
     /// The users whose ids at the provider the tokens contain, or `None` if they contain none.
-    pub provider_ids: Option<ProviderIds>,
+    pub provider_subjects: Option<ProviderSubjects>,
     /// True if a service account of that provider has its own id as `sub` too, and not a name with the
     /// prefix `client:`.
     pub keeps_service_subject: bool,
@@ -244,7 +244,7 @@ impl Resource {
 impl RegionPolicy {
     /// Returns this policy as `other` applies it while this region is out of service: with the same
     /// issuer, users, clients, services and rules, but at an address of the other region. There are no
-    /// transfers or imports, other regions cannot introspect the tokens, a stale view is not
+    /// borders or inbound borders, other regions cannot introspect the tokens, a stale view is not
     /// accepted, and clients get no refresh tokens.
     #[must_use]
     pub fn served_by(mut self, other: &Self) -> Self {
@@ -259,12 +259,12 @@ impl RegionPolicy {
         self.certificate_base = base.map(|base| stand_in_address(base, &self.region));
         self.stand_in_addresses.clear();
         // Borders are approved between the home region and a third one, and not with the stand-in.
-        self.imports.clear();
-        self.transfers.clear();
+        self.inbound_borders.clear();
+        self.borders.clear();
         // This region may be in service again, and only other regions know it.
         self.freshness.on_stale = OnStale::Refuse;
         for client in self.clients.values_mut() {
-            client.transfers.clear();
+            client.borders.clear();
             client.refresh_for = None;
         }
         for resource in self.resources.values_mut() {
@@ -313,18 +313,18 @@ impl RegionPolicy {
         all.filter(|(region, _)| self.region_issuers.contains_key(*region))
     }
 
-    /// Returns the import rule for the region with this number.
+    /// Returns the inbound border for the region with this number.
     #[must_use]
-    pub fn import_from(&self, region: RegionNumber) -> Option<&ImportRule> {
+    pub fn inbound_border_from(&self, region: RegionNumber) -> Option<&InboundBorder> {
         let (id, _) = self.region_numbers.iter().find(|(_, number)| **number == region)?;
-        self.imports.get(id)
+        self.inbound_borders.get(id)
     }
 
     /// Returns the issuer that the subjects of tokens with this `iss` belong to. It differs only for
     /// an alias.
     #[must_use]
     pub fn issuer_of_subjects<'a>(&'a self, iss: &'a str) -> &'a str {
-        self.upstreams.get(iss).map_or(iss, |upstream| &upstream.issuer)
+        self.providers.get(iss).map_or(iss, |provider| &provider.issuer)
     }
 
     /// Returns the longest lifetime of a token or a stored login that the region issues.
@@ -338,8 +338,8 @@ impl RegionPolicy {
 
     /// Returns the provider whose introspection endpoint checks opaque tokens, if there is one.
     #[must_use]
-    pub fn introspected_upstream(&self) -> Option<&Upstream> {
-        self.upstreams.values().find(|upstream| upstream.introspected)
+    pub fn introspected_provider(&self) -> Option<&Provider> {
+        self.providers.values().find(|provider| provider.introspected)
     }
 
     /// Returns the URL of the keys of a client or its attester, if they are published.
@@ -367,7 +367,7 @@ impl RegionPolicy {
     /// Returns whether identity assertions of any provider are accepted.
     #[must_use]
     pub fn takes_identity_assertions(&self) -> bool {
-        self.upstreams.values().any(|upstream| upstream.identity_assertions)
+        self.providers.values().any(|provider| provider.identity_assertions)
     }
 
     /// Returns whether any client may use the grant.

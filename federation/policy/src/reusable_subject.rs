@@ -7,7 +7,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::{claims::Pointer, trust::Upstream, user_api::directory_in_id};
+use crate::{claims::Pointer, trust::Provider, user_api::directory_in_id};
 
 /// Claims with a name of the user, which can change and be given to another person.
 pub(crate) const NAME_CLAIMS: [&str; 6] =
@@ -21,8 +21,8 @@ const CONSEQUENCE: &str = "a person who gets a former user's name also gets that
 /// Returns a warning if the subject in the `claims` of a person's token looks like a name. The warning
 /// has no value of the token. One token cannot show that a subject is never reused.
 #[must_use]
-pub fn warning(upstream: &Upstream, claims: &Map<String, Value>) -> Option<String> {
-    let mut locations = upstream.profile.subject.iter();
+pub fn warning(provider: &Provider, claims: &Map<String, Value>) -> Option<String> {
+    let mut locations = provider.profile.subject.iter();
     let (at, subject) = locations.find_map(|at| Some((at, at.select(claims)?.as_str()?)))?;
     if directory_in_id(subject).is_some() {
         return Some(of_keycloak());

@@ -1,7 +1,7 @@
 //! What one region sends to another: users across a border, tokens for introspection, and a copy
 //! of its configuration for a stand-in.
 //!
-//! Import rules contain terms, so the terms know no policy. [`agreement`](crate::agreement) derives
+//! Inbound borders contain terms, so the terms know no policy. [`agreement`](crate::agreement) derives
 //! them from one, and applies them to it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,18 +16,18 @@ use crate::content::Fingerprint;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Terms {
-    /// The transfers, by id.
-    pub transfers: BTreeMap<String, TransferTerms>,
+    /// The borders, by id.
+    pub borders: BTreeMap<String, BorderTerms>,
     /// The resources whose tokens the receiver may introspect, each with its scopes.
     pub introspection: BTreeMap<String, BTreeSet<String>>,
     /// What the receiver does as a stand-in.
     pub stand_in: Option<StandInTerms>,
 }
 
-/// The part of a `[[transfer]]` that both ends approve.
+/// The part of a `[[border]]` that both ends approve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct TransferTerms {
+pub struct BorderTerms {
     /// Maps the id of a client at home to its id at the receiver.
     pub clients: BTreeMap<String, String>,
     /// The purposes.
@@ -38,7 +38,7 @@ pub struct TransferTerms {
     pub scopes: BTreeSet<String>,
     /// The lifetime of the receiver's tokens, in seconds.
     pub ttl: u32,
-    /// The end of the transfer.
+    /// The end of the border.
     pub expires: UnixTime,
     /// The code of the legal basis.
     pub legal_basis: String,
@@ -91,7 +91,7 @@ pub struct StandInTerms {
     /// The algorithms of tokens: the default of the home region, and those that its resources name.
     pub algorithms: BTreeSet<String>,
     /// The resources whose tokens have the provider's ids of users.
-    pub provider_ids: BTreeSet<String>,
+    pub provider_subjects: BTreeSet<String>,
     /// True if clients authenticate with certificates.
     pub certificate_clients: bool,
     /// The time in seconds for which the home region must be lost before the stand-in takes over without
@@ -111,7 +111,7 @@ impl Terms {
     /// Returns whether users or tokens cross the border, which needs a key.
     #[must_use]
     pub fn has_border(&self) -> bool {
-        !self.transfers.is_empty() || !self.introspection.is_empty()
+        !self.borders.is_empty() || !self.introspection.is_empty()
     }
 
     /// Returns the end of the stand-in's last day, if there is a stand-in that has one.
@@ -135,15 +135,15 @@ impl Terms {
     /// Returns what both permit.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Self {
-        let transfer = |(id, own): (&String, &TransferTerms)| {
-            Some((id.clone(), own.intersect(other.transfers.get(id)?)?))
+        let border = |(id, own): (&String, &BorderTerms)| {
+            Some((id.clone(), own.intersect(other.borders.get(id)?)?))
         };
         let resource = |(id, own): (&String, &BTreeSet<String>)| {
             Some((id.clone(), own & other.introspection.get(id)?))
         };
         let stand_in = self.stand_in.as_ref().zip(other.stand_in.as_ref());
         Self {
-            transfers: self.transfers.iter().filter_map(transfer).collect(),
+            borders: self.borders.iter().filter_map(border).collect(),
             introspection: self.introspection.iter().filter_map(resource).collect(),
             stand_in: stand_in.and_then(|(own, other)| own.intersect(other)),
         }
@@ -156,7 +156,7 @@ impl Terms {
     }
 }
 
-impl TransferTerms {
+impl BorderTerms {
     /// Returns what both permit, or `None` if they have no purpose, legal basis or class of login in
     /// common.
     fn intersect(&self, other: &Self) -> Option<Self> {
@@ -254,7 +254,7 @@ impl StandInTerms {
             providers: &self.providers & &other.providers,
             hosts: &self.hosts & &other.hosts,
             classes: &self.classes & &other.classes,
-            provider_ids: &self.provider_ids & &other.provider_ids,
+            provider_subjects: &self.provider_subjects & &other.provider_subjects,
             algorithms: &self.algorithms & &other.algorithms,
             certificate_clients: self.certificate_clients && other.certificate_clients,
             // A longer time permits fewer failovers.

@@ -25,10 +25,10 @@ use crate::{
     user_api::UserApi,
 };
 
-/// An exact issuer whose tokens a region accepts. An `[[upstream]]` becomes one `Upstream` for
+/// An exact issuer whose tokens a region accepts. A `[[provider]]` becomes one `Provider` for
 /// each tenant and alias.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Upstream {
+pub struct Provider {
     /// The name in rules and records.
     pub name: String,
     /// The exact `iss`, compared byte for byte: `issuer`, or one of `aliases`. It selects the keys.
@@ -40,7 +40,7 @@ pub struct Upstream {
     pub declared_issuer: String,
     /// The other values of `iss` for the same subjects.
     pub aliases: Vec<String>,
-    /// The tenant, if the upstream has several.
+    /// The tenant, if the provider has several.
     pub tenant: Option<String>,
     /// The accepted signature algorithms.
     pub algorithms: Vec<VerifiableAlgorithm>,
@@ -109,7 +109,7 @@ pub struct Transmitter {
     pub silence_max: Ttl,
     /// The rate at which a node accepts its tokens.
     pub rate: crate::client::Rate,
-    /// True if the regions of [`Upstream::forward_logouts`] get its tokens too.
+    /// True if the regions of [`Provider::forward_logouts`] get its tokens too.
     pub forward: bool,
 }
 
@@ -133,7 +133,7 @@ pub struct AssertionRules {
     pub age_max: Ttl,
 }
 
-impl Upstream {
+impl Provider {
     /// Returns whether this is the issuer or one of its aliases.
     #[must_use]
     pub fn is_named(&self, issuer: &str) -> bool {
@@ -223,7 +223,7 @@ pub enum Ambiguity<'p> {
     /// The token has marks of both.
     #[error(
         "the token has a mark of a service ({service}) and one of a person ({person}); in the \
-         `[[upstream]]`, set `profile.service` to marks that no person has, or `profile.person` to \
+         `[[provider]]`, set `profile.service` to marks that no person has, or `profile.person` to \
          marks that no service has"
     )]
     Both {
@@ -240,7 +240,7 @@ pub enum Ambiguity<'p> {
     OtherService(&'p Marker),
     /// The token has marks of neither.
     #[error(
-        "the token has a mark neither of a person nor of a service; in the `[[upstream]]`, set \
+        "the token has a mark neither of a person nor of a service; in the `[[provider]]`, set \
          `profile.person` to marks that only people have, or `profile.service` to marks that only \
          services have"
     )]
@@ -441,7 +441,7 @@ impl fmt::Display for Marker {
     }
 }
 
-/// The home regions of an upstream's users and services.
+/// The home regions of a provider's users and services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeRegion {
     /// The home region of users.
@@ -453,7 +453,7 @@ pub struct HomeRegion {
 /// The home region of users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserHome {
-    /// All users of the upstream have the same home region.
+    /// All users of the provider have the same home region.
     Fixed(RegionId),
     /// The first claim that is not absent determines the home region. A value that is not listed is
     /// refused.
@@ -463,7 +463,7 @@ pub enum UserHome {
         /// The home region of users without any of the claims, or `None` if they are refused.
         missing: Option<RegionId>,
     },
-    /// No region has users of the upstream.
+    /// No region has users of the provider.
     Nowhere,
 }
 

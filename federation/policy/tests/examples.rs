@@ -71,13 +71,13 @@ fn example_fails_over_within_its_jurisdiction() {
 }
 
 #[test]
-fn an_upstream_with_tenants_becomes_exact_issuers() {
+fn a_provider_with_tenants_becomes_exact_issuers() {
     let text = include_str!("../../../region-configs/us-east.toml");
     let policy = compiled("us-east.toml", text).unwrap().policy;
     let issuer = "https://login.microsoftonline.com/3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59/v2.0";
-    let upstream = policy.upstreams.get(issuer).unwrap();
-    assert_eq!(upstream.name, "us-staff");
-    assert_eq!(upstream.tenant.as_deref(), Some("3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59"));
+    let provider = policy.providers.get(issuer).unwrap();
+    assert_eq!(provider.name, "us-staff");
+    assert_eq!(provider.tenant.as_deref(), Some("3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59"));
 }
 
 #[test]

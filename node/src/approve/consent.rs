@@ -15,23 +15,23 @@ use crate::editor::Edit;
 pub(super) fn edit(text: &str, home: &RegionId, terms: &Terms) -> Result<Option<Edit>, TomlError> {
     let mut document = text.parse::<DocumentMut>()?;
     let mut lines = String::new();
-    let transfers = || terms.transfers.values();
+    let borders = || terms.borders.values();
     if terms.has_border() {
-        let scopes = transfers()
-            .flat_map(|transfer| &transfer.scopes)
+        let scopes = borders()
+            .flat_map(|border| &border.scopes)
             .chain(terms.introspection.values().flatten());
         let lists = [
-            ("purposes", transfers().flat_map(|transfer| &transfer.purposes).collect()),
-            ("claims", transfers().flat_map(|transfer| transfer.claims.names()).collect()),
+            ("purposes", borders().flat_map(|border| &border.purposes).collect()),
+            ("claims", borders().flat_map(|border| border.claims.names()).collect()),
             ("scopes", scopes.collect()),
         ];
-        lines += &extend(&mut document, "import", ("from", home.as_str()), &lists);
+        lines += &extend(&mut document, "inbound_border", ("from", home.as_str()), &lists);
     }
     if terms.stand_in.is_some() {
         lines += &extend(&mut document, "stand_in", ("region", home.as_str()), &[]);
     }
     let grant = "jwt-bearer".to_owned();
-    for client in transfers().flat_map(|transfer| transfer.clients.values()) {
+    for client in borders().flat_map(|border| border.clients.values()) {
         // Another region's proposal creates no client.
         if find(&mut document, "client", ("id", client)).is_some() {
             lines +=
@@ -110,19 +110,21 @@ mod tests {
     #[test]
     fn the_file_gains_what_it_lacks_and_keeps_the_rest() {
         let source = json!({"from": "/roles", "action": "keep", "definition": "0".repeat(64)});
-        let transfer = json!({
+        let border = json!({
             "clients": {"gateway": "ours", "other": "unknown"}, "purposes": ["support"],
             "claims": {"https://login.example": {"roles": [source]}},
             "scopes": [], "ttl": 300, "expires": 1, "legal_basis": "contract",
         });
         let stand_in = json!({"algorithms": ["RS256"]});
-        let terms = json!({"transfers": {"t": transfer}, "introspection": {"r": ["read"]}, "stand_in": stand_in});
+        let terms = json!({"borders": {"t": border}, "introspection": {"r": ["read"]}, "stand_in": stand_in});
         let terms: Terms = serde_json::from_value(terms).unwrap();
         let home = RegionId::new("eu").unwrap();
         let client = "[[client]] # kept\nid = \"ours\"\ngrants = [\"token-exchange\"]\n";
-        for before in
-            ["", "import = [{ from = \"eu\", purposes = [\"audit\"] }]\n", "import = []\n"]
-        {
+        for before in [
+            "",
+            "inbound_border = [{ from = \"eu\", purposes = [\"audit\"] }]\n",
+            "inbound_border = []\n",
+        ] {
             let Edit { text, lines, .. } =
                 edit(&format!("{before}{client}"), &home, &terms).unwrap().unwrap();
             for part in [

@@ -49,7 +49,7 @@ This region also approves how long another one keeps records of its users, and w
 streams get them. The sender of a border approves each stand-in of the receiver, because its
 tokens reach that one in a failover. What would break a `[[never]]` of this region can only be rejected.
 
-For a border or a stand-in, it adds `[[import]]` or `[[stand_in]]` to the revision in force, and to
+For a border or a stand-in, it adds `[[inbound_border]]` or `[[stand_in]]` to the revision in force, and to
 the region file if that equals the revision. Keys and the stand-in's copy then arrive by themselves.
 To withdraw such an approval, remove its table and apply the file. What a first start or `run --watch`
 has put in force needs this command in the region of the file too. A proposal ends after 7 days.
@@ -419,7 +419,7 @@ fn consent_edit(
     region: &RegionId,
     terms: &Terms,
 ) -> Result<Option<Edit>, CliError> {
-    let clients = terms.transfers.values().flat_map(|transfer| transfer.clients.values());
+    let clients = terms.borders.values().flat_map(|border| border.clients.values());
     let known = &configured.compiled.policy.clients;
     for client in clients.filter(|id| !known.contains_key(&ClientId::new(id))) {
         warn(&format!("this region has no client {client:?}: add it with the grant `jwt-bearer`"));

@@ -24,7 +24,7 @@ const SHOWN_MAX: u64 = 10_000;
 const MEMBERS: [&str; 29] = [
     "client",
     "operator",
-    "upstream",
+    "provider",
     "action",
     "drill",
     "kind",

@@ -238,7 +238,7 @@ pub(crate) fn check_on_node(sources: &Sources) -> Result<Vec<Diagnostic>, CliErr
 }
 
 /// Checks what depends on the machine and the date: the files that the configuration names, and the ends
-/// of transfers. Returns the files that this user cannot read, if
+/// of borders. Returns the files that this user cannot read, if
 /// this need not be the machine of the node. `on_node` also checks the key store and the database.
 fn check_named_files(
     sources: &Sources,
@@ -262,7 +262,7 @@ fn check_named_files(
     let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
     let found = errors.iter().map(|fault| error(fault.key, &fault.value, fault.message.clone()));
     findings.extend(locate(&sources.region, &configured.content.files, found.collect()));
-    let expiring = configured.compiled.policy.transfers.values().filter_map(|rule| {
+    let expiring = configured.compiled.policy.borders.values().filter_map(|rule| {
         let message = rule.expiry_warning(now)?;
         Some(ValueFinding { severity: Severity::Warning, ..error("id", &rule.id, message) })
     });
@@ -324,7 +324,7 @@ fn finding(diagnostic: &Diagnostic) -> Finding<'_> {
 }
 
 fn names_regions(CompiledConfig { policy, homes, .. }: &CompiledConfig) -> bool {
-    !Terms::receivers(policy).is_empty() || !policy.imports.is_empty() || !homes.is_empty()
+    !Terms::receivers(policy).is_empty() || !policy.inbound_borders.is_empty() || !homes.is_empty()
 }
 
 fn summary(compiled: &CompiledConfig) -> String {
@@ -333,15 +333,15 @@ fn summary(compiled: &CompiledConfig) -> String {
         "ok: region `{}` of federation `{}`: {}, {}, {}, {}",
         policy.region,
         compiled.federation.name,
-        count_with_noun(policy.upstreams.len(), "upstream issuer"),
+        count_with_noun(policy.providers.len(), "provider issuer"),
         count_with_noun(policy.rules.len(), "claim rule"),
         count_with_noun(policy.resources.len(), "resource"),
         count_with_noun(policy.clients.len(), "client"),
     );
     let others = [
         (policy.conditions.policies().len(), "condition"),
-        (policy.transfers.len(), "transfer"),
-        (policy.imports.len(), "import"),
+        (policy.borders.len(), "border"),
+        (policy.inbound_borders.len(), "inbound border"),
         (compiled.guarantees.len(), "guarantee"),
     ];
     for (number, noun) in others.into_iter().filter(|(number, _)| *number > 0) {

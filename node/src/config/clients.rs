@@ -58,8 +58,8 @@ pub(crate) struct AddClient {
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Its id at the global provider, if that is another one. Can be repeated.
-    #[arg(long = "upstream-id", value_name = "ID")]
-    upstream_ids: Vec<String>,
+    #[arg(long = "provider-id", value_name = "ID")]
+    provider_ids: Vec<String>,
     /// The URL of its public keys, or their file, relative to the region file.
     #[arg(long, value_name = "FILE_OR_URL")]
     jwks: Option<String>,
@@ -197,7 +197,7 @@ impl AddClient {
         let lists = [
             ("resources", Array::from_iter(resources)),
             ("scopes", Array::from_iter(&self.scopes)),
-            ("upstream_ids", Array::from_iter(&self.upstream_ids)),
+            ("provider_ids", Array::from_iter(&self.provider_ids)),
         ];
         table.extend(
             lists

@@ -47,7 +47,7 @@ A failover key belongs to the stand-in, which creates another one within seconds
 key signs for may revoke it too, and needs neither a second region nor --region.
 
 Other regions may have issued tokens for border grants that the key signed. These tokens stay
-valid. To end them, use `exequatur revoke transfer`.
+valid. To end them, use `exequatur revoke border`.
 
 Example:
   exequatur keys revoke gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM --reason \"backup lost\" --config region.toml")]

@@ -75,8 +75,8 @@ impl CopyStore {
         }
         let cluster = &settings.cluster;
         lines.push_str(&format!(
-            "\n[cluster]\ndirectory = \"{}\"\nanchor    = \"{}\"\n",
-            cluster.directory, cluster.anchor
+            "\n[cluster]\ndirectory = \"{}\"\nrollback_guard = \"{}\"\n",
+            cluster.directory, cluster.rollback_guard
         ));
         lines
     }

@@ -2,7 +2,7 @@
 //! may not expect them.
 
 use exequatur_membership::{LoadedConfig, resolve};
-use exequatur_policy::config::{ArchiveTarget, KeyProvider, StoreEngine, StreamTarget};
+use exequatur_policy::config::{ArchiveTarget, KeyStoreSettings, StoreEngine, StreamTarget};
 
 /// What the plan of a rehearsal says of the places that the real region writes to.
 const NOT_IN_REHEARSAL: &str =
@@ -32,13 +32,15 @@ fn storage(configured: &LoadedConfig) -> [String; 2] {
         StoreEngine::Postgres(url) => format!("`{url}`"),
         StoreEngine::Sqlite(file) => path(configured, file),
     };
-    let keys = match &settings.keys.provider {
-        KeyProvider::AwsKms(kms) => {
+    let keys = match &settings.keys.store {
+        KeyStoreSettings::AwsKms(kms) => {
             format!("`alias/{}` in AWS KMS, {}", kms.alias_prefix, kms.region)
         }
-        KeyProvider::Pkcs11 { module, .. } => format!("the HSM of {}", path(configured, module)),
-        KeyProvider::Software { file, .. } => path(configured, file),
-        KeyProvider::Transit(transit) => {
+        KeyStoreSettings::Pkcs11 { module, .. } => {
+            format!("the HSM of {}", path(configured, module))
+        }
+        KeyStoreSettings::Software { file, .. } => path(configured, file),
+        KeyStoreSettings::Transit(transit) => {
             format!("the mount `{}` at {}", transit.mount, transit.addresses.join(", "))
         }
     };
@@ -74,19 +76,19 @@ fn servers(configured: &LoadedConfig) -> Vec<String> {
             places.push(format!("the nodes of the region {name}"));
         }
     }
-    for (issuer, upstream) in &compiled.policy.upstreams {
+    for (issuer, provider) in &compiled.policy.providers {
         // A provider is listed under each of its aliases too.
-        if *issuer != upstream.issuer {
+        if *issuer != provider.issuer {
             continue;
         }
-        let fetch = compiled.settings.upstreams.get(issuer);
+        let fetch = compiled.settings.providers.get(issuer);
         if fetch.is_some_and(|fetch| fetch.introspection.is_some()) {
             places.push(format!("the introspection endpoint of {issuer}"));
         }
-        if upstream.user_api.is_some() {
+        if provider.user_api.is_some() {
             places.push(format!("the user API of {issuer}"));
         }
-        let forwarded = upstream.forward_logouts.keys();
+        let forwarded = provider.forward_logouts.keys();
         places.extend(forwarded.map(|region| format!("{region}, with the logouts of {issuer}")));
     }
     places

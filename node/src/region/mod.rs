@@ -2,10 +2,10 @@
 //! borders.
 
 mod failover;
+mod flows;
 mod invite;
 mod move_votes;
 mod remove;
-mod transfers;
 
 use clap::Subcommand;
 
@@ -32,7 +32,7 @@ pub(super) enum Region {
     /// Let the other one of two regions decide.
     MoveVotes(move_votes::MoveVotes),
     /// List the guarantees and all that can leave the region, for a privacy officer.
-    Transfers(transfers::Transfers),
+    Flows(flows::Flows),
 }
 
 impl Region {
@@ -43,7 +43,7 @@ impl Region {
             Self::MoveVotes(votes) => votes.run(output),
             Self::Remove(remove) => remove.run(output),
             Self::Return(back) => back.run(output),
-            Self::Transfers(transfers) => transfers.run(output),
+            Self::Flows(flows) => flows.run(output),
         }
     }
 }

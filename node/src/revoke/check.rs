@@ -28,7 +28,7 @@ Exit codes: 0 not blocked in this region, 4 blocked. Every other code is no answ
 node cannot be reached or its view of revocations is stale, 3 refused.
 
 Examples:
-  exequatur revoke check --upstream global --from person.txt
+  exequatur revoke check --provider global --from person.txt
   exequatur revoke check --pseudonym --from sub.txt")]
 pub(crate) struct Check {
     #[command(flatten)]
@@ -101,14 +101,14 @@ fn write_record(
     record: &BlockRecord,
     since: Option<&str>,
 ) -> io::Result<()> {
-    let BlockRecord { receipt, operator, reason, upstream, signal } = record;
+    let BlockRecord { receipt, operator, reason, provider, signal } = record;
     let time = |words: &str| since.map(|since| format!("{words} {since}")).unwrap_or_default();
     if let Some(operator) = operator {
         writeln!(out, "  by the operator {operator}{}", time(", last at"))?;
         writeln!(out, "  reason: {}", reason.as_deref().unwrap_or("none was given"))?;
     }
-    if let Some((upstream, signal)) = upstream.as_ref().zip(signal.as_ref()) {
-        writeln!(out, "  by the provider `{upstream}`, with `{signal}`{}", time(" of"))?;
+    if let Some((provider, signal)) = provider.as_ref().zip(signal.as_ref()) {
+        writeln!(out, "  by the provider `{provider}`, with `{signal}`{}", time(" of"))?;
     }
     writeln!(out, "  receipt: {receipt}")
 }

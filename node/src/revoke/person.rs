@@ -19,9 +19,9 @@ use crate::{CliError, Exit, Output, connection::Connection};
 /// A user or service, by the id at a provider or by a service's `sub`.
 #[derive(Debug, Args)]
 pub(super) struct PersonArguments {
-    /// Name of the `[[upstream]]`.
+    /// Name of the `[[provider]]`.
     #[arg(long, value_name = "NAME", required_unless_present = "pseudonym")]
-    upstream: Option<String>,
+    provider: Option<String>,
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
@@ -29,7 +29,7 @@ pub(super) struct PersonArguments {
     #[arg(long)]
     service: bool,
     /// The file has the `sub` of a token of this region, as a service has logged it.
-    #[arg(long, conflicts_with_all = ["upstream", "tenant", "service", "home"])]
+    #[arg(long, conflicts_with_all = ["provider", "tenant", "service", "home"])]
     pseudonym: bool,
     /// File with the id at the provider or with the pseudonym, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
@@ -45,12 +45,12 @@ impl PersonArguments {
         command: &str,
         changes_block: bool,
     ) -> Result<NamedSubject, CliError> {
-        let (Some(upstream), false) = (&self.upstream, self.pseudonym) else {
+        let (Some(provider), false) = (&self.provider, self.pseudonym) else {
             return link(output, node, &self.from, command, changes_block)
                 .map(NamedSubject::Pseudonym);
         };
         Ok(NamedSubject::Id(BlockedSubject {
-            upstream: upstream.clone(),
+            provider: provider.clone(),
             tenant: self.tenant.clone(),
             value: personal_value(&self.from)?,
             service: self.service,
@@ -130,7 +130,7 @@ fn with_way_out(error: CliError) -> CliError {
     }
     let text = format_args!(
         "{error}\nonly the database links a pseudonym to a person. `exequatur revoke subject` works \
-         without it, with --upstream and the id at the provider"
+         without it, with --provider and the id at the provider"
     );
     CliError::new(Exit::Remote, text)
 }

@@ -9,7 +9,7 @@ use crate::{CliError, Output, connection::Connection, output::count_with_noun};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Lists blocked clients, users and services, and suspended transfer rules, of this region and of those
+Lists blocked clients, users and services, and suspended borders, of this region and of those
 that it stands in for. Users and services have no names here: the ledger has only digests of their
 ids, one for each version of the digest key. Cut-offs are not listed, because they prevent no token.
 
@@ -24,7 +24,7 @@ impl Show {
         let found: Blocks = self.connection.send(&ListBlocks {})?;
         output.result(&found, |out| {
             for Block { region, kind, name, until } in &found.blocks {
-                let verb = if kind == "transfer" { "suspended" } else { "blocked" };
+                let verb = if kind == "border" { "suspended" } else { "blocked" };
                 let target = match name {
                     Some(name) => format!("{kind} `{name}`"),
                     None if kind == "subject" => "a user or service".to_owned(),

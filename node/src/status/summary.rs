@@ -99,18 +99,18 @@ pub(super) fn write(
     let role = |home: Option<&str>| {
         home.map(|home| format!("as a stand-in for `{home}`: ")).unwrap_or_default()
     };
-    for LogoutClientOverview { upstream, client, home, last_heard } in &overview.logout_clients {
+    for LogoutClientOverview { provider, client, home, last_heard } in &overview.logout_clients {
         let line = format!(
-            "{}logouts of `{upstream}` at the client `{client}`: {}",
+            "{}logouts of `{provider}` at the client `{client}`: {}",
             role(home.as_deref()),
             heard(*last_heard)
         );
         // The names may come from the file of another region.
         writeln!(out, "{}", printable(&line))?;
     }
-    for TransmitterOverview { upstream, issuer, home, last_heard } in &overview.transmitters {
+    for TransmitterOverview { provider, issuer, home, last_heard } in &overview.transmitters {
         let line = format!(
-            "{}security events of `{upstream}` from {issuer}: {}",
+            "{}security events of `{provider}` from {issuer}: {}",
             role(home.as_deref()),
             heard(*last_heard)
         );

@@ -34,9 +34,9 @@ pub(crate) struct Map {
     /// The service: `id` or `audience` of its `[[resource]]`.
     #[arg(long, value_name = "RESOURCE")]
     resource: String,
-    /// Name of the `[[upstream]]` that has given out the ids.
+    /// Name of the `[[provider]]` that has given out the ids.
     #[arg(long, value_name = "NAME")]
-    upstream: String,
+    provider: String,
     /// Tenant at the provider, if it has several. The default is `tenant` of the resource.
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
@@ -52,7 +52,7 @@ pub(crate) struct Map {
 
 /// The text below the options in the command's help.
 pub(super) const HELP: &str = "\
-Each line is the value of the claim that `subject` of the `[[upstream]]` names, in UTF-8, without
+Each line is the value of the claim that `subject` of the `[[provider]]` names, in UTF-8, without
 quotes and without a header. The node cannot tell whether it belongs to a user. Run the command in the
 users' home region: a stand-in issues the same pseudonyms, but converts only the ids of its own users.
 
@@ -68,7 +68,7 @@ Exit codes: 0 written, 1 error here or in the input, 2 the node cannot be reache
 3 refused.
 
 Examples:
-  exequatur subject map --resource orders --upstream global --from ids.txt --out pseudonyms.csv";
+  exequatur subject map --resource orders --provider global --from ids.txt --out pseudonyms.csv";
 
 /// What a complete table contains.
 #[derive(Debug, Serialize)]
@@ -76,7 +76,7 @@ struct Summary {
     ids: usize,
     #[serde(flatten)]
     basis: PseudonymBasis,
-    keeps_provider_ids: bool,
+    keeps_provider_subjects: bool,
 }
 
 /// The reason why a table is incomplete.
@@ -153,7 +153,7 @@ impl Map {
     fn ask(&self, ids: &[PersonalText]) -> Result<MappedSubjects, CliError> {
         self.node.send(&MapSubjects {
             resource: self.resource.clone(),
-            upstream: self.upstream.clone(),
+            provider: self.provider.clone(),
             tenant: self.tenant.clone(),
             ids: ids.to_vec(),
         })
@@ -167,7 +167,7 @@ impl Summary {
         writeln!(out, "wrote `{}`, ids: {}", file.display(), self.ids)?;
         writeln!(out, "  from  {issuer}{tenant}")?;
         writeln!(out, "  to    {resource}, sector `{sector}` of {region}")?;
-        if self.keeps_provider_ids {
+        if self.keeps_provider_subjects {
             writeln!(
                 out,
                 "The service's tokens still have the provider's id as `sub`. They get these pseudonyms \
@@ -194,7 +194,7 @@ fn convert(
         if ids.is_empty() {
             break;
         }
-        let MappedSubjects { basis, keeps_provider_ids, pseudonyms } =
+        let MappedSubjects { basis, keeps_provider_subjects, pseudonyms } =
             ask(&ids).map_err(Fault::Other)?;
         let done = summary.as_ref().map_or(0, |earlier| earlier.ids);
         if summary.as_ref().is_some_and(|earlier| earlier.basis != basis) {
@@ -215,7 +215,7 @@ fn convert(
         for (id, pseudonym) in ids.iter().zip(&pseudonyms) {
             table.write_record([id.expose(), pseudonym.as_str()]).map_err(unwritten)?;
         }
-        summary = Some(Summary { ids: done + ids.len(), basis, keeps_provider_ids });
+        summary = Some(Summary { ids: done + ids.len(), basis, keeps_provider_subjects });
     }
     table.flush().map_err(Fault::Write)?;
     // An export that has failed leaves an empty file.
@@ -326,7 +326,7 @@ mod tests {
             sample: "0".to_owned(),
         };
         let pseudonyms = ids.iter().map(|id| id.expose().len().to_string()).collect();
-        MappedSubjects { basis, keeps_provider_ids: false, pseudonyms }
+        MappedSubjects { basis, keeps_provider_subjects: false, pseudonyms }
     }
 
     fn table(input: &[u8]) -> Result<String, String> {
@@ -370,7 +370,7 @@ mod tests {
             let summary = convert(input.as_bytes(), io::sink(), |ids| {
                 let request = MapSubjects {
                     resource: "orders".to_owned(),
-                    upstream: "global".to_owned(),
+                    provider: "global".to_owned(),
                     tenant: None,
                     ids: ids.to_vec(),
                 };

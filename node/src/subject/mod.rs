@@ -23,11 +23,11 @@ Run `report` and `erase` in the person's home region, and in each former one: an
 the person only as a guest. Both ask all other regions, which get a pseudonym, never the id. Each
 region records the request, without the person.
 
-The file has the value of the claim that `subject` of the `[[upstream]]` names, as for `exequatur
+The file has the value of the claim that `subject` of the `[[provider]]` names, as for `exequatur
 revoke subject`, or with `--pseudonym` the `sub` that a service got. An e-mail address or a name
 matches no person.
 
-The search covers every issuer that the upstream has had, also after its removal. It compares each
+The search covers every issuer that the provider has had, also after its removal. It compares each
 personal part with the digest in its record, but no record with the log's anchor. So a writer of the
 database can hide or change records: run `exequatur audit verify` in each region too.
 
@@ -38,9 +38,9 @@ kept records, or the erasure is not in the ledger yet. A report only notes a reg
 answered, if no agreement with it is known and nothing else points to it.
 
 Examples:
-  exequatur subject report --upstream global --from person.txt
+  exequatur subject report --provider global --from person.txt
   exequatur subject report --pseudonym --from sub.txt
-  exequatur subject erase --upstream global --from person.txt")]
+  exequatur subject erase --provider global --from person.txt")]
 pub(super) enum Subject {
     /// Write a copy of a person's data, for that person to read.
     Report(Person),
@@ -53,10 +53,10 @@ pub(super) enum Subject {
 
 #[derive(Debug, Args)]
 pub(super) struct Person {
-    /// Name of the `[[upstream]]`.
+    /// Name of the `[[provider]]`.
     #[arg(long, value_name = "NAME", required_unless_present_any = ["issuers", "pseudonym"])]
-    upstream: Option<String>,
-    /// Search under this issuer too, such as that of a provider which the upstream has replaced. The id
+    provider: Option<String>,
+    /// Search under this issuer too, such as that of a provider which this one has replaced. The id
     /// must belong to the same person there. Can be repeated.
     #[arg(long = "issuer", value_name = "ISSUER")]
     issuers: Vec<String>,
@@ -67,7 +67,7 @@ pub(super) struct Person {
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
     /// The file has the `sub` that a service got. A record must still link it to the person.
-    #[arg(long, conflicts_with_all = ["upstream", "tenant"])]
+    #[arg(long, conflicts_with_all = ["provider", "tenant"])]
     pseudonym: bool,
     /// Count a report as incomplete without the answer of these regions, even if no agreement with them
     /// is known. All regions are asked in any case.

@@ -78,10 +78,10 @@ impl Search {
             return Ok(Self { client, id: found.value, scope, processing, guest_of: found.home });
         }
         let scope =
-            history.scope(person.upstream.as_deref(), person.tenant.as_deref(), &person.issuers);
+            history.scope(person.provider.as_deref(), person.tenant.as_deref(), &person.issuers);
         if scope.issuers.is_empty() {
-            let text = "the region has no such upstream or tenant, and no revision that can be read had \
-                one: `[[upstream]]` of the region file lists them. For a lost revision, use --issuer";
+            let text = "the region has no such provider or tenant, and no revision that can be read had \
+                one: `[[provider]]` of the region file lists them. For a lost revision, use --issuer";
             return Err(CliError::new(Exit::Refused, text));
         }
         Ok(Self { client, id: given, scope, processing, guest_of: None })

@@ -18,7 +18,7 @@ fn valid_configuration_is_summarised() {
     let text = region.run(&["config", "check"]).done();
     assert_eq!(
         text,
-        "ok: region `eu-central` of federation `test`: 1 upstream issuer, 3 claim rules, \
+        "ok: region `eu-central` of federation `test`: 1 provider issuer, 3 claim rules, \
          1 resource, 1 client\n"
     );
     let answer = region.run(&["config", "check", "--output", "json"]);
@@ -33,7 +33,7 @@ fn valid_configuration_is_summarised() {
 fn every_error_is_shown_with_its_place_and_a_hint() {
     let broken = REGION
         .replace("plain_http = true", "plain_htpt = true")
-        .replace("provider = \"software\"", "provider = \"softwear\"")
+        .replace("store = \"software\"", "store = \"softwear\"")
         .replace("grants       = [\"token-exchange\"]", "grants       = \"all\"");
     let region = Region::with(&broken);
 
@@ -43,7 +43,7 @@ fn every_error_is_shown_with_its_place_and_a_hint() {
     for part in [
         "--> DIR/region.toml:10:1 (listen.plain_htpt)",
         "= hint: did you mean `plain_http`?",
-        "--> DIR/region.toml:13:12 (keys.provider)",
+        "--> DIR/region.toml:13:12 (keys.store)",
         "= hint: did you mean `software`?",
         "(client[0].grants)",
     ] {
@@ -55,6 +55,24 @@ fn every_error_is_shown_with_its_place_and_a_hint() {
     assert_eq!(json["errors"][1]["line"], 10);
     assert_eq!(json["errors"][1]["key"], "listen.plain_htpt");
     assert_eq!(json["policy_sha256"], serde_json::Value::Null);
+}
+
+#[test]
+fn the_error_for_a_former_key_lists_the_present_one() {
+    let appended = |table: &str| format!("{REGION}\n{table}\n");
+    for (file, former, present) in [
+        (appended("[[transfer]]"), "transfer", "border"),
+        (appended("[[import]]"), "import", "inbound_border"),
+        (REGION.replace("[[provider]]", "[[upstream]]"), "upstream", "provider"),
+        (REGION.replace("store = \"software\"", "provider = \"software\""), "provider", "store"),
+        (appended("[[client.route]]\nswap = true"), "swap", "exchange"),
+        (appended("[cluster]\nanchor = 'guard'"), "anchor", "rollback_guard"),
+    ] {
+        let shown = Region::with(&file).run(&["config", "check"]).out;
+        let (_, rest) = shown.split_once(&format!("unknown key `{former}`")).expect(&shown);
+        let hint = rest.lines().find(|line| line.contains("= hint: ")).expect(&shown);
+        assert!(hint.contains(&format!("`{present}`")), "{shown}");
+    }
 }
 
 #[test]
@@ -132,7 +150,7 @@ fn keys_and_secrets_that_the_node_would_refuse_are_errors_on_its_machine() {
     };
     let keys = fs::read(region.path("keys.sealed")).unwrap();
     region.file("region.toml", &format!("{REGION}{SERVICE_WITH_RSA}"));
-    refused(["the key store has no RS256 key", "(keys.provider)"]);
+    refused(["the key store has no RS256 key", "(keys.store)"]);
     assert_eq!(fs::read(region.path("keys.sealed")).unwrap(), keys, "the check creates no key");
 
     region.file("region.toml", &REGION.replacen(preset, introspection, 1));
@@ -144,7 +162,7 @@ fn keys_and_secrets_that_the_node_would_refuse_are_errors_on_its_machine() {
     fs::remove_file(region.path("passphrase")).unwrap();
     let passphrase = region.file("passphrase", &"x".repeat(43));
     fs::set_permissions(passphrase, fs::Permissions::from_mode(0o600)).unwrap();
-    refused(["passphrase", "(keys.provider)"]);
+    refused(["passphrase", "(keys.store)"]);
 }
 
 #[test]
@@ -190,7 +208,7 @@ fn missing_file_error_names_the_remedy() {
 #[test]
 fn the_examples_pass_and_their_borders_are_counted() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../region-configs");
-    let borders = ["3 clients, 1 transfer", "0 clients", "3 clients, 1 import", "client"];
+    let borders = ["3 clients, 1 border", "0 clients", "3 clients, 1 inbound border", "client"];
     for (name, end) in ["eu-central", "eu-west", "us-east", "ap-southeast"].into_iter().zip(borders)
     {
         let file = examples.join(format!("{name}.toml"));
@@ -254,7 +272,7 @@ fn a_key_is_explained() {
 fn without_a_key_every_key_is_listed() {
     let text = exequatur(["config", "explain"]).done();
     assert!(text.starts_with("region "), "{text}");
-    for key in ["\nclient[].auth.subject ", "\nupstream[].home_region.services "] {
+    for key in ["\nclient[].auth.subject ", "\nprovider[].home_region.services "] {
         assert!(text.contains(key), "{key}\n{text}");
     }
 }

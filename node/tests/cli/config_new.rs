@@ -74,7 +74,7 @@ fn generated_file_names_the_preset_and_passes_check() {
         assert!(written.contains(line), "{line}\n{written}");
     }
     let checked = exequatur(["config", "check", "--config", &config]).done();
-    let summary = "\nok: region `eu-central` of federation `example`: 1 upstream issuer, \
+    let summary = "\nok: region `eu-central` of federation `example`: 1 provider issuer, \
                    0 claim rules, 1 resource, 1 client\n";
     assert!(checked.ends_with(summary), "{checked}");
     let placeholders = checked.matches("warning: this value is a placeholder\n").count();
@@ -173,7 +173,7 @@ fn the_files_follow_a_token_that_differs_from_its_preset() {
         ("keycloak", "access_person", json!({"aud": null}), "audience = [\"/azp\"]"),
         ("keycloak", "access_person", json!({"aud": "account"}), "audience = [\"/azp\"]"),
         ("keycloak", "access_person", json!({"exp": 1_782_604_800}), "lifetime_max = \"168h\""),
-        ("keycloak", "access_person", json!({"azp": "a\"\\"}), r#"upstream_ids = ["a\"\\"]"#),
+        ("keycloak", "access_person", json!({"azp": "a\"\\"}), r#"provider_ids = ["a\"\\"]"#),
         ("keycloak", "access_person", unknown, "access_markers = [{ at = \"/scope\""),
         ("keycloak", "access_person", id_token, "scopes = \"policy\""),
         ("adfs", "access_person", json!({"upn": null, "sub": "ada"}), "subject = [\"/sub\"]"),
@@ -294,11 +294,11 @@ fn an_assertion_for_a_service_behind_a_server_can_be_tried() {
     let written = desk.require_accepted(&desk.generate_offline(), "keycloak");
     let config = desk.path("eu/region.toml");
     let token = desk.path("token");
-    let transfer = "[[transfer]]\nid = 'p'\nto = 'https://login.partner.example'\n\
+    let border = "[[border]]\nid = 'p'\nto = 'https://login.partner.example'\n\
                     clients = { gateway = 'g' }\npurposes = ['travel']\nowner = 'office'\n\
                     legal_basis = { code = 'contract' }\nlimits = { expires = 2027-12-31 }\n\
                     resources = ['https://a.example', 'https://b.example']\n";
-    fs::write(&config, written + transfer).unwrap();
+    fs::write(&config, written + border).unwrap();
     let target = ["--to", "https://login.partner.example", "--resource", "https://b.example/"];
     let arguments = ["config", "try", &token, "--config", &config, "--output", "json"];
     let tried = exequatur(arguments.into_iter().chain(target).chain(AT));
@@ -317,7 +317,7 @@ fn the_next_commands_find_the_files_in_the_current_directory() {
     here(&["config", "check"]);
     let said = here(&["init"]);
     assert!(said.ends_with("region `local` is ready for `exequatur run`\n"), "{said}");
-    for made in ["region.db", "keys.sealed", "cluster/genesis", "cluster.anchor"] {
+    for made in ["region.db", "keys.sealed", "cluster/genesis", "cluster.rollback_guard"] {
         assert!(directory.path().join(made).exists(), "{made}");
     }
 }
@@ -351,7 +351,7 @@ fn unknown_product_gets_explicit_standard_settings() {
     assert_eq!(answer.json()["preset"], Value::Null);
     let config = format!("{to}/region.toml");
     let written = fs::read_to_string(&config).unwrap();
-    assert!(written.contains("algorithms = [\"ES256\"]\n\n[upstream.profile]"), "{written}");
+    assert!(written.contains("algorithms = [\"ES256\"]\n\n[provider.profile]"), "{written}");
     exequatur(["config", "check", "--config", &config]).done();
 }
 
@@ -368,7 +368,7 @@ fn a_platform_of_workloads_gets_its_preset_and_a_client_without_a_secret() {
     let config = format!("{to}/region.toml");
     let written = fs::read_to_string(&config).unwrap();
     let auth =
-        "auth      = { upstream = \"global\", subject = \"system:serviceaccount:shop:orders\" }";
+        "auth      = { provider = \"global\", subject = \"system:serviceaccount:shop:orders\" }";
     assert!(written.contains(auth) && !written.contains("secret_sha256"), "{written}");
     exequatur(["config", "check", "--config", &config]).done();
 }
@@ -407,7 +407,7 @@ fn the_file_accepts_the_algorithms_that_the_issuer_lists() {
 }
 
 #[test]
-fn issuer_ca_file_is_written_to_the_upstream() {
+fn issuer_ca_file_is_written_to_the_provider() {
     for path in ["", "/realms/global"] {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.pem");
@@ -564,7 +564,7 @@ fn the_shape_of_keycloak_leads_to_a_gateway_without_an_edit() {
         // The sample's user has no role in this client, but others may.
         "to        = \"/resource_access/fin-api/roles\"\n",
         "typ             = \"JWT\" ",
-        "upstream_ids = [\"fin-api\"] ",
+        "provider_ids = [\"fin-api\"] ",
         "origins      = [\"https://app.example\"] ",
         "host     = \"api.example\"\npath     = \"/orders\"\nservice  = \"http://127.0.0.1:8081\"\n",
         "host     = \"wiki.example\"\npath     = \"/\"\n",

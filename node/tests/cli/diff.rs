@@ -31,9 +31,9 @@ fn a_changed_key_of_the_region_is_named_with_both_values() {
     for (text, expected) in [
         (
             at_provider("jwks_uri = \"https://keys.example\""),
-            "upstream[\"global\"].jwks_uri: not set -> \"https://keys.example\"",
+            "provider[\"global\"].jwks_uri: not set -> \"https://keys.example\"",
         ),
-        (at_provider("scopes = \"policy\""), "upstream[\"global\"].scopes: not set -> \"policy\""),
+        (at_provider("scopes = \"policy\""), "provider[\"global\"].scopes: not set -> \"policy\""),
         (at_provider("clock_slack = \"60s\""), "clock_slack: \"5s\" -> \"1m\""),
         (format!("{REGION}\n[audit]\nkeep = \"1d\"\n"), "audit.keep: \"400d\" -> \"1d\""),
         (

@@ -95,7 +95,7 @@ fn a_wiped_directory_is_not_made_again_under_its_rollback_guard() {
     assert!(message.starts_with("error: wiped: the rollback guard belongs to node "), "{message}");
     assert!(message.contains("rejoin as a new node: run `exequatur recover`"), "{message}");
     assert!(!federation.path(0, "cluster").exists(), "nothing was made in its place");
-    fs::remove_file(federation.path(0, "anchor/node")).unwrap();
+    fs::remove_file(federation.path(0, "guard/node")).unwrap();
     let made = federation.run(0, &["init", "--output", "json"]).json();
     assert_eq!(made["node"]["made"], true);
 }
@@ -103,11 +103,11 @@ fn a_wiped_directory_is_not_made_again_under_its_rollback_guard() {
 #[test]
 fn init_does_not_replace_a_missing_rollback_guard() {
     let federation = Federation::form(1);
-    let anchor = federation.path(0, "anchor/node");
-    fs::remove_file(&anchor).unwrap();
+    let guard = federation.path(0, "guard/node");
+    fs::remove_file(&guard).unwrap();
     let message = federation.run(0, &["init"]).failed(1).to_owned();
     assert!(message.starts_with("error: the rollback guard of node "), "{message}");
-    assert!(!anchor.exists());
+    assert!(!guard.exists());
 }
 
 #[test]

@@ -27,11 +27,14 @@ fn init_creates_missing_parts_and_is_idempotent() {
 fn init_checks_folders_before_it_creates_keys() {
     for (key, text) in [
         ("cluster.directory", format!("{REGION}[cluster]\ndirectory = 'missing/cluster'\n")),
-        ("cluster.anchor", format!("{REGION}[cluster]\nanchor = 'region.toml/node'\n")),
+        (
+            "cluster.rollback_guard",
+            format!("{REGION}[cluster]\nrollback_guard = 'region.toml/node'\n"),
+        ),
         (
             "store.url",
             REGION.replace("sqlite:", "sqlite:missing/")
-                + "[cluster]\ndirectory = 'c'\nanchor = 'a'\n",
+                + "[cluster]\ndirectory = 'c'\nrollback_guard = 'a'\n",
         ),
         ("keys.software.file", REGION.replace("keys.sealed", "missing/keys.sealed")),
     ] {

@@ -19,6 +19,7 @@ mod config_new;
 mod diff;
 mod drill;
 mod federation;
+mod flows;
 mod founding;
 mod key_store;
 mod keys;
@@ -33,7 +34,6 @@ mod subject_requests;
 mod teams;
 mod test_issuer;
 mod token;
-mod transfers;
 mod try_token;
 mod weaken;
 

@@ -51,6 +51,8 @@ fn an_old_or_guessed_name_suggests_the_command() {
         ("cluster set-region eu", "`exequatur region evacuate`, or `exequatur region return`"),
         ("cluster", "`exequatur node`"),
         ("stand-in start eu", "`exequatur region evacuate`"),
+        ("region transfers", "`exequatur region flows`"),
+        ("revoke transfer visits", "`exequatur revoke border ID`"),
         ("stand-in stop eu", "`exequatur region return`"),
         ("audit checkpoint", "`exequatur audit export checkpoint`"),
         ("drill plan evacuation", "`exequatur drill start --dry-run`"),

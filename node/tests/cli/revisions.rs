@@ -15,11 +15,17 @@ use rustix::process::Signal;
 #[test]
 fn the_commands_of_the_guide_work_in_their_order() {
     let lab = Running::start();
-    let page = include_str!("../../docs/operate/changes.md");
+    let page = concat!(
+        include_str!("../../docs/operate/changes.md"),
+        include_str!("../../docs/operate/clients.md"),
+        include_str!("../../docs/operate/roll-back.md"),
+        include_str!("../../docs/operate/trial.md"),
+        include_str!("../../docs/reference/revisions.md"),
+    );
     let add_rule = |id: &str| lab.write(&(lab.text() + &CLOSED.replace("closed", id)));
     let mut said = String::new();
     let mut commands = 0;
-    for line in page.lines() {
+    for line in page.lines().map(str::trim_start) {
         if line.starts_with("revision ") && line.contains(" is in force on ") {
             let expected = line.replace("3 of 3 running machines", "1 of 1 running machine");
             assert!(said.contains(&expected), "{expected}\n{said}");

@@ -4,7 +4,7 @@ use exequatur_lab::harness::cli::running::{OLD, ORDERS, Running, with_provider};
 use exequatur_testkit::{jwt::payload_of, keys::Key};
 use serde_json::{Value, json};
 
-const REPORT: [&str; 4] = ["subject", "report", "--upstream", "global"];
+const REPORT: [&str; 4] = ["subject", "report", "--provider", "global"];
 const JSON: [&str; 2] = ["--output", "json"];
 
 /// Returns the public parts of the records of this action.
@@ -73,9 +73,9 @@ fn the_same_id_in_two_tenants_is_two_persons() {
 
     let copy = report("one").done();
     assert!(copy.contains(&in_one) && !copy.contains(&in_two), "{copy}");
-    let erase = ["subject", "erase", "--upstream", "global", "--tenant", "one"];
+    let erase = ["subject", "erase", "--provider", "global", "--tenant", "one"];
     assert!(lab.about("ada", &erase).done().contains("of 1 record,"));
     assert!(report("one").failed(4).contains("nothing was found"));
     assert!(report("two").done().contains("ada-oid"));
-    assert!(lab.about("ada", &REPORT).failed(3).contains("no such upstream or tenant"));
+    assert!(lab.about("ada", &REPORT).failed(3).contains("no such provider or tenant"));
 }

@@ -123,13 +123,13 @@ fn refusal_matches_the_node_and_adds_the_cause() {
             "aud",
             json!("other"),
             "subject_token_audience",
-            "the audience is not in `audience` of the `[[upstream]]`: `https://exequatur.example`",
+            "the audience is not in `audience` of the `[[provider]]`: `https://exequatur.example`",
         ),
         (
             "iss",
             json!("https://x.example"),
             "subject_token_untrusted",
-            "`iss` is not the issuer of an `[[upstream]]`, nor in its `issuer_aliases`; trusted here",
+            "`iss` is not the issuer of a `[[provider]]`, nor in its `issuer_aliases`; trusted here",
         ),
         (
             "azp",

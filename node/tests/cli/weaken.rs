@@ -18,10 +18,10 @@ const NEVER: &str = "[[never]]\nclaims = ['/birthdate']\nclasses = ['organisatio
 const FORCED: &str = "apply --yes --overwrite --restore-credentials --allow-irreversible";
 const WEAKEN: &str = "config weaken --yes --reason assessed";
 
-/// Returns a transfer of one claim to a server in the US.
-fn transfer(id: &str, claim: &str) -> String {
+/// Returns a border of one claim to a server in the US.
+fn border(id: &str, claim: &str) -> String {
     format!(
-        "[[transfer]]\nid = '{id}'\nto = 'https://{id}.example'\njurisdiction = 'US'\n\
+        "[[border]]\nid = '{id}'\nto = 'https://{id}.example'\njurisdiction = 'US'\n\
          clients.orders-gateway = 'ours'\npurposes = ['support']\nlegal_basis.code = 'contract'\n\
          claims = ['{claim}']\nlimits.expires = 2099-12-31\nowner = 'privacy-office'\n"
     )
@@ -31,7 +31,7 @@ fn transfer(id: &str, claim: &str) -> String {
 fn sending(claim: &str) -> String {
     format!(
         "{REGION}[[claim]]\nfrom = '/birthdate'\nclass = 'identity'\naction = {AGE}\nto = 'age'\n{}",
-        transfer("partner", claim)
+        border("partner", claim)
     )
 }
 
@@ -97,7 +97,7 @@ fn a_deployer_gets_no_guaranteed_claim_abroad() {
         (&year, "apply --yes --share 5%", "breaks the guarantee"),
         (&guarded, "config rollback --allow-irreversible", "breaks the guarantee"),
         (&sending("age"), FORCED, "ends or says less"),
-        (&(guarded.clone() + &transfer("other", "age")), FORCED, "new or changed destination"),
+        (&(guarded.clone() + &border("other", "age")), FORCED, "new or changed destination"),
         (&false_place, FORCED, "new or changed destination"),
         (&false_class, FORCED, "exactly this change: `/department`"),
         (&other_age, FORCED, "newly leaves"),
@@ -116,7 +116,7 @@ fn a_deployer_gets_no_guaranteed_claim_abroad() {
 #[test]
 fn a_consent_of_the_role_privacy_lets_a_deployer_apply_one_change_once() {
     let guarded = sending("age") + NEVER;
-    let wider = guarded.clone() + &transfer("other", "age");
+    let wider = guarded.clone() + &border("other", "age");
     let remote = Remote::start(&guarded);
     remote.require_refusal("officer", &guarded, WEAKEN, "weakens no guarantee");
     let planned = remote.run("ci", &wider, "plan").done();
@@ -128,7 +128,7 @@ fn a_consent_of_the_role_privacy_lets_a_deployer_apply_one_change_once() {
         "{shown}"
     );
     remote.lab.wait_for_status("spiffe://test/officer has consented");
-    let other = guarded.clone() + &transfer("third", "age");
+    let other = guarded.clone() + &border("third", "age");
     remote.require_refusal("ci", &other, FORCED, "no consent covers");
     let applied = remote.run("ci", &wider, "apply --yes").done();
     assert!(applied.contains("spiffe://test/officer has consented"), "{applied}");

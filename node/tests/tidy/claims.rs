@@ -67,12 +67,15 @@ fn each_claim_of_the_threat_model_names_a_test() {
 fn each_promise_for_production_names_a_test() {
     let page = file("node/docs/reference/faults.md").text;
     for title in ["What a region survives", "What a federation survives"] {
-        let section = page.split("\n## ").find(|text| text.starts_with(title));
-        let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
-        let rows: Vec<&str> = rows.filter(|row| !row.starts_with("| fault ")).collect();
-        assert!(!rows.is_empty(), "{title}");
-        for row in rows {
-            assert!(row.contains(TEST_LINK), "{row}");
+        let section = page.split("\n## ").find(|text| text.starts_with(title)).unwrap();
+        // A promise is a row of a table, or the text under a heading of the fourth level.
+        let rows = section.lines().filter(|line| line.starts_with("| "));
+        let rows = rows.filter(|row| !row.starts_with("| fault "));
+        let entries = section.split("\n#").filter(|text| text.starts_with("### "));
+        let promises: Vec<&str> = rows.chain(entries).collect();
+        assert!(!promises.is_empty(), "{title}");
+        for promise in promises {
+            assert!(promise.contains(TEST_LINK), "{promise}");
         }
     }
 }

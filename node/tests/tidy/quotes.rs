@@ -27,7 +27,12 @@ fn misquoted(page: &SourceFile, read: impl Fn(&str) -> Option<String>) -> Vec<Vi
 #[test]
 fn pages_quote_the_examples_as_they_are() {
     let examples = root().join("node/sdk/examples");
-    for path in ["node/docs/services/go.md", "node/docs/services/java.md"] {
+    for path in [
+        "node/docs/services/go.md",
+        "node/docs/services/go-clients.md",
+        "node/docs/services/java.md",
+        "node/docs/services/java-clients.md",
+    ] {
         let page = file(path);
         assert_none(&misquoted(&page, |name| std::fs::read_to_string(examples.join(name)).ok()));
         assert!(!misquoted(&page, |_| None).is_empty(), "{path} quotes no file");

@@ -40,7 +40,7 @@ spec:
       backendRefs:
       - { group: gateway.envoyproxy.io, kind: Backend, name: exequatur }
     contextExtensions:
-    - { name: query, type: Value, value: "resource=orders&scope=orders:read&swap=true" }
+    - { name: query, type: Value, value: "resource=orders&scope=orders:read&exchange=true" }
     headersToExtAuth: [authorization, dpop]
     timeout: 5s
     statusOnError: 503

@@ -213,7 +213,7 @@ fn time_map(lab: &DrillLab) -> Result<f64, LabError> {
     let prefix = subject_prefix(REGIONS[0].name);
     let ids: Vec<String> = (0..IDS).map(|user| format!("{prefix}-8000-{user:012x}")).collect();
     node.write("ids", &ids.join("\n"))?;
-    let service = ["subject", "map", "--resource", TARGET.resource, "--upstream", "global"];
+    let service = ["subject", "map", "--resource", TARGET.resource, "--provider", "global"];
     let began = Instant::now();
     node.run(&[service.as_slice(), &["--from", "ids", "--out", "table.csv"]].concat())?;
     let seconds = began.elapsed().as_secs_f64();
@@ -229,7 +229,7 @@ fn time_subject(lab: &DrillLab, verb: &str) -> Result<f64, LabError> {
     let region = REGIONS[0].name;
     node.write("person", &format!("{}-8000-{PERSON:012x}", subject_prefix(region)))?;
     let began = Instant::now();
-    let answer = node.json(&["subject", verb, "--upstream", "global", "--from", "person"])?;
+    let answer = node.json(&["subject", verb, "--provider", "global", "--from", "person"])?;
     let seconds = began.elapsed().as_secs_f64();
     let records = answer.pointer(&format!("/regions/{region}/records"));
     // A report lists the records, and an erasure counts them.

@@ -69,9 +69,9 @@ pub(super) struct Floor {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Settings {
     /// The `iss` of subject tokens.
-    upstream_issuer: String,
+    provider_issuer: String,
     /// The keys that verify subject tokens.
-    upstream_keys: Value,
+    provider_keys: Value,
     /// The client's id, and the salt and hash of its secret in base64url.
     secret_client: (String, String, String),
 }
@@ -79,7 +79,7 @@ struct Settings {
 /// The handler's state.
 struct Exchanger {
     settings: Settings,
-    upstream_keys: JwkSet,
+    provider_keys: JwkSet,
     secret: SecretHash,
     signing_key: Es256Key,
     pairwise: hmac::Key,
@@ -111,8 +111,8 @@ impl Settings {
     fn new(Parties { provider, client }: &Parties) -> Self {
         let SecretHash { salt, hash } = client.hash();
         Self {
-            upstream_issuer: provider.issuer().to_owned(),
-            upstream_keys: provider.jwk_set(),
+            provider_issuer: provider.issuer().to_owned(),
+            provider_keys: provider.jwk_set(),
             secret_client: (client.id().to_owned(), base64url(salt), base64url(hash)),
         }
     }
@@ -141,7 +141,7 @@ impl Exchanger {
         let mut pairwise = [0; 32];
         random.fill(&mut pairwise).map_err(|_| KeyError)?;
         Ok(Self {
-            upstream_keys: JwkSet::parse(settings.upstream_keys.to_string().as_bytes())?,
+            provider_keys: JwkSet::parse(settings.provider_keys.to_string().as_bytes())?,
             secret: SecretHash { salt, hash },
             settings,
             signing_key: Es256Key::generate()?,
@@ -155,8 +155,8 @@ impl Exchanger {
         let form = Form::parse(body);
         let now = self.clock.now();
         let client = self.authenticate(headers).ok_or(Refusal)?;
-        let subject: Subject = verified(&self.upstream_keys, &form.subject_token)?;
-        let admitted = subject.iss == self.settings.upstream_issuer
+        let subject: Subject = verified(&self.provider_keys, &form.subject_token)?;
+        let admitted = subject.iss == self.settings.provider_issuer
             && subject.aud.iter().any(|audience| audience == AUDIENCE)
             && subject.exp > now;
         if !admitted {

@@ -88,7 +88,7 @@ impl Stage<'_> {
     pub(super) async fn backup_restore(&mut self) -> Result<(), LabError> {
         let [leader, witness, node] = [0, 1, 2];
         let directory = self.lab.node(node).path("cluster");
-        let guard = self.lab.node(node).path("anchor");
+        let guard = self.lab.node(node).path("guard");
         // The slot of SoftHSM2 has a second rollback guard.
         let slot = self.lab.node(node).path("softhsm2-tokens");
         let folders = [&directory, &guard, &slot];

@@ -21,8 +21,8 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::json;
 
 const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
-const UPSTREAM: &str = r#"
-[[upstream]]
+const PROVIDER: &str = r#"
+[[provider]]
 name = "fuzzed"
 preset = "keycloak"
 issuer = "https://a.example"
@@ -31,7 +31,7 @@ security_events = { audience = ["a"], subject_formats = ["iss_sub", "opaque"], r
 "#;
 
 static POLICY: LazyLock<RegionPolicy> =
-    LazyLock::new(|| RegionFiles::minimal().append(UPSTREAM).policy());
+    LazyLock::new(|| RegionFiles::minimal().append(PROVIDER).policy());
 
 fuzz_target!(|text: &str| {
     let Ok(payload) = parse_object(text.as_bytes()) else { return };
@@ -55,7 +55,7 @@ fuzz_target!(|text: &str| {
                 }
                 _ => panic!("an event concerns only users"),
             };
-            assert!(seconds <= NOW.plus(stream.upstream.clock_slack).seconds());
+            assert!(seconds <= NOW.plus(stream.provider.clock_slack).seconds());
         }
     }
 });

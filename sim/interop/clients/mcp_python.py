@@ -12,7 +12,7 @@ from region import ISSUER, RESOURCE, SECRET
 class McpPython(Client):
     title = "mcp (Python)"
     pypi = ["mcp==2.4.1"]
-    upstream = "identity_assertions = true"
+    provider_lines = "identity_assertions = true"
     tables = {"more": AGENT_TABLE}
 
     async def call(self, **options):

@@ -11,7 +11,7 @@ from process import require, run
 from region import CLIENT, ISSUER, RESOURCE, SECRET, decoded
 
 PARTNER, SERVER = "https://login.partner.example", "https://mcp.partner.example/mcp"
-TRANSFER = f"""[[transfer]]
+BORDER = f"""[[border]]
 id          = "partner"
 to          = "{PARTNER}"
 resources   = ["{SERVER}"]
@@ -34,9 +34,9 @@ console.log(JSON.stringify(await client[name](JSON.parse(options)).catch((error)
 class McpTypescript(Client):
     title = "@modelcontextprotocol/client"
     npm = ["@modelcontextprotocol/client@2.6.0"]
-    upstream = 'identity_assertions = true\nscopes = "policy"'
+    provider_lines = 'identity_assertions = true\nscopes = "policy"'
     # The `aud` of an ID token is the client.
-    tables = {"audience": CLIENT, "more": TRANSFER + AGENT_TABLE}
+    tables = {"audience": CLIENT, "more": BORDER + AGENT_TABLE}
 
     def request_assertion(self, resource):
         id_token = self.provider.mint(typ="ID", aud=CLIENT, scope=None)
@@ -49,10 +49,10 @@ class McpTypescript(Client):
         require("jwtAuthGrant" in result, "the region issues an assertion", result)
         claims = decoded(result["jwtAuthGrant"])[1]
         require((claims["aud"], claims.get("resource")) == (PARTNER, SERVER), "it names both servers", claims)
-        return 'works with `resources` in the `[[transfer]]`, and `scopes = "policy"` in the upstream'
+        return 'works with `resources` in the `[[border]]`, and `scopes = "policy"` in the `[[provider]]`'
 
     def try_other_resource(self):
-        """An identity assertion for a `resource` that the `[[transfer]]` does not list."""
+        """An identity assertion for a `resource` that the `[[border]]` does not list."""
         for resource in ["https://mcp.partner.example/admin", RESOURCE]:
             result = self.request_assertion(resource)
             require("invalid_target" in result.get("error", ""), f"the region refuses {resource}", result)

@@ -80,7 +80,7 @@ class SpringClient(JavaExamples):
         require(origin(result) == (issuer, resource), f"the token is of {issuer} for {resource}", origin(result))
 
     def try_targets(self):
-        """[Client credentials](../services/java.md#with-springs-own-client) for two services, without `resource`."""
+        """[Client credentials](../services/java-clients.md#with-springs-own-client) for two services, without `resource`."""
         self.require_token(self.at_home["orders"], ISSUER)
         self.require_token(self.at_home["billing"], ISSUER, BILLING)
 
@@ -109,7 +109,7 @@ class SpringClient(JavaExamples):
         return "works with a secret and with `private_key_jwt`"
 
     def try_border(self):
-        """[A border grant](../services/java.md#across-a-border), fetched and redeemed."""
+        """[A border grant](../services/java-clients.md#across-a-border), fetched and redeemed."""
         self.open_border()
         self.service.arrived.clear()
         secrets = {"SECRET_AT_HOME": SECRET, "SECRET_ABROAD": SECRET}

@@ -75,7 +75,7 @@ class SpringGateway(JavaExamples):
         return "**the service gets the global token**"
 
     def try_recipe(self):
-        """[The filter `ExchangeToken`](../services/java.md#spring-cloud-gateway): two logins of a person, a service's 401,
+        """[The filter `ExchangeToken`](../services/java-clients.md#spring-cloud-gateway): two logins of a person, a service's 401,
         an outage, and a stand-in."""
         with self.gateway("spring-gateway"):
             self.require_exchanges()
@@ -83,7 +83,7 @@ class SpringGateway(JavaExamples):
             require(foreign == (401, None), "a person of another region does not reach the service", foreign[0])
 
     def try_library(self):
-        """The same with `TokenRelay` and [the starter](../services/java.md#with-the-starter), and a border."""
+        """The same with `TokenRelay` and [the starter](../services/java-clients.md#with-the-starter), and a border."""
         self.open_border()
         self.write("federation.json", run(*self.region.command("config", "export"), cwd=self.directory, stderr=None))
         with self.gateway("spring-gateway-library"):

@@ -44,7 +44,7 @@ class XOauth2(GoPrograms, Federated):
         return self.as_person("go-oauth2", "-endpoint", f"{ISSUER}/token", *flags)
 
     def try_client_credentials(self):
-        """[Client credentials](../services/go.md#with-xoauth2) without `resource`, with a base64url secret that has `-` and `_`."""
+        """[Client credentials](../services/go-clients.md#with-xoauth2) without `resource`, with a base64url secret that has `-` and `_`."""
         expect(self.as_job(), '"subject":"client:job"')
         expect(self.as_job(secret=SECRET), "no token: 401 invalid_client")
 
@@ -81,7 +81,7 @@ class XOauth2(GoPrograms, Federated):
         require_grants()
 
     def try_token_source(self):
-        """[Exequatur's `TokenSource`](../services/go.md#with-the-librarys-client), at home and during an outage."""
+        """[Exequatur's `TokenSource`](../services/go-clients.md#with-the-librarys-client), at home and during an outage."""
         file = self.directory / "federation.json"
         with file.open("w") as output:
             export = self.federation.home.command("config", "export")

@@ -143,7 +143,7 @@ class FailoverKey(GoPrograms, JavaExamples):
         pin = self.write("pin", PIN)
         pin.chmod(0o600)
         pkcs11 = f'module = "{SoftHsm.library}", slot = "{SoftHsm.slot}", pin_file = "{pin}"'
-        super().start_regions(*tables, keys_abroad=f'provider = "pkcs11"\npkcs11 = {{ {pkcs11} }}')
+        super().start_regions(*tables, keys_abroad=f'store = "pkcs11"\npkcs11 = {{ {pkcs11} }}')
 
     def start(self):
         super().start()

@@ -1,4 +1,4 @@
-"""The chart, by the commands of node/docs/operate/kubernetes.md. Most trials continue with the region of the last."""
+"""The chart, by the commands of node/docs/*/kubernetes*.md. Most trials continue with the region of the last."""
 
 import concurrent.futures
 import contextlib
@@ -163,7 +163,7 @@ class Helm(Component):
         (port,) = [port["port"] for port in targets["ports"] if port["name"] == monitor["endpoints"][0]["port"]]
         hosts = [pod["addresses"][0] for pod in targets["endpoints"]]
         pages = [requests.get(f"http://{host}:{port}/metrics", timeout=30) for host in hosts]
-        require(sum("exequatur_condition_ready" in page.text for page in pages) == 3, "three pods have metrics")
+        require(sum("exequatur_health_check_ready" in page.text for page in pages) == 3, "three pods have metrics")
         rules = [rule for group in get("prometheusrule/exequatur")["spec"]["groups"] for rule in group["rules"]]
         jobs = {job for rule in rules for job in re.findall(r'job="(.*?)"', rule["expr"])}
         expected = {targets["metadata"]["labels"][monitor["jobLabel"]], BALANCER_JOB}
@@ -201,7 +201,7 @@ class Helm(Component):
         self.worker.build(name, "FROM scratch\nCOPY . /\nENV PATH=/usr/sbin\n", root)
 
     def try_balancer(self):
-        """[The balancer](../operate/kubernetes.md#add-the-balancer) with the exported file, and its metrics. One of its pods is
+        """[The balancer](../operate/kubernetes-federation.md#add-the-balancer) with the exported file, and its metrics. One of its pods is
         replaced under load, with no failed request."""
         region, heading = self.region, "Add the balancer"
         values = block(heading, "yaml")
@@ -303,7 +303,7 @@ class Helm(Component):
         """All volumes and the database lost: `init` refuses, and `recover` from a backup keeps `sub` and a block."""
         before = self.region.token(sub=USER)
         self.region.token(sub=BLOCKED_USER)
-        revoke = "revoke subject --upstream global --from - --mode block --for 1d --operator interop"
+        revoke = "revoke subject --provider global --from - --mode block --for 1d --operator interop"
         self.region.shell(f"printf %s {BLOCKED_USER} | kubectl exec -i exequatur-0 -- exequatur {revoke}")
         self.region.follow("Back up", 1)
 
@@ -545,4 +545,4 @@ class Helm(Component):
             said = region.shell(check.replace("--show-only", f"--set awsKms.credentials={credentials} --show-only"))
             require("ok: region" in said, "the file passes the check", said)
             keys = tomllib.loads((region.directory / "region.toml").read_text())["keys"]
-            require(keys["provider"] == "aws-kms" and key in keys["aws_kms"], f"the file has `{key}`", keys)
+            require(keys["store"] == "aws-kms" and key in keys["aws_kms"], f"the file has `{key}`", keys)

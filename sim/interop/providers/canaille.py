@@ -40,7 +40,7 @@ class Canaille(Provider):
     request = {"scope": "openid profile"}
     audience = CLIENT
     # Access tokens have no type of their own, but only ID tokens have `at_hash`.
-    upstream = """algorithms = ["RS512"]
+    provider_lines = """algorithms = ["RS512"]
 lifetime_max = "10d"
 scopes = "policy"
 profile = { access_typ = ["jwt"], access_markers = [{ at = "/at_hash", present = false }] }"""
@@ -80,7 +80,7 @@ profile = { access_typ = ["jwt"], access_markers = [{ at = "/at_hash", present =
             f'token_endpoint = "{self.metadata["token_endpoint"]}"',
         ]
         api = f"user_api = {{ {', '.join([*keys, QUICKLY, *more])} }}"
-        self.region.write(upstream=self.lines(api), gateway=KEEPS_LOGINS)
+        self.region.write(provider_lines=self.lines(api), gateway=KEEPS_LOGINS)
         self.region.start()
 
     def try_leavers(self):
@@ -107,7 +107,7 @@ profile = { access_typ = ["jwt"], access_markers = [{ at = "/at_hash", present =
 
     def try_introspection(self):
         """Exchange of an introspected access token."""
-        self.upstream = 'lifetime_max = "10d"\nscopes = "policy"'
+        self.provider_lines = 'lifetime_max = "10d"\nscopes = "policy"'
         self.introspect()
         self.region.exchange(self.log_in()["access_token"])
         return self.works()

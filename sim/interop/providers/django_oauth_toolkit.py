@@ -78,7 +78,7 @@ class DjangoOauthToolkit(Provider):
     pypi = ["django-oauth-toolkit==3.4.2"]
     issuer = "http://127.0.0.1:9000/o"
     request = {"scope": "openid orders:read"}
-    audience, upstream = CLIENT, 'scopes = "policy"'
+    audience, provider_lines = CLIENT, 'scopes = "policy"'
 
     def start_provider(self):
         run("openssl", "genrsa", "-out", "provider.key", "2048", cwd=self.directory)
@@ -91,9 +91,9 @@ class DjangoOauthToolkit(Provider):
 
     def try_introspection(self):
         """Exchange of an opaque access token."""
-        self.upstream = 'profile = { subject = ["/username"] }'
+        self.provider_lines = 'profile = { subject = ["/username"] }'
         # Its metadata does not name the endpoint.
         self.metadata["introspection_endpoint"] = f"{self.issuer}/introspect/"
         self.introspect("post = true", "audience_optional = true")
         self.region.exchange(self.log_in()["access_token"])
-        return f"works with `post = true`, `audience_optional = true` and `{self.upstream}`"
+        return f"works with `post = true`, `audience_optional = true` and `{self.provider_lines}`"

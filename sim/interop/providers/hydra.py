@@ -72,7 +72,7 @@ class Hydra(Provider):
     title = "Ory Hydra"
     debian = ["postgresql"]
     conda = ["go-nocgo==1.26.3"]
-    upstream = 'preset = "hydra"'
+    provider_lines = 'preset = "hydra"'
     # The client is the audience of ID tokens. With the same one for access tokens, `aud` cannot tell the kinds apart.
     audience = CLIENT
     request = {"scope": "openid offline_access orders:read", "audience": audience}
@@ -136,8 +136,8 @@ class Hydra(Provider):
 
     def require_service(self):
         self.require_refusal(self.service_token(), "service_not_allowed")
-        upstream = self.region.tables["upstream"]
-        self.region.write(upstream=f'{upstream}\nhome_region = {{ services = "here" }}')
+        provider_lines = self.region.tables["provider_lines"]
+        self.region.write(provider_lines=f'{provider_lines}\nhome_region = {{ services = "here" }}')
         self.region.start()
         self.region.exchange(self.service_token())
         return 'works with `home_region = { services = "here" }`, and is refused without'
@@ -180,7 +180,7 @@ class Hydra(Provider):
         administer("PUT", f"clients/{CLIENT}", self.client("opaque"))
         # The endpoint is part of the admin API, so the metadata do not name it.
         self.metadata["introspection_endpoint"] = f"{ADMIN}/oauth2/introspect"
-        self.upstream += f'\nlogout_audience = ["{CLIENT}"]'
+        self.provider_lines += f'\nlogout_audience = ["{CLIENT}"]'
         self.introspect()
         token = self.log_in()["access_token"]
         require(token.startswith("ory_at_"), "the access token is opaque")

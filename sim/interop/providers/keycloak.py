@@ -20,6 +20,7 @@ from provider import PASSWORD
 from region import RESOURCE, STAND_IN_ABROAD, TOKEN_EXCHANGE, TOKEN_TYPE
 
 INSTALL = TOP / ".ci/keycloak.sh"
+PAGES = ["providers/keycloak.md", "providers/keycloak-logouts.md", "reference/keycloak.md"]
 TABLE = "What ends a regional token"
 BACK_CHANNEL, EVENTS, USER_API = "back channel", "events", "user API"
 # After these rows of the table, Keycloak itself still accepts the login.
@@ -173,7 +174,8 @@ class Keycloak(Component):
         os.environ["EXEQUATUR_OPERATOR"] = "interop"
         self.eu = self.new_node("eu", "127.0.0.1")
         variables = shell_environment(self.directory, self.program, os.environ["PATH"])
-        self.guide = Guide("providers/keycloak.md", self.eu.directory, **variables)
+        self.guide = Guide(PAGES[0], self.eu.directory, **variables)
+        self.guide.open(*PAGES)
 
     def follow_steps(self):
         for heading in [heading for heading in self.guide.sections if heading[0].isdigit()][1:]:
@@ -265,13 +267,13 @@ class Keycloak(Component):
                 self.shop.require_refusal(answer["access_token"], "service_not_allowed", "subject_ambiguous")
 
     def try_page(self):
-        """The steps of [Use Keycloak](../providers/keycloak.md), after which `status` has no warning about Keycloak."""
+        """The steps of [Connect Keycloak](../providers/keycloak.md), after which `status` has no warning about Keycloak."""
         self.eu.run("status")
         for check in ["logouts", "user_api"]:
             self.eu.wait_for_warning(check, present=False)
 
     def try_table(self):
-        """Each cell of [what ends a regional token](../providers/keycloak.md#what-ends-a-regional-token)."""
+        """Each cell of [what ends a regional token](keycloak.md#what-ends-a-regional-token)."""
         for channel in [BACK_CHANNEL, EVENTS, USER_API]:
             self.require_column(self.shop, channel)
 
@@ -367,7 +369,7 @@ class Keycloak(Component):
         """A user API with a wrong URL logs nobody out, and `status` warns."""
         for path in ["globe/users", "global/user"]:
             with self.eu.restored():
-                self.eu.add("[upstream.user_api]", f'url = "{SERVER}/admin/realms/{path}/{{id}}"')
+                self.eu.add("[provider.user_api]", f'url = "{SERVER}/admin/realms/{path}/{{id}}"')
                 self.eu.apply()
                 regional = self.shop.exchange(self.log_in().token)
                 require(self.shop.refreshes(regional) and self.shop.is_active(regional), "the login continues")
@@ -378,7 +380,7 @@ class Keycloak(Component):
     def try_login_requirements(self):
         """A login by cookie at a resource with `acr = "1"`, and a password grant at one with `auth_age_max`."""
         with self.eu.restored():
-            self.eu.add("[[upstream]]", 'acr = { order = ["0", "1"] }')
+            self.eu.add("[[provider]]", 'acr = { order = ["0", "1"] }')
             self.eu.add("[[resource]]", 'acr = "1"', 'auth_age_max = "1h"')
             self.eu.apply()
             login = self.log_in()
@@ -435,7 +437,7 @@ class Keycloak(Component):
         terms = ["--jurisdiction", name.upper(), "--issuer", node.issuer, "--users", f"acme-{name}"]
         self.eu.run_when_able("region", "invite", name, *terms, "--to", invite)
         node.run("config", "new", "--invite", invite)
-        node.add("[[upstream]]", 'logout_audience = ["shop"]')
+        node.add("[[provider]]", 'logout_audience = ["shop"]')
         made = node.attempt("init", "--invite", invite, "--output", "json")
         require(made.returncode == 0, "the region asks to join", made.stdout + made.stderr)
         node.start()
@@ -456,11 +458,11 @@ class Keycloak(Component):
         self.us = self.add_region("us", "127.0.0.2", [])
         self.ap = self.add_region("ap", "127.0.0.3", [self.us])
         others = ", ".join(f'{node.name} = "{node.issuer}/logout"' for node in [self.eu, self.us])
-        self.ap.add("[[upstream]]", f"forward_logouts = {{ {others} }}")
+        self.ap.add("[[provider]]", f"forward_logouts = {{ {others} }}")
         self.ap.apply()
         self.realm.update_client("shop", {"backchannel.logout.url": f"{self.ap.issuer}/logout"})
         self.guide.run(f"cd {self.us.directory}")
-        self.guide.follow("7. Receive events", [("exequatur-eu", "exequatur-us"), (self.eu.issuer, self.us.issuer)])
+        self.guide.follow("2. Receive events", [("exequatur-eu", "exequatur-us"), (self.eu.issuer, self.us.issuer)])
         self.try_table()
 
     def try_organizations(self):

@@ -44,7 +44,7 @@ objectClass: pwdPolicy
 pwdAttribute: userPassword
 pwdLockout: TRUE
 """
-# What node/docs/providers/keycloak.md recommends, with a shorter time.
+# What node/docs/reference/keycloak.md recommends, with a shorter time.
 SHORT_CACHE = {"cachePolicy": "MAX_LIFESPAN", "maxLifespan": "1000"}
 BY_ENTRY = 'profile = { subject = ["/ldap_id", "/sub"] }'
 
@@ -139,7 +139,7 @@ class KeycloakLdap(Component):
         self.direct = Directory(self.realm, "direct", is_imported=False)
         self.directories = [self.imported, self.direct]
         write_secret(self, "keycloak.secret", SECRET)
-        self.region = Region(self.directory, self.program, upstream=self.upstream(), gateway=KEEPS_LOGINS)
+        self.region = Region(self.directory, self.program, provider_lines=self.provider_lines(), gateway=KEEPS_LOGINS)
         self.region.run("init")
 
     def start_ldap(self):
@@ -173,7 +173,7 @@ class KeycloakLdap(Component):
         }
         send("POST", f"{SERVER}/admin/realms", self.realm.access_token(), json=realm)
 
-    def upstream(self, *keys, line="", controls=True):
+    def provider_lines(self, *keys, line="", controls=True):
         keys = [f'client_id = "{REGION_CLIENT}"', 'secret_file = "keycloak.secret"', QUICKLY, *keys]
         if controls:
             keys.append(f"control_user = {[directory.control for directory in self.directories]}")
@@ -182,7 +182,7 @@ class KeycloakLdap(Component):
 
     def restart(self, *keys, **options):
         """Starts the region with further keys of `user_api`. It then knows no absences of earlier trials."""
-        self.region.write(upstream=self.upstream(*keys, **options))
+        self.region.write(provider_lines=self.provider_lines(*keys, **options))
         self.region.start()
 
     def log_in(self, user):
@@ -270,7 +270,7 @@ class KeycloakLdap(Component):
             logins[0][1].require_lasting(IN_DOUBT)
             wait_for_status(self.region, "`leavers_max = 16`")
             require(self.region.status().returncode == DEGRADED, "`status` fails")
-            self.region.write(upstream=self.upstream("leavers_max = 16"))
+            self.region.write(provider_lines=self.provider_lines("leavers_max = 16"))
             self.region.run("apply", "--yes")
             for _, stored in logins:
                 stored.require_end()

@@ -5,7 +5,7 @@ from component import Component
 from process import require, wait_for
 from region import ISSUER, Region, job
 
-UPSTREAM = f'preset = "kubernetes"\nissuer = "{cluster.ADDRESS}"\n'
+PROVIDER_LINES = f'preset = "kubernetes"\nissuer = "{cluster.ADDRESS}"\n'
 FETCH = 'ca_file = "cluster.pem"\nbearer_token_file = "token"'
 SUBJECT = 'subject = "system:serviceaccount:shop:orders"'
 # Each namespace has the service account `orders`. The second name starts with the first.
@@ -22,7 +22,7 @@ class Kubernetes(Component):
         for namespace in NAMESPACES:
             self.cluster.create("api/v1/namespaces", metadata={"name": namespace})
             self.cluster.create(f"api/v1/namespaces/{namespace}/serviceaccounts", metadata={"name": "orders"})
-        self.region = Region(self.directory, self.program, upstream=UPSTREAM)
+        self.region = Region(self.directory, self.program, provider_lines=PROVIDER_LINES)
         self.region.run("init")
 
     def token(self, namespace="shop", audiences=(ISSUER,)):
@@ -37,7 +37,7 @@ class Kubernetes(Component):
         file.replace(self.directory / "secrets/token")
 
     def start_region(self, lines=FETCH, subject=SUBJECT):
-        self.region.write(upstream=UPSTREAM + lines, more=job(f'upstream = "global", {subject}'))
+        self.region.write(provider_lines=PROVIDER_LINES + lines, more=job(f'provider = "global", {subject}'))
         self.region.start()
 
     def require_refusal(self, token):

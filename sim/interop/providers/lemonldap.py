@@ -31,7 +31,7 @@ class LemonLdap(Provider):
     debian = ["liblemonldap-ng-portal-perl", "libimage-magick-perl", "libstring-random-perl", "--install-recommends"]
     issuer = "http://127.0.0.1:9000/"
     request = {"scope": "openid profile orders:read"}
-    upstream = 'profile = { access_typ = ["jwt"] }'
+    provider_lines = 'profile = { access_typ = ["jwt"] }'
     # Their passwords are their names.
     users = ["dwho", "rtyler"]
 
@@ -61,7 +61,7 @@ class LemonLdap(Provider):
 
     def try_introspection(self):
         """Exchange of an introspected access token."""
-        self.upstream = ""
+        self.provider_lines = ""
         self.introspect("post = true", "audience_optional = true")
         self.region.exchange(self.log_in()["access_token"])
         return "works with `post = true` and `audience_optional = true`"

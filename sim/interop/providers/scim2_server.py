@@ -37,13 +37,13 @@ class Scim2Server(Component):
         wait_for(self.title, lambda: answers(f"{SERVER}/Users"), process)
         write_secret(self, "scim.token", TOKEN)
         self.provider, self.control = Imitation(), add_user(active=True)
-        self.region = Region(self.directory, self.program, upstream=self.provider.upstream, gateway=KEEPS_LOGINS)
+        self.region = Region(self.directory, self.program, provider_lines=self.provider.provider_lines, gateway=KEEPS_LOGINS)
         self.region.run("init")
 
     def ask(self, keys, id_member="id"):
         """Starts the region with these keys of `user_api`."""
         own = f'preset = "scim", token_file = "scim.token", control_user = "{self.control[id_member]}"'
-        self.region.write(upstream=f"{self.provider.upstream}\nuser_api = {{ {own}, {QUICKLY}, {keys} }}")
+        self.region.write(provider_lines=f"{self.provider.provider_lines}\nuser_api = {{ {own}, {QUICKLY}, {keys} }}")
         self.region.start()
 
     def log_in(self, user):

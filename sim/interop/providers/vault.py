@@ -29,7 +29,7 @@ class Vault(Component):
         call("POST", "identity/oidc/key/job", allowed_client_ids=[ISSUER])
         call("POST", "identity/oidc/role/job", key="job", client_id=ISSUER)
         client_id = self.client["client_id"]
-        tables = {"upstream": upstream(PROVIDER), "gateway": f'upstream_ids = ["{client_id}"]'}
+        tables = {"provider_lines": provider_lines(PROVIDER), "gateway": f'provider_ids = ["{client_id}"]'}
         self.region = Region(self.directory, self.program, client_id, **tables)
         self.region.run("init")
         self.region.start()
@@ -52,8 +52,8 @@ class Vault(Component):
 
     def try_assertion(self):
         """An identity token as client assertion."""
-        client = job(f'upstream = "global", subject = "{self.login["entity_id"]}"')
-        self.region.write(upstream=upstream("identity/oidc"), more=client)
+        client = job(f'provider = "global", subject = "{self.login["entity_id"]}"')
+        self.region.write(provider_lines=provider_lines("identity/oidc"), more=client)
         self.region.start()
         self.region.require_job(self.identity_token())
         return "works with the region's issuer as `client_id` of Vault's role"
@@ -77,5 +77,5 @@ class Vault(Component):
         self.region.require_generated(self.identity_token())
 
 
-def upstream(path):
+def provider_lines(path):
     return f'preset = "vault"\nissuer = "{API}/{path}"'

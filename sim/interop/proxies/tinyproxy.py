@@ -25,7 +25,7 @@ class Tinyproxy(Component):
             file = self.write(f"{port}.conf", f"Listen 127.0.0.1\nPort {port}\nBind {PROXIED}\nTimeout 60\n{rule}\n")
             wait_for("the proxy", lambda url=url: answers(url), self.spawn("tinyproxy", "-d", "-c", file))
         self.provider = Imitation(self.directory)
-        self.region = Region(self.directory, self.program, upstream=self.provider.upstream)
+        self.region = Region(self.directory, self.program, provider_lines=self.provider.provider_lines)
         self.region.run("init")
 
     def start_region(self, proxy=None, *lines, **environment):

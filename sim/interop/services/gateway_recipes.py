@@ -180,8 +180,8 @@ class GatewayRecipes(Proofs, FederatedService):
         resolver.write_text("nameserver 127.0.0.53\n")
 
     @contextlib.contextmanager
-    def gateway(self, proxy, swaps=False):
-        with proxy.running(self.directory / proxy.folder.name, swaps) as process:
+    def gateway(self, proxy, exchanges=False):
+        with proxy.running(self.directory / proxy.folder.name, exchanges) as process:
             # Traefik listens before it has read its routers.
             wait_for(proxy.title, lambda: ask(None).status_code != 404, process, pause=0.02)
             yield
@@ -284,7 +284,7 @@ class GatewayRecipes(Proofs, FederatedService):
             self.require_revocation()
             self.require_proofs()
 
-    def require_swap(self, proxy):
+    def require_exchange(self, proxy):
         """Requires that the service gets the regional token for a global one, whatever `Connection` names."""
         token = self.federation.provider.mint(scope="orders:read", azp=CLIENT)
         for name in [*IDENTITY, "Authorization"]:
@@ -320,13 +320,13 @@ class GatewayRecipes(Proofs, FederatedService):
         require(upgrade(forged(token), ["Upgrade"]) == 401, "a WebSocket needs a valid token")
 
     def try_headers(self, proxy):
-        """The service and the region get [their headers](../services/gateways.md#headers-that-a-client-sends), also if the client
+        """The service and the region get [their headers](verify-endpoint.md#headers-that-a-client-sends), also if the client
         names them in `Connection`: with a global token, DPoP and a WebSocket. Other `Exequatur…` headers are removed.
         """
-        with self.gateway(proxy, swaps=True):
+        with self.gateway(proxy, exchanges=True):
             token = self.token()
             self.require_served(token, functools.partial(ask, token, Connection=", ".join(IDENTITY)))
-            self.require_swap(proxy)
+            self.require_exchange(proxy)
             self.require_whole_question(proxy)
             self.require_websockets()
             self.require_served(token, functools.partial(ask, token, **{"Exequatur-Other": "other"}))
@@ -369,7 +369,7 @@ class GatewayRecipes(Proofs, FederatedService):
         require(status in promised, f"a request gets one of {promised} if its question has no answer", status)
 
     def try_reverse_proxy(self, proxy):
-        """A region [behind Caddy or Traefik](../services/gateways.md#a-proxy-in-front-of-the-region)."""
+        """A region [behind Caddy or Traefik](gateways.md#a-proxy-in-front-of-the-region)."""
         needs_trust = []
         for name in ("caddy", "traefik"):
             with self.resolving(HOST, FRONT):
@@ -387,7 +387,7 @@ class GatewayRecipes(Proofs, FederatedService):
         return "works; DPoP only if that proxy trusts the gateway" if needs_trust[0] else None
 
     def try_failover(self, proxy):
-        """[A failover](../services/gateways.md#in-a-failover) and the return, with the tokens of both sides. The stand-in gets no
+        """[A failover](gateways.md#in-a-failover) and the return, with the tokens of both sides. The stand-in gets no
         question before it serves."""
         with self.gateway(proxy):
             before, sent = self.token(), requests_to_stand_in()

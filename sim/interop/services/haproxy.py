@@ -1,4 +1,4 @@
-"""HAProxy with the rules of node/docs/services/resource-servers.md."""
+"""HAProxy with the rules of node/docs/reference/verification-of-tokens.md."""
 
 from component import TOP
 from service import Gateway
@@ -22,7 +22,7 @@ backend orders
 
 def documented_rules():
     """Returns the lines of the block that begins with its place in haproxy.cfg."""
-    text = (TOP / "node/docs/services/resource-servers.md").read_text(encoding="utf-8")
+    text = (TOP / "node/docs/reference/verification-of-tokens.md").read_text(encoding="utf-8")
     return text.split("\n# haproxy.cfg, in the frontend\n", 1)[1].split("\n```", 1)[0].splitlines()
 
 
@@ -41,6 +41,6 @@ class HAProxy(Gateway):
         return self.spawn("haproxy", "-f", self.write("haproxy.cfg", CONFIGURATION.format(rules=rules)))
 
     def try_rules(self):
-        """Tokens verified by [rules](../services/resource-servers.md#gateways), with keys of `keys export`."""
+        """Tokens verified by [rules](verification-of-tokens.md#haproxy-as-a-verifier), with keys of `keys export`."""
         self.require_offline(self.verifies)
         self.require_statuses()

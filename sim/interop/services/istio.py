@@ -143,12 +143,12 @@ class Istio(Mesh):
             self.require_only_hosts(gateway, names)
         # nginx has one worker, so the log has all earlier questions once it has this one.
         self.expect(200, "a valid token", self.routed, self.token(), "/../last")
-        asked = "orders.example /verify/resource=orders;scope=orders:read;swap=true ?/../last"
+        asked = "orders.example /verify/resource=orders;scope=orders:read;exchange=true ?/../last"
         log = self.directory / "router/questions"
         wait_for(f"the line `{asked}`", lambda: asked in log.read_text())
         hosts = {line.split()[0].lower() for line in log.read_text().splitlines()}
         require(hosts == set(names), "the router gets questions only for the service's names", hosts)
-        return "works if it [leads the service's names to the region](../services/mesh.md#a-proxy-in-front-of-the-region)"
+        return "works if it [leads the service's names to the region](mesh.md#a-proxy-in-front-of-the-region)"
 
     def try_faults(self):
         """Wrong credentials, an unknown certificate, and a host that is not listed: 503, 500 and 403, and nothing passes."""

@@ -137,7 +137,7 @@ scopes    = ["orders:read"]
         require("stored at offset" in output, "the broker stores the record", tail(output))
 
     def try_listener(self):
-        """Logins at [a listener](../services/java.md#kafka) with the file of `config export`."""
+        """Logins at [a listener](../services/kafka.md) with the file of `config export`."""
         self.require_offline(accepts)
         token = self.token(exp=int(time.time()) + 100)
         lifetime = session_ms(token)

@@ -53,7 +53,7 @@ class Quarkus(MavenService):
         require(statuses == [200, 403], "only a token with the role gets the report", statuses)
 
     def try_offline(self):
-        """Tokens verified [offline](../services/java.md#quarkus), with the file of `config export`."""
+        """Tokens verified [offline](../services/quarkus.md), with the file of `config export`."""
         self.require_checks(self.offline)
         self.require_missed_revocation(self.offline.accepts)
         return "works; a revoked token is accepted"

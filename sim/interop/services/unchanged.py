@@ -339,11 +339,11 @@ class Unchanged(Component):
             self.require_reports(user, user.region)
         self.follow("Withdraw a border")
         for edge in REGIONS:
-            require_refusal(call(EVA, "reports", edge), 403, "transfer_suspended")
+            require_refusal(call(EVA, "reports", edge), 403, "border_suspended")
         self.require_reports(ANU, "ap")
         self.follow("Withdraw an approval")
         for edge in REGIONS:
-            eventually(lambda: require_refusal(call(ANU, "reports", edge), 403, "transfer_not_allowed"))
+            eventually(lambda: require_refusal(call(ANU, "reports", edge), 403, "border_not_allowed"))
         self.require_reports(URI, "eu")
         for user in USERS:
             self.require_services(user, user.region)

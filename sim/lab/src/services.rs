@@ -22,8 +22,8 @@ pub const RESOURCE: &str = "https://api.eu.example/orders";
 pub const LOGOUT_AUDIENCE: &str = "exequatur-logouts";
 /// Another service. In a region with borders, the two services call each other and the next region.
 pub const BILLING: &str = "https://api.eu.example/billing";
-/// The id of the transfer rule that allows users to leave a region.
-const TRANSFER: &str = "visits";
+/// The id of the border that allows users to leave a region.
+const BORDER: &str = "visits";
 /// A rate limit that is never reached: benchmarks measure the nodes, not the limits of a client.
 pub const RATE: &str = "{ per_second = 1000000, burst = 1000000 }";
 
@@ -149,7 +149,7 @@ impl Display for ClientTable<'_> {
             writeln!(f, "scopes       = {:?}", self.scopes)?;
         }
         if self.grants.contains(&"token-exchange") {
-            writeln!(f, "upstream_ids = [{AUTHORIZED_PARTY:?}]")?;
+            writeln!(f, "provider_ids = [{AUTHORIZED_PARTY:?}]")?;
             writeln!(f, "acts_as      = \"subject\"")?;
         }
         Ok(())
@@ -177,13 +177,13 @@ calls         = [{{ to = "{next}", {scopes} }}, {{ to = "{}", {scopes} }}]
         )
     }
 
-    /// Returns the transfer and import rules.
+    /// Returns the tables `[[border]]` and `[[inbound_border]]`.
     fn to_toml(self, client: &str) -> String {
         let Self { from, to } = self;
         format!(
             r#"
-[[transfer]]
-id          = "{TRANSFER}"
+[[border]]
+id          = "{BORDER}"
 to          = "{to}"
 clients     = {{ {client} = "{client}" }}
 purposes    = ["visit"]
@@ -193,7 +193,7 @@ scopes      = ["{SCOPE}"]
 limits      = {{ ttl = "300s", expires = 2099-12-31 }}
 owner       = "privacy-office"
 
-[[import]]
+[[inbound_border]]
 from     = "{from}"
 purposes = ["visit"]
 claims   = ["email_domain"]
@@ -236,7 +236,7 @@ pub fn service_tables(
 
 /// Returns the table with which a region consents to introspect the tokens of `home`.
 pub fn reader_table(home: &str) -> String {
-    format!("\n[[import]]\nfrom   = \"{home}\"\nscopes = [\"{SCOPE}\"]\n")
+    format!("\n[[inbound_border]]\nfrom   = \"{home}\"\nscopes = [\"{SCOPE}\"]\n")
 }
 
 /// Returns the table with which a region stands in for `home`.

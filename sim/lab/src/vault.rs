@@ -129,7 +129,7 @@ impl Vault {
         let ca_file = self.ca_file();
         write_private(&file, &text(&secret, "/data/secret_id")?)?;
         Ok(format!(
-            "provider = \"transit\"\ntransit = {{ addresses = {:?}, mount = {name:?}, ca_file = {ca_file:?}, \
+            "store = \"transit\"\ntransit = {{ addresses = {:?}, mount = {name:?}, ca_file = {ca_file:?}, \
              approle = {{ role_id = {name:?}, secret_id_file = {file:?} }} }}",
             self.addresses
         ))

@@ -10,9 +10,9 @@ tests:
       - { series: 'up{job="exequatur", instance="eu1"}', values: "0x30" }
       - { series: 'exequatur_region_silent_seconds{instance="eu1", other_region="us-east"}', values: "0+60x30" }
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="region_loss"}', values: "60-60x30" }
-      - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="database_rows"}', values: "1x30" }
+      - { series: 'exequatur_health_check_ready{instance="eu1", check="key_store"}', values: "0x30" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="audit_loss"}', values: "1x30" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="database_rows"}', values: "1x30" }
       - { series: 'exequatur_forged_tokens{instance="eu1", key_region="eu-central", kid="k1"}', values: "_x29 1 1" }
       - { series: 'exequatur_audit_check_changed_logs{instance="eu1"}', values: "1x30" }
       - { series: 'exequatur_audit_check_age_seconds{instance="eu1"}', values: "90000+60x30" }
@@ -139,13 +139,13 @@ tests:
             exp_annotations:
               summary: eu2 does not answer
               description: "It was eu-2, node 178fa89a13ccd1a7."
-              runbook: operate/operations.md#a-node-does-not-answer
+              runbook: runbooks/down.md
 
   - name: lost audit records are one alert of the region, which ends when they are acknowledged
     interval: 1m
     input_series:
-      - { series: 'exequatur_condition_degraded{instance="eu1", region="eu-central", condition="audit_loss"}', values: "1x20 0x4 1x4" }
-      - { series: 'exequatur_condition_degraded{instance="eu2", region="eu-central", condition="audit_loss"}', values: "1x20 0x4 1x4" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", region="eu-central", check="audit_loss"}', values: "1x20 0x4 1x4" }
+      - { series: 'exequatur_health_check_degraded{instance="eu2", region="eu-central", check="audit_loss"}', values: "1x20 0x4 1x4" }
     promql_expr_test:
       - expr: count by (alertname, region) (ALERTS)
         eval_time: 20m
@@ -179,7 +179,7 @@ tests:
     input_series:
       - { series: 'exequatur_backup_lacking_secrets{instance="eu1", region="eu-central"}', values: "1x30" }
       - { series: 'exequatur_backup_lacking_secrets{instance="eu2", region="eu-central"}', values: "1x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", region="eu-central", condition="backup"}', values: "1x30" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", region="eu-central", check="backup"}', values: "1x30" }
       - { series: 'exequatur_backup_age_seconds{instance="us1", region="us-east"}', values: "-1x30" }
       - { series: 'exequatur_backup_age_seconds{instance="ap1", region="ap-southeast"}', values: "90000x30" }
     promql_expr_test:
@@ -193,7 +193,7 @@ tests:
     input_series:
       - { series: 'exequatur_audit_checkpoint_wait_seconds{instance="eu1"}', values: "50x25 65 10 65 20 65" }
       - { series: 'exequatur_audit_checkpoint_lacking_cosignatures{instance="eu1"}', values: "1x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_checkpoints"}', values: "1x30" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="audit_checkpoints"}', values: "1x30" }
     promql_expr_test:
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -217,8 +217,8 @@ tests:
     input_series:
       - { series: 'up{job="exequatur", instance="eu1"}', values: "1x30" }
       - { series: 'exequatur_region_silent_seconds{instance="eu1", other_region="us-east"}', values: "0x30" }
-      - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "1x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="issuer_keys"}', values: "0x30" }
+      - { series: 'exequatur_health_check_ready{instance="eu1", check="key_store"}', values: "1x30" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="issuer_keys"}', values: "0x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="ok"}', values: "0+7x30" }
       # Clients cause this refusal.
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="subject_token_expired"}', values: "0+7x30" }

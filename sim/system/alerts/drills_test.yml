@@ -9,20 +9,20 @@ tests:
     input_series:
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="silent_region_loss"}', values: "1500-60x60" }
       - { series: 'exequatur_region_silent_seconds{instance="eu1", other_region="us-east"}', values: "0+60x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="consensus"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="regions"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="revocation_view"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="stand_ins"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="consensus"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="regions"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="revocation_view"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="stand_ins"}', values: "1x60" }
       - { series: 'exequatur_view_state{instance="eu1", state="local"}', values: "1x60" }
       # This machine refuses requests when its view is stale.
       - { series: 'exequatur_drill_seconds_left{instance="eu2", drill="silent_region_loss"}', values: "1500-60x60" }
-      - { series: 'exequatur_condition_ready{instance="eu2", condition="revocation_view"}', values: "0x60" }
+      - { series: 'exequatur_health_check_ready{instance="eu2", check="revocation_view"}', values: "0x60" }
       - { series: 'exequatur_view_state{instance="eu2", state="stale"}', values: "1x60" }
       - { series: 'exequatur_drill_seconds_left{instance="us1", drill="silent_region_loss", other_region="eu-central"}', values: "1500-60x60" }
       - { series: 'exequatur_region_silent_seconds{instance="us1", other_region="eu-central"}', values: "0+60x60" }
-      - { series: 'exequatur_condition_degraded{instance="us1", condition="consensus"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="us1", condition="regions"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="us1", condition="stand_ins"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="us1", check="consensus"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="us1", check="regions"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="us1", check="stand_ins"}', values: "1x60" }
     promql_expr_test:
       - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 26m
@@ -43,14 +43,14 @@ tests:
     interval: 1m
     input_series:
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="silent_region_loss"}', values: "1500-60x60" }
-      - { series: 'exequatur_condition_ready{instance="eu1", condition="audit_log"}', values: "0x60" }
+      - { series: 'exequatur_health_check_ready{instance="eu1", check="audit_log"}', values: "0x60" }
       - { series: 'exequatur_revocations_pending{instance="eu1"}', values: "1x60" }
       - { series: 'up{job="exequatur", instance="eu2"}', values: "0x60" }
       - { series: 'exequatur_drill_seconds_left{instance="us1", drill="silent_region_loss", other_region="eu-central"}', values: "1500-60x60" }
       - { series: 'exequatur_region_silent_seconds{instance="us1", other_region="eu-central"}', values: "0+60x60" }
       - { series: 'exequatur_region_silent_seconds{instance="us1", other_region="ap-southeast"}', values: "0+60x60" }
       - { series: 'exequatur_view_state{instance="us1", state="local"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="us1", condition="issuance"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="us1", check="issuance"}', values: "1x60" }
     promql_expr_test:
       - expr: group by (alertname, instance, other_region) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -66,13 +66,13 @@ tests:
     interval: 1m
     input_series:
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="region_loss"}', values: "1500-60x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="issuance"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="stand_ins"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="issuance"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="stand_ins"}', values: "1x60" }
       # The refusals of a drill are no failures.
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="verify", outcome="region_out_of_service"}', values: "0+6000x60" }
       - { series: 'exequatur_request_failures_total{instance="eu1", endpoint="verify"}', values: "0x60" }
       - { series: 'exequatur_drill_seconds_left{instance="us1", drill="region_loss", other_region="eu-central"}', values: "1500-60x60" }
-      - { series: 'exequatur_condition_degraded{instance="us1", condition="stand_ins"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="us1", check="stand_ins"}', values: "1x60" }
     promql_expr_test:
       - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 26m
@@ -87,16 +87,16 @@ tests:
     interval: 1m
     input_series:
       - { series: 'exequatur_drill_seconds_left{instance="eu1", drill="evacuation"}', values: "3600-60x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="issuance"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="stand_ins"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="issuance"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu1", check="stand_ins"}', values: "1x60" }
       - { series: 'exequatur_drill_seconds_left{instance="eu2", drill="evacuation"}', values: "3600-60x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu2", condition="issuance"}', values: "1x60" }
-      - { series: 'exequatur_condition_degraded{instance="eu2", condition="consensus"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu2", check="issuance"}', values: "1x60" }
+      - { series: 'exequatur_health_check_degraded{instance="eu2", check="consensus"}', values: "1x60" }
     promql_expr_test:
-      - expr: group by (alertname, instance, condition) (ALERTS{alertstate="firing"})
+      - expr: group by (alertname, instance, check) (ALERTS{alertstate="firing"})
         eval_time: 59m
         exp_samples:
-          - { labels: '{alertname="ExequaturDegraded", instance="eu2", condition="consensus"}', value: 1 }
+          - { labels: '{alertname="ExequaturDegraded", instance="eu2", check="consensus"}', value: 1 }
 
   - name: a leader that is back in time pages no one
     interval: 1m
@@ -135,7 +135,7 @@ tests:
       - { series: 'exequatur_stand_in_ready{instance="us1", home="eu-central", stand_in="us-east"}', values: "1x60" }
       # Without eu-central, no second region could confirm the loss of ap-southeast.
       - { series: 'exequatur_stand_in_ready{instance="us1", home="ap-southeast", stand_in="us-east"}', values: "0x60" }
-      - { series: 'exequatur_condition_ready{instance="eu1", region="eu-central", condition="key_store"}', values: "1x20 0x40" }
+      - { series: 'exequatur_health_check_ready{instance="eu1", region="eu-central", check="key_store"}', values: "1x20 0x40" }
     promql_expr_test:
       - expr: group by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 4m

@@ -17,13 +17,13 @@ tests:
             exp_annotations:
               summary: eu-central issues no tokens, and us-east would serve some or all of its users
               description: "One operator of us-east, or of another region in service, runs: exequatur region evacuate eu-central"
-              runbook: operate/operations.md#when-a-region-is-lost
+              runbook: runbooks/evacuation-needed.md
 
   - name: an automatic evacuation is a ticket, until the stand-in fails too
     interval: 1m
     input_series:
       - { series: 'up{job="exequatur", instance="eu1", region="eu-central"}', values: "0x40" }
-      - { series: 'exequatur_condition_ready{instance="eu2", region="eu-central", condition="audit_log"}', values: "0x40" }
+      - { series: 'exequatur_health_check_ready{instance="eu2", region="eu-central", check="audit_log"}', values: "0x40" }
       - { series: 'exequatur_view_state{instance="eu2", region="eu-central", state="local"}', values: "1x40" }
       - { series: 'exequatur_requests_total{instance="eu2", region="eu-central", endpoint="token", outcome="audit_unavailable"}', values: "0+7x40" }
       - { series: 'exequatur_request_failures_total{instance="eu2", region="eu-central", endpoint="token"}', values: "0+7x40" }
@@ -111,7 +111,7 @@ tests:
             exp_annotations:
               summary: eu-central is out of service, and its stand-in is us-east
               description: "Repair it, and run in another region: exequatur region return eu-central"
-              runbook: operate/operations.md#a-region-is-out-of-service
+              runbook: runbooks/region-out-of-service.md
 
   - name: a region's own report of its drill is enough
     interval: 1m

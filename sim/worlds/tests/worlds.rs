@@ -222,7 +222,7 @@ mod long {
     fn invariants_about_storage_detect_their_mutants() {
         for (mutant, invariant) in [
             ("log-not-cut", "I-C8"),
-            ("anchor-not-lowered", "I-C8"),
+            ("guard-not-lowered", "I-C8"),
             ("vote-not-saved", "I-C15"),
             ("reuse-not-ended", "I-S7"),
         ] {

@@ -233,9 +233,9 @@ fn actor(event: &ExportedEvent, rest: &mut Map<String, Value>) -> Value {
         return json!({ "user": { "name": operator, "type_id": type_id, "type": caption } });
     }
     if event.kind() == Some(EventKind::ProviderRevoked)
-        && let Some(upstream) = rest.remove("upstream")
+        && let Some(provider) = rest.remove("provider")
     {
-        return json!({ "app_name": upstream, "idp": { "name": upstream } });
+        return json!({ "app_name": provider, "idp": { "name": provider } });
     }
     // After a reuse the node revokes by itself, and the client may be the victim.
     if !event.is_reuse()

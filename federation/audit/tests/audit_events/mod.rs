@@ -175,7 +175,7 @@ fn token_events() -> Vec<Event> {
 
 fn revocation_events() -> Vec<Event> {
     let by_provider = |kind, signal| Event::ProviderRevoked {
-        upstream: "global".to_owned(),
+        provider: "global".to_owned(),
         kind,
         signal,
         home: None,
@@ -222,7 +222,7 @@ pub(crate) fn authorized(claims: &[&str]) -> AuthorizedToken {
         parent_sha256: Some("cGFyZW50".to_owned()),
         actor_sha256: None,
         refreshed: false,
-        upstream: Some("global".to_owned()),
+        provider: Some("global".to_owned()),
         tenant: None,
         service: false,
         border: Some(Border {

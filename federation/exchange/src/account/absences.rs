@@ -163,11 +163,11 @@ mod tests {
     #[test]
     fn an_absence_without_room_is_reported_but_neither_remembered_nor_confirmed() {
         let table = format!(
-            "[[upstream]]\nname = 'a'\npreset = 'keycloak'\nissuer = '{ISSUER}'\naudience = ['a']\n\
+            "[[provider]]\nname = 'a'\npreset = 'keycloak'\nissuer = '{ISSUER}'\naudience = ['a']\n\
              user_api = {{ client_id = 'eu', secret_file = 'secret' }}\n"
         );
-        let upstream = RegionFiles::minimal().append(&table).policy().upstreams.remove(ISSUER);
-        let api = upstream.unwrap().user_api.unwrap();
+        let provider = RegionFiles::minimal().append(&table).policy().providers.remove(ISSUER);
+        let api = provider.unwrap().user_api.unwrap();
         let mut absences = Absences { capacity: 8, ..Absences::default() };
         let first = UnixTime::from_seconds(1_000);
         let later = first.plus(api.confirm_after);

@@ -6,7 +6,7 @@
 //! Such a token can be used more than once: platforms cache tokens, many have no `jti`, and a job
 //! needs its token again to revoke what it got. A stolen token therefore authenticates the client
 //! until it expires, by default for an hour at most. It is useless in other regions and for other
-//! services, because this region must be its only audience, unless the upstream names another.
+//! services, because this region must be its only audience, unless the provider names another.
 
 use exequatur_core::{
     refusal::{self, Refusal, RefusalCause},
@@ -16,7 +16,7 @@ use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     client::{Client, Workload},
     region_policy::RegionPolicy,
-    trust::{AssertionRules, TimeFault, Upstream, check_times, issued_at},
+    trust::{AssertionRules, Provider, TimeFault, check_times, issued_at},
 };
 use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 use serde_json::{Map, Value};
@@ -31,30 +31,30 @@ use crate::{cause, verified::is_token_of_service};
 pub(super) fn claimed_provider<'policy>(
     policy: &'policy RegionPolicy,
     payload: &Map<String, Value>,
-) -> Option<&'policy Upstream> {
+) -> Option<&'policy Provider> {
     let subject = payload.get("sub")?.as_str()?;
     let issuer = payload.get("iss").map(|issuer| issuer.as_str().unwrap_or_default());
     if let Some(issuer) = issuer {
         // A client that is both issuer and subject has signed the assertion with its own key.
         let issuer = Some(issuer).filter(|issuer| *issuer != subject)?;
-        let upstream = policy.upstreams.get(issuer)?;
-        return clients(policy, upstream, subject).next().map(|_| upstream);
+        let provider = policy.providers.get(issuer)?;
+        return clients(policy, provider, subject).next().map(|_| provider);
     }
     // A JWT-SVID need not have `iss`. Its SPIFFE ID names the trust domain.
     let mut workloads = policy.clients.values().filter_map(Client::workload);
     let workload = workloads.find(|known| known.is_spiffe() && known.subject.matches(subject))?;
-    policy.upstreams.values().find(|upstream| upstream.name == workload.upstream)
+    policy.providers.values().find(|provider| provider.name == workload.provider)
 }
 
 /// Returns the clients that authenticate with a provider's tokens for a subject.
 fn clients<'policy>(
     policy: &'policy RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     subject: &str,
 ) -> impl Iterator<Item = (&'policy Client, &'policy Workload)> {
     let workloads = policy.clients.values().filter_map(|client| Some((client, client.workload()?)));
     workloads
-        .filter(move |(_, known)| known.subject.matches(subject) && known.upstream == upstream.name)
+        .filter(move |(_, known)| known.subject.matches(subject) && known.provider == provider.name)
 }
 
 /// Authenticates a client by a provider's token. `keys` are the provider's.
@@ -65,10 +65,10 @@ pub(super) fn by_token<'policy>(
     keys: Option<&JwkSet>,
     now: UnixTime,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
-    let upstream = provider(policy, &jws)?;
+    let provider = trusted_provider(policy, &jws)?;
     let keys = keys.ok_or_else(|| authentication_failure("the provider's keys are not known"))?;
-    check_signature(upstream, &jws, keys)?;
-    admit(policy, upstream, jws, client_id, now)
+    check_signature(provider, &jws, keys)?;
+    admit(policy, provider, jws, client_id, now)
 }
 
 /// Authenticates a client as [`by_token`] does, but checks the signature only if `keys` are given.
@@ -80,27 +80,27 @@ pub(crate) fn rehearse<'policy>(
     keys: Option<&JwkSet>,
     now: UnixTime,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
-    let upstream = provider(policy, &jws)?;
-    if !upstream.algorithms.contains(&jws.claimed_algorithm()) {
-        return Err(authentication_failure(cause::for_algorithm(&upstream.algorithms)));
+    let provider = trusted_provider(policy, &jws)?;
+    if !provider.algorithms.contains(&jws.claimed_algorithm()) {
+        return Err(authentication_failure(cause::for_algorithm(&provider.algorithms)));
     }
-    keys.map(|keys| check_signature(upstream, &jws, keys)).transpose()?;
-    admit(policy, upstream, jws, Some(client.id.as_str()), now)
+    keys.map(|keys| check_signature(provider, &jws, keys)).transpose()?;
+    admit(policy, provider, jws, Some(client.id.as_str()), now)
 }
 
-fn provider<'policy>(
+fn trusted_provider<'policy>(
     policy: &'policy RegionPolicy,
     jws: &UnverifiedJws,
-) -> Result<&'policy Upstream, Refusal> {
+) -> Result<&'policy Provider, Refusal> {
     claimed_provider(policy, jws.payload()).ok_or_else(|| {
         let text = "`iss` and `sub` differ, and no client authenticates with a provider's tokens for \
-                    this `sub` (`auth.upstream`)";
+                    this `sub` (`auth.provider`)";
         authentication_failure(RefusalCause::from(text).at(["/iss", "/sub"]))
     })
 }
 
-fn check_signature(upstream: &Upstream, jws: &UnverifiedJws, keys: &JwkSet) -> Result<(), Refusal> {
-    let algorithms = &upstream.algorithms;
+fn check_signature(provider: &Provider, jws: &UnverifiedJws, keys: &JwkSet) -> Result<(), Refusal> {
+    let algorithms = &provider.algorithms;
     let verified = keys.verify(jws, algorithms).map(drop);
     verified
         .map_err(|fault| authentication_failure(cause::for_signature(fault, jws, algorithms, keys)))
@@ -109,7 +109,7 @@ fn check_signature(upstream: &Upstream, jws: &UnverifiedJws, keys: &JwkSet) -> R
 /// Finds the client that the claims of a verified token authenticate.
 fn admit<'policy>(
     policy: &'policy RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     jws: UnverifiedJws,
     client_id: Option<&str>,
     now: UnixTime,
@@ -118,11 +118,11 @@ fn admit<'policy>(
     let subject = payload.get("sub").and_then(Value::as_str).unwrap_or_default();
     // Without `iss`, only a subject that names its trust domain says who has issued the token.
     let may = |workload: &Workload| workload.is_spiffe() || payload.contains_key("iss");
-    let found = clients(policy, upstream, subject)
+    let found = clients(policy, provider, subject)
         .find(|(_, workload)| may(workload) && workload.accepts(payload));
-    let found = found.filter(|_| upstream.first_unmet_claim(payload).is_none());
+    let found = found.filter(|_| provider.first_unmet_claim(payload).is_none());
     let (client, workload) = found.ok_or_else(|| {
-        let cause = unmet_condition(policy, upstream, subject, payload);
+        let cause = unmet_condition(policy, provider, subject, payload);
         refusal::CLIENT_ASSERTION_CLAIMS.because(cause)
     })?;
     // The token is this client's, so the client may learn what else is wrong. Any customer of a
@@ -131,7 +131,7 @@ fn admit<'policy>(
     if client_id.is_some_and(|id| id != client.id.as_str()) {
         return Err(about(authentication_failure("`client_id` names another client")));
     }
-    check(policy, upstream, workload, &jws, now).map_err(about)?;
+    check(policy, provider, workload, &jws, now).map_err(about)?;
     let typ = jws.short_typ();
     let claims = GlobalClaims::new(jws.into_payload());
     // A token that is bound to a key authenticates only the holder of the key, which this request
@@ -140,9 +140,9 @@ fn admit<'policy>(
         return Err(about(authentication_failure("the token is bound to a key (`cnf`)")));
     }
     // The same keys sign ID tokens and the tokens of people, which must not authenticate a client.
-    if !is_token_of_service(upstream, typ.as_deref(), &claims) {
+    if !is_token_of_service(provider, typ.as_deref(), &claims) {
         let text =
-            "by `profile` of the `[[upstream]]`, the token is not an access token of a service";
+            "by `profile` of the `[[provider]]`, the token is not an access token of a service";
         return Err(about(authentication_failure(text)));
     }
     Ok(AuthenticatedClient { client, replay: None, bound_to: None, instance: None })
@@ -151,31 +151,31 @@ fn admit<'policy>(
 /// Returns the requirement that a platform's token does not meet, of the provider or of a client.
 fn unmet_condition(
     policy: &RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     subject: &str,
     payload: &Map<String, Value>,
 ) -> RefusalCause {
     let of_client = || {
-        clients(policy, upstream, subject).find_map(|(client, workload)| {
+        clients(policy, provider, subject).find_map(|(client, workload)| {
             let mut conditions = workload.required_claims.iter();
             let condition = conditions.find(|condition| !condition.holds(payload))?;
             let text = format!("`{}` authenticates only if {condition}", client.id);
             Some(RefusalCause::from(text).at(condition.member().map(Pointer::as_str)))
         })
     };
-    let unmet = cause::for_required_claims(upstream, payload).or_else(of_client);
+    let unmet = cause::for_required_claims(provider, payload).or_else(of_client);
     unmet.unwrap_or_else(|| "a requirement in `required_claims` is not met".into())
 }
 
 /// Checks the audience and the age of a token.
 fn check(
     policy: &RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     workload: &Workload,
     jws: &UnverifiedJws,
     now: UnixTime,
 ) -> Result<(), Refusal> {
-    let AssertionRules { audience, age_max } = &upstream.client_assertion;
+    let AssertionRules { audience, age_max } = &provider.client_assertion;
     let is_listed =
         sole_audience(jws).is_some_and(|sole| audience.iter().any(|listed| listed == sole));
     if !is_listed && !audience_fits(jws, policy, workload.audience) {
@@ -183,14 +183,14 @@ fn check(
         let listed = cause::format_names(audience);
         let text = format!(
             "`aud` is not `{issuer}` alone, nor one in `client_assertion.audience` of the \
-             `[[upstream]]`: {listed}"
+             `[[provider]]`: {listed}"
         );
         return Err(
             refusal::CLIENT_ASSERTION_AUDIENCE.because(RefusalCause::from(text).at(["/aud"]))
         );
     }
-    let slack = upstream.clock_slack;
-    let lifetime_max = upstream.lifetime_max;
+    let slack = provider.clock_slack;
+    let lifetime_max = provider.lifetime_max;
     let of_time = |fault| cause::for_time(fault, slack, lifetime_max);
     check_times(jws.payload(), now, slack, lifetime_max)
         .map_err(|fault| out_of_time(fault, refusal::CLIENT_ASSERTION_TIME, of_time(fault)))?;
@@ -202,7 +202,7 @@ fn check(
     if issued.plus(*age_max) < now {
         let text = format!(
             "the token was issued more than {age_max} ago (`client_assertion.age_max` of the \
-             `[[upstream]]`)"
+             `[[provider]]`)"
         );
         return Err(refusal::CLIENT_ASSERTION_TIME.because(text));
     }

@@ -20,13 +20,13 @@ const APPLICATION: &str = "11d2e3f4-a5b6-4c7d-9e8f-0a1b2c3d4e5f";
 /// Returns a region with one rule for `/groups`, which writes `claim`.
 fn policy(rule: &str, claim: &str, resource: &str) -> RegionPolicy {
     let tables = format!(
-        "[[upstream]]\nname = 'global'\npreset = 'keycloak'\naudience = ['api']\n\
+        "[[provider]]\nname = 'global'\npreset = 'keycloak'\naudience = ['api']\n\
          issuer = 'https://login.example.com/realms/global'\n\
          [[claim]]\nfrom = '/groups'\nclass = 'entitlement'\nto = '{claim}'\n{rule}\n\
          [[resource]]\nid = 'api'\nscopes = ['read', 'write']\nclaims = ['{claim}']\n\
          introspect_as = ['gateway']\non_stale = 'refuse'\n{resource}\n\
          [[client]]\nid = 'gateway'\nauth = {{ secret_sha256 = ['SECRET_HASH'] }}\n\
-         grants = ['token-exchange']\nresources = ['api']\nupstream_ids = ['api']\n"
+         grants = ['token-exchange']\nresources = ['api']\nprovider_ids = ['api']\n"
     );
     RegionFiles::minimal().append(&tables).policy()
 }

@@ -58,23 +58,23 @@ impl ActingParty {
         let mut parties = Vec::new();
         for act in chain.filter_map(Value::as_object) {
             let text = |name: &str| act.get(name).and_then(Value::as_str);
-            let upstream =
-                text("iss").map_or(Some(token.upstream), |iss| policy.upstreams.get(iss));
-            let Some(upstream) = upstream else { continue };
+            let provider =
+                text("iss").map_or(Some(token.provider), |iss| policy.providers.get(iss));
+            let Some(provider) = provider else { continue };
             let by_profile =
-                upstream.profile.subject.iter().find_map(|at| at.select(act)?.as_str());
+                provider.profile.subject.iter().find_map(|at| at.select(act)?.as_str());
             let person = by_profile.or(text("sub")).map(|value| KnownParty::Person {
-                issuer: upstream.issuer.clone(),
-                tenant: upstream.tenant.clone(),
+                issuer: provider.issuer.clone(),
+                tenant: provider.tenant.clone(),
                 value: value.to_owned(),
             });
             let by_profile =
-                upstream.profile.service_name().iter().find_map(|at| at.select(act)?.as_str());
+                provider.profile.service_name().iter().find_map(|at| at.select(act)?.as_str());
             let service =
                 text("client_id").or(by_profile).or(text("sub")).map(|value| KnownParty::Service {
-                    upstream: upstream.name.clone(),
-                    issuer: upstream.issuer.clone(),
-                    tenant: upstream.tenant.clone(),
+                    provider: provider.name.clone(),
+                    issuer: provider.issuer.clone(),
+                    tenant: provider.tenant.clone(),
                     value: value.to_owned(),
                 });
             parties.extend(person.into_iter().chain(service));

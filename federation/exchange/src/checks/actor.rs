@@ -7,7 +7,7 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
     client::{Client, ClientId},
-    trust::Upstream,
+    trust::Provider,
 };
 use serde_json::{Map, Value, json};
 
@@ -33,9 +33,9 @@ pub(crate) fn check_may_act(
 ) -> Result<(), Refusal> {
     // `may_act` is optional. Without it, the provider does not restrict the actors.
     let Some(may_act) = subject.token.claims().members().get("may_act") else { return Ok(()) };
-    let Some(actor) = actor else { return check_client(client, subject.upstream, may_act) };
-    let is_same = actor.upstream.issuer == subject.upstream.issuer;
-    if names(may_act, actor.upstream, is_same, |name, wanted| actor_is(actor, name, wanted)) {
+    let Some(actor) = actor else { return check_client(client, subject.provider, may_act) };
+    let is_same = actor.provider.issuer == subject.provider.issuer;
+    if names(may_act, actor.provider, is_same, |name, wanted| actor_is(actor, name, wanted)) {
         return Ok(());
     }
     let text = "`may_act` of the subject token does not match the actor token";
@@ -46,11 +46,11 @@ pub(crate) fn check_may_act(
 /// restricts every client in a chain of calls.
 pub(crate) fn check_client(
     client: &Client,
-    upstream: &Upstream,
+    provider: &Provider,
     may_act: &Value,
 ) -> Result<(), Refusal> {
-    let is_client = |name: &str, wanted: &str| client_is(client, &upstream.name, name, wanted);
-    if names(may_act, upstream, true, is_client) {
+    let is_client = |name: &str, wanted: &str| client_is(client, &provider.name, name, wanted);
+    if names(may_act, provider, true, is_client) {
         return Ok(());
     }
     let text = "`may_act` of the global token does not match the client";
@@ -61,7 +61,7 @@ pub(crate) fn check_client(
 /// is from the same issuer, and `is` compares a member with the party.
 fn names(
     may_act: &Value,
-    issuer: &Upstream,
+    issuer: &Provider,
     is_same: bool,
     is: impl Fn(&str, &str) -> bool,
 ) -> bool {
@@ -87,9 +87,9 @@ fn actor_is(actor: &AdmittedToken<'_>, name: &str, wanted: &str) -> bool {
 
 /// Compares the client's names at the provider, because its id here may belong to another party
 /// there.
-fn client_is(client: &Client, upstream: &str, name: &str, wanted: &str) -> bool {
+fn client_is(client: &Client, provider: &str, name: &str, wanted: &str) -> bool {
     IDENTIFYING.contains(&name)
-        && match client.upstream_ids.at(upstream) {
+        && match client.provider_ids.at(provider) {
             None => client.id.as_str() == wanted,
             Some(names) => names.iter().any(|name| name == wanted),
         }
@@ -181,11 +181,11 @@ fn named_actor(subject: &AdmittedToken<'_>, act: &Value) -> Option<KnownParty> {
         Some(_) => None,
     };
     let value = text("sub")?.or(text("client_id")?)?;
-    let issuer = text("iss")?.filter(|named| !subject.upstream.is_named(named));
-    let issuer = issuer.unwrap_or(&subject.upstream.issuer);
+    let issuer = text("iss")?.filter(|named| !subject.provider.is_named(named));
+    let issuer = issuer.unwrap_or(&subject.provider.issuer);
     Some(KnownParty::Person {
         issuer: issuer.to_owned(),
-        tenant: subject.upstream.tenant.clone(),
+        tenant: subject.provider.tenant.clone(),
         value: value.to_owned(),
     })
 }

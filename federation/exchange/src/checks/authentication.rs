@@ -9,7 +9,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::GlobalClaims,
     region_policy::Resource,
-    trust::{self, Upstream},
+    trust::{self, Provider},
 };
 use serde_json::{Map, Value};
 
@@ -36,15 +36,15 @@ pub(crate) struct Login<'a> {
 impl<'a> Login<'a> {
     /// Returns the login that a global token describes.
     pub(crate) fn from_subject_token(subject: &'a AdmittedToken<'_>) -> Self {
-        Self::from_claims(subject.upstream, subject.token.claims())
+        Self::from_claims(subject.provider, subject.token.claims())
     }
 
     /// Returns the login that the claims of a provider's token describe.
-    pub(crate) fn from_claims(upstream: &'a Upstream, claims: &'a GlobalClaims) -> Self {
+    pub(crate) fn from_claims(provider: &'a Provider, claims: &'a GlobalClaims) -> Self {
         Self {
-            acr: upstream.context_class(claims),
+            acr: provider.context_class(claims),
             time: time(claims.members()),
-            clock_slack: upstream.clock_slack,
+            clock_slack: provider.clock_slack,
         }
     }
 
@@ -81,15 +81,15 @@ pub(crate) fn unreadable_claims(
     subject: &AdmittedToken<'_>,
     now: UnixTime,
 ) -> impl Iterator<Item = &'static str> {
-    let upstream = subject.upstream;
+    let provider = subject.provider;
     let claims = subject.token.claims();
     let value = |name: &str| claims.members().get(name).filter(|value| !value.is_null());
     let is_texts = |value: &Value| {
         value.as_array().map_or(value.is_string(), |items| items.iter().all(Value::is_string))
     };
     let methods = value("amr").is_some_and(|methods| !is_texts(methods));
-    let class = match claims.first(&upstream.profile.acr) {
-        None | Some(Value::Null) => methods && !upstream.acr_of_methods.is_empty(),
+    let class = match claims.first(&provider.profile.acr) {
+        None | Some(Value::Null) => methods && !provider.acr_of_methods.is_empty(),
         Some(class) => !class.is_string(),
     };
     let time =

@@ -1,4 +1,4 @@
-//! Finds the transfer rule by which a client may take a user across a border.
+//! Finds the border across which a client may take a user.
 
 use exequatur_core::{
     refusal::{self, Refusal},
@@ -8,14 +8,14 @@ use exequatur_ledger::trailer::RuleReference;
 use exequatur_policy::{
     client::{Client, ClientId},
     region_policy::RegionPolicy,
-    residency::{Destination, TransferRule},
+    residency::{BorderRule, Destination},
 };
 
-/// A border crossing that a transfer rule allows.
+/// A crossing that a `[[border]]` allows.
 #[derive(Clone, Copy, Debug)]
 pub struct Crossing<'policy> {
-    /// The transfer rule that allows the crossing.
-    pub rule: &'policy TransferRule,
+    /// The border that allows the crossing.
+    pub rule: &'policy BorderRule,
     /// The purpose of the crossing, one of those in the rule.
     pub purpose: &'policy str,
     /// The client's id at the target.
@@ -31,7 +31,7 @@ pub struct Crossing<'policy> {
 }
 
 impl Crossing<'_> {
-    /// Returns the numbers of the transfer rule.
+    /// Returns the numbers of the border.
     pub(crate) fn rule_reference(&self) -> RuleReference {
         RuleReference { region: self.here, number: self.rule.number() }
     }
@@ -48,24 +48,24 @@ pub(crate) fn find_crossing<'policy>(
     let region = policy.region_issuers.iter().find(|(_, known)| *known == issuer);
     let there = match region {
         Some((region, _)) => {
-            Some(*policy.region_numbers.get(region).ok_or(refusal::TRANSFER_NOT_ALLOWED)?)
+            Some(*policy.region_numbers.get(region).ok_or(refusal::BORDER_NOT_ALLOWED)?)
         }
         None => None,
     };
-    let leads_there = |rule: &&TransferRule| match (&rule.to, region) {
+    let leads_there = |rule: &&BorderRule| match (&rule.to, region) {
         (Destination::Region(to), Some((region, _))) => to == region,
         (Destination::Server(to), None) => to == issuer,
         (Destination::Region(_), None) | (Destination::Server(_), Some(_)) => false,
     };
-    let rules = policy.transfers.values().filter(leads_there);
-    let rules = rules.filter(|rule| client.transfers.contains(&rule.id));
+    let rules = policy.borders.values().filter(leads_there);
+    let rules = rules.filter(|rule| client.borders.contains(&rule.id));
     let ways = rules.filter_map(|rule| Some((rule, rule.clients.get(&client.id)?)));
     let ways = ways.flat_map(|(rule, there)| {
         rule.purposes.iter().map(move |purpose| (rule, there, purpose.as_str()))
     });
     let ways: Vec<_> = ways.collect();
     let (rule, client, purpose) = match (purpose, ways.as_slice()) {
-        (_, []) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
+        (_, []) => return Err(refusal::BORDER_NOT_ALLOWED.into()),
         (None, [only]) => *only,
         // The purpose selects the rule and its legal basis, so the region does not guess it.
         (None, _) => return Err(refusal::PURPOSE_MISSING.into()),

@@ -49,7 +49,7 @@ pub(crate) fn check(
     client: &AuthenticatedClient<'_>,
     admitted: &AdmittedToken<'_>,
 ) -> Result<(), Refusal> {
-    let Some(names) = client.client().upstream_ids.at(&admitted.upstream.name) else {
+    let Some(names) = client.client().provider_ids.at(&admitted.provider.name) else {
         return Ok(());
     };
     let is_ours = |value: &str| names.iter().any(|name| name == value);
@@ -61,8 +61,8 @@ pub(crate) fn check(
     }
     let id = &client.client().id;
     let text =
-        format!("the provider knows `{id}` as {} (`upstream_ids`)", cause::format_names(names));
-    let profile = &admitted.upstream.profile;
+        format!("the provider knows `{id}` as {} (`provider_ids`)", cause::format_names(names));
+    let profile = &admitted.provider.profile;
     let members = profile.audience.iter().chain(&profile.client).map(Pointer::as_str);
     Err(refusal::REQUESTER_NOT_ALLOWED.because(RefusalCause::from(text).at(members)))
 }
@@ -74,7 +74,7 @@ pub(crate) fn check(
 fn may_use_bound(context: &IssueContext<'_>, subject: &AdmittedToken<'_>) -> bool {
     let client = context.client.client();
     let is_recipient = || {
-        let Some(names) = client.upstream_ids.at(&subject.upstream.name) else { return false };
+        let Some(names) = client.provider_ids.at(&subject.provider.name) else { return false };
         client.bound_subject == BoundSubject::Recipient
             && client.has_key()
             && subject.audience().any(|value| names.iter().any(|name| name == value))

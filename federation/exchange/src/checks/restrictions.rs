@@ -149,7 +149,7 @@ fn kind(detail: &Value) -> &str {
 /// Returns the details of an access token or ID token. With `scopes = "policy"` none counts, because
 /// the policy alone decides what the provider's tokens permit.
 fn counted<'t>(token: &'t AdmittedToken<'_>) -> Result<&'t [Value], Refusal> {
-    if matches!(token.upstream.scopes, ScopeRule::ByPolicy) { Ok(&[]) } else { all(token) }
+    if matches!(token.provider.scopes, ScopeRule::ByPolicy) { Ok(&[]) } else { all(token) }
 }
 
 fn all<'t>(token: &'t AdmittedToken<'_>) -> Result<&'t [Value], Refusal> {

@@ -95,7 +95,7 @@ fn login_revoked() -> Refusal {
     Refusal { hint, ..refusal::LOGIN_REVOKED.into() }
 }
 
-/// Checks the transfer rule, and whether the target region is in service.
+/// Checks the border, and whether the target region is in service.
 pub(crate) fn check_border(
     context: &IssueContext<'_>,
     crossing: &Crossing<'_>,
@@ -106,7 +106,7 @@ pub(crate) fn check_border(
         // A cut-off ends only the tokens that were issued before it.
         RevocationStatus::Free | RevocationStatus::LoggedOut => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),
-        RevocationStatus::Blocked => return Err(refusal::TRANSFER_SUSPENDED.into()),
+        RevocationStatus::Blocked => return Err(refusal::BORDER_SUSPENDED.into()),
     }
     if crossing.there.is_none_or(|there| revocations.serves(there)) {
         Ok(())
@@ -119,7 +119,7 @@ pub(crate) fn check_border(
 fn token_status(context: &IssueContext<'_>, token: &AdmittedToken<'_>) -> RevocationStatus {
     let identity = Identity::from_token(token);
     let untimed = claim(token, "auth_time").is_none() && identity.session.is_none();
-    let slack = if untimed { UNTIMED_SLACK } else { token.upstream.clock_slack };
+    let slack = if untimed { UNTIMED_SLACK } else { token.provider.clock_slack };
     let of_party = login_status(
         context,
         &identity,
@@ -134,7 +134,7 @@ fn token_status(context: &IssueContext<'_>, token: &AdmittedToken<'_>) -> Revoca
             &actor.identity()?,
             actor.login,
             None,
-            token.upstream.clock_slack,
+            token.provider.clock_slack,
         ))
     });
     of_actors.fold(of_party, RevocationStatus::max)
@@ -186,11 +186,11 @@ fn login_status(
 /// than every logout and cut-off.
 pub(crate) fn login_time(party: &AdmittedToken<'_>, now: UnixTime) -> LoginTime {
     let stated = claim(party, "auth_time");
-    let is_required = party.upstream.requires_login_time();
+    let is_required = party.provider.requires_login_time();
     let time = stated.or_else(|| claim(party, "iat").filter(|_| !is_required));
     let time = time
         .and_then(exequatur_policy::trust::login_time)
-        .filter(|at| *at <= now.plus(party.upstream.clock_slack));
+        .filter(|at| *at <= now.plus(party.provider.clock_slack));
     let seconds = time.and_then(|at| at.seconds().try_into().ok()).unwrap_or_default();
     LoginTime { seconds, dates_session: stated.is_some() || party.session().is_none() }
 }

@@ -73,7 +73,7 @@ fn not_granted(requested: &str, known: &[String], carried: &[&str]) -> Refusal {
 /// Says how the provider adds a scope, if [`narrow`] has refused one that its token lacks.
 pub(crate) fn with_remedy(refusal: Refusal, subject: &AdmittedToken<'_>) -> Refusal {
     let lacks_scope = refusal.id == refusal::SCOPE_NOT_ALLOWED;
-    refusal.with_remedy(if lacks_scope { subject.upstream.remedies.scope } else { "" })
+    refusal.with_remedy(if lacks_scope { subject.provider.remedies.scope } else { "" })
 }
 
 /// Returns the target's scopes that a list names.
@@ -89,7 +89,7 @@ pub(crate) fn is_named(name: &str, list: &str) -> bool {
 /// Returns the target's scopes that the subject token carries.
 pub(crate) fn carried_scopes<'k>(known: &'k [String], subject: &AdmittedToken<'_>) -> Vec<&'k str> {
     let known = known.iter().map(String::as_str);
-    let map = match &subject.upstream.scopes {
+    let map = match &subject.provider.scopes {
         ScopeRule::ByPolicy => return known.collect(),
         ScopeRule::FromToken(map) => map,
     };

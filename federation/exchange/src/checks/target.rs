@@ -8,7 +8,7 @@ use exequatur_policy::{
     client::Client,
     details::DetailTypes,
     region_policy::{RegionPolicy, Resource},
-    residency::{TransferRule, requested_purpose},
+    residency::{BorderRule, requested_purpose},
     url::is_same_resource,
 };
 
@@ -46,7 +46,7 @@ pub(crate) fn resolve<'policy>(
     let mut named = request.audience.iter().chain(&request.resource);
     if let Some(issuer) = named.find(|name| is_external_issuer(policy, name)) {
         let behind: Vec<&String> = request.resource.iter().filter(|name| *name != issuer).collect();
-        let is_server = policy.transfers.values().any(|rule| rule.to.is_server(issuer));
+        let is_server = policy.borders.values().any(|rule| rule.to.is_server(issuer));
         let is_other_target = |name: &&String| {
             !is_server || request.audience.is_empty() || policy.resource_by_id(name).is_some()
         };
@@ -74,12 +74,12 @@ pub(crate) fn resolve<'policy>(
 /// Returns the service behind an outside server that a request names, or the rule's only one. If a
 /// rule lists services, no assertion is for all of them.
 fn service_behind<'policy>(
-    rule: &'policy TransferRule,
+    rule: &'policy BorderRule,
     named: &[&String],
 ) -> Result<Option<&'policy str>, Refusal> {
     let choices = || {
         let listed = cause::format_names(&rule.resources);
-        format!("`resources` of the `[[transfer]]` `{}` lists {listed}", rule.id)
+        format!("`resources` of the `[[border]]` `{}` lists {listed}", rule.id)
     };
     let Some((first, others)) = named.split_first() else {
         return match rule.resources.as_slice() {
@@ -191,10 +191,10 @@ fn choices(client: &Client) -> String {
     format!("`{}` may get tokens for {}", client.id, cause::format_names(&client.resources))
 }
 
-/// Returns whether `name` is the issuer of another region, or of a server that a transfer rule
+/// Returns whether `name` is the issuer of another region, or of a server that a border
 /// leads to.
 pub(crate) fn is_external_issuer(policy: &RegionPolicy, name: &str) -> bool {
     let mut others = policy.region_issuers.iter().filter(|(region, _)| **region != policy.region);
     others.any(|(_, issuer)| issuer == name)
-        || policy.transfers.values().any(|rule| rule.to.is_server(name))
+        || policy.borders.values().any(|rule| rule.to.is_server(name))
 }

@@ -86,9 +86,9 @@ const SENTENCES: [(&[RefusalId], &str); 17] = [
     (
         &[
             refusal::PURPOSE_NOT_ALLOWED,
-            refusal::TRANSFER_EXPIRED,
-            refusal::TRANSFER_NOT_ALLOWED,
-            refusal::TRANSFER_SUSPENDED,
+            refusal::BORDER_EXPIRED,
+            refusal::BORDER_NOT_ALLOWED,
+            refusal::BORDER_SUSPENDED,
         ],
         "This API is in another region, and the user's data may not go there. Send this request id to the \
          gateway's operators.",
@@ -123,8 +123,8 @@ pub fn advice(id: RefusalId, description: &str) -> String {
 #[must_use]
 pub fn application_of_global(policy: &RegionPolicy, token: &VerifiedToken) -> Option<u32> {
     subject_at_home(policy, token.issuer(), token.claims(), false)?;
-    let upstream = policy.upstreams.get(token.issuer())?;
-    token.claims().first_text(&upstream.profile.client).map(id_number)
+    let provider = policy.providers.get(token.issuer())?;
+    token.claims().first_text(&provider.profile.client).map(id_number)
 }
 
 /// Returns that number for a token of this region.

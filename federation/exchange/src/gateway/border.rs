@@ -134,7 +134,7 @@ impl BorderToken {
         if !revocations.serves(self.source) {
             return Err(refusal::TARGET_REGION_CLOSED.into());
         }
-        // The grant stands for the user, the login, the gateway and the transfer rule.
+        // The grant stands for the user, the login, the gateway and the border.
         let grant = RevocableToken::from_trailer(self.grant_status, &self.grant_trailer);
         let token = RevocableToken::from_trailer(self.status, &self.trailer);
         let token = RevocableToken { issuer: Some(self.source), ..token };
@@ -161,7 +161,7 @@ impl std::fmt::Debug for BorderToken {
 #[must_use]
 pub fn refusal_of_receiver(said: Option<RefusalId>) -> RefusalId {
     const OF_BORDER: [RefusalId; 3] =
-        [refusal::CLIENT_BLOCKED, refusal::GRANT_UNACCEPTABLE, refusal::IMPORT_NOT_ALLOWED];
+        [refusal::CLIENT_BLOCKED, refusal::GRANT_UNACCEPTABLE, refusal::INBOUND_BORDER_NOT_ALLOWED];
     match said.map(|id| (id, Denial::from_refusal(id))) {
         None | Some((_, Denial::Unavailable)) => refusal::BORDER_UNAVAILABLE,
         Some((_, Denial::Forbidden | Denial::Unauthorized(_))) => refusal::BORDER_REFUSED,

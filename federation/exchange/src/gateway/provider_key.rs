@@ -1,4 +1,4 @@
-//! Ties a swapped token to the provider's key that has signed its global token.
+//! Ties an exchanged token to the provider's key that has signed its global token.
 //!
 //! A provider withdraws a key when it is stolen. The gateway's cache must then stop answering for the global
 //! tokens under that key, as an exchange does. A routine rotation must not end the tokens of all other users.

@@ -61,7 +61,7 @@ impl PathQuestion {
     }
 
     /// Reads what follows `/verify/`, up to the first `/` or `?`:
-    /// `resource=RESOURCE[;scope=S][;role=R][;swap=true][;client_id=ID]`, `route=NAME[;client_id=ID]`
+    /// `resource=RESOURCE[;scope=S][;role=R][;exchange=true][;client_id=ID]`, `route=NAME[;client_id=ID]`
     /// or `-[;client_id=ID]`.
     /// Values are percent-encoded (RFC 3986 section 2.1), and `scope` and `role` may repeat.
     /// `text` includes the query. One that directly follows the question must be empty, be `*`, or
@@ -97,7 +97,7 @@ impl PathQuestion {
             ));
         }
         let mut client_id = None;
-        let mut swap = None;
+        let mut exchange = None;
         for (position, part) in parts.enumerate() {
             if position == PARAMETERS_MAX {
                 return Err(not_accepted("the path has too many parameters"));
@@ -111,17 +111,17 @@ impl PathQuestion {
                     needs.scopes.extend(value.split(' ').map(str::to_owned));
                 }
                 ("role", Topic::Resource(needs)) => needs.roles.push(value),
-                ("swap", Topic::Resource(_)) => set_once(&mut swap, "swap", value)?,
+                ("exchange", Topic::Resource(_)) => set_once(&mut exchange, "exchange", value)?,
                 // A misspelt parameter must not drop a requirement.
                 (_, Topic::Resource(_)) => {
                     return Err(not_accepted(
-                        "only `scope`, `role`, `swap` and `client_id` may follow the resource in the path",
+                        "only `scope`, `role`, `exchange` and `client_id` may follow the resource in the path",
                     ));
                 }
             }
         }
         if let Topic::Resource(needs) = &mut about {
-            needs.swap = read_swap(swap.as_deref())?;
+            needs.exchange = read_exchange(exchange.as_deref())?;
         }
         Ok(Self { client_id, about })
     }
@@ -196,15 +196,15 @@ pub fn only_client_id() -> Refusal {
     )
 }
 
-/// Reads the parameter `swap`, which is false if it is missing.
+/// Reads the parameter `exchange`, which is false if it is missing.
 ///
 /// # Errors
 /// Returns [`refusal::PARAMETER_NOT_ACCEPTED`] for another value than `true` or `false`.
-pub fn read_swap(value: Option<&str>) -> Result<bool, Refusal> {
+pub fn read_exchange(value: Option<&str>) -> Result<bool, Refusal> {
     match value {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(_) => Err(not_accepted("`swap` is neither `true` nor `false`")),
+        Some(_) => Err(not_accepted("`exchange` is neither `true` nor `false`")),
     }
 }
 
@@ -257,13 +257,13 @@ mod tests {
 
     #[test]
     fn reads_the_resource_and_each_parameter() {
-        let text = "resource=https%3A%2F%2Fa.example%2Fb;scope=a%20b;role=c+d;scope=e;role=f%3Bg;swap=true;client_id=h";
+        let text = "resource=https%3A%2F%2Fa.example%2Fb;scope=a%20b;role=c+d;scope=e;role=f%3Bg;exchange=true;client_id=h";
         let question = PathQuestion::parse(text).unwrap();
         let expected = GatewayRequirements {
             resource: "https://a.example/b".to_owned(),
             scopes: ["a", "b", "e"].map(str::to_owned).into(),
             roles: ["c+d", "f;g"].map(str::to_owned).into(),
-            swap: true,
+            exchange: true,
             border: None,
         };
         assert_eq!(question.client_id(), Some("h"));
@@ -310,8 +310,8 @@ mod tests {
             "a;role=",
             "a;Role=b",
             "a;resource=b",
-            "a;swap=1",
-            "a;swap=true;swap=true",
+            "a;exchange=1",
+            "a;exchange=true;exchange=true",
             "a;client_id=b;client_id=b",
             "a%",
             "a%2",
@@ -323,7 +323,8 @@ mod tests {
             let refused = PathQuestion::parse(&format!("resource={text}")).unwrap_err();
             assert!(refused.cause.is_some(), "{text}");
         }
-        for text in ["-;scope=a", "-;role=a", "-;swap=false", "-;resource=a", "route=a;role=b"] {
+        for text in ["-;scope=a", "-;role=a", "-;exchange=false", "-;resource=a", "route=a;role=b"]
+        {
             assert!(PathQuestion::parse(text).unwrap_err().cause.is_some(), "{text}");
         }
     }
@@ -342,8 +343,8 @@ mod tests {
     proptest! {
         #[test]
         fn nothing_that_a_caller_appends_changes_the_question(
-            prefix in "(resource=orders|route=a%2F|-)(;scope=a|;role=b|;swap=true|;client_id=c){0,3}",
-            appended in "\\?\\*?|\\??/(/|\\.\\.|%2[Ff]|%|;swap=true|;client_id=x|[?&]resource=bank|\\PC){0,8}",
+            prefix in "(resource=orders|route=a%2F|-)(;scope=a|;role=b|;exchange=true|;client_id=c){0,3}",
+            appended in "\\?\\*?|\\??/(/|\\.\\.|%2[Ff]|%|;exchange=true|;client_id=x|[?&]resource=bank|\\PC){0,8}",
         ) {
             let whole = PathQuestion::parse(&format!("{prefix}{appended}"));
             prop_assert_eq!(whole, PathQuestion::parse(&prefix));

@@ -3,7 +3,7 @@
 //! rules apply to an identity assertion for a server outside the federation
 //! (draft-ietf-oauth-identity-assertion-authz-grant).
 //!
-//! The grant contains only what the `[[transfer]]` rule names: its claims and scopes, a pseudonym
+//! The grant contains only what the `[[border]]` table names: its claims and scopes, a pseudonym
 //! that is valid only at the target, and the purpose with its legal basis.
 
 use exequatur_core::{
@@ -13,7 +13,7 @@ use exequatur_core::{
 use exequatur_ledger::freshness::{DataScope, Freshness};
 use exequatur_policy::{
     calls::CALLS_MAX,
-    residency::{TransferPurpose, TransferRule},
+    residency::{BorderPurpose, BorderRule},
     subject::Subject,
 };
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub(crate) fn issue(
     let rule = crossing.rule;
     let login = Login::from_subject_token(&subject);
     let is_person = matches!(subject.party, Party::Person(_));
-    let orders = [subject.upstream.acr_order.as_slice()];
+    let orders = [subject.provider.acr_order.as_slice()];
     let freshness = permit(context, rule, is_person, &login, orders)?;
     restrictions::check_border(&subject)?;
     let projection = context.project(&subject)?;
@@ -75,20 +75,20 @@ pub(crate) fn issue(
     context.issue(target, content, trailers, freshness, DataScope::Border, origin)
 }
 
-/// Checks what a transfer rule requires of every user who leaves the region. `orders` are the
+/// Checks what a border requires of every user who leaves the region. `orders` are the
 /// context classes of the providers at which the user may have logged in.
 pub(crate) fn permit<'o>(
     context: &IssueContext<'_>,
-    rule: &TransferRule,
+    rule: &BorderRule,
     is_person: bool,
     login: &Login<'_>,
     orders: impl IntoIterator<Item = &'o [String]>,
 ) -> Result<Freshness, Refusal> {
     if rule.limits.expires <= context.now {
-        return Err(refusal::TRANSFER_EXPIRED.into());
+        return Err(refusal::BORDER_EXPIRED.into());
     }
     if !is_person {
-        return Err(refusal::TRANSFER_OF_SERVICE.into());
+        return Err(refusal::BORDER_OF_SERVICE.into());
     }
     let freshness = context.check_freshness(&context.policy.freshness, DataScope::Border)?;
     Floor { acr: rule.limits.acr.as_deref(), age_max: None }.check(login, orders, context.now)?;
@@ -98,13 +98,13 @@ pub(crate) fn permit<'o>(
         && !login.acr.is_some_and(|class| approved.contains(class))
     {
         let cause = "the regions have not approved the context class of the login (`acr`)";
-        return Err(refusal::TRANSFER_NOT_ALLOWED.because(cause));
+        return Err(refusal::BORDER_NOT_ALLOWED.because(cause));
     }
     Ok(freshness)
 }
 
 /// Returns the sector of the pseudonyms at the destination of a rule.
-pub(crate) fn sector(rule: &TransferRule) -> String {
+pub(crate) fn sector(rule: &BorderRule) -> String {
     border_sector(&rule.to)
 }
 
@@ -142,7 +142,7 @@ pub(crate) fn grant_content(
             acr: rule.limits.acr.clone(),
             time: login.time.map(round_down_to_minute),
         },
-        purpose: Some(TransferPurpose {
+        purpose: Some(BorderPurpose {
             name: crossing.purpose.to_owned(),
             legal_basis: rule.legal_basis.code,
         }),

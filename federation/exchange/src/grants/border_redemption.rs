@@ -18,7 +18,7 @@ use exequatur_ledger::{
 use exequatur_policy::{
     client::{ActorMode, Client},
     region_policy::{RegionPolicy, Resource},
-    residency::{AcceptedTransfer, ClaimedTransfer, TransferPurpose},
+    residency::{AcceptedBorder, BorderPurpose, ClaimedBorder},
     subject::Subject,
     trust::{check_times, issued_at},
 };
@@ -54,15 +54,15 @@ const CALLED_WITHIN: Ttl = Ttl::from_seconds(120);
 
 /// A border grant that this region accepts from this client.
 pub(crate) struct Grant<'policy> {
-    /// What the import rule and the approved transfer let a token have.
-    accepted: AcceptedTransfer,
+    /// What the inbound border and the approved border let a token have.
+    accepted: AcceptedBorder,
     region: &'policy RegionId,
     issuer: &'policy str,
     token: ForeignToken,
     /// The data that the home region has sealed for this one.
     trailer: Trailer,
     digest: [u8; 32],
-    purpose: TransferPurpose,
+    purpose: BorderPurpose,
     subject: String,
     /// The time at which its region has issued it.
     issued: UnixTime,
@@ -106,12 +106,13 @@ pub(crate) fn accept<'a>(
     let until = until.filter(|until| *until > now).ok_or_else(|| missing("exq_until"))?;
     let subject = text("sub").filter(|sub| (1..=SUBJECT_BYTES_MAX).contains(&sub.len()));
     let subject = subject.ok_or_else(|| missing("sub"))?.to_owned();
-    let purpose = payload.get("authorization_details").and_then(TransferPurpose::from_details);
+    let purpose = payload.get("authorization_details").and_then(BorderPurpose::from_details);
     let purpose = purpose.ok_or_else(|| missing("authorization_details"))?;
     let (region, issuer) = source(policy, &token).ok_or_else(|| missing("iss"))?;
     // This comes before the sealed data, whose key the region drops with its last approved purpose.
-    let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
-    let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
+    let rule =
+        policy.inbound_borders.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
+    let rule = rule.ok_or(refusal::INBOUND_BORDER_NOT_ALLOWED)?;
     let issued = issued_at(payload).unwrap_or(now);
     let token = token.open(context.sealing.keys);
     let trailer = token.token().sealed().map_err(unseal_refusal)?;
@@ -119,9 +120,9 @@ pub(crate) fn accept<'a>(
         return Err(missing(SEALED_CLAIM));
     }
     let trailer = trailer.clone();
-    // The home region could sign any grant, so this region compares the grant with the transfer
+    // The home region could sign any grant, so this region compares the grant with the border
     // that its own operators have approved.
-    let claimed = ClaimedTransfer {
+    let claimed = ClaimedBorder {
         rule: trailer.rule.ok_or_else(|| missing(SEALED_CLAIM))?.number,
         home_client: trailer.client.number,
         client: token.token().client_id(),
@@ -245,7 +246,7 @@ pub(crate) fn redeem(
     let floor = Floor::for_resource(resource);
     let login = Login::from_grant(payload, CLOCK_SLACK);
     // A grant does not name the provider, so every provider's order must agree.
-    let orders = context.policy.upstreams.values().map(|upstream| upstream.acr_order.as_slice());
+    let orders = context.policy.providers.values().map(|provider| provider.acr_order.as_slice());
     floor.check(&login, orders, context.now)?;
     let scope = scope::narrow(context.scope, &resource.scopes, grant.scopes(&resource.scopes))?;
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);

@@ -18,8 +18,8 @@ use exequatur_policy::{
     client::Client,
     details::DetailTypes,
     region_policy::{RegionPolicy, Resource},
-    residency::{TransferPurpose, TransferRule, requested_purpose},
-    trust::{Upstream, issued_at},
+    residency::{BorderPurpose, BorderRule, requested_purpose},
+    trust::{Provider, issued_at},
 };
 use exequatur_verify::jose::JwsError;
 use serde_json::Value;
@@ -103,7 +103,7 @@ impl RegionalSubject {
         let jws = match presented {
             PresentedToken::Read(Ok(jws)) => jws,
             PresentedToken::Read(Err(fault)) => {
-                let has_no_targets = client.resources.is_empty() && client.transfers.is_empty();
+                let has_no_targets = client.resources.is_empty() && client.borders.is_empty();
                 return has_no_targets.then_some(Self::Unreadable(*fault));
             }
             PresentedToken::Introspected(_)
@@ -275,7 +275,7 @@ struct Parent<'a> {
     subject: &'a StoredSubject,
     /// The provider at which the user logged in; `None` for a user of another region, and for a
     /// client's own token.
-    upstream: Option<&'a Upstream>,
+    provider: Option<&'a Provider>,
 }
 
 /// Issues a token for the next service, or a border grant for the next region.
@@ -299,10 +299,10 @@ pub(crate) fn issue(
     let trailer = trailer.map_err(|e| refusal::SUBJECT_TOKEN_UNTRUSTED.because(e.to_string()))?;
     revocation_check::check_token(context, token)?;
     check_bound(context, token)?;
-    let upstream = upstream(policy, &subject, trailer)?;
+    let provider = provider(policy, &subject, trailer)?;
     // `may_act` of the global token restricts every client of the chain, not only the first.
-    if let Some((upstream, may_act)) = upstream.zip(subject.may_act.as_ref()) {
-        actor::check_client(client.client(), upstream, may_act)?;
+    if let Some((provider, may_act)) = provider.zip(subject.may_act.as_ref()) {
+        actor::check_client(client.client(), provider, may_act)?;
     }
     requester::check_tenants(client, &asked.target, subject.tenant(policy))?;
     if subject.calls >= CALLS_MAX {
@@ -312,7 +312,7 @@ pub(crate) fn issue(
         );
         return Err(refusal::CHAIN_TOO_LONG.because(text));
     }
-    let parent = Parent { token, trailer, subject: &subject, upstream };
+    let parent = Parent { token, trailer, subject: &subject, provider };
     // The exchange begins no login of its own.
     let context = &IssueContext { login: None, ..*context };
     match asked.target {
@@ -338,24 +338,24 @@ fn check_bound(context: &IssueContext<'_>, token: &RegionalToken) -> Result<(), 
 }
 
 /// Returns the provider at which the subject of a token logged in.
-fn upstream<'policy>(
+fn provider<'policy>(
     policy: &'policy RegionPolicy,
     subject: &StoredSubject,
     trailer: &Trailer,
-) -> Result<Option<&'policy Upstream>, Refusal> {
+) -> Result<Option<&'policy Provider>, Refusal> {
     // The issuer of a visitor is the home region, which is no provider.
     let Some(party) = subject.party.subject().filter(|_| trailer.rule.is_none()) else {
         return Ok(None);
     };
-    let upstream = policy.upstreams.get(party.issuer).ok_or_else(|| {
+    let provider = policy.providers.get(party.issuer).ok_or_else(|| {
         refusal::SUBJECT_TOKEN_UNTRUSTED.because("the region no longer trusts the provider")
     })?;
-    Ok(Some(upstream))
+    Ok(Some(provider))
 }
 
 impl Parent<'_> {
     fn login(&self) -> Login<'_> {
-        let slack = self.upstream.map_or(CLOCK_SLACK, |upstream| upstream.clock_slack);
+        let slack = self.provider.map_or(CLOCK_SLACK, |provider| provider.clock_slack);
         self.subject.login(slack)
     }
 
@@ -366,10 +366,10 @@ impl Parent<'_> {
 
     /// Returns the context classes of each provider at which the user may have logged in.
     fn orders<'p>(&self, policy: &'p RegionPolicy) -> impl Iterator<Item = &'p [String]> {
-        let own = self.upstream;
-        let all = policy.upstreams.values();
-        let all = all.filter(move |upstream| own.is_none_or(|own| own.issuer == upstream.issuer));
-        all.map(|upstream| upstream.acr_order.as_slice())
+        let own = self.provider;
+        let all = policy.providers.values();
+        let all = all.filter(move |provider| own.is_none_or(|own| own.issuer == provider.issuer));
+        all.map(|provider| provider.acr_order.as_slice())
     }
 
     /// Returns the scopes of the target that the token permits, out of `known`.
@@ -385,7 +385,7 @@ impl Parent<'_> {
         // service without scopes. The purpose of a border crossing is not such a detail.
         let details = payload.get("authorization_details");
         let has_details =
-            details.is_some_and(|details| TransferPurpose::from_details(details).is_none());
+            details.is_some_and(|details| BorderPurpose::from_details(details).is_none());
         let is_bare = had.is_empty() && (has_details || !asked.caller.scopes.is_empty());
         let carried = asked.call.allowed(had, known).filter(|_| !is_bare);
         let carried = carried.ok_or_else(|| {
@@ -406,18 +406,18 @@ impl Parent<'_> {
         trailers_for_call(context, token, trailer, identity, &subject.acting, target)
     }
 
-    fn origin(&self, rule: Option<&TransferRule>) -> Origin {
+    fn origin(&self, rule: Option<&BorderRule>) -> Origin {
         Origin::Call(Box::new(CallOrigin {
             parent: self.token.token_id().to_owned(),
             txn: self.subject.txn,
             began: self.began(),
-            upstream: self.upstream.map(|upstream| upstream.name.clone()),
-            tenant: self.upstream.and_then(|upstream| upstream.tenant.clone()),
+            provider: self.provider.map(|provider| provider.name.clone()),
+            tenant: self.provider.and_then(|provider| provider.tenant.clone()),
             party: self.subject.party.clone(),
             authentication: self.login().facts(),
             methods: self.subject.methods.clone(),
             released: self.subject.released.clone(),
-            transfer: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
+            border: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
         }))
     }
 }
@@ -442,8 +442,8 @@ fn for_service(
     let trailers = parent.trailers(context, asked.target)?;
     let scope = parent.scope(context, asked, &resource.scopes)?;
     subject.reach.check_service(resource)?;
-    if let Some(upstream) = parent.upstream.filter(|_| !resource.introspect_in.is_empty()) {
-        subject.check_fields(context.policy, upstream)?;
+    if let Some(provider) = parent.provider.filter(|_| !resource.introspect_in.is_empty()) {
+        subject.check_fields(context.policy, provider)?;
     }
     let provider_subject = match identity {
         Some(service) if service.is_service => {
@@ -466,10 +466,7 @@ fn for_service(
         // not read more in it than in its own.
         claims: subject.claims.clone(),
         // The purpose with which a user of another region came stays in every token.
-        purpose: token
-            .payload()
-            .get("authorization_details")
-            .and_then(TransferPurpose::from_details),
+        purpose: token.payload().get("authorization_details").and_then(BorderPurpose::from_details),
         chain: Some(Box::new(StoredSubject {
             actors,
             calls: subject.calls + 1,
@@ -481,7 +478,7 @@ fn for_service(
     context.issue(asked.target, content, trailers, freshness, data_scope, parent.origin(None))
 }
 
-/// Issues a border grant with which a service calls another region for the user. The transfer rule
+/// Issues a border grant with which a service calls another region for the user. The border
 /// applies as if the user's own client had asked for the grant.
 fn for_region(
     context: &IssueContext<'_>,
@@ -500,8 +497,8 @@ fn for_region(
     // A grant carries no authorization details of the global token, so it would lift the
     // restriction that they express.
     subject.reach.check_border()?;
-    if let Some(upstream) = parent.upstream {
-        subject.check_fields(context.policy, upstream)?;
+    if let Some(provider) = parent.provider {
+        subject.check_fields(context.policy, provider)?;
     }
     let login = parent.login();
     // Only people cross a border: `permit` refuses services and a client's own token.

@@ -44,8 +44,8 @@ pub(crate) fn keeps(
     subject: &AdmittedToken<'_>,
     actor: Option<&AdmittedToken<'_>>,
 ) -> bool {
-    let logs_out = !subject.upstream.logout_audience.is_empty()
-        || subject.upstream.transmitter.as_ref().is_some_and(|transmitter| transmitter.session_ids);
+    let logs_out = !subject.provider.logout_audience.is_empty()
+        || subject.provider.transmitter.as_ref().is_some_and(|transmitter| transmitter.session_ids);
     // Under a stale view, the login may already be revoked.
     let is_known_to_stand = match target {
         TokenTarget::Resource(resource) => {
@@ -53,10 +53,10 @@ pub(crate) fn keeps(
         }
         TokenTarget::Beyond(_) => false,
     };
-    let user_api = subject.upstream.user_api.as_ref();
+    let user_api = subject.provider.user_api.as_ref();
     context.client.client().refresh_for.is_some()
         // Such a provider does not report the end of a login.
-        && !subject.upstream.introspected
+        && !subject.provider.introspected
         && (subject.session().is_some() || !logs_out)
         && is_known_to_stand
         && matches!(subject.party, Party::Person(_))
@@ -120,7 +120,7 @@ pub(crate) fn refresh(
     if used.is_some_and(|used| used.is_next_used || used.at.plus(ASKED_AGAIN) < now) {
         return Err(refusal::REFRESH_TOKEN_REUSED.into());
     }
-    let unconfirmed_since = account.check(subject.upstream, &login, now)?;
+    let unconfirmed_since = account.check(subject.provider, &login, now)?;
     let (first, granted) = &login.granted;
     // The stored scopes and details are those of the first resource, and mean nothing at another.
     let is_first = *first == resource.id;

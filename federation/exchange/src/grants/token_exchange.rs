@@ -45,7 +45,7 @@ pub(crate) fn issue_without_actor(
     revocation_check::check(context, [&subject])?;
     actor::check_may_act(context.client.client(), &subject, None)?;
     let target = TokenTarget::Resource(resource);
-    requester::check_tenants(context.client, &target, subject.upstream.tenant.as_ref())?;
+    requester::check_tenants(context.client, &target, subject.provider.tenant.as_ref())?;
     issue(context, resource, subject, None, scopes)
 }
 
@@ -62,8 +62,8 @@ pub(crate) fn issue(
     let floor = Floor::for_resource(resource);
     let login = Login::from_subject_token(&subject);
     floor
-        .check(&login, [subject.upstream.acr_order.as_slice()], context.now)
-        .map_err(|refusal| refusal.with_remedy(subject.upstream.remedies.authentication))?;
+        .check(&login, [subject.provider.acr_order.as_slice()], context.now)
+        .map_err(|refusal| refusal.with_remedy(subject.provider.remedies.authentication))?;
     let projection = context.project(&subject)?;
     // Details of a stored login have not been checked against the current policy yet.
     let details = resource.details.read(context.details)?;
@@ -124,7 +124,7 @@ pub(crate) fn issue(
         let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
         let chain = chain.with_login(&subject, &login);
         let chain =
-            chain.with_released(context.policy, subject.upstream, projection.claims.clone());
+            chain.with_released(context.policy, subject.provider, projection.claims.clone());
         Some(Box::new(StoredSubject { acting, reach, ..chain }))
     };
     let provider_subject = match subject.party {
@@ -155,7 +155,7 @@ pub(crate) fn issue(
 /// Returns the authorization details in the global token; `None` if the policy alone decides what
 /// the provider's tokens permit.
 fn carried_details<'s>(subject: &'s AdmittedToken<'_>) -> Option<&'s Value> {
-    match subject.upstream.scopes {
+    match subject.provider.scopes {
         ScopeRule::ByPolicy => None,
         ScopeRule::FromToken(_) => {
             let details = subject.token.claims().members().get("authorization_details");

@@ -2,7 +2,7 @@
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::LOGOUT_HOURS_MAX;
-use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Provider};
 
 /// The delay of a logout that needs no further hour: the ledger deletes rows an hour after their end.
 const USUAL_DELAY_SECONDS: u64 = 60;
@@ -17,7 +17,7 @@ pub(super) fn hours(at: UnixTime, now: UnixTime, kept: Ttl) -> Option<u8> {
 
 /// Returns the time after a logout at which the provider's earlier tokens have expired, and all
 /// tokens and stored logins that the region has issued for them.
-pub(crate) fn logout_reach(policy: &RegionPolicy, upstream: &Upstream) -> Ttl {
+pub(crate) fn logout_reach(policy: &RegionPolicy, provider: &Provider) -> Ttl {
     let issued = policy.issued_lifetime();
-    Ttl::from_seconds(upstream.lifetime_max.seconds().saturating_add(issued.seconds()))
+    Ttl::from_seconds(provider.lifetime_max.seconds().saturating_add(issued.seconds()))
 }

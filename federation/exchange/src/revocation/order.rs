@@ -20,7 +20,7 @@ use exequatur_policy::{
     client::{ClientId, REFRESH_FOR_MAX},
     region_policy::{RegionPolicy, TOKEN_LIFETIME_MAX},
     subject::Subject,
-    trust::{Marker, Upstream},
+    trust::{Marker, Provider},
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
@@ -64,7 +64,7 @@ pub enum RevocationTarget<'a> {
     Login(Revocation),
     /// A region, by its name.
     Region(&'a str),
-    /// A transfer rule of the region, by its id, with all tokens that any region issued under it.
+    /// A border of the region, by its id, with all tokens that any region issued under it.
     Rule(&'a str),
     /// A login session at a provider.
     Session(RevokedParty<'a>),
@@ -85,8 +85,8 @@ pub enum RevocationTarget<'a> {
 /// A subject or session of a provider. It is personal data, which is neither logged nor recorded.
 #[derive(Clone, Copy)]
 pub struct RevokedParty<'a> {
-    /// Name of the `[[upstream]]`.
-    pub upstream: &'a str,
+    /// Name of the `[[provider]]`.
+    pub provider: &'a str,
     /// The provider's tenant, if it has several.
     pub tenant: Option<&'a str>,
     /// The value of the subject or session at the provider.
@@ -113,14 +113,14 @@ pub enum OrderError {
     #[error("a block can last 1 s to {} days: renew it before it ends", BLOCK_MAX.seconds() / 86_400)]
     BlockLength,
     #[error(
-        "the upstream's tokens name no session (`session` of its profile): revoke the subject instead"
+        "the provider's tokens name no session (`session` of its profile): revoke the subject instead"
     )]
     NoSessions,
     #[error("the revocation of a token or a list is permanent: it cannot be blocked or lifted")]
     NotBlockable,
     #[error("the federation has no such region: `exequatur status` lists them")]
     UnknownRegion,
-    #[error("the region has no such rule: `[[transfer]]` of the region file lists them")]
+    #[error("the region has no such border: `[[border]]` of the region file lists them")]
     UnknownRule,
     #[error(
         "the region has no such client: `[[client]]` of the region file lists them. For a client of a \
@@ -128,23 +128,23 @@ pub enum OrderError {
     )]
     UnknownClient,
     #[error(
-        "the region has no such upstream or tenant: `[[upstream]]` of the region file lists them"
+        "the region has no such provider or tenant: `[[provider]]` of the region file lists them"
     )]
-    UnknownUpstream,
+    UnknownProvider,
     #[error(transparent)]
     Unrevocable(#[from] NotRevocableError),
 }
 
 impl<'a> RevokedParty<'a> {
     /// Names a person of a provider, or the session of one.
-    pub(crate) fn person(upstream: &'a Upstream, value: &'a str) -> Self {
-        Self { upstream: &upstream.name, tenant: upstream.tenant.as_deref(), value, service: false }
+    pub(crate) fn person(provider: &'a Provider, value: &'a str) -> Self {
+        Self { provider: &provider.name, tenant: provider.tenant.as_deref(), value, service: false }
     }
 }
 
 impl fmt::Debug for RevokedParty<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Party").field("upstream", &self.upstream).finish_non_exhaustive()
+        f.debug_struct("Party").field("provider", &self.provider).finish_non_exhaustive()
     }
 }
 
@@ -244,8 +244,8 @@ pub fn order(
             tokens(owner, Target::Client(id.number()))
         }
         RevocationTarget::Rule(id) => {
-            let rule = policy.transfers.get(id).ok_or(OrderError::UnknownRule)?;
-            tokens(owner, Target::TransferRule(rule.number()))
+            let rule = policy.borders.get(id).ok_or(OrderError::UnknownRule)?;
+            tokens(owner, Target::BorderRule(rule.number()))
         }
         RevocationTarget::Session(party) => {
             let session = session(policy, party)?;
@@ -310,10 +310,10 @@ pub(crate) fn end_offline_access(
     now: UnixTime,
 ) -> Result<Vec<Revoke>, OrderError> {
     let users = Users::new(policy, keys, now);
-    let upstream = upstream(policy, party).ok_or(OrderError::UnknownUpstream)?;
+    let provider = provider(policy, party).ok_or(OrderError::UnknownProvider)?;
     let ended = session(policy, party)?;
     let of = |reader, key: &DigestKey| key.offline_access(reader, &ended).target();
-    Ok(users.logged_out(at, users.login_lifetime(upstream), of))
+    Ok(users.logged_out(at, users.login_lifetime(provider), of))
 }
 
 /// Returns the revocations of one target. A block also needs a cut-off with its own expiry, from
@@ -418,19 +418,19 @@ impl<'a> Users<'a> {
         person: Option<&str>,
         at: UnixTime,
     ) -> Result<Vec<Revoke>, OrderError> {
-        let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
+        let provider = provider(self.policy, party).ok_or(OrderError::UnknownProvider)?;
         let ended = session(self.policy, party)?;
         let of = |reader, key: &DigestKey| key.session(reader, &ended).target();
-        let kept = self.login_lifetime(upstream);
+        let kept = self.login_lifetime(provider);
         // If the ledger cannot keep so early a time, a later one affects only the same session.
         let earliest = self.now.plus(kept).minus(LOGOUT_LIFETIME_MAX);
         let mut revocations = self.logged_out(at.max(earliest.min(self.now)), kept, of);
-        let Some(value) = person.filter(|_| !names_every_session(upstream)) else {
+        let Some(value) = person.filter(|_| !names_every_session(provider)) else {
             return Ok(revocations);
         };
         let person = subject(self.policy, RevokedParty { value, ..party })?;
         // Logins are stored only if they name a session, so this need only outlive tokens.
-        let kept = upstream.lifetime_max.max(TOKEN_LIFETIME_MAX);
+        let kept = provider.lifetime_max.max(TOKEN_LIFETIME_MAX);
         if hours(at, self.now, kept).is_some() {
             let of = |reader, key: &DigestKey| key.unnamed_session(reader, &person).target();
             revocations.extend(self.logged_out(at, kept, of));
@@ -446,9 +446,9 @@ impl<'a> Users<'a> {
         party: RevokedParty<'_>,
         at: UnixTime,
     ) -> Result<Vec<Revoke>, OrderError> {
-        let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
+        let provider = provider(self.policy, party).ok_or(OrderError::UnknownProvider)?;
         let person = subject(self.policy, party)?;
-        let kept = self.login_lifetime(upstream);
+        let kept = self.login_lifetime(provider);
         let of = |reader, key: &DigestKey| key.subject(reader, &person).target();
         if kept > LOGOUT_LIFETIME_MAX {
             // The time of a cut-off follows from its retention time.
@@ -456,7 +456,7 @@ impl<'a> Users<'a> {
         }
         // A late logout has a part of its retention time behind it. If the rest is too short for what
         // the last token from before it may have begun, it counts as later, and ends some more logins.
-        let reach = at.plus(upstream.lifetime_max).plus(self.issued_lifetime());
+        let reach = at.plus(provider.lifetime_max).plus(self.issued_lifetime());
         let needed_until = reach.min(self.now.plus(kept));
         Ok(self.logged_out(at.max(needed_until.minus(LOGOUT_LIFETIME_MAX)), kept, of))
     }
@@ -514,8 +514,8 @@ impl<'a> Users<'a> {
 
     /// Returns the longest time for which anything of a login is accepted after its end: tokens of
     /// the provider, and what the region has issued.
-    fn login_lifetime(&self, upstream: &Upstream) -> Ttl {
-        upstream.lifetime_max.max(self.issued_lifetime())
+    fn login_lifetime(&self, provider: &Provider) -> Ttl {
+        provider.lifetime_max.max(self.issued_lifetime())
     }
 
     /// Returns the longest lifetime of a token or stored login of the region. A stand-in stores no
@@ -532,10 +532,10 @@ impl<'a> Users<'a> {
 }
 
 /// Returns whether the region accepts only tokens of the provider that name their session.
-fn names_every_session(upstream: &Upstream) -> bool {
-    let session = &upstream.profile.session;
+fn names_every_session(provider: &Provider) -> bool {
+    let session = &provider.profile.session;
     let names = |marker: &Marker| matches!(marker, Marker::Present(at) if session.contains(at));
-    upstream.required_claims.iter().any(names)
+    provider.required_claims.iter().any(names)
 }
 
 /// Returns a session of a provider whose tokens name sessions.
@@ -544,7 +544,7 @@ fn session<'a>(
     party: RevokedParty<'a>,
 ) -> Result<Subject<'a>, OrderError> {
     let session = subject(policy, party)?;
-    if upstream(policy, party).is_some_and(|upstream| upstream.profile.session.is_empty()) {
+    if provider(policy, party).is_some_and(|provider| provider.profile.session.is_empty()) {
         return Err(OrderError::NoSessions);
     }
     Ok(session)
@@ -553,22 +553,22 @@ fn session<'a>(
 /// Returns a person or a service of a provider.
 ///
 /// # Errors
-/// The region has no such upstream or tenant.
+/// The region has no such provider or tenant.
 pub fn subject<'a>(
     policy: &'a RegionPolicy,
     party: RevokedParty<'a>,
 ) -> Result<Subject<'a>, OrderError> {
-    let upstream = upstream(policy, party).ok_or(OrderError::UnknownUpstream)?;
-    let tenant = upstream.tenant.as_deref();
-    Ok(Subject { issuer: &upstream.issuer, tenant, value: party.value })
+    let provider = provider(policy, party).ok_or(OrderError::UnknownProvider)?;
+    let tenant = provider.tenant.as_deref();
+    Ok(Subject { issuer: &provider.issuer, tenant, value: party.value })
 }
 
-pub(super) fn upstream<'a>(
+pub(super) fn provider<'a>(
     policy: &'a RegionPolicy,
     party: RevokedParty<'_>,
-) -> Option<&'a Upstream> {
-    let is = |upstream: &&Upstream| {
-        upstream.name == party.upstream && upstream.tenant.as_deref() == party.tenant
+) -> Option<&'a Provider> {
+    let is = |provider: &&Provider| {
+        provider.name == party.provider && provider.tenant.as_deref() == party.tenant
     };
-    policy.upstreams.values().find(is)
+    policy.providers.values().find(is)
 }

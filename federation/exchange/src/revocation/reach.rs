@@ -7,17 +7,17 @@ use exequatur_core::region::RegionId;
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
-    trust::{ServicesHome, Upstream},
+    trust::{Provider, ServicesHome},
 };
 
-use super::{RevocationMode, RevocationTarget, order::upstream};
+use super::{RevocationMode, RevocationTarget, order::provider};
 
 /// Returns the regions that may be the home of a person, session or service. Only the home region
 /// can revoke it, because only that region can compute its digests.
 #[must_use]
 pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<RegionId> {
     let Some(party) = named.party() else { return BTreeSet::new() };
-    let Some(home) = upstream(policy, party).map(|upstream| &upstream.home) else {
+    let Some(home) = provider(policy, party).map(|provider| &provider.home) else {
         return BTreeSet::new();
     };
     if party.service {
@@ -39,7 +39,7 @@ pub fn lacked_claim<'p>(
     named: &RevocationTarget<'_>,
 ) -> Option<&'p Pointer> {
     let RevocationTarget::Subject(party) = named else { return None };
-    let home = &upstream(policy, *party).filter(|_| !party.service)?.home;
+    let home = &provider(policy, *party).filter(|_| !party.service)?.home;
     home.people.claim_lacked_in(&policy.region)
 }
 
@@ -54,6 +54,6 @@ pub fn may_return(
     measure: RevocationMode,
 ) -> bool {
     let RevocationTarget::Subject(party) = named else { return false };
-    let is_timed = upstream(policy, *party).is_some_and(Upstream::requires_login_time);
+    let is_timed = provider(policy, *party).is_some_and(Provider::requires_login_time);
     measure == RevocationMode::Cutoff && (party.service || !is_timed)
 }

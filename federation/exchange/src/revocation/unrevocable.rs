@@ -51,7 +51,7 @@ impl NotRevocableError {
     ) -> Option<Self> {
         if let Some(jws) = read {
             let issuer = jws.issuer()?;
-            if policy.upstreams.contains_key(issuer) || is_other_region(policy, issuer) {
+            if policy.providers.contains_key(issuer) || is_other_region(policy, issuer) {
                 return Some(Self::Elsewhere);
             }
             let has = |claim| jws.payload().contains_key(claim);
@@ -61,7 +61,7 @@ impl NotRevocableError {
         }
         let Some(origin) = OpaqueOrigin::read(text) else {
             // The opaque tokens of a provider have no known form.
-            return policy.introspected_upstream().map(|_| Self::Elsewhere);
+            return policy.introspected_provider().map(|_| Self::Elsewhere);
         };
         let is_known = |region| policy.region_numbers.values().any(|number| *number == region);
         let reason = if origin.home == own.home { Self::OtherSide } else { Self::Elsewhere };

@@ -10,7 +10,7 @@ use exequatur_core::{
     remote_text::sanitise,
     time::{Ttl, UnixTime},
 };
-use exequatur_policy::{region_policy::RegionPolicy, remedies::with_remedy, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, remedies::with_remedy, trust::Provider};
 use serde::{Deserialize, Serialize};
 
 use super::{Signal, Stream, all_streams, event::StreamStatus};
@@ -51,12 +51,12 @@ struct StreamReport {
     status: StreamStatus,
 }
 
-/// Returns the upstreams whose logout tokens the region accepts, once for all their tenants, by name.
+/// Returns the providers whose logout tokens the region accepts, once for all their tenants, by name.
 #[must_use]
-pub fn logout_upstreams(policy: &RegionPolicy) -> BTreeMap<&str, &Upstream> {
+pub fn logout_providers(policy: &RegionPolicy) -> BTreeMap<&str, &Provider> {
     let listening =
-        policy.upstreams.values().filter(|upstream| !upstream.logout_audience.is_empty());
-    listening.map(|upstream| (upstream.name.as_str(), upstream)).collect()
+        policy.providers.values().filter(|provider| !provider.logout_audience.is_empty());
+    listening.map(|provider| (provider.name.as_str(), provider)).collect()
 }
 
 /// Returns the client of a person's exchanged token, if the region accepts logout tokens of its provider,
@@ -66,12 +66,12 @@ pub fn unlisted_client<'a>(
     policy: &RegionPolicy,
     exchanged: &'a ExchangeOrigin,
 ) -> Option<&'a str> {
-    let upstream = policy.upstreams.get(exchanged.subject_token.issuer())?;
-    if upstream.logout_audience.is_empty() || matches!(exchanged.party, Party::Service(_)) {
+    let provider = policy.providers.get(exchanged.subject_token.issuer())?;
+    if provider.logout_audience.is_empty() || matches!(exchanged.party, Party::Service(_)) {
         return None;
     }
-    let client = exchanged.subject_token.claims().first_text(&upstream.profile.client)?;
-    upstream.logout_audience.iter().all(|listed| listed != client).then_some(client)
+    let client = exchanged.subject_token.claims().first_text(&provider.profile.client)?;
+    provider.logout_audience.iter().all(|listed| listed != client).then_some(client)
 }
 
 impl Contacts {
@@ -104,19 +104,19 @@ impl Contacts {
     /// Notes a logout token that is not a repetition.
     pub fn note_logout(&mut self, policy: &RegionPolicy, logout: &Logout<'_>, now: UnixTime) {
         let contact =
-            |client: &&str| (key(policy, &logout.upstream().name, client), logout.at.min(now));
+            |client: &&str| (key(policy, &logout.provider().name, client), logout.at.min(now));
         merge(&mut self.logout_clients, logout.clients.iter().map(contact), cmp::max);
     }
 
-    /// Notes a result of [`unlisted_client`] for the upstream with this name.
+    /// Notes a result of [`unlisted_client`] for the provider with this name.
     pub fn note_unlisted(
         &mut self,
         policy: &RegionPolicy,
-        upstream: &str,
+        provider: &str,
         client: &str,
         now: UnixTime,
     ) {
-        let key = key(policy, upstream, &sanitise(client));
+        let key = key(policy, provider, &sanitise(client));
         if self.unlisted_clients.len() < UNLISTED_MAX || self.unlisted_clients.contains_key(&key) {
             // Whole hours, so that not every exchange makes the machine save its contacts.
             self.unlisted_clients
@@ -158,15 +158,15 @@ impl Contacts {
         self.transmitters.get(&stream_key(stream)).copied()
     }
 
-    /// Returns the time of the latest logout token for a client of the upstream with this name.
+    /// Returns the time of the latest logout token for a client of the provider with this name.
     #[must_use]
     pub fn last_logout(
         &self,
         policy: &RegionPolicy,
-        upstream: &str,
+        provider: &str,
         client: &str,
     ) -> Option<UnixTime> {
-        self.logout_clients.get(&key(policy, upstream, client)).copied()
+        self.logout_clients.get(&key(policy, provider, client)).copied()
     }
 
     /// Returns the reasons why logouts may not reach the region, each with the next step. A text does not
@@ -174,16 +174,16 @@ impl Contacts {
     #[must_use]
     pub fn warnings(&self, policy: &RegionPolicy, now: UnixTime) -> Vec<String> {
         let of_streams = all_streams(policy).filter_map(|stream| self.stream_warning(stream, now));
-        let of_clients = logout_upstreams(policy)
+        let of_clients = logout_providers(policy)
             .into_values()
-            .filter_map(|upstream| self.client_warning(policy, upstream));
+            .filter_map(|provider| self.client_warning(policy, provider));
         of_streams.chain(of_clients).collect()
     }
 
     fn stream_warning(&self, stream: Stream<'_>, now: UnixTime) -> Option<String> {
         let key = stream_key(stream);
         let name =
-            format!("the stream of `{}` from {}", stream.upstream.name, stream.transmitter.issuer);
+            format!("the stream of `{}` from {}", stream.provider.name, stream.transmitter.issuer);
         let status = match self.stream_reports.get(&key).map(|report| report.status) {
             Some(StreamStatus::Paused) => "is paused, so its events wait",
             Some(StreamStatus::Disabled) => "is disabled, so its events are lost",
@@ -203,10 +203,10 @@ impl Contacts {
         ))
     }
 
-    fn client_warning(&self, policy: &RegionPolicy, upstream: &Upstream) -> Option<String> {
-        let prefix = key(policy, &upstream.name, "");
+    fn client_warning(&self, policy: &RegionPolicy, provider: &Provider) -> Option<String> {
+        let prefix = key(policy, &provider.name, "");
         let is_unlisted = |client: &&str| {
-            upstream.logout_audience.iter().all(|listed| sanitise(listed) != *client)
+            provider.logout_audience.iter().all(|listed| sanitise(listed) != *client)
         };
         let seen = self.unlisted_clients.keys().filter_map(|key| key.strip_prefix(&prefix));
         let mut clients = seen.filter(is_unlisted).peekable();
@@ -215,9 +215,9 @@ impl Contacts {
             "logouts at the client {} of `{}` cannot reach this region, which exchanges its tokens: add \
              the client to `logout_audience`, and register `/logout` for it at the provider",
             format_names(clients),
-            upstream.name
+            provider.name
         );
-        Some(with_remedy(&text, upstream.remedies.logout))
+        Some(with_remedy(&text, provider.remedies.logout))
     }
 }
 
@@ -232,9 +232,9 @@ fn merge<T: Copy>(
 }
 
 fn stream_key(stream: Stream<'_>) -> String {
-    key(stream.policy, &stream.upstream.name, &stream.transmitter.issuer)
+    key(stream.policy, &stream.provider.name, &stream.transmitter.issuer)
 }
 
-fn key(policy: &RegionPolicy, upstream: &str, sender: &str) -> String {
-    format!("{} {upstream} {sender}", policy.region)
+fn key(policy: &RegionPolicy, provider: &str, sender: &str) -> String {
+    format!("{} {provider} {sender}", policy.region)
 }

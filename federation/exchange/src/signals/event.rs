@@ -6,7 +6,7 @@ use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_ledger::revocation::PERSON_CUTOFF_LIFETIME;
 use exequatur_policy::{
     events::{EVENT_TYPES, EventEffect as Effect},
-    trust::{Transmitter, Upstream},
+    trust::{Provider, Transmitter},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -57,8 +57,8 @@ impl Action {
         if let Self::Block(user, _) = self { Some(user) } else { None }
     }
 
-    pub(super) fn target<'a>(&'a self, upstream: &'a Upstream) -> RevocationTarget<'a> {
-        let party = |value| RevokedParty::person(upstream, value);
+    pub(super) fn target<'a>(&'a self, provider: &'a Provider) -> RevocationTarget<'a> {
+        let party = |value| RevokedParty::person(provider, value);
         match self {
             Self::EndSession { session, user, at } => {
                 RevocationTarget::LoggedOut(party(session), user.as_deref(), *at)
@@ -78,7 +78,7 @@ pub(super) fn has_timestamp(event: &Value) -> bool {
 
 /// Reads the events of one token.
 pub(super) struct Reader<'a> {
-    pub(super) upstream: &'a Upstream,
+    pub(super) provider: &'a Provider,
     pub(super) transmitter: &'a Transmitter,
     pub(super) payload: &'a Map<String, Value>,
     /// The longest time by which anything outlives a logout.
@@ -114,7 +114,7 @@ impl Reader<'_> {
 
     fn actions(&self, effect: Effect, event: &Value) -> Result<Vec<Action>, SignalFault> {
         let subjects = [self.payload.get("sub_id"), event.get("subject")];
-        let subject = EventSubject::read(subjects, self.upstream, self.transmitter)?;
+        let subject = EventSubject::read(subjects, self.provider, self.transmitter)?;
         let user = || subject.user.map(str::to_owned).ok_or(SignalFault::Unmapped);
         let (exact, at) = self.time(event);
         // `iat` says when the event was sent, and so identifies no login.
@@ -150,7 +150,7 @@ impl Reader<'_> {
         &self,
         subjects: [Option<&Value>; 2],
     ) -> Result<Action, SignalFault> {
-        let user = EventSubject::read(subjects, self.upstream, self.transmitter)?.user;
+        let user = EventSubject::read(subjects, self.provider, self.transmitter)?.user;
         let (_, at) = self.time(&Value::Null);
         Ok(Action::EndLogins(user.ok_or(SignalFault::Unmapped)?.to_owned(), at))
     }
@@ -163,7 +163,7 @@ impl Reader<'_> {
 
     /// Returns the latest time that the provider's clock may show now.
     pub(super) const fn latest(&self) -> UnixTime {
-        self.present.latest.plus(self.upstream.clock_slack)
+        self.present.latest.plus(self.provider.clock_slack)
     }
 
     /// Returns the time that places a block among other events, and the time up to which logins end.

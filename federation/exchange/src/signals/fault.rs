@@ -12,12 +12,12 @@ use crate::verified::Mismatch;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum SignalFault {
-    #[error("`aud` is not in `security_events.audience` of the `[[upstream]]`: add it there")]
+    #[error("`aud` is not in `security_events.audience` of the `[[provider]]`: add it there")]
     Audience,
     #[error("the body is not a JSON object with `sub_id`")]
     Body,
     #[error(
-        "`sub` is not in `security_events.revocation_clients` of the `[[upstream]]`: add the \
+        "`sub` is not in `security_events.revocation_clients` of the `[[provider]]`: add the \
          client's id there"
     )]
     Client,
@@ -29,13 +29,13 @@ pub enum SignalFault {
     )]
     Expired,
     #[error(
-        "`iss` of its subject is neither `issuer` of the `[[upstream]]`, nor in `issuer_aliases`, \
-         nor `security_events.issuer`: a transmitter speaks only of the users of its upstream"
+        "`iss` of its subject is neither `issuer` of the `[[provider]]`, nor in `issuer_aliases`, \
+         nor `security_events.issuer`: a transmitter speaks only of the users of its provider"
     )]
     ForeignSubject,
     #[error("`jti` is missing: configure the transmitter to send it")]
     Id,
-    #[error("`iss` is not `security_events.issuer` of an `[[upstream]]`")]
+    #[error("`iss` is not `security_events.issuer` of a `[[provider]]`")]
     Issuer,
     #[error("the token is missing, or is not a signed JWT of at most 16 KiB")]
     Malformed,
@@ -51,7 +51,7 @@ pub enum SignalFault {
     Outdated,
     #[error(
         "no key of the transmitter verifies it: check `security_events.jwks_uri` and `algorithms` \
-         of the `[[upstream]]`"
+         of the `[[provider]]`"
     )]
     Signature,
     #[error(
@@ -60,7 +60,7 @@ pub enum SignalFault {
     )]
     Simultaneous,
     #[error(
-        "the transmitter exceeds `security_events.rate` of the `[[upstream]]`: raise it if the \
+        "the transmitter exceeds `security_events.rate` of the `[[provider]]`: raise it if the \
          events are genuine, and replace the transmitter's key if they are not"
     )]
     TooFast,
@@ -68,7 +68,7 @@ pub enum SignalFault {
     TooMany,
     #[error(
         "`typ` of its header is not `secevent+jwt`: if it is `JWT` or missing, set \
-         `security_events.typ_optional` of the `[[upstream]]`"
+         `security_events.typ_optional` of the `[[provider]]`"
     )]
     Type,
     #[error(
@@ -77,7 +77,7 @@ pub enum SignalFault {
     )]
     Undated,
     #[error(
-        "it names no user in a format of `security_events.subject_formats` of the `[[upstream]]`: \
+        "it names no user in a format of `security_events.subject_formats` of the `[[provider]]`: \
          have the transmitter send `iss_sub`, or list the format that has the value of \
          `profile.subject`"
     )]
@@ -91,7 +91,7 @@ impl SignalFault {
         !matches!(self, Self::Issuer | Self::Malformed | Self::OtherToken | Self::Signature)
     }
 
-    /// Returns whether the token may be meant for another upstream of the same transmitter.
+    /// Returns whether the token may be meant for another provider of the same transmitter.
     #[must_use]
     pub const fn may_fit_other_stream(self) -> bool {
         matches!(self, Self::Client | Self::ForeignSubject | Self::Signature)

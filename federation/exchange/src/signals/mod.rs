@@ -2,7 +2,7 @@
 //! OpenID Shared Signals Framework 1.0, CAEP 1.0, RISC 1.0), and requests for Global Token
 //! Revocation (draft-parecki-oauth-global-token-revocation).
 //!
-//! A token passes three steps: [`streams`] finds the upstreams that it may be for,
+//! A token passes three steps: [`streams`] finds the providers that it may be for,
 //! [`Stream::verify`] checks its signature and audience, and [`Stream::read`] returns the
 //! [`Signal`], from which the revocations follow.
 
@@ -18,14 +18,14 @@ use exequatur_core::{
 use exequatur_ledger::Revoke;
 use exequatur_policy::{
     region_policy::RegionPolicy,
-    trust::{Transmitter, Upstream, check_times},
+    trust::{Provider, Transmitter, check_times},
 };
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, parse_object};
 use serde_json::{Map, Value, json};
 
 use self::event::{Action, Reader, STREAM_UPDATED, StreamStatus, has_timestamp};
 pub use self::{
-    contacts::{Contacts, logout_upstreams, unlisted_client},
+    contacts::{Contacts, logout_providers, unlisted_client},
     fault::SignalFault,
 };
 use exequatur_ledger::revocation::{PERSON_CUTOFF_LIFETIME, RevocationView};
@@ -52,12 +52,12 @@ pub enum Protocol<'a> {
     GlobalRevocation(&'a str),
 }
 
-/// An upstream with a transmitter.
+/// A provider with a transmitter.
 #[derive(Clone, Copy, Debug)]
 pub struct Stream<'policy> {
     policy: &'policy RegionPolicy,
     /// The provider whose users the events concern.
-    pub upstream: &'policy Upstream,
+    pub provider: &'policy Provider,
     /// The transmitter.
     pub transmitter: &'policy Transmitter,
 }
@@ -84,13 +84,13 @@ pub struct Signal<'policy> {
 /// Returns the streams of a region.
 pub fn all_streams(policy: &RegionPolicy) -> impl Iterator<Item = Stream<'_>> {
     // An alias of an issuer has an entry of its own, which must not count as another stream.
-    let upstreams = policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer);
-    upstreams.filter_map(move |upstream| {
-        Some(Stream { policy, upstream, transmitter: upstream.transmitter.as_ref()? })
+    let providers = policy.providers.values().filter(|provider| provider.iss == provider.issuer);
+    providers.filter_map(move |provider| {
+        Some(Stream { policy, provider, transmitter: provider.transmitter.as_ref()? })
     })
 }
 
-/// Returns the streams that a token claims to belong to. Several upstreams can share one, as the
+/// Returns the streams that a token claims to belong to. Several providers can share one, as the
 /// authorization servers of an Okta organisation do.
 ///
 /// # Errors
@@ -137,7 +137,7 @@ impl<'policy> Stream<'policy> {
         keys: &JwkSet,
     ) -> Result<VerifiedToken, SignalFault> {
         let is_claimed = protocol.is_claimed_by(&jws);
-        let token = signed_by(jws, self.upstream, keys).map_err(|_| SignalFault::Signature)?;
+        let token = signed_by(jws, self.provider, keys).map_err(|_| SignalFault::Signature)?;
         let is_typed = match (protocol, token.typ()) {
             (Protocol::GlobalRevocation(_), _) | (_, Some("secevent+jwt")) => true,
             (_, None | Some("jwt")) => self.transmitter.typ_optional,
@@ -164,9 +164,9 @@ impl<'policy> Stream<'policy> {
         payload: &Map<String, Value>,
         present: Present,
     ) -> Result<Signal<'policy>, SignalFault> {
-        let Self { policy, upstream, transmitter } = *self;
-        let reach = logout_reach(policy, upstream);
-        let reader = Reader { upstream, transmitter, payload, reach, present };
+        let Self { policy, provider, transmitter } = *self;
+        let reach = logout_reach(policy, provider);
+        let reader = Reader { provider, transmitter, payload, reach, present };
         match protocol {
             Protocol::SecurityEvent => self.read_events(&reader),
             Protocol::GlobalRevocation(body) => self.read_request(&reader, body),
@@ -225,12 +225,12 @@ impl<'policy> Stream<'policy> {
         body: &str,
     ) -> Result<Signal<'policy>, SignalFault> {
         const NAME: &str = "global-token-revocation";
-        let Reader { upstream, transmitter, payload, present, .. } = *reader;
+        let Reader { provider, transmitter, payload, present, .. } = *reader;
         let text = |name: &str| payload.get(name).and_then(Value::as_str);
         if !transmitter.revocation_clients.iter().any(|client| text("sub") == Some(client)) {
             return Err(SignalFault::Client);
         }
-        let valid_at = |now| check_times(payload, now, upstream.clock_slack, REQUEST_LIFETIME_MAX);
+        let valid_at = |now| check_times(payload, now, provider.clock_slack, REQUEST_LIFETIME_MAX);
         // Either bound of the present may be the right one, and the request only takes access away.
         let expires = valid_at(present.latest).or_else(|_| valid_at(present.earliest));
         let expires = expires.map_err(|_| SignalFault::Expired)?.plus(REQUEST_LIFETIME_MAX);
@@ -238,7 +238,7 @@ impl<'policy> Stream<'policy> {
         let body = parse_object(body.as_bytes()).map_err(|_| SignalFault::Body)?;
         // Early drafts call it `subject`.
         let subjects = [body.get("sub_id"), body.get("subject")];
-        let key = replay_key(NAME, &upstream.issuer, &format!("{} {id}", self.policy.region));
+        let key = replay_key(NAME, &provider.issuer, &format!("{} {id}", self.policy.region));
         Ok(Signal {
             stream: *self,
             events: vec![NAME],
@@ -262,7 +262,7 @@ impl<'policy> Stream<'policy> {
 impl Signal<'_> {
     /// Returns what the signal ends, blocks or releases, each with the type of its event.
     pub fn targets(&self) -> impl Iterator<Item = (&'static str, RevocationTarget<'_>)> {
-        self.actions.iter().map(|(event, action)| (*event, action.target(self.stream.upstream)))
+        self.actions.iter().map(|(event, action)| (*event, action.target(self.stream.provider)))
     }
 
     /// Returns the target for the audit record: an account, if there is one.
@@ -288,7 +288,7 @@ impl Signal<'_> {
     }
 
     fn replay_key(&self, keys: &SealKeys, identity: &Value) -> [u8; 32] {
-        personal_replay_key(keys, "security event", &self.stream.upstream.issuer, identity)
+        personal_replay_key(keys, "security event", &self.stream.provider.issuer, identity)
     }
 
     /// Returns the revocations that carry the signal out. A block that `view` knows to be outdated

@@ -1,7 +1,7 @@
 //! Subject identifiers (RFC 9493, Shared Signals Framework 1.0 section 3), also in the forms of
 //! earlier drafts that transmitters still send.
 
-use exequatur_policy::trust::{SubjectFormat, Transmitter, Upstream};
+use exequatur_policy::trust::{Provider, SubjectFormat, Transmitter};
 use serde_json::Value;
 
 use super::SignalFault;
@@ -24,7 +24,7 @@ impl<'a> EventSubject<'a> {
     /// with tokens is left out.
     pub(super) fn read(
         subjects: [Option<&'a Value>; 2],
-        upstream: &Upstream,
+        provider: &Provider,
         transmitter: &Transmitter,
     ) -> Result<Self, SignalFault> {
         let mut found = Self::default();
@@ -38,7 +38,7 @@ impl<'a> EventSubject<'a> {
                 Some(_) => (Some(subject), None),
             };
             for identifier in user.map(aliases).unwrap_or_default() {
-                agree(&mut found.user, user_id(identifier, upstream, transmitter)?)?;
+                agree(&mut found.user, user_id(identifier, provider, transmitter)?)?;
             }
             let session = session
                 .filter(|session| transmitter.session_ids && format(session) == Some("opaque"));
@@ -51,7 +51,7 @@ impl<'a> EventSubject<'a> {
 
 fn user_id<'a>(
     identifier: &'a Value,
-    upstream: &Upstream,
+    provider: &Provider,
     transmitter: &Transmitter,
 ) -> Result<Option<&'a str>, SignalFault> {
     let (format, member) = match format(identifier) {
@@ -66,7 +66,7 @@ fn user_id<'a>(
     }
     let issuer = identifier.get("iss").and_then(Value::as_str);
     let is_own =
-        issuer.is_some_and(|issuer| issuer == transmitter.issuer || upstream.is_named(issuer));
+        issuer.is_some_and(|issuer| issuer == transmitter.issuer || provider.is_named(issuer));
     // A `sub` is unique only for its issuer, so that of another issuer may equal the id of an
     // unrelated user here.
     if format == SubjectFormat::IssSub && !is_own {

@@ -1,4 +1,4 @@
-//! The text of a swapped token, which is the largest thing that a node keeps for a user.
+//! The text of an exchanged token, which is the largest thing that a node keeps for a user.
 
 use std::fmt;
 

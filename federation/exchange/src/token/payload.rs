@@ -6,9 +6,9 @@ use exequatur_core::time::UnixTime;
 use exequatur_policy::{
     claims::UNREADABLE_CLAIM,
     details::Detail,
-    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::TokenForm,
-    residency::{TransferPurpose, nest, outermost_member},
+    residency::{BorderPurpose, nest, outermost_member},
 };
 use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
@@ -159,7 +159,7 @@ impl UnsignedToken {
     /// none.
     #[must_use]
     pub fn authorization_details(&self) -> Option<Value> {
-        let purpose = self.purpose.iter().map(TransferPurpose::to_detail);
+        let purpose = self.purpose.iter().map(BorderPurpose::to_detail);
         let details: Vec<Value> =
             purpose.chain(self.details.iter().map(Detail::to_value)).collect();
         (!details.is_empty()).then_some(Value::Array(details))

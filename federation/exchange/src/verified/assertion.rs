@@ -66,14 +66,14 @@ pub(crate) fn admit_assertion<'a>(
 ) -> Result<(AdmittedToken<'a>, Replay), Refusal> {
     let unacceptable = refusal::GRANT_UNACCEPTABLE;
     let jws = read.map_err(|fault| unacceptable.because(fault.to_string()))?;
-    let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
-    let upstream = upstream.filter(|upstream| upstream.identity_assertions).ok_or_else(|| {
-        unacceptable.because("`iss` is not an `[[upstream]]` with `identity_assertions = true`")
+    let provider = policy.providers.get(jws.issuer().unwrap_or_default());
+    let provider = provider.filter(|provider| provider.identity_assertions).ok_or_else(|| {
+        unacceptable.because("`iss` is not a `[[provider]]` with `identity_assertions = true`")
     })?;
     let Some(IssuerKeys::Available(keys)) = keys else {
         return Err(refusal::ISSUER_KEYS_UNAVAILABLE.into());
     };
-    let token = signed_by(jws, upstream, keys);
+    let token = signed_by(jws, provider, keys);
     let token = token.map_err(|(_, cause)| unacceptable.because(cause))?;
     let members = token.claims().members();
     let text = |name: &str| members.get(name).and_then(Value::as_str);
@@ -86,7 +86,7 @@ pub(crate) fn admit_assertion<'a>(
         return Err(unacceptable.because(format!("`resource` is not `{}`", resource.id)));
     }
     // The grant holds only for this tenant of the authorization server.
-    let tenant = resource.tenant.as_deref().or(upstream.tenant.as_deref());
+    let tenant = resource.tenant.as_deref().or(provider.tenant.as_deref());
     if members.get("aud_tenant").is_some_and(|named| {
         !named.is_null() && named.as_str().is_none_or(|named| Some(named) != tenant)
     }) {
@@ -98,7 +98,7 @@ pub(crate) fn admit_assertion<'a>(
     if text("client_id") != Some(client.as_str()) {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
-    let slack = upstream.clock_slack;
+    let slack = provider.clock_slack;
     let of_time = |fault| unacceptable.because(cause::for_time(fault, slack, LIFETIME_MAX));
     // Without `iat`, the lifetime of the assertion cannot be limited.
     if !members.contains_key("iat") {
@@ -109,20 +109,20 @@ pub(crate) fn admit_assertion<'a>(
     let id = id.ok_or_else(|| {
         unacceptable.because(format!("`jti` is not a text of 1 to {JTI_BYTES_MAX} bytes"))
     })?;
-    let key = replay_key("identity_assertion", &upstream.issuer, id);
+    let key = replay_key("identity_assertion", &provider.issuer, id);
     let replay =
         Replay { key, made_at: issued_at(members), expires, refusal: refusal::GRANT_REPLAYED };
     let expires = token.within_session(expires);
     if expires <= now {
         return Err(unacceptable.because(SESSION_ENDED));
     }
-    at_home(policy, upstream, token.claims(), false)?;
-    let party = party(upstream, token.claims(), false);
+    at_home(policy, provider, token.claims(), false)?;
+    let party = party(provider, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;
     let bound = KeyBinding::from_claims(members);
     let kind = TokenType::Jwt;
     let token = token.into();
-    Ok((AdmittedToken { upstream, token, expires, party, kind, bound }, replay))
+    Ok((AdmittedToken { provider, token, expires, party, kind, bound }, replay))
 }
 
 /// Returns the only text of a claim, which may be in an array.

@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     region_policy::RegionPolicy,
-    trust::{Ambiguity, HomeClaim, Marker, ServicesHome, Upstream, UserHome},
+    trust::{Ambiguity, HomeClaim, Marker, Provider, ServicesHome, UserHome},
 };
 use serde_json::Value;
 
@@ -19,37 +19,37 @@ use crate::cause;
 
 /// Returns whether the subject of a token is a service, not a person. Refuses a token whose marks do
 /// not decide it.
-pub(super) fn is_service(upstream: &Upstream, claims: &GlobalClaims) -> Result<bool, Refusal> {
-    let decided = upstream.profile.is_service(claims.members());
+pub(super) fn is_service(provider: &Provider, claims: &GlobalClaims) -> Result<bool, Refusal> {
+    let decided = provider.profile.is_service(claims.members());
     decided.map_err(|marks| {
-        let remedy = if marks == Ambiguity::Unmarked { upstream.remedies.person } else { "" };
+        let remedy = if marks == Ambiguity::Unmarked { provider.remedies.person } else { "" };
         refusal::SUBJECT_AMBIGUOUS.because(marks.to_string()).with_remedy(remedy)
     })
 }
 
 /// Returns whether a payload is that of a provider's token for a service, given `typ` of the header.
 pub(crate) fn is_token_of_service(
-    upstream: &Upstream,
+    provider: &Provider,
     typ: Option<&str>,
     claims: &GlobalClaims,
 ) -> bool {
-    check_kind(upstream, TokenType::Jwt, typ, claims.members()).is_ok()
-        && is_service(upstream, claims) == Ok(true)
+    check_kind(provider, TokenType::Jwt, typ, claims.members()).is_ok()
+        && is_service(provider, claims) == Ok(true)
 }
 
 /// Refuses users of other regions, and names the issuer of their home region. Refuses tokens that do
 /// not meet the requirements of their provider.
 pub(super) fn at_home(
     policy: &RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     claims: &GlobalClaims,
     service: bool,
 ) -> Result<(), Refusal> {
-    let home: &RegionId = match (service, &upstream.home.services, &upstream.home.people) {
+    let home: &RegionId = match (service, &provider.home.services, &provider.home.people) {
         (true, ServicesHome::Here, _) => &policy.region,
         (true, ServicesHome::Refuse, _) => {
-            let text = format!("`services` in `home_region` of `{}` is \"refuse\"", upstream.name);
-            let markers = upstream.profile.service.iter().filter(|m| m.holds(claims.members()));
+            let text = format!("`services` in `home_region` of `{}` is \"refuse\"", provider.name);
+            let markers = provider.profile.service.iter().filter(|m| m.holds(claims.members()));
             let members = markers.filter_map(Marker::member).map(Pointer::as_str);
             return Err(refusal::SERVICE_NOT_ALLOWED.because(RefusalCause::from(text).at(members)));
         }
@@ -60,14 +60,14 @@ pub(super) fn at_home(
         (false, _, UserHome::Nowhere) => {
             let text = format!(
                 "no region has users of `{}` with the approval of the others",
-                upstream.name
+                provider.name
             );
             return Err(refusal::HOME_REGION_UNKNOWN.because(text));
         }
     };
     // `required_claims` reads further claims, which only the home region may do.
     if *home == policy.region {
-        let unmet = cause::for_required_claims(upstream, claims.members());
+        let unmet = cause::for_required_claims(provider, claims.members());
         return unmet.map_or(Ok(()), |cause| Err(refusal::CLAIMS_NOT_ACCEPTED.because(cause)));
     }
     let hint = policy.region_issuers.get(home).map(|issuer| Hint::HomeIssuer(issuer.clone()));

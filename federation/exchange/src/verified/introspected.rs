@@ -3,7 +3,7 @@
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_policy::{
     claims::GlobalClaims,
-    trust::{TimeFault, Upstream, check_times},
+    trust::{Provider, TimeFault, check_times},
 };
 use exequatur_verify::jose::parse_object;
 use serde_json::Value;
@@ -39,7 +39,7 @@ impl VerifiedToken {
     /// `iat` counts as issued now. A token without `exp` is valid for five minutes.
     pub fn from_introspection(
         digest: [u8; 32],
-        upstream: &Upstream,
+        provider: &Provider,
         answer: &[u8],
         now: UnixTime,
     ) -> Result<Option<Self>, NoAnswer> {
@@ -60,10 +60,10 @@ impl VerifiedToken {
         if !is_access || is_refresh {
             return Ok(None);
         }
-        let issuer = text("iss").unwrap_or(&upstream.issuer).to_owned();
+        let issuer = text("iss").unwrap_or(&provider.issuer).to_owned();
         members.entry("iat").or_insert_with(|| now.seconds().into());
         members.entry("exp").or_insert_with(|| now.plus(ENDLESS_LIFETIME).seconds().into());
-        let times = check_times(&members, now, upstream.clock_slack, upstream.lifetime_max);
+        let times = check_times(&members, now, provider.clock_slack, provider.lifetime_max);
         if times.is_err_and(TimeFault::is_malformed) {
             return Err(NoAnswer::Times);
         }
@@ -73,7 +73,7 @@ impl VerifiedToken {
             kid: None,
             verified_by: None,
             // The response contains no header.
-            typ: upstream.profile.access_typ.first().cloned(),
+            typ: provider.profile.access_typ.first().cloned(),
             claims: GlobalClaims::new(members),
         }))
     }

@@ -4,7 +4,7 @@
 use exequatur_core::{oauth::TokenType, refusal::RefusalCause};
 use exequatur_policy::{
     claims::Pointer,
-    trust::{Marker, Upstream},
+    trust::{Marker, Provider},
 };
 use serde_json::{Map, Value};
 
@@ -48,18 +48,18 @@ fn describe_types(typs: &[String]) -> String {
 
 /// Checks the type of a token. `typ` is the header's value without the prefix `application/`.
 pub(super) fn check_kind<'policy>(
-    upstream: &'policy Upstream,
+    provider: &'policy Provider,
     kind: TokenType,
     typ: Option<&str>,
     payload: &Map<String, Value>,
 ) -> Result<(), WrongKind<'policy>> {
-    let profile = &upstream.profile;
+    let profile = &provider.profile;
     let (typs, absent, markers) = match kind {
         TokenType::AccessToken | TokenType::Jwt => {
             (&profile.access_typ, profile.access_typ_absent, &profile.access_markers)
         }
         // An introspection response is about an access token.
-        TokenType::IdToken if upstream.introspected => return Err(WrongKind::Introspected),
+        TokenType::IdToken if provider.introspected => return Err(WrongKind::Introspected),
         TokenType::IdToken => (&profile.id_typ, true, &profile.id_markers),
     };
     let typ_fits = typ.map_or(absent, |typ| typs.iter().any(|known| known == typ));
@@ -75,20 +75,20 @@ pub(super) fn check_kind<'policy>(
     if let Some(marker) = unmet {
         return Err(WrongKind::Marker(marker));
     }
-    let mark = id_token_mark(upstream, typ, payload).filter(|_| kind != TokenType::IdToken);
+    let mark = id_token_mark(provider, typ, payload).filter(|_| kind != TokenType::IdToken);
     mark.map_or(Ok(()), |member| Err(WrongKind::IdToken(member)))
 }
 
 /// Returns the member that shows an ID token, whatever marks of an access token it has too.
 fn id_token_mark(
-    upstream: &Upstream,
+    provider: &Provider,
     typ: Option<&str>,
     payload: &Map<String, Value>,
 ) -> Option<&'static str> {
     let text = |name: &str| payload.get(name).and_then(Value::as_str);
     // OpenID Connect Core section 3.3.2.11.
     let hash = ["at_hash", "c_hash"].into_iter().find(|name| text(name).is_some());
-    if upstream.introspected {
+    if provider.introspected {
         let is_id = |kind: &str| ["id", "id_token"].iter().any(|id| kind.eq_ignore_ascii_case(id));
         return ["token_type", "typ"]
             .into_iter()
@@ -96,7 +96,7 @@ fn id_token_mark(
             .or(hash);
     }
     // A profile without markers, or with one for the hash, says that access tokens look like ID tokens.
-    let markers = &upstream.profile.access_markers;
+    let markers = &provider.profile.access_markers;
     let is_expected = || {
         markers.is_empty()
             || markers

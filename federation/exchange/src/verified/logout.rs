@@ -14,7 +14,7 @@ use exequatur_ledger::{Revoke, revocation::PERSON_CUTOFF_LIFETIME};
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
-    trust::{TimeFault, Upstream, check_issue_time, check_times, issued_at},
+    trust::{Provider, TimeFault, check_issue_time, check_times, issued_at},
 };
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::{Map, Value, json};
@@ -45,7 +45,7 @@ pub(crate) const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
 
 /// A user who was logged out.
 pub struct Logout<'policy> {
-    upstream: &'policy Upstream,
+    provider: &'policy Provider,
     ended: LogoutScope,
     /// True if the provider has also ended the offline access that was granted in the session.
     ends_offline_access: bool,
@@ -70,7 +70,7 @@ impl<'policy> Logout<'policy> {
     /// Returns the target to revoke.
     #[must_use]
     pub fn named(&self) -> RevocationTarget<'_> {
-        let party = |value| RevokedParty::person(self.upstream, value);
+        let party = |value| RevokedParty::person(self.provider, value);
         match &self.ended {
             LogoutScope::Session(session, person) => {
                 RevocationTarget::LoggedOut(party(session), person.as_deref(), self.at)
@@ -106,7 +106,7 @@ impl<'policy> Logout<'policy> {
     #[must_use]
     pub fn replay(&self, keys: &SealKeys) -> Replay {
         let (identity, expires) = &self.identity;
-        let key = personal_replay_key(keys, "logout", &self.upstream.issuer, identity);
+        let key = personal_replay_key(keys, "logout", &self.provider.issuer, identity);
         Replay {
             key,
             made_at: None,
@@ -123,21 +123,21 @@ impl<'policy> Logout<'policy> {
 
     /// Returns the provider.
     #[must_use]
-    pub const fn upstream(&self) -> &'policy Upstream {
-        self.upstream
+    pub const fn provider(&self) -> &'policy Provider {
+        self.provider
     }
 }
 
 impl fmt::Debug for Logout<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Logout").field("upstream", &self.upstream.name).finish_non_exhaustive()
+        f.debug_struct("Logout").field("provider", &self.provider.name).finish_non_exhaustive()
     }
 }
 
 /// Returns whether the region accepts logout tokens.
 #[must_use]
 pub fn takes_logouts(policy: &RegionPolicy) -> bool {
-    policy.upstreams.values().any(|u| !u.logout_audience.is_empty())
+    policy.providers.values().any(|u| !u.logout_audience.is_empty())
 }
 
 /// A refused logout token.
@@ -148,7 +148,7 @@ pub struct RefusedLogout<'policy> {
     /// The provider that has signed the logout token, and the fault of the token. `None` if the
     /// signature is invalid, or if the token is another token of the provider: its users have such
     /// tokens and could cause false alarms.
-    pub fault: Option<(&'policy Upstream, LogoutFault)>,
+    pub fault: Option<(&'policy Provider, LogoutFault)>,
     /// The value that has caused the fault.
     pub mismatch: Option<Box<Mismatch>>,
 }
@@ -164,7 +164,7 @@ impl From<Refusal> for RefusedLogout<'_> {
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum LogoutFault {
     #[error(
-        "`aud` is not in `logout_audience` of the `[[upstream]]`: add the client's id at the \
+        "`aud` is not in `logout_audience` of the `[[provider]]`: add the client's id at the \
          provider there"
     )]
     Audience,
@@ -186,14 +186,14 @@ pub enum LogoutFault {
     #[error("`{0}` is missing or is not valid: configure the provider to send it")]
     Missing(&'static str),
     #[error(
-        "it has neither `sid` nor `sub` as `profile` of the `[[upstream]]` reads them from other \
+        "it has neither `sid` nor `sub` as `profile` of the `[[provider]]` reads them from other \
          tokens: compare `session` and `subject` there with the provider's tokens"
     )]
     Nameless,
     /// The fault is not the token's.
     #[error(
         "providers have used up their share of a table of the ledger: end urgent logins with \
-         `exequatur revoke`, and set `lifetime_max` of the `[[upstream]]` to the real lifetime of \
+         `exequatur revoke`, and set `lifetime_max` of the `[[provider]]` to the real lifetime of \
          its tokens, at most 48 h"
     )]
     NoRoom,
@@ -204,7 +204,7 @@ pub enum LogoutFault {
     Nonce,
     #[error(
         "`iat` or `nbf` is in the future: correct the clock of the provider or of this node, or \
-         raise `clock_slack` of the `[[upstream]]`"
+         raise `clock_slack` of the `[[provider]]`"
     )]
     NotYetValid,
     #[error(
@@ -215,13 +215,13 @@ pub enum LogoutFault {
     Outdated,
     /// The logout token is accepted, but it cannot end all tokens of its login.
     #[error(
-        "it has `sid` but no `sub` that `profile` of the `[[upstream]]` reads, and other tokens of \
+        "it has `sid` but no `sub` that `profile` of the `[[provider]]` reads, and other tokens of \
          the provider name no session: configure the provider to send `sub` in logout tokens, or \
          `sid` in access tokens. With Hydra, the consent application must copy `login_session_id` to \
          `session.access_token.sid`"
     )]
     SessionOnly,
-    #[error("it is valid for longer than `lifetime_max` of the `[[upstream]]`: raise it")]
+    #[error("it is valid for longer than `lifetime_max` of the `[[provider]]`: raise it")]
     TooLong,
     #[error("`typ` of its header is not `logout+jwt`: correct it at the provider")]
     Type,
@@ -268,26 +268,26 @@ pub fn logged_out<'policy>(
 ) -> Result<Logout<'policy>, RefusedLogout<'policy>> {
     let untrusted = refusal::LOGOUT_TOKEN_UNTRUSTED;
     let jws = read.map_err(|fault| untrusted.because(fault.to_string()))?;
-    let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
-    let upstream = upstream.ok_or_else(|| untrusted.because(cause::for_unknown_issuer(policy)))?;
+    let provider = policy.providers.get(jws.issuer().unwrap_or_default());
+    let provider = provider.ok_or_else(|| untrusted.because(cause::for_unknown_issuer(policy)))?;
     let Some(IssuerKeys::Available(keys)) = keys else {
         return Err(Refusal::from(refusal::ISSUER_KEYS_UNAVAILABLE).into());
     };
-    let token = signed_by(jws, upstream, keys);
+    let token = signed_by(jws, provider, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
     // Users hold other tokens of the provider, and must not be able to cause alarms with them.
     let is_event = token.claims().members().contains_key("events");
-    accept(policy, upstream, &token, present).map_err(|fault| {
+    accept(policy, provider, &token, present).map_err(|fault| {
         let audience = token.claims().members().get("aud");
         let mismatch = (fault == LogoutFault::Audience)
-            .then(|| Mismatch::new(audience, &upstream.logout_audience));
+            .then(|| Mismatch::new(audience, &provider.logout_audience));
         let hint = is_event.then(|| Hint::Fault(Mismatch::for_sender(mismatch.as_ref(), fault)));
         RefusedLogout {
             refusal: Refusal {
                 hint,
                 ..refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string())
             },
-            fault: is_event.then_some((upstream, fault)),
+            fault: is_event.then_some((provider, fault)),
             mismatch: mismatch.map(Box::new),
         }
     })
@@ -296,13 +296,13 @@ pub fn logged_out<'policy>(
 /// Checks a logout token whose signature is valid.
 fn accept<'policy>(
     policy: &RegionPolicy,
-    upstream: &'policy Upstream,
+    provider: &'policy Provider,
     token: &VerifiedToken,
     present: Present,
 ) -> Result<Logout<'policy>, LogoutFault> {
     let now = present.latest;
     let payload = token.claims().members();
-    let reach = logout_reach(policy, upstream);
+    let reach = logout_reach(policy, provider);
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
     let events = payload.get("events").ok_or(LogoutFault::Event)?;
     let is_listed =
@@ -312,7 +312,7 @@ fn accept<'policy>(
     }
     let is_addressed = |client: &&String| has_audience(payload, std::slice::from_ref(client));
     let clients: Vec<&str> =
-        upstream.logout_audience.iter().filter(is_addressed).map(String::as_str).collect();
+        provider.logout_audience.iter().filter(is_addressed).map(String::as_str).collect();
     if clients.is_empty() {
         return Err(LogoutFault::Audience);
     }
@@ -323,15 +323,15 @@ fn accept<'policy>(
     // tokens. Otherwise the logout would match no token and revoke nothing, without an error.
     let named = |name: &str| text(name).map(str::to_owned);
     let reads = |pointers: &[Pointer], at: &str| pointers.iter().any(|p| p.as_str() == at);
-    let session = named("sid").filter(|_| reads(&upstream.profile.session, "/sid"));
-    let subject = named("sub").filter(|_| reads(&upstream.profile.subject, "/sub"));
+    let session = named("sid").filter(|_| reads(&provider.profile.session, "/sid"));
+    let subject = named("sub").filter(|_| reads(&provider.profile.subject, "/sub"));
     let ended = match (session, subject) {
         (Some(session), person) => LogoutScope::Session(session, person.filter(|_| !is_outdated)),
         (None, Some(_)) if is_outdated => return Err(LogoutFault::Outdated),
         (None, Some(person)) => LogoutScope::Subject(person),
         (None, None) => return Err(LogoutFault::Nameless),
     };
-    let remedy = upstream.remedies.session;
+    let remedy = provider.remedies.session;
     // These faults are only reported, because a refusal would leave the user logged in.
     let faults = [
         (text("sid").is_none() && !remedy.is_empty()).then_some(LogoutFault::NoSession(remedy)),
@@ -339,15 +339,15 @@ fn accept<'policy>(
         (!events.get(LOGGED_OUT).is_some_and(Value::is_object)).then_some(LogoutFault::EventValue),
         payload.contains_key("nonce").then_some(LogoutFault::Nonce),
         text("jti").is_none().then_some(LogoutFault::Missing("jti")),
-        expiry(upstream, payload, now).err(),
+        expiry(provider, payload, now).err(),
     ];
     Ok(Logout {
-        upstream,
+        provider,
         ended,
         ends_offline_access: events.get(OFFLINE_ACCESS_ENDED).is_some_and(|value| *value != false),
-        at: issued.unwrap_or(now.plus(upstream.clock_slack)),
+        at: issued.unwrap_or(now.plus(provider.clock_slack)),
         clients,
-        identity: identity(policy, upstream, payload, issued.map(|_| reach), now),
+        identity: identity(policy, provider, payload, issued.map(|_| reach), now),
         faults: faults.into_iter().flatten().collect(),
     })
 }
@@ -356,7 +356,7 @@ fn accept<'policy>(
 /// is `None` if its `iat` is not believed.
 fn identity(
     policy: &RegionPolicy,
-    upstream: &Upstream,
+    provider: &Provider,
     payload: &Map<String, Value>,
     reach: Option<Ttl>,
     now: UnixTime,
@@ -369,7 +369,7 @@ fn identity(
     let kept = match reach {
         Some(reach) => Ttl::from_seconds(reach.seconds().saturating_add(AHEAD_MAX.seconds())),
         // The next logout of the same user looks the same, and must not be taken for a repetition.
-        None if marks.iter().all(Option::is_none) => upstream.clock_slack,
+        None if marks.iter().all(Option::is_none) => provider.clock_slack,
         // A repetition would end the logins up to its arrival.
         None => PERSON_CUTOFF_LIFETIME,
     };
@@ -388,16 +388,16 @@ pub(crate) fn has_audience(payload: &Map<String, Value>, accepted: &[String]) ->
 }
 
 fn expiry(
-    upstream: &Upstream,
+    provider: &Provider,
     payload: &Map<String, Value>,
     now: UnixTime,
 ) -> Result<UnixTime, LogoutFault> {
     if !payload.contains_key("iat") {
         return Err(LogoutFault::Missing("iat"));
     }
-    let slack = upstream.clock_slack;
+    let slack = provider.clock_slack;
     Ok(if payload.contains_key("exp") {
-        check_times(payload, now, slack, upstream.lifetime_max)?
+        check_times(payload, now, slack, provider.lifetime_max)?
     } else {
         check_issue_time(payload, now, slack, LIFETIME)?
     })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Provider};
 use exequatur_verify::jose::{JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm};
 
 use super::{IssuerKeys, VerifiedToken};
@@ -57,8 +57,8 @@ impl PresentedToken {
     pub fn verified(self, policy: &RegionPolicy, keys: &JwkSet) -> Self {
         match self {
             Self::Read(Ok(jws)) => match signature(policy, &jws, keys) {
-                Some((upstream, verified_by)) => {
-                    Self::Verified(VerifiedToken::read(jws, upstream, Some(verified_by)).into())
+                Some((provider, verified_by)) => {
+                    Self::Verified(VerifiedToken::read(jws, provider, Some(verified_by)).into())
                 }
                 None => Self::Read(Ok(jws)),
             },
@@ -84,8 +84,8 @@ impl PresentedToken {
     #[must_use]
     pub fn has_accepted_algorithm(&self, policy: &RegionPolicy) -> bool {
         let Self::Read(Ok(jws)) = self else { return true };
-        let upstream = jws.issuer().and_then(|issuer| policy.upstreams.get(issuer));
-        upstream.is_some_and(|upstream| upstream.algorithms.contains(&jws.claimed_algorithm()))
+        let provider = jws.issuer().and_then(|issuer| policy.providers.get(issuer));
+        provider.is_some_and(|provider| provider.algorithms.contains(&jws.claimed_algorithm()))
     }
 }
 
@@ -94,8 +94,8 @@ fn signature<'policy>(
     policy: &'policy RegionPolicy,
     jws: &UnverifiedJws,
     keys: &JwkSet,
-) -> Option<(&'policy Upstream, (PublicKey, VerifiableAlgorithm))> {
-    let upstream = policy.upstreams.get(jws.issuer()?)?;
-    let (key, algorithm) = keys.verify(jws, &upstream.algorithms).ok()?;
-    Some((upstream, (key.clone(), algorithm)))
+) -> Option<(&'policy Provider, (PublicKey, VerifiableAlgorithm))> {
+    let provider = policy.providers.get(jws.issuer()?)?;
+    let (key, algorithm) = keys.verify(jws, &provider.algorithms).ok()?;
+    Some((provider, (key.clone(), algorithm)))
 }

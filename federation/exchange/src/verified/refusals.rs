@@ -2,7 +2,7 @@
 //! The ids for actor tokens are coarser.
 
 use exequatur_core::refusal::{self, Refusal, RefusalCause, RefusalId};
-use exequatur_policy::trust::{TimeFault, Upstream};
+use exequatur_policy::trust::{Provider, TimeFault};
 use exequatur_verify::jose::{JwsError, VerificationError};
 
 use super::TokenRole;
@@ -60,7 +60,7 @@ impl Ids {
         id.because(cause)
     }
 
-    pub(super) fn time_refusal(&self, fault: TimeFault, upstream: &Upstream) -> Refusal {
+    pub(super) fn time_refusal(&self, fault: TimeFault, provider: &Provider) -> Refusal {
         let id = match fault {
             TimeFault::Expired => self.expired,
             TimeFault::Malformed(_) | TimeFault::Missing(_) | TimeFault::Reversed => {
@@ -69,7 +69,7 @@ impl Ids {
             TimeFault::NotYetValid => self.not_yet_valid,
             TimeFault::TooLong => self.lifetime,
         };
-        id.because(cause::for_time(fault, upstream.clock_slack, upstream.lifetime_max))
+        id.because(cause::for_time(fault, provider.clock_slack, provider.lifetime_max))
     }
 
     pub(super) const fn for_role(role: TokenRole) -> Self {

@@ -31,7 +31,7 @@ id           = "wallet"
 auth         = { attester = "attester" }
 grants       = ["token-exchange"]
 resources    = ["https://api.eu.example/orders"]
-upstream_ids = ["gateway"]
+provider_ids = ["gateway"]
 "#;
 const FAILED: &str = "client_authentication_failed";
 

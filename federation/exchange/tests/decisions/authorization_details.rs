@@ -11,9 +11,9 @@ const KNOWN: &str = "authorization_details = { export = { actions = [\"list\", \
 
 fn world(scopes: &str, tables: &str) -> World {
     let resource = "audience      = \"orders\"\n";
-    let upstream = "preset = \"keycloak\"\n";
+    let provider = "preset = \"keycloak\"\n";
     let region = REGION.replacen(resource, &format!("{resource}{KNOWN}"), 1);
-    let region = region.replacen(upstream, &format!("{upstream}{scopes}"), 1);
+    let region = region.replacen(provider, &format!("{provider}{scopes}"), 1);
     World::from_files(&(region + tables), FEDERATION)
 }
 

@@ -41,8 +41,8 @@ use super::{
 };
 
 const TICKETS: &str = "https://api.us.example/tickets";
-pub(super) const TRANSFER: &str = r#"
-[[transfer]]
+pub(super) const BORDER: &str = r#"
+[[border]]
 id          = "eu-us-support"
 to          = "us-east"
 clients     = { gateway-eu = "support" }
@@ -63,13 +63,13 @@ issuer       = "https://us-east.id.example"
 plain_http = true
 
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
@@ -77,7 +77,7 @@ audience    = ["https://exequatur.example", "gateway"]
 home_region = { from = "/home_region", values = ["us"], services = "here" }
 acr    = { order = ["urn:example:pwd", "urn:example:mfa"] }
 
-[[import]]
+[[inbound_border]]
 from     = "eu-central"
 purposes = ["support"]
 claims   = ["roles", "email_domain"]
@@ -116,11 +116,11 @@ struct Regions {
 
 impl Regions {
     fn new() -> Self {
-        Self::with(TRANSFER, US)
+        Self::with(BORDER, US)
     }
 
-    fn with(transfer: &str, us: &str) -> Self {
-        let eu = home(transfer);
+    fn with(border: &str, us: &str) -> Self {
+        let eu = home(border);
         let federation = FEDERATION.to_owned();
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
@@ -133,12 +133,12 @@ impl Regions {
         regions
     }
 
-    /// Returns the regions after `us-east` has approved some transfers, while `eu-central` acts by others.
+    /// Returns the regions after `us-east` has approved some borders, while `eu-central` acts by others.
     fn deviating(approved: &str, actual: &str, us: &str) -> Self {
         let mut regions = Self::with(actual, us);
         let offered = RegionFiles::new(&home(approved), FEDERATION).compile();
         let terms = Terms::from_config(&offered, &regions.us.policy.region);
-        terms.restrict_import(&mut regions.us.policy, &offered.policy.region);
+        terms.restrict_inbound_border(&mut regions.us.policy, &offered.policy.region);
         regions
     }
 
@@ -197,9 +197,9 @@ impl Regions {
     }
 }
 
-/// Returns the file of `eu-central` with a transfer rule that its gateway may use.
-pub(super) fn home(transfer: &str) -> String {
-    format!("{REGION}{transfer}")
+/// Returns the file of `eu-central` with a border that its gateway may use.
+pub(super) fn home(border: &str) -> String {
+    format!("{REGION}{border}")
 }
 
 /// Updates a region's view of the ledger.
@@ -284,15 +284,15 @@ fn only_the_last_actor_crosses_the_border() {
 }
 
 #[test]
-fn a_transfer_requires_a_rule() {
+fn a_border_requires_a_rule() {
     let regions = Regions::new();
     let of_other_client = regions.ask().by_client("orders-only");
-    assert_eq!(of_other_client.refusal(), "transfer_not_allowed");
-    let elsewhere = TRANSFER.replace("gateway-eu = ", "orders-only = ");
-    assert_eq!(Regions::with(&elsewhere, US).ask().refusal(), "transfer_not_allowed");
+    assert_eq!(of_other_client.refusal(), "border_not_allowed");
+    let elsewhere = BORDER.replace("gateway-eu = ", "orders-only = ");
+    assert_eq!(Regions::with(&elsewhere, US).ask().refusal(), "border_not_allowed");
     let both = regions.ask().to(&["https://api.eu.example/orders"], &[US_ISSUER]);
     assert_eq!(both.refusal(), "target_ambiguous");
-    assert_eq!(regions.ask_for(&batch_now()).refusal(), "transfer_of_service");
+    assert_eq!(regions.ask_for(&batch_now()).refusal(), "border_of_service");
 }
 
 fn batch_now() -> Value {
@@ -300,7 +300,7 @@ fn batch_now() -> Value {
 }
 
 #[test]
-fn transfer_rule_expires_after_its_last_day() {
+fn border_expires_after_its_last_day() {
     let mut regions = Regions::new();
     // 2027-06-30T23:59:59Z.
     regions.eu.now = UnixTime::from_seconds(1_814_399_999);
@@ -309,7 +309,7 @@ fn transfer_rule_expires_after_its_last_day() {
     let end = json!(1_814_400_000);
     assert_eq!((&last["exp"], &last["exq_until"]), (&end, &end), "and so does what comes of it");
     regions.eu.now = UnixTime::from_seconds(1_814_400_000);
-    assert_eq!(regions.ask_for(&late(1_814_400_000)).refusal(), "transfer_expired");
+    assert_eq!(regions.ask_for(&late(1_814_400_000)).refusal(), "border_expired");
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn purpose_is_required_if_several_exist() {
     };
     let detail = |purpose| format!(r#"[{{"type":"exequatur_purpose","purpose":"{purpose}"}}]"#);
     let one = Regions::new();
-    let two = TRANSFER.replace(r#"["support"]"#, r#"["support", "billing"]"#);
+    let two = BORDER.replace(r#"["support"]"#, r#"["support", "billing"]"#);
     let two = Regions::with(&two, US);
     assert_eq!((asked(&one, None), asked(&two, None)), ("", "purpose_missing"));
     for regions in [&one, &two] {
@@ -337,7 +337,7 @@ fn purpose_is_required_if_several_exist() {
 #[test]
 fn weak_login_is_refused_with_required_acr() {
     let mfa = "urn:example:mfa";
-    let asks = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
+    let asks = BORDER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
     let floor = US.replace("introspect_as", &format!("acr = \"{mfa}\"\nintrospect_as"));
     let regions = Regions::with(&asks, &floor);
     let refusal = regions.ask().decide().unwrap_err();
@@ -348,8 +348,8 @@ fn weak_login_is_refused_with_required_acr() {
     let grant = regions.ask_for(&strong).decide().unwrap();
     assert_eq!(payload(&grant)["acr"], mfa);
     assert_eq!(refused(regions.redeem(&signed_as_issued(&grant))), "");
-    // The service requires a stronger login than the transfer rule.
-    let regions = Regions::with(TRANSFER, &floor);
+    // The service requires a stronger login than the border.
+    let regions = Regions::with(BORDER, &floor);
     let grant = signed_as_issued(&regions.ask_for(&strong).decide().unwrap());
     assert_eq!(refused(regions.redeem(&grant)), "authentication_insufficient");
 }
@@ -359,7 +359,7 @@ fn weak_login_is_refused_with_required_acr() {
 fn every_provider_that_ranks_both_classes_must_accept_the_login_of_a_visitor() {
     let pwd = "urn:example:pwd";
     let mfa = "urn:example:mfa";
-    let asks = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
+    let asks = BORDER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
     let floor = US.replace("introspect_as", &format!("acr = \"{pwd}\"\nintrospect_as"));
     let mut regions = Regions::with(&asks, &floor);
     let strong = with(&person(), &json!({"acr": mfa}));
@@ -370,15 +370,15 @@ fn every_provider_that_ranks_both_classes_must_accept_the_login_of_a_visitor() {
         ([mfa, pwd], "authentication_insufficient"),
         ([mfa, "urn:example:key"], ""),
     ] {
-        let mut second = regions.us.policy.upstreams[GLOBAL].clone();
+        let mut second = regions.us.policy.providers[GLOBAL].clone();
         second.acr_order = order.map(str::to_owned).to_vec();
-        regions.us.policy.upstreams.insert(PARTNER.to_owned(), second);
+        regions.us.policy.providers.insert(PARTNER.to_owned(), second);
         assert_eq!(refused(regions.redeem(&grant)), expected, "{order:?}");
     }
 }
 
 #[test]
-fn a_stale_view_stops_transfers_in_both_directions() {
+fn a_stale_view_stops_borders_in_both_directions() {
     let regions = Regions::new();
     let seconds = |n| Moment {
         boottime: std::time::Duration::from_secs(n),
@@ -388,7 +388,7 @@ fn a_stale_view_stops_transfers_in_both_directions() {
     assert_eq!(
         regions.eu.ask(&person()).with_view(stale).refusal(),
         "",
-        "requests without a transfer continue"
+        "requests without a border continue"
     );
     assert_eq!(regions.ask().with_view(stale).refusal(), "view_stale");
     let redeemed = regions.redeem_as("support", &regions.grant(), |ask| ask.view = stale);
@@ -399,24 +399,24 @@ fn a_stale_view_stops_transfers_in_both_directions() {
 }
 
 #[test]
-fn suspending_a_rule_stops_transfers_and_revokes_its_tokens() {
+fn suspending_a_rule_stops_borders_and_revokes_its_tokens() {
     let mut regions = Regions::new();
     let grant = regions.grant();
     let token = regions.token();
-    let number = regions.eu.policy.transfers["eu-us-support"].number();
+    let number = regions.eu.policy.borders["eu-us-support"].number();
     assert!(!regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));
-    regions.agree(1, Target::TransferRule(number), Mode::Block(BlockId::default()));
-    assert_eq!(regions.ask().refusal(), "transfer_suspended");
+    regions.agree(1, Target::BorderRule(number), Mode::Block(BlockId::default()));
+    assert_eq!(regions.ask().refusal(), "border_suspended");
     assert_eq!(refused(regions.redeem(&grant)), "grant_unacceptable");
     assert!(regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));
 }
 
 #[test]
-fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
+fn a_subject_can_be_revoked_after_its_border_is_removed() {
     let mut regions = Regions::new();
     let token = regions.token();
     let policy = World::from_files(REGION, FEDERATION).policy;
-    let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
+    let party = RevokedParty { provider: "global", tenant: None, value: "ada", service: false };
     let named = RevocationTarget::Subject(party);
     let mode = RevocationMode::Cutoff;
     for made in order(&policy, &seal_keys(&policy), named, mode, regions.eu.now).unwrap() {
@@ -461,7 +461,7 @@ fn home_condition_limits_the_token_in_the_destination() {
                      when { context has purpose && context.purpose == Purpose::\"support\" };\n\
                      '''\n";
     let usual = Regions::new();
-    let limited = Regions::with(&format!("{TRANSFER}{condition}"), US);
+    let limited = Regions::with(&format!("{BORDER}{condition}"), US);
     let lifetime = |regions: &Regions| {
         let token = regions.redeem(&regions.grant()).unwrap().token;
         token.expires.since(token.issued)
@@ -561,7 +561,7 @@ fn each_fault_of_a_grant_has_its_own_cause() {
     for (grant, part) in [
         (format!("{signed}.{signature}"), "the signature does not verify"),
         (signed_by(ISSUER, &json!({"typ": "at+jwt"}), &claims), "`typ`"),
-        (changed(json!({"iss": GLOBAL})), "`iss` is an `[[upstream]]`"),
+        (changed(json!({"iss": GLOBAL})), "`iss` is a `[[provider]]`"),
         (changed(json!({"status": null})), "a claim"),
         (changed(json!({"jti": "another"})), "trailer"),
     ] {
@@ -612,25 +612,25 @@ fn grant_signed_with_access_token_key_is_refused() {
 }
 
 #[test]
-fn destination_accepts_only_subjects_its_policy_imports() {
+fn destination_accepts_only_subjects_that_an_inbound_border_allows() {
     let grant_of = |us: &str| {
-        let regions = Regions::with(TRANSFER, us);
+        let regions = Regions::with(BORDER, us);
         refused(regions.redeem(&regions.grant()))
     };
     assert_eq!(
         grant_of(&US.replace(r#"purposes = ["support"]"#, r#"purposes = ["billing"]"#)),
-        "import_not_allowed"
+        "inbound_border_not_allowed"
     );
-    let import = US.find("[[import]]").unwrap()..US.find("[[resource]]").unwrap();
+    let inbound_border = US.find("[[inbound_border]]").unwrap()..US.find("[[resource]]").unwrap();
     let mut without = US.to_owned();
-    without.replace_range(import, "");
+    without.replace_range(inbound_border, "");
     let without = without.replace(r#"claims        = ["roles"]"#, "");
     assert_eq!(grant_of(&without), "grant_type_unsupported");
     let fewer =
         US.replace(r#"claims   = ["roles", "email_domain"]"#, r#"claims   = ["email_domain"]"#);
     let fewer =
         fewer.replace(r#"claims        = ["roles"]"#, r#"claims        = ["email_domain"]"#);
-    let regions = Regions::with(TRANSFER, &fewer);
+    let regions = Regions::with(BORDER, &fewer);
     let token = payload(&regions.redeem(&regions.grant()).unwrap());
     assert!(!token.contains_key("roles") && !token.contains_key("email_domain"));
 }
@@ -647,9 +647,9 @@ fn scopes_narrow_at_each_step() {
         refused(regions.redeem_as("support", &grant, |ask| ask.request.scope = Some(scope)))
     };
     assert_eq!((redeemed("orders:read"), redeemed("tickets:write")), ("", "scope_not_allowed"));
-    // The import rule applies regardless of the scopes in the grant.
+    // The inbound border applies regardless of the scopes in the grant.
     let narrower = US.replace("scopes   = [\"orders:read\"]\n", "");
-    let regions = Regions::with(TRANSFER, &narrower);
+    let regions = Regions::with(BORDER, &narrower);
     assert_eq!(refused(regions.redeem(&regions.grant())), "scope_not_allowed");
 }
 
@@ -666,14 +666,14 @@ fn no_grant_is_issued_for_a_revoked_region() {
 
 #[test]
 fn oversized_imported_claim_is_unreadable_not_absent() {
-    let rule = "[[claim]]\nupstream = \"global\"\nfrom = \"/teams\"\nclass = \"entitlement\"\n\
+    let rule = "[[claim]]\nprovider = \"global\"\nfrom = \"/teams\"\nclass = \"entitlement\"\n\
                 action = \"keep\"\nitems_max = 100\nbytes_max = 300\n";
     let teams = |file: &str| file.replacen("[\"roles\"", "[\"teams\"", 1);
     let condition = "[[condition]]\nid = \"test\"\npolicies = '''\n\
                      forbid (principal is Person, action, resource)\n\
                      when { principal has teams && principal.teams.contains(\"7\") };\n'''\n";
     let us = teams(US).replace("[\"roles\"]", "[]") + condition;
-    let regions = Regions::with(&(teams(TRANSFER) + rule), &us);
+    let regions = Regions::with(&(teams(BORDER) + rule), &us);
     let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
     for (teams, expected) in [
         (json!(["1"]), ""),
@@ -699,8 +699,8 @@ fn a_grant_names_only_unreadable_claims_that_may_cross() {
 #[test]
 fn grant_record_names_the_requesting_client() {
     for there in ["support", "gateway-us", "gateway-eu"] {
-        let transfer = TRANSFER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
-        let regions = Regions::with(&transfer, US);
+        let border = BORDER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
+        let regions = Regions::with(&border, US);
         let grant = regions.ask().decide().unwrap();
         let here = ClientId::new("gateway-eu");
         let record = authorization_record(&regions.eu.policy, &here, &grant, "r-1");
@@ -710,56 +710,56 @@ fn grant_record_names_the_requesting_client() {
     }
 }
 
-/// Returns the file of `us-east` with an `[[import]]` that joins [`TRANSFER`] and [`marketing`].
+/// Returns the file of `us-east` with an `[[inbound_border]]` that joins [`BORDER`] and [`marketing`].
 fn us_with_marketing() -> String {
     US.replace(r#"purposes = ["support"]"#, r#"purposes = ["support", "marketing"]"#)
         .replace(r#"scopes   = ["orders:read"]"#, r#"scopes   = ["orders:read", "tickets:write"]"#)
 }
 
-/// Returns a second transfer, for another client and purpose.
+/// Returns a second border, for another client and purpose.
 fn marketing() -> String {
-    TRANSFER
+    BORDER
         .replace("eu-us-support", "eu-us-marketing")
         .replace(r#"["support"]"#, r#"["marketing"]"#)
         .replace(r#""support" }"#, r#""other" }"#)
 }
 
 #[test]
-fn receiver_refuses_a_grant_that_fits_no_single_approved_transfer() {
-    let approved = TRANSFER.to_owned() + &marketing();
+fn receiver_refuses_a_grant_that_fits_no_single_approved_border() {
+    let approved = BORDER.to_owned() + &marketing();
     let cause = |approved: &str, actual: &str, client: &str| {
         let regions = Regions::deviating(approved, actual, &us_with_marketing());
         let refusal = regions.redeem_as(client, &regions.grant(), |_| ()).err()?;
-        assert_eq!(refusal.id.as_str(), "import_not_allowed");
+        assert_eq!(refusal.id.as_str(), "inbound_border_not_allowed");
         Some(refusal.cause.unwrap().to_string())
     };
-    assert_eq!(cause(&approved, TRANSFER, "support"), None);
+    assert_eq!(cause(&approved, BORDER, "support"), None);
     assert_eq!(cause(&approved, &marketing(), "other"), None);
     for (from, to, client, part) in [
         (r#""support" }"#, r#""other" }"#, "other", "pair of clients"),
         (r#"["support"]"#, r#"["marketing"]"#, "support", "the purpose"),
         ("standard-clauses", "consent", "support", "legal basis"),
-        ("eu-us-support", "eu-us-other", "support", "no transfer"),
+        ("eu-us-support", "eu-us-other", "support", "no border"),
     ] {
-        let found = cause(&approved, &TRANSFER.replace(from, to), client);
+        let found = cause(&approved, &BORDER.replace(from, to), client);
         assert!(found.as_ref().is_some_and(|found| found.contains(part)), "{to}: {found:?}");
     }
     for (approved, part) in [
-        (TRANSFER.replace("2027-06-30", "2020-06-30"), "last day"),
-        (TRANSFER.replace("gateway-eu =", "orders-only ="), "pair of clients"),
-        (String::new(), "no transfer"),
+        (BORDER.replace("2027-06-30", "2020-06-30"), "last day"),
+        (BORDER.replace("gateway-eu =", "orders-only ="), "pair of clients"),
+        (String::new(), "no border"),
     ] {
-        let found = cause(&approved, TRANSFER, "support");
+        let found = cause(&approved, BORDER, "support");
         assert!(found.as_ref().is_some_and(|found| found.contains(part)), "{part}: {found:?}");
     }
 }
 
 #[test]
-fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_transfer() {
+fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_border() {
     let both_scopes = r#"["orders:read", "tickets:write"]"#;
     let other = marketing().replace(r#"["orders:read"]"#, both_scopes).replace("120s", "3600s");
-    let approved = TRANSFER.replace(r#"["roles"]"#, "[]") + &other;
-    let mut regions = Regions::deviating(&approved, TRANSFER, &us_with_marketing());
+    let approved = BORDER.replace(r#"["roles"]"#, "[]") + &other;
+    let mut regions = Regions::deviating(&approved, BORDER, &us_with_marketing());
     let honest = Value::Object(payload(&regions.ask().decide().unwrap()));
     let now = ledger::NOW;
     let wider = json!({"scope": "orders:read tickets:write", "exq_until": now + 3_600});
@@ -784,8 +784,8 @@ fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_transfer() 
     }
 
     // No token outlives the last day.
-    let import = regions.us.policy.imports.values_mut().next().unwrap();
-    let terms = import.approved.as_mut().unwrap().transfers.get_mut("eu-us-support").unwrap();
+    let inbound_border = regions.us.policy.inbound_borders.values_mut().next().unwrap();
+    let terms = inbound_border.approved.as_mut().unwrap().borders.get_mut("eu-us-support").unwrap();
     terms.expires = UnixTime::from_seconds(now + 5);
     assert_eq!(payload(&regions.redeem(&forged(json!({}))).unwrap())["exp"], now + 5);
 }
@@ -793,24 +793,25 @@ fn receiver_gives_a_token_only_the_claims_scopes_and_lifetime_of_its_transfer() 
 #[test]
 fn both_ends_keep_to_the_approved_classes_of_login() {
     let mfa = "urn:example:mfa";
-    let approved = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
+    let approved = BORDER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
     let strong = with(&person(), &json!({"acr": mfa}));
-    let weaker = TRANSFER.replace("ttl = ", "acr = \"urn:example:pwd\", ttl = ");
+    let weaker = BORDER.replace("ttl = ", "acr = \"urn:example:pwd\", ttl = ");
     let weak = with(&person(), &json!({"acr": "urn:example:pwd"}));
-    for actual in [TRANSFER, &weaker] {
+    for actual in [BORDER, &weaker] {
         let mut regions = Regions::deviating(&approved, actual, US);
         let redeemed = |regions: &Regions, claims: &Value| {
             let grant = regions.ask_for(claims).decide();
             refused(grant.and_then(|grant| regions.redeem(&signed_as_issued(&grant))))
         };
-        assert_eq!(redeemed(&regions, &weak), "import_not_allowed");
-        let terms = regions.us.policy.imports.values().next().unwrap().approved.clone().unwrap();
+        assert_eq!(redeemed(&regions, &weak), "inbound_border_not_allowed");
+        let terms =
+            regions.us.policy.inbound_borders.values().next().unwrap().approved.clone().unwrap();
         terms.restrict(&mut regions.eu.policy, &regions.us.policy.region);
         assert_eq!(redeemed(&regions, &weak), "authentication_insufficient");
         assert_eq!(redeemed(&regions, &strong), "");
 
         // The home region ranks the weak class above the approved one.
-        regions.eu.policy.upstreams.get_mut(GLOBAL).unwrap().acr_order.reverse();
-        assert_eq!(redeemed(&regions, &weak), "transfer_not_allowed");
+        regions.eu.policy.providers.get_mut(GLOBAL).unwrap().acr_order.reverse();
+        assert_eq!(redeemed(&regions, &weak), "border_not_allowed");
     }
 }

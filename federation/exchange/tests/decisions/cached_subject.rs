@@ -122,7 +122,7 @@ fn cached_token_is_refused_after_algorithm_or_issuer_removal() {
     let rsa = World::edited(preset, "preset = \"keycloak\"\nalgorithms = [\"RS256\"]");
     assert_eq!(both(&rsa, &token), "subject_token_algorithm");
     let mut gone = World::new();
-    gone.policy.upstreams.remove(GLOBAL);
+    gone.policy.providers.remove(GLOBAL);
     assert_eq!(both(&gone, &token), "subject_token_untrusted");
 }
 

@@ -10,8 +10,8 @@ fn bob() -> Value {
 
 fn subject_client() -> World {
     World::edited(
-        "upstream_ids = [\"gateway\"]\n\n[[client]]\nid           = \"orders-only\"",
-        "upstream_ids = [\"gateway\"]\nacts_as = \"subject\"\n\n[[client]]\nid = \"orders-only\"",
+        "provider_ids = [\"gateway\"]\n\n[[client]]\nid           = \"orders-only\"",
+        "provider_ids = [\"gateway\"]\nacts_as = \"subject\"\n\n[[client]]\nid = \"orders-only\"",
     )
 }
 
@@ -64,12 +64,12 @@ fn an_actor_token_whose_own_actors_cannot_be_read_is_refused() {
     }
 }
 
-/// With `upstream_ids = ["*"]`, the region knows no name of the client at the provider.
+/// With `provider_ids = ["*"]`, the region knows no name of the client at the provider.
 #[test]
 fn may_act_must_name_the_id_of_a_client_that_accepts_every_token() {
     let world = World::with(&format!(
         "[[client]]\nid = \"any\"\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\
-         grants = [\"token-exchange\"]\nresources = [\"{ORDERS}\"]\nupstream_ids = [\"*\"]"
+         grants = [\"token-exchange\"]\nresources = [\"{ORDERS}\"]\nprovider_ids = [\"*\"]"
     ));
     for (may_act, expected) in [
         (json!({"sub": "any"}), ""),

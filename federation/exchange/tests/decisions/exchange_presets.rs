@@ -38,14 +38,14 @@ fn world_of(preset: &str, fixture: &Value, key: &Key) -> World {
     let region = format!(
         "[region]\nname = \"eu-central\"\njurisdiction = \"EU\"\n\
          issuer = \"https://eu-central.id.example\"\n[listen]\nplain_http = true\n\
-         [keys]\nprovider = \"software\"\nsoftware = {{ file = \"k\", passphrase_file = \"p\" }}\n\
-         [store]\nurl = \"sqlite:r.db\"\n[[upstream]]\nname = \"idp\"\npreset = \"{preset}\"\n\
+         [keys]\nstore = \"software\"\nsoftware = {{ file = \"k\", passphrase_file = \"p\" }}\n\
+         [store]\nurl = \"sqlite:r.db\"\n[[provider]]\nname = \"idp\"\npreset = \"{preset}\"\n\
          audience = [\"{audience}\"]\nhome_region = {{ services = \"here\" }}\n\
          issuer = \"{issuer}\"\njwks_file = \"keys\"\nscopes = \"policy\"\n{owner}[[claim]]\nfrom = \"/groups\"\n\
          class = \"entitlement\"\naction = {{ map = {{ Everyone = \"all\" }} }}\nto = \"groups\"\n\
          [[resource]]\nid = \"{ORDERS}\"\nclaims = [\"groups\"]\n[[client]]\nid = \"gateway-eu\"\n\
          auth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\ngrants = [\"token-exchange\"]\n\
-         resources = [\"{ORDERS}\"]\nupstream_ids = [\"{own}\"]\nacts_as = \"subject\""
+         resources = [\"{ORDERS}\"]\nprovider_ids = [\"{own}\"]\nacts_as = \"subject\""
     );
     let mut world = World::from_files(&region, super::world::FEDERATION);
     let set = json!({"keys": [key.published("k1", algorithm(fixture))]}).to_string();

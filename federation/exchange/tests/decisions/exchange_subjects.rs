@@ -75,8 +75,8 @@ fn an_id_token_for_several_audiences_belongs_to_its_authorized_party() {
 #[test]
 fn logout_token_is_refused_as_id_token() {
     let world = World::edited(
-        "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"",
-        "algorithms = [\"EdDSA\"]\nscopes = \"policy\"\n\n[[upstream]]\nname = \"staff\"",
+        "algorithms = [\"EdDSA\"]\n\n[[provider]]\nname       = \"staff\"",
+        "algorithms = [\"EdDSA\"]\nscopes = \"policy\"\n\n[[provider]]\nname = \"staff\"",
     );
     let claims = json!({
         "iss": PARTNER, "sub": "ada", "aud": ["https://exequatur.example", "gateway"],

@@ -24,7 +24,7 @@ fn bound(client: &str, resource: &str) -> World {
          introspect_as = [\"one-api\", \"orders-api\"]\n{resource}\n\
          [[client]]\nid = \"one\"\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\
          grants = [\"token-exchange\"]\nresources = [\"https://api.eu.example/one\"]\n\
-         upstream_ids = [\"gateway\"]\n{client}\n\
+         provider_ids = [\"gateway\"]\n{client}\n\
          [[client]]\nid = \"one-api\"\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\
          grants = []\ntenant = \"one\""
     );

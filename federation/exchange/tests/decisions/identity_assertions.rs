@@ -29,7 +29,7 @@ fn world() -> World {
     world_with("")
 }
 
-/// Returns a region whose upstream has further keys, and whose service `orders` supports one type
+/// Returns a region whose provider has further keys, and whose service `orders` supports one type
 /// of authorization details.
 fn world_with(keys: &str) -> World {
     let issuer = "issuer = \"https://login.example.com/realms/global\"\n";

@@ -18,8 +18,8 @@ fn introspecting(settings: &str) -> World {
 }
 
 fn read(world: &World, answer: &Value) -> Result<Option<VerifiedToken>, NoAnswer> {
-    let upstream = &world.policy.upstreams[PARTNER];
-    VerifiedToken::from_introspection([7; 32], upstream, answer.to_string().as_bytes(), world.now)
+    let provider = &world.policy.providers[PARTNER];
+    VerifiedToken::from_introspection([7; 32], provider, answer.to_string().as_bytes(), world.now)
 }
 
 /// Returns the refusal of an exchange for which the provider sends this response.

@@ -196,10 +196,10 @@ fn a_token_of_another_region_counts_only_for_the_approved_resources_and_scopes()
         (json!({}), false, ""),
     ] {
         let terms: Terms = serde_json::from_value(json!({"introspection": approved})).unwrap();
-        terms.restrict_import(&mut abroad.policy, &home.policy.region);
+        terms.restrict_inbound_border(&mut abroad.policy, &home.policy.region);
         assert_eq!(answer(&abroad), (is_active, scope.to_owned()), "{approved}");
     }
-    abroad.policy.imports.clear();
+    abroad.policy.inbound_borders.clear();
     assert_eq!(answer(&abroad), (false, String::new()));
 }
 

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use super::world::{ISSUER, NOW, ORDERS, PARTNER, World, signed_by, with};
 
 /// Returns a region whose client `job` authenticates with tokens of a platform.
-fn world(upstream: &str, auth: &str) -> World {
+fn world(provider: &str, auth: &str) -> World {
     let line = format!("issuer     = \"{PARTNER}\"\nalgorithms = [\"EdDSA\"]\n");
     let client = format!(
-        "[[client]]\nid = \"job\"\nauth = {{ upstream = \"partner\", {auth} }}\n\
+        "[[client]]\nid = \"job\"\nauth = {{ provider = \"partner\", {auth} }}\n\
          grants = [\"client-credentials\"]\nresources = [\"{ORDERS}\"]\n"
     );
-    World::edited(&line, &format!("{line}preset = \"workload\"\n{upstream}\n{client}"))
+    World::edited(&line, &format!("{line}preset = \"workload\"\n{provider}\n{client}"))
 }
 
 /// Returns the refusal of a changed token, or nothing.
@@ -71,7 +71,7 @@ fn conditions_replace_the_subject_and_compare_numbers_as_numbers() {
 }
 
 #[test]
-fn audience_and_age_are_settings_of_the_upstream() {
+fn audience_and_age_are_settings_of_the_provider() {
     const FIXED: &str = "api://AzureADTokenExchange";
     let auth = "subject_prefix = \"organization:acme:\"";
     let set = world(

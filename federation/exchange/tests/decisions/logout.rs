@@ -61,7 +61,7 @@ fn ended(
     let logout = read.map_err(|refused| refused.refusal.id.as_str())?;
     let named = logout.named();
     let party = named.party().unwrap();
-    assert!(!party.service && party.upstream == "global");
+    assert!(!party.service && party.provider == "global");
     Ok((named.kind(), party.value.to_owned()))
 }
 
@@ -85,7 +85,7 @@ fn logout_ends_one_session_or_all_logins() {
 fn logout_is_kept_while_session_tokens_may_live() {
     let world = world();
     let party =
-        RevokedParty { upstream: "global", tenant: None, value: "session-1", service: false };
+        RevokedParty { provider: "global", tenant: None, value: "session-1", service: false };
     let kept = |named| {
         let keys = seal_keys(&world.policy);
         let mode = RevocationMode::Cutoff;
@@ -264,9 +264,9 @@ fn a_stand_in_revokes_the_digests_that_other_regions_read_as_well() {
 fn a_late_logout_at_a_stand_in_ends_no_later_login_abroad() {
     let world = world();
     let keys = SealKeys { region: region(2), ..seal_keys(&world.policy) };
-    let upstream = world.policy.upstreams.values().next().unwrap();
+    let provider = world.policy.providers.values().next().unwrap();
     let party =
-        RevokedParty { upstream: &upstream.name, tenant: None, value: "ada", service: false };
+        RevokedParty { provider: &provider.name, tenant: None, value: "ada", service: false };
     let at = UnixTime::from_seconds(NOW - 600);
     let target = RevocationTarget::LoggedOutPerson(party, at);
     let rows = order(&world.policy, &keys, target, RevocationMode::Cutoff, world.now).unwrap();
@@ -282,9 +282,9 @@ fn without_its_database_a_region_revokes_the_same_digests_as_its_stand_in() {
     let world = world();
     let keys = seal_keys(&world.policy);
     let of_stand_in = SealKeys { region: region(2), ..seal_keys(&world.policy) };
-    let upstream = world.policy.upstreams.values().next().unwrap();
+    let provider = world.policy.providers.values().next().unwrap();
     let party =
-        RevokedParty { upstream: &upstream.name, tenant: None, value: "ada", service: false };
+        RevokedParty { provider: &provider.name, tenant: None, value: "ada", service: false };
     for target in [
         RevocationTarget::LoggedOut(party, Some("ada"), world.now),
         RevocationTarget::LoggedOutPerson(party, world.now),
@@ -365,8 +365,8 @@ fn refused(
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
     let read = UnverifiedJws::parse(&text);
     let refused = logged_out(&world.policy, read, Some(&keys), world.now.into()).unwrap_err();
-    let fault = refused.fault.map(|(upstream, fault)| {
-        assert_eq!(upstream.name, "global");
+    let fault = refused.fault.map(|(provider, fault)| {
+        assert_eq!(provider.name, "global");
         fault
     });
     (refused.refusal.id.as_str(), fault)
@@ -473,9 +473,9 @@ fn other_faults_of_a_logout_token_are_only_reported() {
 fn logout_without_a_session_is_reported_only_with_a_remedy() {
     let mut world = world();
     let of_person = json!({"sid": null});
-    let remedy = world.policy.upstreams[GLOBAL].remedies.session;
+    let remedy = world.policy.providers[GLOBAL].remedies.session;
     assert_eq!(accepted(&world, "logout+jwt", &of_person).1, [LogoutFault::NoSession(remedy)]);
-    world.policy.upstreams.get_mut(GLOBAL).unwrap().remedies.session = "";
+    world.policy.providers.get_mut(GLOBAL).unwrap().remedies.session = "";
     assert_eq!(accepted(&world, "logout+jwt", &of_person).1, []);
 }
 

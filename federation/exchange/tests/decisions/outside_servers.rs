@@ -1,4 +1,4 @@
-//! Identity assertions for authorization servers outside the federation. They need a transfer rule,
+//! Identity assertions for authorization servers outside the federation. They need a border,
 //! as border grants do. Servers that implement draft-ietf-oauth-identity-assertion-authz-grant
 //! accept them.
 
@@ -20,8 +20,8 @@ use super::world::{
 };
 
 const PAYROLL: &str = "https://login.payroll.example";
-const TRANSFER: &str = r#"
-[[transfer]]
+const BORDER: &str = r#"
+[[border]]
 id          = "payroll"
 to          = "https://login.payroll.example"
 clients     = { gateway-eu = "exequatur-eu" }
@@ -35,7 +35,7 @@ owner       = "privacy-office"
 
 /// Returns a region whose gateway may get these assertions.
 fn world() -> World {
-    World::from_files(&format!("{REGION}{TRANSFER}"), FEDERATION)
+    World::from_files(&format!("{REGION}{BORDER}"), FEDERATION)
 }
 
 fn asked<'w>(world: &'w World, claims: &Value) -> TestRequest<'w> {
@@ -73,8 +73,8 @@ fn assertion_contains_only_claims_that_its_rule_releases() {
 #[test]
 fn assertion_needs_listed_audience_and_token_type() {
     let world = world();
-    assert_eq!(asked(&world, &ada()).by_client("orders-only").refusal(), "transfer_not_allowed");
-    assert_eq!(asked(&world, &batch()).refusal(), "transfer_of_service");
+    assert_eq!(asked(&world, &ada()).by_client("orders-only").refusal(), "border_not_allowed");
+    assert_eq!(asked(&world, &batch()).refusal(), "border_of_service");
     assert_eq!(asked(&world, &ada()).to(&[ORDERS], &[PAYROLL]).refusal(), "target_ambiguous");
     let unknown = asked(&world, &ada()).to(&[], &["https://login.other.example"]);
     assert_eq!(unknown.refusal(), "target_unknown");
@@ -133,7 +133,7 @@ fn with_the_server_as_audience_a_resource_is_a_service_behind_it() {
     const FILES: &str = "https://files.payroll.example";
     let listing = |resources: &[&str]| {
         let mut world = world();
-        let rule = world.policy.transfers.get_mut("payroll").unwrap();
+        let rule = world.policy.borders.get_mut("payroll").unwrap();
         rule.resources = resources.iter().map(|resource| (*resource).to_owned()).collect();
         world
     };

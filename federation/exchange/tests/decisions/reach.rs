@@ -22,8 +22,8 @@ use super::{
     world::{FEDERATION, NOW, REGION, World, ada, seal_keys, with},
 };
 
-fn party(upstream: &'static str, service: bool) -> RevokedParty<'static> {
-    RevokedParty { upstream, tenant: None, value: "ada", service }
+fn party(provider: &'static str, service: bool) -> RevokedParty<'static> {
+    RevokedParty { provider, tenant: None, value: "ada", service }
 }
 
 /// Returns the view in which the revocations, made at second `at`, are in force.
@@ -54,7 +54,7 @@ fn possible_homes_are_those_that_the_federation_names() {
     let eu = ["eu-central"];
     let us = ["us-east"];
     let all = ["eu-central", "us-east"];
-    let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
+    let of = |provider, service| RevocationTarget::Subject(party(provider, service));
     let session = RevocationTarget::Session(party("global", false));
     let cases: [(&World, RevocationTarget<'_>, &[&str], &str); 10] = [
         (&here, of("global", false), &all, "a claim tells"),
@@ -63,7 +63,7 @@ fn possible_homes_are_those_that_the_federation_names() {
         (&here, of("partner", false), &eu, "all are at home here"),
         (&here, of("partner", true), &us, "all services are at home there"),
         (&here, RevocationTarget::Subject(staff), &eu, "of a tenant"),
-        (&here, of("unknown", false), &[], "no such upstream"),
+        (&here, of("unknown", false), &[], "no such provider"),
         (&here, RevocationTarget::Client("gateway-eu"), &[], "clients are the region's own"),
         (&here, RevocationTarget::List(ListId::new(1)), &[], "so are lists"),
         (&partner_abroad, of("partner", false), &us, "all are at home there"),
@@ -126,7 +126,7 @@ fn may_return_matches_the_result_of_an_exchange() {
 #[test]
 fn only_subjects_may_return_and_only_after_a_cutoff() {
     let world = timed();
-    let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
+    let of = |provider, service| RevocationTarget::Subject(party(provider, service));
     let session = RevocationTarget::Session(party("partner", false));
     let month = RevocationMode::Block(Ttl::from_seconds(30 * 86_400));
     for (named, measure, expected) in [
@@ -143,11 +143,11 @@ fn only_subjects_may_return_and_only_after_a_cutoff() {
 
 #[test]
 fn session_revocation_needs_a_provider_with_sessions() {
-    let profile = "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"";
+    let profile = "algorithms = [\"EdDSA\"]\n\n[[provider]]\nname       = \"staff\"";
     let without = profile.replacen("\n\n", "\nprofile = { session = [] }\n\n", 1);
     let world = World::from_files(&REGION.replacen(profile, &without, 1), FEDERATION);
-    let made = |upstream| {
-        let session = party(upstream, false);
+    let made = |provider| {
+        let session = party(provider, false);
         let keys = seal_keys(&world.policy);
         let named = RevocationTarget::Session(session);
         order(&world.policy, &keys, named, RevocationMode::Cutoff, world.now).map(|made| made.len())

@@ -17,21 +17,21 @@ const INTROSPECTION: &str =
 
 /// Returns the name of each token with what it is taken for: `person`, a service, or a refusal.
 fn judge(tokens: &str, lines: &[&str]) -> Vec<(String, String)> {
-    let upstream = format!(
-        "[[upstream]]\nname = 'a'\nissuer = '{GLOBAL}'\naudience = ['region', 'https://exequatur.example']\n\
+    let provider = format!(
+        "[[provider]]\nname = 'a'\nissuer = '{GLOBAL}'\naudience = ['region', 'https://exequatur.example']\n\
          home_region.services = 'here'\n{}",
         lines.join("\n")
     );
-    let policy = RegionFiles::minimal().append(&upstream).policy();
+    let policy = RegionFiles::minimal().append(&provider).policy();
     let now = World::new().now;
     let judge = |line: &str| {
         let token: Value = serde_json::from_str(line).unwrap();
-        let presented = policy.introspected_upstream().map_or_else(
+        let presented = policy.introspected_provider().map_or_else(
             || read(&signed(&token["claims"])),
-            |upstream| {
+            |provider| {
                 let answer = token["introspection"].to_string();
                 let verified =
-                    VerifiedToken::from_introspection([7; 32], upstream, answer.as_bytes(), now);
+                    VerifiedToken::from_introspection([7; 32], provider, answer.as_bytes(), now);
                 PresentedToken::Introspected(verified.unwrap().map(Into::into))
             },
         );

@@ -40,7 +40,7 @@ auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange", "client-credentials"]
 resources    = ["https://api.eu.example/orders", "https://api.eu.example/bank"]
 scopes       = ["orders:read"]
-upstream_ids = ["gateway"]
+provider_ids = ["gateway"]
 "#;
 const UNACCEPTABLE: &str = "refresh_token_unacceptable";
 /// A time at which the global token has expired.
@@ -162,7 +162,7 @@ fn login_is_stored_only_if_policy_allows() {
     assert!(!kept(world.ask(&ada()).by_client("keeper").with_view(stale())), "the view is stale");
     // A provider that sends logout tokens must name the session.
     let mut world = world;
-    let provider = world.policy.upstreams.get_mut(super::world::GLOBAL).unwrap();
+    let provider = world.policy.providers.get_mut(super::world::GLOBAL).unwrap();
     provider.logout_audience = vec!["exequatur".to_owned()];
     let keeps = |claims: &Value| {
         world.ask(claims).by_client("keeper").decide().unwrap().continuation.is_some()
@@ -227,7 +227,7 @@ fn refresh_token_is_bound_to_client_and_login() {
     let mut abroad = asked(&later, "keeper");
     abroad.request.resource = Vec::new();
     abroad.request.audience = vec![US_ISSUER.to_owned()];
-    assert_eq!(refusal(refresh_login(&abroad, &stored)), "transfer_not_allowed");
+    assert_eq!(refusal(refresh_login(&abroad, &stored)), "border_not_allowed");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_cause_names_the_member_and_the_expected_value() {
         (json!({"exp": NOW + 90_000}), "at most 86400s is accepted", "/exp"),
         (
             json!({"aud": "other"}),
-            "the audience is not in `audience` of the `[[upstream]]`",
+            "the audience is not in `audience` of the `[[provider]]`",
             "/aud",
         ),
         (json!({"iss": "https://other.example"}), "`iss` is not the issuer of", "/iss"),

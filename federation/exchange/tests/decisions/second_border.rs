@@ -22,7 +22,7 @@ use exequatur_verify::{
 use serde_json::{Value, json};
 
 use super::{
-    borders::{TRANSFER, US, home, payload, person, refused, show},
+    borders::{BORDER, US, home, payload, person, refused, show},
     ledger::{self, region},
     world::{ISSUER, US_ISSUER, World, sealed_again, signed_as_issued, signed_by},
 };
@@ -31,7 +31,7 @@ const AP_ISSUER: &str = "https://ap-southeast.id.example";
 const FEDERATION: &str = include_str!("../../../../region-configs/federation.json");
 /// The rule by which the users of `us-east` go to `ap-southeast`.
 const US_TO_AP: &str = r#"
-[[transfer]]
+[[border]]
 id          = "us-ap"
 to          = "ap-southeast"
 clients     = { support = "support" }
@@ -51,7 +51,7 @@ struct Regions {
 }
 
 impl Regions {
-    /// Creates the regions. `eu-central` has one transfer rule, which leads to `destination`.
+    /// Creates the regions. `eu-central` has one border, which leads to `destination`.
     fn new(destination: &str) -> Self {
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
@@ -60,7 +60,7 @@ impl Regions {
             .replace("us-east", "ap-southeast")
             .replace("\"US\"", "\"SG\"")
             .replace("[\"us\"]", "[\"apac\"]");
-        let eu = home(&TRANSFER.replace("us-east", destination));
+        let eu = home(&BORDER.replace("us-east", destination));
         let [eu, us, ap] = [(1, eu), (2, us + US_TO_AP), (3, ap)].map(|(number, file)| {
             let mut world = World::from_files(&file, FEDERATION);
             show(&ledger, number, &mut world);

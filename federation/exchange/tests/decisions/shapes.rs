@@ -7,14 +7,14 @@ use super::world::{FEDERATION, REGION, World, ada, batch, with};
 
 const RULES: &str = r#"
 [[claim]]
-upstream  = "global"
+provider  = "global"
 from      = "/realm_access/roles"
 class     = "entitlement"
 action    = "keep"
 to        = "/realm_access/roles"
 items_max = 256
 [[claim]]
-upstream = "global"
+provider = "global"
 from     = "/resource_access/fin-api/roles"
 class    = "entitlement"
 action   = { map = { payer = "payer" } }

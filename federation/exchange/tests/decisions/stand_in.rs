@@ -217,7 +217,7 @@ fn a_revocation_at_either_side_ends_only_the_token_of_its_signer() {
 #[test]
 fn the_revocation_of_a_person_or_a_client_ends_the_tokens_of_both_sides() {
     assert_eq!(active_after(|_| ()), [true; 2]);
-    let ada = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
+    let ada = RevokedParty { provider: "global", tenant: None, value: "ada", service: false };
     for side in both() {
         for named in [RevocationTarget::Subject(ada), RevocationTarget::Client("gateway-eu")] {
             let keys = seal_keys(&side.policy);
@@ -270,7 +270,7 @@ fn stand_in_issues_no_refresh_token() {
     gateway.refresh_for = Some(Ttl::from_seconds(3_600));
     let away = home.at_stand_in();
     let issued = away.ask(&ada()).decide().unwrap();
-    assert_eq!(exchanged(&issued).upstream, "global");
+    assert_eq!(exchanged(&issued).provider, "global");
     assert!(issued.continuation.is_none(), "no login is kept");
     let elsewhere = with(&ada(), &json!({"home_region": "us"}));
     assert_eq!(away.ask(&elsewhere).refusal(), "home_region_elsewhere");

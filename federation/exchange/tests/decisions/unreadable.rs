@@ -90,7 +90,7 @@ fn each_kind_of_rule_reports_what_it_cannot_read() {
         ("action = { coarsen = \"country\" }", json!({ "country": null }), json!("Germany")),
     ] {
         let rule = format!(
-            "[[claim]]\nupstream = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
+            "[[claim]]\nprovider = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
              to = \"value\"\n{rule}"
         );
         let policy = "@lifetime(\"1m\") forbid (principal is Person, action, resource)\n\
@@ -103,7 +103,7 @@ fn each_kind_of_rule_reports_what_it_cannot_read() {
 
 #[test]
 fn a_mistyped_value_does_not_switch_a_rule_off() {
-    let rule = "[[claim]]\nupstream = \"global\"\nclass = \"technical\"\nto = \"locked\"\n\
+    let rule = "[[claim]]\nprovider = \"global\"\nclass = \"technical\"\nto = \"locked\"\n\
                 action = { constant = true }\nwhen = { at = \"/state/locked\", equals = true }";
     let world = with_policy(
         rule,
@@ -201,7 +201,7 @@ fn a_whole_number_is_read_in_every_notation() {
                   when { principal has value && principal.value.contains(\"70\") };";
     for action in ["{ map = { 70 = \"70\" } }", "\"rename\""] {
         let rule = format!(
-            "[[claim]]\nupstream = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
+            "[[claim]]\nprovider = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
              to = \"value\"\naction = {action}"
         );
         let world = with_policy(&rule, policy);

@@ -52,7 +52,7 @@ fn reasons() -> Vec<(u16, Target)> {
         (1, Target::Client(4)),
         (2, Target::Subject(PERSON)),
         (2, Target::Session(SESSION)),
-        (2, Target::TransferRule(6)),
+        (2, Target::BorderRule(6)),
         (2, Target::Client(7)),
         (3, Target::Client(21)),
         (3, Target::Status(status(11, 2))),
@@ -76,8 +76,8 @@ fn near_misses() -> Vec<(u16, Target)> {
         (2, Target::Subject(OTHER)),
         (2, Target::Session(OTHER)),
         (2, Target::Session(PERSON)),
-        (1, Target::TransferRule(6)),
-        (3, Target::TransferRule(6)),
+        (1, Target::BorderRule(6)),
+        (3, Target::BorderRule(6)),
         (3, Target::Status(status(11, 3))),
     ]
 }
@@ -288,7 +288,7 @@ fn delta_names_newly_revoked_tokens() {
         (Target::Status(status(5, 9)), Mode::Cutoff, Some(reference_key(reference(5, 9)))),
         (Target::List(ListId::new(5)), Mode::Cutoff, None),
         (Target::Client(4), Mode::Cutoff, None),
-        (Target::TransferRule(6), Mode::Block(BlockId::default()), None),
+        (Target::BorderRule(6), Mode::Block(BlockId::default()), None),
     ] {
         let one = |key| RevocationDelta { everything: false, keys: [key].into() };
         let expected = key.map_or_else(RevocationDelta::all_tokens, one);
@@ -373,11 +373,11 @@ fn block_stops_issuance_but_cut_off_does_not() {
         [view.client(region(1), 4, at(NOW)), view.rule(region(2), 6, at(NOW))]
     };
     let none = PendingRevocations::default();
-    for (owner, target) in [(1, Target::Client(4)), (2, Target::TransferRule(6))] {
+    for (owner, target) in [(1, Target::Client(4)), (2, Target::BorderRule(6))] {
         world.propose(owner, revoke(owner, target, Mode::Cutoff, NOW + 300));
     }
     assert_eq!(ask(&world, &none), [RevocationStatus::Free; 2]);
-    for (owner, target) in [(1, Target::Client(4)), (2, Target::TransferRule(6))] {
+    for (owner, target) in [(1, Target::Client(4)), (2, Target::BorderRule(6))] {
         world.propose(owner, revoke(owner, target, Mode::Block(BlockId::default()), NOW + 300));
     }
     assert_eq!(ask(&world, &none), [RevocationStatus::Blocked; 2]);

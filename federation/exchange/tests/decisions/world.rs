@@ -95,7 +95,7 @@ impl World {
     pub(crate) fn compile(files: &RegionFiles) -> Self {
         let policy = files.policy();
         let keys =
-            policy.upstreams.keys().map(|issuer| (issuer.clone(), jwks(&[issuer]))).collect();
+            policy.providers.keys().map(|issuer| (issuer.clone(), jwks(&[issuer]))).collect();
         let now = UnixTime::from_seconds(NOW);
         let revocations = RevocationView::default();
         Self { policy, keys, now, revocations, position: POSITION }

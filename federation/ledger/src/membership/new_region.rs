@@ -43,8 +43,8 @@ pub struct NewRegion {
 /// A file that a provider of the inviting region names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderFile {
-    /// The position of the provider among the `[[upstream]]` tables, from 0.
-    pub upstream: u32,
+    /// The position of the provider among the `[[provider]]` tables, from 0.
+    pub provider: u32,
     /// The key that names the file, such as `ca_file`.
     pub key: String,
     /// The certificates of a `ca_file` as PEM, if they fit into the invite. No other file travels.

@@ -39,7 +39,7 @@ impl CutKey {
                 digest.shard()
             }
             Target::List(list) | Target::Status(StatusTarget { list, .. }) => list.shard(),
-            Target::Client(number) | Target::TransferRule(number) => {
+            Target::Client(number) | Target::BorderRule(number) => {
                 let [.., last] = number.to_be_bytes();
                 last.into()
             }
@@ -240,10 +240,9 @@ impl PendingRevocations {
                 Target::Session(digest) | Target::Subject(digest) | Target::Account(digest) => {
                     news.add_login(digest);
                 }
-                Target::Client(_)
-                | Target::TransferRule(_)
-                | Target::List(_)
-                | Target::Status(_) => news.everything = true,
+                Target::Client(_) | Target::BorderRule(_) | Target::List(_) | Target::Status(_) => {
+                    news.everything = true
+                }
             }
         }
         for (list, marked) in &self.lists {

@@ -50,7 +50,7 @@ pub struct RevocableToken<'a> {
     pub session: Option<OwnedDigest>,
     /// The time of the login. An earlier logout does not cover the token.
     pub login: LoginTime,
-    /// The transfer rule under which the token was issued: the region that made the rule, and its
+    /// The border under which the token was issued: the region that made the rule, and its
     /// number.
     pub rule: Option<(RegionNumber, u32)>,
     /// The tokens from which this one was derived, with their clients.
@@ -112,7 +112,7 @@ impl<'a> RevocableToken<'a> {
         let ancestors = self.ancestors.iter().map(|ancestor| client_registration(ancestor.client));
         let clients = std::iter::once(self.client).chain(ancestors).flatten();
         let clients = clients.map(|(owner, number)| (owner, Target::Client(number)));
-        let rule = self.rule.map(|(owner, number)| (owner, Target::TransferRule(number)));
+        let rule = self.rule.map(|(owner, number)| (owner, Target::BorderRule(number)));
         login_targets(self.subject, self.session).chain(clients).chain(rule)
     }
 }

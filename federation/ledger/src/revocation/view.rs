@@ -222,10 +222,10 @@ impl RevocationView {
         self.own.map_or(RevocationStatus::Free, |own| self.target(own, Target::List(list), now))
     }
 
-    /// Returns the revocation status of a transfer rule for new tokens.
+    /// Returns the revocation status of a border for new tokens.
     #[must_use]
     pub fn rule(&self, owner: RegionNumber, number: u32, now: UnixTime) -> RevocationStatus {
-        self.target(owner, Target::TransferRule(number), now)
+        self.target(owner, Target::BorderRule(number), now)
     }
 
     /// Gives a block its id: `wall`, the time since 1970, unless an earlier block of the target has

@@ -37,7 +37,7 @@ pub const LOGOUTS_PER_REGION_MAX: u64 = 1 << 24;
 pub const LOGOUT_HOURS_MAX: u8 = 48;
 /// The maximum number of clients of a region with a cut-off or block at a time.
 pub const CLIENTS_PER_REGION_MAX: usize = 4_096;
-/// The maximum number of transfer rules of a region with a cut-off or block at a time.
+/// The maximum number of borders of a region with a cut-off or block at a time.
 pub const RULES_PER_REGION_MAX: usize = 1_024;
 /// The maximum number of other regions' tokens that a region may revoke in an hour of replicated
 /// time. It is one a second, for logouts of users whose tokens the region had exchanged. This
@@ -172,7 +172,7 @@ fn updated_row(
             check_capacity(&owner.clients, number, CLIENTS_PER_REGION_MAX)?;
             cut(owner.clients.get(&number))?.map(|row| Row::Client(number, row))
         }
-        Target::TransferRule(number) => {
+        Target::BorderRule(number) => {
             check_capacity(&owner.rules, number, RULES_PER_REGION_MAX)?;
             cut(owner.rules.get(&number))?.map(|row| Row::Rule(number, row))
         }

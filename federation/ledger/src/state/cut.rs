@@ -80,7 +80,7 @@ replicable! {
         pub accounts: ShardedMap<FixedBytes<16>, CutRow>,
         /// Clients, by number.
         pub clients: Arc<BTreeMap<u32, CutRow>>,
-        /// Transfer rules, by number.
+        /// Borders, by number.
         pub rules: Arc<BTreeMap<u32, CutRow>>,
         /// Sessions and persons whose logins ended.
         pub logouts: Arc<BTreeMap<LogoutTable, Logouts>>,
@@ -118,7 +118,7 @@ impl Owner {
             || self.all_lists.is_some_and(|cut| cut.covers(position))
     }
 
-    /// Returns the cut-off of a session, person, account, client, or transfer rule.
+    /// Returns the cut-off of a session, person, account, client, or border.
     #[must_use]
     pub fn cut(&self, target: &Target) -> Option<&CutRow> {
         match target {
@@ -126,7 +126,7 @@ impl Owner {
             Target::Subject(digest) => self.subjects.get(digest),
             Target::Account(digest) => self.accounts.get(digest),
             Target::Client(number) => self.clients.get(number),
-            Target::TransferRule(number) => self.rules.get(number),
+            Target::BorderRule(number) => self.rules.get(number),
             Target::Status(_) | Target::List(_) => None,
         }
     }

@@ -192,7 +192,7 @@ fn documents() -> Vec<Document> {
     let entry: Reencoder = |bytes| Some(LogEntry::open(bytes).ok()?.seal());
     let log_entry = |index, payload| LogEntry { id: log_id(index), payload }.seal();
     let vote = Vote { term: 3, node: node(1, 0), committed: true };
-    let anchor = RollbackGuard {
+    let guard = RollbackGuard {
         node: node(1, 0),
         starts: 7,
         genesis: Some(FixedBytes([0x6e; 32])),
@@ -204,7 +204,7 @@ fn documents() -> Vec<Document> {
         document("envelope", envelope::seal(Kind::Vote, b"body"), reopened),
         document("ticket", ticket(1, 0).seal(), |b| Some(NodeTicket::open(b).ok()?.seal())),
         document("invite", invite().seal(), |b| Some(Invite::open(b).ok()?.seal())),
-        document("anchor", anchor.seal(), |b| Some(RollbackGuard::open(b).ok()?.seal())),
+        document("anchor", guard.seal(), |b| Some(RollbackGuard::open(b).ok()?.seal())),
         document("ballot", ballot().seal(), |b| Some(Ballot::open(b).ok()?.seal())),
         document("epoch-notice", epoch_notice().seal(), |b| {
             Some(EpochNotice::open(b).ok()?.seal())
@@ -348,7 +348,7 @@ fn revocations(log: &mut GoldenLog) {
         Target::Session(FixedBytes([1; 16])),
         Target::Subject(FixedBytes([2; 16])),
         Target::Client(3),
-        Target::TransferRule(4),
+        Target::BorderRule(4),
         Target::List(ListId::new(5)),
     ] {
         log.one(1, revoke(1, target, Mode::Cutoff, 2 * end));

@@ -57,7 +57,7 @@ fn revocation() -> impl Strategy<Value = Command> {
         1 => digest.clone().prop_map(Target::Session),
         2 => digest.prop_map(Target::Subject),
         1 => (0_u32..3).prop_map(Target::Client),
-        1 => (0_u32..3).prop_map(Target::TransferRule),
+        1 => (0_u32..3).prop_map(Target::BorderRule),
     ];
     let mode = prop_oneof![
         3 => Just(Mode::Cutoff),
@@ -449,7 +449,7 @@ fn is_dead(ledger: &Ledger, revoke: &Revoke, position: LedgerPosition) -> bool {
         | Target::Subject(_)
         | Target::Account(_)
         | Target::Client(_)
-        | Target::TransferRule(_) => {
+        | Target::BorderRule(_) => {
             owner.cut(&revoke.target).is_some_and(|cut| cut.covers(position))
                 || owner.ended_login(&revoke.target).is_some_and(|ended| ended.covers(position))
         }

@@ -80,7 +80,7 @@ fn expired_revocation_is_refused_and_all_revocations_expire() {
 fn repeated_cut_off_covers_later_tokens() {
     let mut world = World::new(3, 1);
     for target in
-        [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::TransferRule(7)]
+        [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::BorderRule(7)]
     {
         let of = |seconds| revoke(1, target, Mode::Cutoff, NOW + seconds);
         let cut =
@@ -132,7 +132,7 @@ fn block_ends_but_its_cut_off_stays() {
 }
 
 const BLOCKABLE: [Target; 4] =
-    [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::TransferRule(7)];
+    [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::BorderRule(7)];
 
 fn is_blocked(world: &World, target: Target) -> bool {
     world.ledger.revocations(region(1)).unwrap().cut(&target).unwrap().blocked_until.is_some()
@@ -250,7 +250,7 @@ fn foreign_regions_revoke_only_single_tokens_within_quota() {
         PERSON,
         Target::Session(FixedBytes([7; 16])),
         Target::Client(7),
-        Target::TransferRule(7),
+        Target::BorderRule(7),
         Target::List(ListId::new(7)),
     ] {
         let command = revoke(1, target, Mode::Cutoff, NOW + 300);
@@ -382,7 +382,7 @@ fn with_full_lists(snapshot: &[u8], lists: u64) -> Vec<u8> {
         }
         body.push(expires_at.to_le_bytes()[0]);
     }
-    // No cut-off of all lists, and no sessions, persons, accounts, clients, transfer rules or logouts.
+    // No cut-off of all lists, and no sessions, persons, accounts, clients, borders or logouts.
     body.extend_from_slice(&[0; 7]);
     let mut full = snapshot[..end].to_vec();
     envelope::seal_into(&mut full, Kind::SnapshotTable, &body);
@@ -444,7 +444,7 @@ fn full_tables_refuse_new_rows_but_accept_updates() {
         (ROWS_PER_SHARD_MAX, &|n| Target::Session(digest(n))),
         (ROWS_PER_SHARD_MAX, &|n| Target::Subject(digest(n))),
         (CLIENTS_PER_REGION_MAX, &|n| Target::Client(number(n))),
-        (RULES_PER_REGION_MAX, &|n| Target::TransferRule(number(n))),
+        (RULES_PER_REGION_MAX, &|n| Target::BorderRule(number(n))),
     ];
     for (max, target) in tables {
         let mut commands = Vec::new();
@@ -645,7 +645,7 @@ fn stand_in_of_a_region_in_service_only_ends_logins_and_blocks_accounts() {
         (PERSON, LIFT),
         (session(1), BLOCK),
         (Target::Client(7), Mode::Cutoff),
-        (Target::TransferRule(7), Mode::Cutoff),
+        (Target::BorderRule(7), Mode::Cutoff),
         (Target::List(ListId::new(7)), Mode::Cutoff),
     ] {
         let outcome = report(&mut world, STAND_IN, target, mode, end);

@@ -37,7 +37,7 @@ fn busy() -> World {
         Target::Session(FixedBytes([0xff; 16])),
         Target::Subject(FixedBytes([0; 16])),
         Target::Client(1),
-        Target::TransferRule(300),
+        Target::BorderRule(300),
         Target::List(exequatur_verify::status_list::ListId::new(4)),
     ] {
         world.propose(1, revoke(1, target, Mode::Cutoff, NOW + DAY));

@@ -61,7 +61,7 @@ impl CompiledConfig {
     /// Checks that terms for a region have no path that is closed.
     pub(super) fn check_offer(&self, to: &RegionId, terms: &Terms) -> Result<(), String> {
         let is_offered = |breach: &&Breach| match &breach.flow.exit {
-            Exit::Transfer(id) => terms.transfers.contains_key(id),
+            Exit::Border(id) => terms.borders.contains_key(id),
             Exit::Introspection { resource, region } => {
                 region == to && terms.introspection.contains_key(resource)
             }

@@ -197,7 +197,7 @@ impl CompiledConfig {
         let here = &self.policy.region;
         let [own, earlier] = [self, before].map(|compiled| &compiled.policy.stand_ins);
         let added = own.difference(earlier).map(|stand_in| {
-            let senders = self.policy.imports.keys().filter(|sender| *sender != stand_in);
+            let senders = self.policy.inbound_borders.keys().filter(|sender| *sender != stand_in);
             let senders: Vec<&str> = senders.map(RegionId::as_str).collect();
             let borders = if senders.is_empty() {
                 String::new()

@@ -565,7 +565,7 @@ impl Agreements {
                 ))
             }
             Some(terms) if approves && terms.consented(compiled, other) != *terms => Err(format!(
-                "the revision in force lacks an `[[import]]` or a `[[stand_in]]` for it: `exequatur approve {other}` writes them"
+                "the revision in force lacks an `[[inbound_border]]` or a `[[stand_in]]` for it: `exequatur approve {other}` writes them"
             )),
             Some(_) | None => Ok(proposal),
         }

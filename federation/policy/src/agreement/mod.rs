@@ -19,7 +19,7 @@ mod terms;
 mod tests;
 
 pub use crate::keeping::{Keeping, Recipient};
-pub use crate::terms::{BasisTerms, ClaimTerms, SourceTerms, StandInTerms, Terms, TransferTerms};
+pub use crate::terms::{BasisTerms, BorderTerms, ClaimTerms, SourceTerms, StandInTerms, Terms};
 pub use changes::{ChangeFacts, OpenChange};
 pub use copies::{Acceptance, ArrivedCopy, CopyLabel, DepositedRevision, HeldCopy, StandInDuties};
 pub use guests::{StandInDecisions, StandIns};

@@ -115,7 +115,7 @@ impl OnwardStatement {
 impl Terms {
     /// Returns whether the receiver records users of the sender. An introspection names no user.
     fn makes_records(&self) -> bool {
-        !self.transfers.is_empty() || self.stand_in.is_some()
+        !self.borders.is_empty() || self.stand_in.is_some()
     }
 }
 

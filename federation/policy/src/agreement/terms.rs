@@ -10,13 +10,13 @@ use exequatur_core::{
 use super::{guests, quoted};
 use crate::{
     client::ClientAuth,
-    config::{CompiledConfig, UpstreamFetch},
+    config::{CompiledConfig, ProviderFetch},
     federation::DocumentChange,
     flows::{Basis, Data, Exit, Source},
     region_policy::{RegionPolicy, Resource},
-    residency::{TransferRule, expiry_notice, last_day},
-    terms::{BasisTerms, ClaimTerms, SourceTerms, StandInTerms, Terms, TransferTerms},
-    trust::Upstream,
+    residency::{BorderRule, expiry_notice, last_day},
+    terms::{BasisTerms, BorderTerms, ClaimTerms, SourceTerms, StandInTerms, Terms},
+    trust::Provider,
     url::RemoteUrl,
 };
 
@@ -25,13 +25,13 @@ impl Terms {
     #[must_use]
     pub fn from_config(compiled: &CompiledConfig, to: &RegionId) -> Self {
         let policy = &compiled.policy;
-        let transfers = policy.transfers.values().filter(|rule| {
-            rule.to.region() == Some(to) && !compiled.is_closed(&Exit::Transfer(rule.id.clone()))
+        let borders = policy.borders.values().filter(|rule| {
+            rule.to.region() == Some(to) && !compiled.is_closed(&Exit::Border(rule.id.clone()))
         });
         let read = policy.resources.values().filter(|resource| resource.introspect_in.contains(to));
         Self {
-            transfers: transfers
-                .map(|rule| (rule.id.clone(), TransferTerms::new(policy, rule)))
+            borders: borders
+                .map(|rule| (rule.id.clone(), BorderTerms::new(policy, rule)))
                 .collect(),
             introspection: read
                 .map(|resource| (resource.id.clone(), set(&resource.scopes)))
@@ -68,17 +68,17 @@ impl Terms {
     #[must_use]
     pub fn consented(&self, compiled: &CompiledConfig, home: &RegionId) -> Self {
         let mut consent = Self::default();
-        if let Some(import) = compiled.policy.imports.get(home) {
-            let transfer = |(id, terms): (&String, &TransferTerms)| {
-                let purposes = import.purposes.clone();
-                let claims = terms.claims.filter(|_, name, _| import.claims.contains(name));
-                let scopes = import.scopes.clone();
-                (id.clone(), TransferTerms { purposes, claims, scopes, ..terms.clone() })
+        if let Some(inbound_border) = compiled.policy.inbound_borders.get(home) {
+            let border = |(id, terms): (&String, &BorderTerms)| {
+                let purposes = inbound_border.purposes.clone();
+                let claims = terms.claims.filter(|_, name, _| inbound_border.claims.contains(name));
+                let scopes = inbound_border.scopes.clone();
+                (id.clone(), BorderTerms { purposes, claims, scopes, ..terms.clone() })
             };
-            consent.transfers = self.transfers.iter().map(transfer).collect();
+            consent.borders = self.borders.iter().map(border).collect();
             let resources = self.introspection.keys();
             consent.introspection =
-                resources.map(|id| (id.clone(), import.scopes.clone())).collect();
+                resources.map(|id| (id.clone(), inbound_border.scopes.clone())).collect();
         }
         // A `[[stand_in]]` in the file is the consent to stand in at all. Its terms come from the
         // approval.
@@ -90,22 +90,22 @@ impl Terms {
     #[must_use]
     pub fn receivers(policy: &RegionPolicy) -> BTreeSet<&RegionId> {
         let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
-        policy.transfers.values().filter_map(|rule| rule.to.region()).chain(readers).collect()
+        policy.borders.values().filter_map(|rule| rule.to.region()).chain(readers).collect()
     }
 
     /// Removes from a policy what it would send to a region beyond these terms.
     pub fn restrict(&self, policy: &mut RegionPolicy, to: &RegionId) {
-        for rule in policy.transfers.values_mut().filter(|rule| rule.to.region() == Some(to)) {
+        for rule in policy.borders.values_mut().filter(|rule| rule.to.region() == Some(to)) {
             // The rule stays without clients, so that operators can still suspend it.
             // The approvals follow a new revision only after a moment, so this compares every term.
-            let terms = self.transfers.get(&rule.id);
+            let terms = self.borders.get(&rule.id);
             let terms = terms.filter(|terms| terms.legal_basis == rule.legal_basis.code.as_str());
             let Some(terms) = terms else {
                 rule.clients.clear();
                 continue;
             };
             if let Some(approved) = &terms.acr {
-                let floor = approved_floor(&policy.upstreams, rule.limits.acr.as_deref(), approved);
+                let floor = approved_floor(&policy.providers, rule.limits.acr.as_deref(), approved);
                 if floor.is_none() {
                     rule.clients.clear();
                 }
@@ -134,8 +134,8 @@ impl Terms {
     }
 
     /// Lets a policy accept from a region only what is within these terms.
-    pub fn restrict_import(&self, policy: &mut RegionPolicy, from: &RegionId) {
-        if let Some(rule) = policy.imports.get_mut(from) {
+    pub fn restrict_inbound_border(&self, policy: &mut RegionPolicy, from: &RegionId) {
+        if let Some(rule) = policy.inbound_borders.get_mut(from) {
             rule.approved = Some(self.clone());
         }
     }
@@ -159,8 +159,8 @@ impl Terms {
                 None => region.to_string(),
             });
         let mut sentences = Vec::new();
-        for (id, terms) in &self.transfers {
-            let TransferTerms { clients, purposes, claims, scopes, ttl, legal_basis, .. } = terms;
+        for (id, terms) in &self.borders {
+            let BorderTerms { clients, purposes, claims, scopes, ttl, legal_basis, .. } = terms;
             let names = quoted(claims.names());
             let names = if names.is_empty() { names } else { format!(" and {names}") };
             sentences.push(format!(
@@ -169,7 +169,7 @@ impl Terms {
                 last_day(terms.expires)
             ));
             sentences.push(format!(
-                "  the transfer {} has the legal basis {}, and gives tokens for up to {ttl} s with {}",
+                "  the border {} has the legal basis {}, and gives tokens for up to {ttl} s with {}",
                 quoted([id]),
                 quoted([legal_basis]),
                 scope_words(scopes)
@@ -236,15 +236,15 @@ fn scope_words(scopes: &BTreeSet<String>) -> String {
 }
 
 /// Returns a context class, and those that any provider ranks above it.
-fn at_least(upstreams: &BTreeMap<String, Upstream>, floor: &str) -> BTreeSet<String> {
-    let orders = upstreams.values().map(|upstream| &upstream.acr_order);
+fn at_least(providers: &BTreeMap<String, Provider>, floor: &str) -> BTreeSet<String> {
+    let orders = providers.values().map(|provider| &provider.acr_order);
     let stronger = orders.flat_map(|order| order.iter().skip_while(|class| *class != floor));
     stronger.cloned().chain([floor.to_owned()]).collect()
 }
 
 /// Returns the weakest approved context class that reaches the `floor` of the file, if there is one.
 fn approved_floor(
-    upstreams: &BTreeMap<String, Upstream>,
+    providers: &BTreeMap<String, Provider>,
     floor: Option<&str>,
     approved: &BTreeSet<String>,
 ) -> Option<String> {
@@ -252,12 +252,12 @@ fn approved_floor(
         return Some(floor.to_owned());
     }
     let both =
-        floor.map_or_else(|| approved.clone(), |floor| approved & &at_least(upstreams, floor));
-    both.iter().max_by_key(|class| at_least(upstreams, class).intersection(&both).count()).cloned()
+        floor.map_or_else(|| approved.clone(), |floor| approved & &at_least(providers, floor));
+    both.iter().max_by_key(|class| at_least(providers, class).intersection(&both).count()).cloned()
 }
 
-impl TransferTerms {
-    fn new(policy: &RegionPolicy, rule: &TransferRule) -> Self {
+impl BorderTerms {
+    fn new(policy: &RegionPolicy, rule: &BorderRule) -> Self {
         let clients = rule.clients.iter();
         Self {
             clients: clients.map(|(here, there)| (here.to_string(), there.to_string())).collect(),
@@ -267,7 +267,7 @@ impl TransferTerms {
             ttl: rule.limits.ttl.seconds(),
             expires: rule.limits.expires,
             legal_basis: rule.legal_basis.code.as_str().to_owned(),
-            acr: rule.limits.acr.as_deref().map(|floor| at_least(&policy.upstreams, floor)),
+            acr: rule.limits.acr.as_deref().map(|floor| at_least(&policy.providers, floor)),
         }
     }
 }
@@ -345,19 +345,19 @@ impl CompiledConfig {
 impl StandInTerms {
     fn from_config(compiled: &CompiledConfig, stand_in: &RegionId) -> Self {
         let CompiledConfig { policy, settings, .. } = compiled;
-        let providers = settings.upstreams.values().flat_map(Self::provider_hosts);
+        let providers = settings.providers.values().flat_map(Self::provider_hosts);
         let clients = policy.clients.keys().filter_map(|id| policy.published_keys(id)).map(host);
         let resources = || policy.resources.values();
         let algorithms = settings.keys.of_resources.iter().chain([&settings.keys.algorithm]);
         let mut methods = policy.clients.values().map(|client| &client.auth);
         Self {
-            providers: settings.upstreams.keys().cloned().collect(),
+            providers: settings.providers.keys().cloned().collect(),
             hosts: providers.chain(clients).collect(),
             classes: resources()
                 .flat_map(|resource| Self::resource_classes(policy, resource))
                 .collect(),
-            provider_ids: resources()
-                .filter(|resource| resource.provider_ids.is_some())
+            provider_subjects: resources()
+                .filter(|resource| resource.provider_subjects.is_some())
                 .map(|resource| resource.id.clone())
                 .collect(),
             algorithms: algorithms.map(|algorithm| algorithm.as_str().to_owned()).collect(),
@@ -373,7 +373,7 @@ impl StandInTerms {
     }
 
     /// Returns the hosts that a node calls for a provider.
-    pub(crate) fn provider_hosts(fetch: &UpstreamFetch) -> impl Iterator<Item = String> {
+    pub(crate) fn provider_hosts(fetch: &ProviderFetch) -> impl Iterator<Item = String> {
         let endpoint =
             fetch.introspection.as_ref().map(|introspection| introspection.endpoint.as_str());
         endpoint.into_iter().chain(fetch.keys.url().filter(|_| fetch.needs_keys)).map(host)
@@ -395,7 +395,7 @@ impl StandInTerms {
             ("accepts tokens of", &self.providers),
             ("calls the hosts", &self.hosts),
             ("issues claims of the classes", &self.classes),
-            ("puts the provider's ids of users into tokens for", &self.provider_ids),
+            ("puts the provider's ids of users into tokens for", &self.provider_subjects),
             ("signs with", &self.algorithms),
         ];
         let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());

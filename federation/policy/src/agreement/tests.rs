@@ -27,7 +27,7 @@ use crate::{
     config::{CompiledConfig, SourceFile, StandInCopy, compile, compile_in_force, tests::JWKS},
     federation::{DocumentChange, FederationDocument, RegionProfile, RegionRoles, Users},
     region_policy::RegionPolicy,
-    residency::TransferRule,
+    residency::BorderRule,
     revision::RevisionContent,
     trust::UserHome,
 };
@@ -35,8 +35,8 @@ use crate::{
 const PROVIDER: &str = "https://login.example.com/realms/global";
 const NOW: UnixTime = UnixTime::from_seconds(1_790_000_000);
 
-const TRANSFER: &str = r#"
-[[transfer]]
+const BORDER: &str = r#"
+[[border]]
 to          = "us-east"
 clients     = { gateway = "visitors" }
 purposes    = ["support"]
@@ -46,8 +46,8 @@ scopes      = ["orders:read"]
 limits      = { expires = 2027-06-30 }
 owner       = "planted-owner"
 "#;
-const IMPORT: &str = r#"
-[[import]]
+const INBOUND_BORDER: &str = r#"
+[[inbound_border]]
 from     = "eu-central"
 purposes = ["support"]
 claims   = ["roles"]
@@ -93,11 +93,11 @@ issuer       = "https://{name}.id.example"
 plain_http = true
 peer       = "127.0.0.1:8445"
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "planted.keys", passphrase_file = "planted.passphrase" }}
 [store]
 url = "sqlite:planted.db"
-[[upstream]]    # planted comment
+[[provider]]    # planted comment
 name        = "global"
 preset      = "keycloak"
 issuer      = "{PROVIDER}"
@@ -202,11 +202,11 @@ impl World {
         Self { document, regions, now: NOW }
     }
 
-    /// Both regions have approved [`TRANSFER`].
+    /// Both regions have approved [`BORDER`].
     fn with_border() -> Self {
         let mut world = Self::new();
-        world.regions[EU].text += TRANSFER;
-        world.regions[US].text += IMPORT;
+        world.regions[EU].text += BORDER;
+        world.regions[US].text += INBOUND_BORDER;
         world.approve(EU, US).unwrap();
         world.approve(US, EU).unwrap();
         world
@@ -289,18 +289,18 @@ impl World {
     }
 
     /// Returns the rule of the first region under its last approvals, or `None` if it is closed.
-    fn open_rule(&self) -> Option<TransferRule> {
+    fn open_rule(&self) -> Option<BorderRule> {
         let mut policy = self.compiled(EU).policy;
         self.link().map(Link::outgoing).unwrap_or_default().restrict(&mut policy, &self.name(US));
-        policy.transfers.into_values().next().filter(|rule| !rule.clients.is_empty())
+        policy.borders.into_values().next().filter(|rule| !rule.clients.is_empty())
     }
 
-    /// Both regions have approved [`TRANSFER`] for logins of the class `otp`.
+    /// Both regions have approved [`BORDER`] for logins of the class `otp`.
     fn with_login_class() -> Self {
         let mut world = Self::new();
         world.talk();
-        world.regions[EU].text += &TRANSFER.replace("{ expires", "{ acr = \"otp\", expires");
-        world.regions[US].text += IMPORT;
+        world.regions[EU].text += &BORDER.replace("{ expires", "{ acr = \"otp\", expires");
+        world.regions[US].text += INBOUND_BORDER;
         world.approve(EU, US).unwrap();
         world.approve(US, EU).unwrap();
         world
@@ -359,17 +359,17 @@ impl World {
 #[test]
 fn border_opens_after_both_regions_approve_the_same_words() {
     let mut world = World::new();
-    world.regions[EU].text += TRANSFER;
+    world.regions[EU].text += BORDER;
     assert_eq!((world.sent_claims(), world.proposal(US, EU)), (None, None));
 
     let words = world.proposal(EU, US).unwrap().words;
     world.approve(EU, US).unwrap();
     assert_eq!(world.proposal(US, EU).unwrap().words, words);
     assert_eq!(world.link().unwrap().awaited(), Some(Awaited::Approval));
-    assert!(world.approve(US, EU).unwrap_err().contains("lacks an `[[import]]`"));
+    assert!(world.approve(US, EU).unwrap_err().contains("lacks an `[[inbound_border]]`"));
 
     // A table in the file is no approval.
-    world.regions[US].text += IMPORT;
+    world.regions[US].text += INBOUND_BORDER;
     assert_eq!(world.sent_claims(), None);
     world.approve(US, EU).unwrap();
     assert_eq!(world.sent_claims().unwrap(), ["roles"]);
@@ -469,7 +469,7 @@ fn issuer_and_jurisdiction_stay_until_all_regions_approve() {
 
 #[test]
 fn withdrawn_terms_need_a_new_approval() {
-    for (region, table) in [(EU, TRANSFER), (US, IMPORT)] {
+    for (region, table) in [(EU, BORDER), (US, INBOUND_BORDER)] {
         let mut world = World::with_border();
         world.regions[region].edit(table, "");
         assert_eq!(world.sent_claims(), None);
@@ -481,8 +481,8 @@ fn withdrawn_terms_need_a_new_approval() {
 #[test]
 fn proposal_that_changed_after_its_display_is_refused() {
     let mut world = World::new();
-    world.regions[EU].text += TRANSFER;
-    world.regions[US].text += IMPORT;
+    world.regions[EU].text += BORDER;
+    world.regions[US].text += INBOUND_BORDER;
     world.approve(EU, US).unwrap();
     let shown = world.proposal(US, EU).unwrap();
     world.regions[EU].edit("2027-06-30", "2027-07-31");
@@ -494,7 +494,7 @@ fn proposal_that_changed_after_its_display_is_refused() {
 #[test]
 fn rejection_reaches_the_proposer() {
     let mut world = World::new();
-    world.regions[EU].text += TRANSFER;
+    world.regions[EU].text += BORDER;
     world.approve(EU, US).unwrap();
     world.decide(US, EU, &world.proposal(US, EU).unwrap(), false).unwrap();
     assert_eq!(world.link().unwrap().awaited(), Some(Awaited::Rejected));
@@ -504,7 +504,7 @@ fn rejection_reaches_the_proposer() {
 #[test]
 fn unapproved_proposal_expires_and_an_approved_border_does_not() {
     let mut waiting = World::new();
-    waiting.regions[EU].text += TRANSFER;
+    waiting.regions[EU].text += BORDER;
     waiting.approve(EU, US).unwrap();
     let mut open = World::with_border();
     waiting.now = NOW.plus(PROPOSAL_TTL);
@@ -518,7 +518,7 @@ fn unapproved_proposal_expires_and_an_approved_border_does_not() {
 fn replayed_approval_reopens_nothing() {
     let mut world = World::with_border();
     let approval = world.statement(US, EU).unwrap();
-    world.regions[US].edit(IMPORT, "");
+    world.regions[US].edit(INBOUND_BORDER, "");
     world.talk();
     world.deliver(US, EU, &approval).unwrap();
     assert!(world.link().unwrap().outgoing().is_empty());
@@ -547,7 +547,7 @@ fn statement_has_no_note_and_no_owner() {
 fn words_have_no_control_characters() {
     let mut world = World::with_border();
     let mut statement = world.statement(EU, US).unwrap().statement().clone();
-    let terms = statement.offers.transfers.values_mut().next().unwrap();
+    let terms = statement.offers.borders.values_mut().next().unwrap();
     terms.purposes.insert("a\u{1b}[2K\r`\n\u{202e}".to_owned());
     statement.sequence += 1;
     world.deliver(EU, US, &world.regions[EU].sign(statement)).unwrap();
@@ -703,7 +703,7 @@ fn wider_document_gives_a_region_no_users_and_no_stand_in() {
     world.document.regions.get_mut(&world.name(EU)).unwrap().roles.stand_ins =
         [world.name(US)].into();
     let policy = world.compiled(EU).policy;
-    let UserHome::Claim { claims, .. } = &policy.upstreams[PROVIDER].home.people else { panic!() };
+    let UserHome::Claim { claims, .. } = &policy.providers[PROVIDER].home.people else { panic!() };
     let map = &claims[0].map;
     assert_eq!((map.get("eu"), map.get("uk")), (Some(&world.name(EU)), None));
     assert!(Terms::from_config(&world.compiled(EU), &world.name(US)).is_empty());
@@ -815,7 +815,7 @@ fn a_further_claim_counts_after_its_approval_and_only_for_one_region() {
         DocumentChange::Profile(world.name(at), world.compiled(at).description.profile)
     };
     let home_of_germans = |policy: &RegionPolicy| {
-        let UserHome::Claim { claims, .. } = &policy.upstreams[PROVIDER].home.people else {
+        let UserHome::Claim { claims, .. } = &policy.providers[PROVIDER].home.people else {
             panic!()
         };
         claims.get(1).and_then(|claim| claim.map.get("DE")).cloned()
@@ -874,14 +874,14 @@ fn no_file_shares_users_with_a_tiebreaker() {
     for edited in [
         text.replace("[listen]", &abroad("ap-southeast", "CH")),
         text.replace("[[client]]", reader),
-        text.clone() + &TRANSFER.replace("us-east", "ap-southeast"),
-        text.clone() + &IMPORT.replace("eu-central", "ap-southeast"),
+        text.clone() + &BORDER.replace("us-east", "ap-southeast"),
+        text.clone() + &INBOUND_BORDER.replace("eu-central", "ap-southeast"),
         text.clone() + &STAND_IN.replace("eu-central", "ap-southeast"),
     ] {
         let errors = world.errors(edited);
         assert!(errors.contains("`ap-southeast` is a tiebreaker"), "{errors}");
     }
-    for (table, key) in [(IMPORT, "import"), (STAND_IN, "stand_in")] {
+    for (table, key) in [(INBOUND_BORDER, "inbound_border"), (STAND_IN, "stand_in")] {
         let errors = world.errors(world.regions[AP].text.clone() + table);
         assert!(errors.contains(&format!("so it has no `{key}`")), "{errors}");
     }
@@ -929,8 +929,8 @@ fn no_entry_of_another_region_makes_a_file_unusable() {
     type Edit = fn(&mut RegionProfile);
     let issuer: Edit = |profile| profile.issuer = ISSUER.to_owned();
     let base = World::new().regions[EU].text.replace("[listen]", IN_US);
-    let outside = TRANSFER.replace("\"us-east\"", &format!("\"{ISSUER}\"\nid = \"out\""));
-    let same = TRANSFER.replace("adequacy-decision", "same-jurisdiction");
+    let outside = BORDER.replace("\"us-east\"", &format!("\"{ISSUER}\"\nid = \"out\""));
+    let same = BORDER.replace("adequacy-decision", "same-jurisdiction");
     let cases: [(String, Edit); 7] = [
         (base.replace("https://api.eu-central.example/orders", ISSUER), issuer),
         (base.replace("https://eu-central.id.example", ISSUER), issuer),
@@ -1018,7 +1018,7 @@ fn copy(text: &str) -> StandInCopy {
 }
 
 #[test]
-fn copy_has_no_comment_path_or_transfer() {
+fn copy_has_no_comment_path_or_border() {
     let text = serde_json::to_string(&copy(&World::with_border().regions[EU].text)).unwrap();
     assert!(text.contains("gateway") && text.contains("/realm_access/roles"), "{text}");
     assert!(!text.contains("planted") && !text.contains("support"), "{text}");
@@ -1043,7 +1043,7 @@ fn stand_in_serves_nothing_beyond_the_approved_terms() {
         (preset, &format!("{preset}\nbearer_token_file = 'pin'"), "write `bearer_token_files."),
     ] {
         let served = serve(from, to);
-        assert!(served.upstreams.is_empty() && served.policy.upstreams.is_empty(), "{to}");
+        assert!(served.providers.is_empty() && served.policy.providers.is_empty(), "{to}");
         let is_approved = fault != "exequatur approve";
         assert_eq!(served.keyless_providers.len(), usize::from(is_approved), "{to}");
         assert!(served.faults.concat().contains(fault), "{:?}", served.faults);
@@ -1287,9 +1287,9 @@ impl World {
     /// The first region has a border to the second, and each stands in for the other.
     fn with_all_agreements() -> Self {
         let mut world = Self::with_copy();
-        world.regions[EU].text += TRANSFER;
+        world.regions[EU].text += BORDER;
         world.regions[EU].text += &STAND_IN.replace("eu-central", "us-east");
-        world.regions[US].text += IMPORT;
+        world.regions[US].text += INBOUND_BORDER;
         world.regions[US].edit("[listen]", &abroad("eu-central", "EU"));
         for (at, other) in [(EU, US), (US, EU), (EU, US)] {
             world.approve(at, other).unwrap();

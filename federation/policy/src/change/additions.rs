@@ -12,7 +12,7 @@ use crate::{
     config::ConfigPart,
     gateway::Route,
     region_policy::{RegionPolicy, Resource},
-    residency::TransferRule,
+    residency::BorderRule,
     values::ConfigValues,
 };
 
@@ -41,9 +41,9 @@ impl RegionPolicy {
             region_jurisdictions,
             region_number,
             region_numbers,
-            upstreams,
-            transfers,
-            imports,
+            providers,
+            borders,
+            inbound_borders,
             resources,
             clients,
             client_numbers,
@@ -83,12 +83,12 @@ impl RegionPolicy {
             && *region_jurisdictions == earlier.region_jurisdictions
             && *region_number == earlier.region_number
             && *region_numbers == earlier.region_numbers
-            && *upstreams == earlier.upstreams
-            && *imports == earlier.imports
+            && *providers == earlier.providers
+            && *inbound_borders == earlier.inbound_borders
             && *access_token_ttl == earlier.access_token_ttl
             && *freshness == earlier.freshness
             && *federation_digest == earlier.federation_digest
-            && without_lines(transfers).eq(without_lines(&earlier.transfers))
+            && without_lines(borders).eq(without_lines(&earlier.borders))
             && client_numbers.is_superset(&earlier.client_numbers)
             && earlier.resources.values().all(keeps_resource)
             && earlier.clients.values().all(keeps_client)
@@ -98,8 +98,8 @@ impl RegionPolicy {
 }
 
 /// Returns the rules without their place in the file, which a new table above them changes.
-fn without_lines(rules: &BTreeMap<String, TransferRule>) -> impl Iterator<Item = TransferRule> {
-    rules.values().map(|rule| TransferRule { line: 0, ..rule.clone() })
+fn without_lines(rules: &BTreeMap<String, BorderRule>) -> impl Iterator<Item = BorderRule> {
+    rules.values().map(|rule| BorderRule { line: 0, ..rule.clone() })
 }
 
 /// Returns whether two resources differ only in readers that `earlier` does not have as clients.
@@ -121,7 +121,7 @@ fn is_same_client(now: &Client, before: &Client, earlier: &RegionPolicy) -> bool
         required.border.is_some() || earlier.resource(&required.resource).is_some()
     };
     let routes = now.routes.iter().filter(has_known_target);
-    now.transfers == before.transfers
+    now.borders == before.borders
         && now.resources.iter().filter(is_known).eq(before.resources.iter().filter(is_known))
         && (now.routes == before.routes || routes.eq(before.routes.iter().filter(has_known_target)))
 }

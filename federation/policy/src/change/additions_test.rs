@@ -33,7 +33,7 @@ id        = "edge"
 auth      = { private_key_jwt = "edge.jwks" }
 grants    = ["token-exchange"]
 resources = ["https://shop.example"]
-route     = [{ host = "api.example", path = "/shop/", resource = "shop", swap = true }]
+route     = [{ host = "api.example", path = "/shop/", resource = "shop", exchange = true }]
 "#;
 
 const NEW_CLIENT: &str = r#"
@@ -55,7 +55,7 @@ introspect_as = ["edge"]
 const RESOURCES: &str = r#"resources = ["https://shop.example"]
 route     = ["#;
 const MORE_RESOURCES: &str = r#"resources = ["https://new.example", "https://shop.example"]
-route     = [{ host = "api.example", path = "/new/", resource = "new", swap = true }, "#;
+route     = [{ host = "api.example", path = "/new/", resource = "new", exchange = true }, "#;
 const READERS: &str = r#"introspect_as = ["edge"]"#;
 
 /// Returns the example with a gateway, after replacing one text and appending another.
@@ -151,7 +151,7 @@ fn every_other_key_ends_the_tokens_also_beside_an_addition() {
         of_resource(r#"token = "opaque""#),
         of_resource(r#"acr = "urn:example:mfa""#),
         of_resource(r#"introspect_in = ["us-east"]"#),
-        of_client(r#"upstream_ids = ["other"]"#),
+        of_client(r#"provider_ids = ["other"]"#),
         of_client(r#"acts_as = "subject""#),
         other("edge.jwks", "other.jwks"),
         other(r#"["read", "write"]"#, r#"["read"]"#),
@@ -160,7 +160,7 @@ fn every_other_key_ends_the_tokens_also_beside_an_addition() {
             r#"resources = ["https://shop"#,
             r#"resources = ["https://api.eu.example/orders", "https://shop"#,
         ),
-        other("swap = true", r#"swap = true, scopes = ["read"]"#),
+        other("exchange = true", r#"exchange = true, scopes = ["read"]"#),
         other("route     = [", r#"route = [{ host = "b.example", resource = "shop" }, "#),
         other("years = 18", "years = 16"),
         other(r#"EU-EDIT = "editor""#, r#"EU-EDIT = "owner""#),
@@ -221,7 +221,7 @@ fn the_document_and_approvals_end_the_tokens() {
     let at_stand_in = served(&text, &text);
     assert!(!at_stand_in.only_adds_to(&before));
     let mut without_provider = at_stand_in.clone();
-    without_provider.upstreams.clear();
+    without_provider.providers.clear();
     assert!(!without_provider.only_adds_to(&at_stand_in));
     let other_copy = served(&file("years = 18", "years = 16", ""), &text);
     assert!(!other_copy.only_adds_to(&at_stand_in));

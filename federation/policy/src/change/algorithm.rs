@@ -128,14 +128,14 @@ issuer = "http://127.0.0.1:8443"
 plain_http = true
 
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "keys.sealed", passphrase_file = "passphrase" }}
 access_token = {{ algorithm = "{default}" }}
 
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"

@@ -19,9 +19,9 @@ use crate::{
     config::{ArchiveContent, Audit, CompiledConfig, period_text},
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, Destination},
-    revision::Provider,
+    revision::ProviderIdentity,
     subject::SubjectForm,
-    trust::{ServicesHome, Upstream},
+    trust::{Provider, ServicesHome},
 };
 
 /// What happens to users who get another name.
@@ -31,7 +31,7 @@ const USERS_ARE_NEW: &str = "blocks, disabled accounts and logouts no longer app
 /// A change that a rollback does not undo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IrreversibleChange {
-    /// The key or table, such as `upstream["global"].issuer`.
+    /// The key or table, such as `provider["global"].issuer`.
     pub key: String,
     /// What happens, as a sentence without a full stop.
     pub effect: String,
@@ -49,8 +49,8 @@ pub struct IrreversibleChange {
 pub enum AffectedData {
     /// The blocks, stored logins and records of a provider's users.
     Users {
-        /// The name of the `[[upstream]]`.
-        upstream: String,
+        /// The name of the `[[provider]]`.
+        provider: String,
         /// Its tenant, if it has several.
         tenant: Option<String>,
         /// The values of `iss` in their tokens.
@@ -98,8 +98,8 @@ pub struct ActiveBlocks {
     pub has_subjects: bool,
     /// The numbers of the blocked clients.
     pub clients: BTreeSet<u32>,
-    /// The numbers of the suspended transfer rules.
-    pub transfers: BTreeSet<u32>,
+    /// The numbers of the suspended borders.
+    pub borders: BTreeSet<u32>,
 }
 
 impl IrreversibleChange {
@@ -111,14 +111,14 @@ impl IrreversibleChange {
         blocked: &ActiveBlocks,
     ) -> Vec<Self> {
         let mut changes = Vec::from_iter(region_issuer(old, new));
-        for upstream in
-            old.policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer)
+        for provider in
+            old.policy.providers.values().filter(|provider| provider.iss == provider.issuer)
         {
-            changes.extend(provider(upstream, old, new, blocked));
+            changes.extend(provider_changes(provider, old, new, blocked));
         }
         changes.extend(resources(&old.policy, &new.policy));
         changes.extend(pseudonymous_claims(&old.policy, &new.policy));
-        changes.extend(transfers(&old.policy, &new.policy, blocked));
+        changes.extend(borders(&old.policy, &new.policy, blocked));
         changes.extend(clients(&old.policy, &new.policy, blocked));
         changes.extend(audit(&old.settings.audit, &new.settings.audit));
         changes
@@ -164,22 +164,22 @@ impl IrreversibleChange {
     pub fn after_former_providers(
         old: &RegionPolicy,
         new: &RegionPolicy,
-        former: &[Provider],
+        former: &[ProviderIdentity],
     ) -> Vec<Self> {
         // An issuer that has become an alias has the same users.
-        let present = |provider: &Provider| new.upstreams.get(provider.issuer.as_str());
+        let present = |provider: &ProviderIdentity| new.providers.get(provider.issuer.as_str());
         let advice = "first remove those ids from the service's accounts, or give it pseudonyms";
         let changes = new.new_readers_of_ids(old).filter_map(|resource| {
-            let ids = resource.provider_ids.as_ref()?;
+            let ids = resource.provider_subjects.as_ref()?;
             let others = former.iter().filter_map(|provider| {
                 let issuer = &provider.issuer;
-                let Some(upstream) = present(provider) else { return Some(format!("{issuer:?}")) };
+                let Some(current) = present(provider) else { return Some(format!("{issuer:?}")) };
                 let is_in_use = |claim: &&String| {
-                    upstream.profile.subject.iter().any(|at| at.as_str() == claim.as_str())
+                    current.profile.subject.iter().any(|at| at.as_str() == claim.as_str())
                 };
                 let first = provider.subject.first().filter(|claim| **claim != ids.claim);
                 let claim = first.or_else(|| provider.subject.iter().find(|at| !is_in_use(at)))?;
-                (upstream.issuer == ids.issuer).then(|| format!("{issuer:?} by the claim {claim:?}"))
+                (current.issuer == ids.issuer).then(|| format!("{issuer:?} by the claim {claim:?}"))
             });
             let others: BTreeSet<String> = others.collect();
             if others.is_empty() {
@@ -233,8 +233,8 @@ fn region_issuer(old: &CompiledConfig, new: &CompiledConfig) -> Option<Irreversi
 
 /// Compares what identifies the users of one issuer and tenant. Pseudonyms, the digests in
 /// revocations and the names in audit records are all made of issuer, tenant and subject.
-fn provider(
-    before: &Upstream,
+fn provider_changes(
+    before: &Provider,
     old: &CompiledConfig,
     new: &CompiledConfig,
     blocked: &ActiveBlocks,
@@ -242,20 +242,20 @@ fn provider(
     let issuer = &before.issuer;
     let change = |key: &str, effect: String| {
         let data = AffectedData::Users {
-            upstream: before.name.clone(),
+            provider: before.name.clone(),
             tenant: before.tenant.clone(),
             issuers: std::iter::once(issuer).chain(&before.aliases).cloned().collect(),
         };
-        IrreversibleChange::new(format!("upstream[{:?}]{key}", before.name), effect, data)
+        IrreversibleChange::new(format!("provider[{:?}]{key}", before.name), effect, data)
     };
     let has_same_users =
-        |other: &&Upstream| other.issuer == *issuer && other.tenant == before.tenant;
-    let Some(after) = new.policy.upstreams.get(issuer).filter(has_same_users) else {
+        |other: &&Provider| other.issuer == *issuer && other.tenant == before.tenant;
+    let Some(after) = new.policy.providers.get(issuer).filter(has_same_users) else {
         return vec![lost_issuer(before, &new.policy, change)];
     };
     let mut changes = Vec::new();
     for alias in &before.aliases {
-        let effect = match new.policy.upstreams.get(alias) {
+        let effect = match new.policy.providers.get(alias) {
             Some(other) if has_same_users(&other) => continue,
             Some(other) => format!(
                 "tokens of the alias {alias:?} count as those of {:?}, and no longer of {issuer:?}, \
@@ -346,9 +346,9 @@ fn provider(
         ),
     );
     // A block belongs to the home region, and does not move with its subject.
-    let is_served_here = |upstream: &Upstream| {
-        upstream.home.services == ServicesHome::Here
-            || upstream.home.services == ServicesHome::Region(old.policy.region.clone())
+    let is_served_here = |provider: &Provider| {
+        provider.home.services == ServicesHome::Here
+            || provider.home.services == ServicesHome::Region(old.policy.region.clone())
     };
     differs(
         ".home_region.services",
@@ -379,15 +379,15 @@ fn provider(
 
 /// Describes an issuer and tenant that the new policy does not have.
 fn lost_issuer(
-    before: &Upstream,
+    before: &Provider,
     new: &RegionPolicy,
     change: impl Fn(&str, String) -> IrreversibleChange,
 ) -> IrreversibleChange {
     let issuer = &before.issuer;
-    let same_name = || new.upstreams.values().filter(|other| other.name == before.name);
+    let same_name = || new.providers.values().filter(|other| other.name == before.name);
     // The old issuer may have become an alias, also of a table with another name.
     let successor = new
-        .upstreams
+        .providers
         .get(issuer)
         .or_else(|| same_name().find(|other| other.tenant == before.tenant));
     match successor {
@@ -427,7 +427,7 @@ fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> 
         // A service that gets another `id` is recognised by its short name.
         let by_audience = || new.resource(before.audience.as_deref()?);
         let Some(after) = new.resource_by_id(&before.id).or_else(by_audience) else { continue };
-        changes.extend(provider_ids(before, after));
+        changes.extend(provider_subjects(before, after));
         if before.keeps_service_subject != after.keeps_service_subject {
             changes.push(IrreversibleChange::new(
                 format!("resource[{:?}].service_subject", before.id),
@@ -456,7 +456,7 @@ fn resources(old: &RegionPolicy, new: &RegionPolicy) -> Vec<IrreversibleChange> 
 }
 
 /// Describes that a service begins to get the provider's ids, or no longer has them as `sub`.
-fn provider_ids(before: &Resource, after: &Resource) -> Option<IrreversibleChange> {
+fn provider_subjects(before: &Resource, after: &Resource) -> Option<IrreversibleChange> {
     let change = |key: &str, effect: &str| {
         let data = AffectedData::TokensFor(before.id.clone());
         IrreversibleChange::new(format!("resource[{:?}].{key}", before.id), effect, data)
@@ -480,7 +480,7 @@ fn provider_ids(before: &Resource, after: &Resource) -> Option<IrreversibleChang
             )
             .with_advice("set `provider_subject_until` and a `sector`, so that tokens have both names"),
         ),
-        [false, false] if has_claim && before.provider_ids.is_none() => Some(change(
+        [false, false] if has_claim && before.provider_subjects.is_none() => Some(change(
             "provider_subject_until",
             "the service learns the provider's id behind the pseudonym of every user who gets a token",
         )),
@@ -494,7 +494,7 @@ fn pseudonymous_claims(old: &RegionPolicy, new: &RegionPolicy) -> Vec<Irreversib
         policy.rules.iter().filter(|rule| matches!(rule.action, ClaimAction::Pseudonymise(_)))
     }
     let is_same_provider =
-        |a: &ClaimRule, b: &ClaimRule| a.upstream.as_deref().is_none_or(|name| b.is_for(name));
+        |a: &ClaimRule, b: &ClaimRule| a.provider.as_deref().is_none_or(|name| b.is_for(name));
     let keeps_values = |before: &ClaimRule, after: &ClaimRule| {
         before.to == after.to
             && before.action == after.action
@@ -523,15 +523,15 @@ fn pseudonymous_claims(old: &RegionPolicy, new: &RegionPolicy) -> Vec<Irreversib
     rules(old).filter(is_replaced).map(change).collect()
 }
 
-fn transfers(
+fn borders(
     old: &RegionPolicy,
     new: &RegionPolicy,
     blocked: &ActiveBlocks,
 ) -> Vec<IrreversibleChange> {
     let mut changes = Vec::new();
-    for (id, before) in &old.transfers {
-        let key = |name: &str| format!("transfer[{id:?}].{name}");
-        if let Some(after) = new.transfers.get(id) {
+    for (id, before) in &old.borders {
+        let key = |name: &str| format!("border[{id:?}].{name}");
+        if let Some(after) = new.borders.get(id) {
             if let (Destination::Server(was), Destination::Server(is)) = (&before.to, &after.to)
                 && was != is
             {
@@ -544,8 +544,8 @@ fn transfers(
             }
             continue;
         }
-        let mut added = new.transfers.values().filter(|rule| !old.transfers.contains_key(&rule.id));
-        if blocked.transfers.contains(&before.number())
+        let mut added = new.borders.values().filter(|rule| !old.borders.contains_key(&rule.id));
+        if blocked.borders.contains(&before.number())
             && let Some(after) = added.find(|rule| rule.to == before.to)
         {
             let effect = format!(

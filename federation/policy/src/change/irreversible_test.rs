@@ -29,7 +29,7 @@ const REVERSIBLE: &str = "
     audit.stream.to claim claim.action claim.action.coarsen claim.action.constant
     claim.action.countries claim.action.domains claim.action.map claim.action.prefixes
     claim.action.years claim.bytes_max claim.class claim.items_max claim.required claim.type
-    claim.upstream claim.when claim.when.at claim.when.equals client.acts_as client.auth
+    claim.provider claim.when claim.when.at claim.when.equals client.acts_as client.auth
     client.auth.algorithms client.auth.assertion_audience client.auth.attester
     client.auth.certificate client.auth.certificate_authority client.auth.dns_name
     client.auth.private_key_jwt client.auth.required_claims
@@ -38,7 +38,7 @@ const REVERSIBLE: &str = "
     client.auth.required_claims.present client.auth.required_claims.same_as
     client.auth.required_claims.starts_with client.auth.secret_hash_file
     client.auth.secret_sha256 client.auth.subject client.auth.subject_prefix
-    client.auth.upstream client.auth.uri_name client.bound_subject client.grants client.rate
+    client.auth.provider client.auth.uri_name client.bound_subject client.grants client.rate
     client.check_rate client.check_rate.burst client.check_rate.per_second
     limits.check_rate limits.check_rate.burst limits.check_rate.per_second
     client.rate.burst client.rate.per_second client.resources client.scopes
@@ -46,10 +46,10 @@ const REVERSIBLE: &str = "
     client.route.border.purpose client.route.border.secret_file client.route.border.to
     client.route.host client.route.oauth2_proxy client.route.oauth2_proxy.cookie client.route.path
     client.route.resource client.route.roles client.route.scopes client.route.service
-    client.route.swap region.gateway region.gateway.address region.gateway.forwarded_by
+    client.route.exchange region.gateway region.gateway.address region.gateway.forwarded_by
     resource.azp resource.token_bytes_max resource.clients teams teams.folder teams.shared_sectors
-    client.tenant client.upstream_ids condition condition.file condition.id condition.policies
-    import import.claims import.from import.purposes import.scopes keys keys.access_token
+    client.tenant client.provider_ids condition condition.file condition.id condition.policies
+    inbound_border inbound_border.claims inbound_border.from inbound_border.purposes inbound_border.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
     keys.certificates limits limits.access_token_ttl limits.rate limits.rate.burst
     limits.rate.per_second proxy proxy.credentials_file proxy.no_proxy proxy.url region
@@ -58,7 +58,7 @@ const REVERSIBLE: &str = "
     region.stand_ins.NAME.expires region.stand_ins.NAME.jurisdiction
     region.stand_ins.NAME.legal_basis region.stand_ins.NAME.legal_basis.code
     region.stand_ins.NAME.legal_basis.note region.stand_ins.NAME.owner
-    never never.claims never.classes never.except never.outside transfer.jurisdiction
+    never never.claims never.classes never.except never.outside border.jurisdiction
     region.witness resource resource.acr resource.algorithm resource.audience
     resource.auth_age_max resource.authorization_details resource.calls resource.calls.scopes
     resource.calls.to resource.claims resource.exchange_as resource.id resource.introspect_as
@@ -69,49 +69,49 @@ const REVERSIBLE: &str = "
     stand_in.bearer_token_files stand_in.introspection stand_in.introspection.client_id
     stand_in.introspection.endpoint stand_in.introspection.secret_file stand_in.jwks_files
     stand_in.region status_list status_list.publish_every
-    status_list.ttl transfer transfer.claims transfer.clients transfer.legal_basis
-    transfer.legal_basis.code transfer.legal_basis.note transfer.limits transfer.limits.acr
-    transfer.limits.expires transfer.limits.ttl transfer.owner transfer.purposes
-    transfer.resources transfer.scopes upstream.acr upstream.acr.from_amr upstream.acr.order
-    upstream.algorithms upstream.audience upstream.bearer_token_file upstream.ca_file
-    upstream.client_assertion upstream.client_assertion.age_max
-    upstream.client_assertion.audience upstream.clock_slack upstream.forward_logouts
-    upstream.home_region upstream.identity_assertions upstream.introspection
-    upstream.introspection.audience_optional upstream.introspection.client_id
-    upstream.introspection.endpoint upstream.introspection.post
-    upstream.introspection.secret_file upstream.jwks_file upstream.jwks_uri
-    upstream.profile
-    upstream.profile.access_markers upstream.profile.access_markers.at
-    upstream.profile.access_markers.ends_with upstream.profile.access_markers.equals
-    upstream.profile.access_markers.one_of upstream.profile.access_markers.present
-    upstream.profile.access_markers.same_as upstream.profile.access_markers.starts_with
-    upstream.profile.access_typ upstream.profile.access_typ_absent upstream.profile.acr
-    upstream.profile.audience upstream.profile.id_markers upstream.profile.id_markers.at
-    upstream.profile.id_markers.ends_with upstream.profile.id_markers.equals
-    upstream.profile.id_markers.one_of upstream.profile.id_markers.present
-    upstream.profile.id_markers.same_as upstream.profile.id_markers.starts_with
-    upstream.profile.id_typ upstream.profile.scope upstream.profile.tenant
-    upstream.required_claims upstream.required_claims.at upstream.required_claims.ends_with
-    upstream.required_claims.equals upstream.required_claims.one_of
-    upstream.required_claims.present upstream.required_claims.same_as
-    upstream.required_claims.starts_with upstream.scopes
-    upstream.security_events.audience upstream.security_events.forward
-    upstream.security_events.rate
-    upstream.security_events.rate.burst upstream.security_events.rate.per_second
-    upstream.security_events.issuer upstream.security_events.jwks_uri
-    upstream.security_events.revocation_clients upstream.security_events.session_ids
-    upstream.security_events.subject_formats upstream.security_events.typ_optional
-    upstream.user_api upstream.user_api.cache_for upstream.user_api.client_id
-    upstream.user_api.control_user upstream.user_api.outage_max upstream.user_api.preset
-    upstream.user_api.scope upstream.user_api.secret_file upstream.user_api.token_endpoint
-    upstream.user_api.token_file upstream.user_api.url upstream.user_api.active_default
-    upstream.user_api.confirm_after upstream.user_api.id_claim upstream.user_api.id_member
-    upstream.user_api.leavers_max
-    upstream.security_events.silence_max roles
-    upstream.security_events.effects upstream.security_events.effects.change_type
-    upstream.security_events.effects.credential_type upstream.security_events.effects.effect
-    upstream.security_events.effects.event upstream.security_events.effects.initiating_entity
-    upstream.security_events.effects.reason
+    status_list.ttl border border.claims border.clients border.legal_basis
+    border.legal_basis.code border.legal_basis.note border.limits border.limits.acr
+    border.limits.expires border.limits.ttl border.owner border.purposes
+    border.resources border.scopes provider.acr provider.acr.from_amr provider.acr.order
+    provider.algorithms provider.audience provider.bearer_token_file provider.ca_file
+    provider.client_assertion provider.client_assertion.age_max
+    provider.client_assertion.audience provider.clock_slack provider.forward_logouts
+    provider.home_region provider.identity_assertions provider.introspection
+    provider.introspection.audience_optional provider.introspection.client_id
+    provider.introspection.endpoint provider.introspection.post
+    provider.introspection.secret_file provider.jwks_file provider.jwks_uri
+    provider.profile
+    provider.profile.access_markers provider.profile.access_markers.at
+    provider.profile.access_markers.ends_with provider.profile.access_markers.equals
+    provider.profile.access_markers.one_of provider.profile.access_markers.present
+    provider.profile.access_markers.same_as provider.profile.access_markers.starts_with
+    provider.profile.access_typ provider.profile.access_typ_absent provider.profile.acr
+    provider.profile.audience provider.profile.id_markers provider.profile.id_markers.at
+    provider.profile.id_markers.ends_with provider.profile.id_markers.equals
+    provider.profile.id_markers.one_of provider.profile.id_markers.present
+    provider.profile.id_markers.same_as provider.profile.id_markers.starts_with
+    provider.profile.id_typ provider.profile.scope provider.profile.tenant
+    provider.required_claims provider.required_claims.at provider.required_claims.ends_with
+    provider.required_claims.equals provider.required_claims.one_of
+    provider.required_claims.present provider.required_claims.same_as
+    provider.required_claims.starts_with provider.scopes
+    provider.security_events.audience provider.security_events.forward
+    provider.security_events.rate
+    provider.security_events.rate.burst provider.security_events.rate.per_second
+    provider.security_events.issuer provider.security_events.jwks_uri
+    provider.security_events.revocation_clients provider.security_events.session_ids
+    provider.security_events.subject_formats provider.security_events.typ_optional
+    provider.user_api provider.user_api.cache_for provider.user_api.client_id
+    provider.user_api.control_user provider.user_api.outage_max provider.user_api.preset
+    provider.user_api.scope provider.user_api.secret_file provider.user_api.token_endpoint
+    provider.user_api.token_file provider.user_api.url provider.user_api.active_default
+    provider.user_api.confirm_after provider.user_api.id_claim provider.user_api.id_member
+    provider.user_api.leavers_max
+    provider.security_events.silence_max roles
+    provider.security_events.effects provider.security_events.effects.change_type
+    provider.security_events.effects.credential_type provider.security_events.effects.effect
+    provider.security_events.effects.event provider.security_events.effects.initiating_entity
+    provider.security_events.effects.reason
 ";
 
 /// Keys that no revision changes. The machine settings only say where the node finds its data: a start
@@ -119,14 +119,14 @@ const REVERSIBLE: &str = "
 /// another name of the region or the federation does not compile.
 const NOT_IN_A_REVISION: &str = "
     region.name region.federation admin admin.client_ca admin.tls
-    admin.tls.certificate admin.tls.private_key cluster cluster.address cluster.anchor
+    admin.tls.certificate admin.tls.private_key cluster cluster.address cluster.rollback_guard
     cluster.directory cluster.name cluster.tls cluster.tls.certificate cluster.tls.private_key
     folders folders.archives folders.secrets folders.streams
     keys.aws_kms keys.aws_kms.alias_prefix keys.aws_kms.ca_file keys.aws_kms.credentials
     keys.aws_kms.credentials_file keys.aws_kms.endpoint keys.aws_kms.region
     keys.aws_kms.key_policy_file keys.aws_kms.tags
     keys.access_token.signing keys.pkcs11 keys.pkcs11.module keys.pkcs11.pin_file
-    keys.pkcs11.session_copies keys.pkcs11.sessions keys.pkcs11.slot keys.provider keys.software
+    keys.pkcs11.session_copies keys.pkcs11.sessions keys.pkcs11.slot keys.store keys.software
     keys.software.file keys.software.passphrase_file keys.transit keys.transit.addresses
     keys.transit.approle keys.transit.approle.mount keys.transit.approle.role_id
     keys.transit.approle.secret_id_file keys.transit.ca_file keys.transit.kubernetes
@@ -148,7 +148,7 @@ issuer = "https://eu-central.id.example"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
@@ -158,7 +158,7 @@ minimum = "10d"
 records = { requests = "200d", changes = "300d" }
 archive = [{ name = "a", to = "file:a", jurisdiction = "EU", content = "records" }]
 
-[[upstream]]
+[[provider]]
 name = "global"
 preset = "keycloak"
 issuer = "https://old.example"
@@ -170,26 +170,26 @@ security_events = { audience = ["stream"], subject_formats = ["opaque"] }
 lifetime_max = "2h"
 # profile
 
-[[upstream]]
+[[provider]]
 name = "staff"
 preset = "entra"
 issuer = "https://staff.example/{tenant}/v2.0"
 tenants = ["one", "two"]
 audience = ["exequatur"]
 
-[[upstream]]
+[[provider]]
 name = "partner"
 issuer = "https://partner.example"
 audience = ["partner"]
 
 [[claim]]
-upstream = "global"
+provider = "global"
 from = "/number"
 class = "organisation"
 action = { pseudonymise = "subject" }
 to = "employee"
 
-[[transfer]]
+[[border]]
 id = "travel"
 to = "https://travel.example"
 clients = { gateway = "exequatur" }
@@ -228,7 +228,7 @@ fn blocks() -> ActiveBlocks {
     ActiveBlocks {
         has_subjects: true,
         clients: [id_number("blocked")].into(),
-        transfers: [id_number("travel")].into(),
+        borders: [id_number("travel")].into(),
     }
 }
 
@@ -255,7 +255,7 @@ fn examples() -> Vec<(String, String, &'static str)> {
     let claim = |line: &str| edited("to = \"employee\"", &format!("to = \"employee\"\n{line}"));
     let resource =
         |line: &str| edited("audience = \"orders\"", &format!("audience = \"orders\"\n{line}"));
-    let partner = "[[upstream]]\nname = \"partner\"\nissuer = \"https://partner.example\"\naudience = [\"partner\"]";
+    let partner = "[[provider]]\nname = \"partner\"\nissuer = \"https://partner.example\"\naudience = [\"partner\"]";
     let alias = "issuer_aliases = [\"https://replica.example\"]";
     let moved_alias = edited(alias, "").replace(partner, &format!("{partner}\n{alias}"));
     let employee = "\"employee\"";
@@ -267,39 +267,39 @@ fn examples() -> Vec<(String, String, &'static str)> {
         ("audit.records.changes", edited("300d", "299d"), "changes"),
         ("audit.archive", edited("archive = [", "# archive = ["), "audit.archive"),
         ("audit.archive.content", edited("\"records\" }", "\"hashes\" }"), "audit.archive"),
-        ("upstream", edited(partner, ""), "upstream[\"partner\"]"),
-        ("upstream.name", BASE.replace("\"global\"", "\"main\""), "].name"),
-        ("upstream.preset", edited("preset = \"entra\"", ""), "profile.subject"),
-        ("upstream.issuer", edited("https://old.example", "https://old.example/"), "].issuer"),
-        ("upstream.issuer_aliases", moved_alias, "issuer_aliases"),
-        ("upstream.logout_audience", edited("[\"shop\"]", "[]"), "logout_audience"),
-        ("upstream.security_events", edited("security_events =", "# ="), "security_events"),
-        ("upstream.lifetime_max", edited("\"2h\"", "\"3h\""), "lifetime_max"),
+        ("provider", edited(partner, ""), "provider[\"partner\"]"),
+        ("provider.name", BASE.replace("\"global\"", "\"main\""), "].name"),
+        ("provider.preset", edited("preset = \"entra\"", ""), "profile.subject"),
+        ("provider.issuer", edited("https://old.example", "https://old.example/"), "].issuer"),
+        ("provider.issuer_aliases", moved_alias, "issuer_aliases"),
+        ("provider.logout_audience", edited("[\"shop\"]", "[]"), "logout_audience"),
+        ("provider.security_events", edited("security_events =", "# ="), "security_events"),
+        ("provider.lifetime_max", edited("\"2h\"", "\"3h\""), "lifetime_max"),
         (
             "client.refresh_for",
             edited("[\"token-exchange\"]", "[\"token-exchange\"]\nrefresh_for = \"3h\""),
             "refresh_for",
         ),
-        ("upstream.tenants", edited("\"one\", ", ""), "tenants"),
-        ("upstream.home_region.from", edited("/region", "/country"), "home_region"),
-        ("upstream.home_region.values", edited(", \"uk\"", ""), "home_region"),
+        ("provider.tenants", edited("\"one\", ", ""), "tenants"),
+        ("provider.home_region.from", edited("/region", "/country"), "home_region"),
+        ("provider.home_region.values", edited(", \"uk\"", ""), "home_region"),
         // Users whom `missing` has taken so far leave, unless their value is listed.
-        ("upstream.home_region.otherwise", otherwise("[]"), "home_region"),
-        ("upstream.home_region.otherwise.from", otherwise("[]"), "home_region"),
-        ("upstream.home_region.otherwise.values", otherwise("['DE']"), "home_region"),
-        ("upstream.home_region.missing", edited("missing = \"here\", ", ""), "home_region"),
+        ("provider.home_region.otherwise", otherwise("[]"), "home_region"),
+        ("provider.home_region.otherwise.from", otherwise("[]"), "home_region"),
+        ("provider.home_region.otherwise.values", otherwise("['DE']"), "home_region"),
+        ("provider.home_region.missing", edited("missing = \"here\", ", ""), "home_region"),
         (
-            "upstream.home_region.services",
+            "provider.home_region.services",
             edited("services = \"here\"", "services = \"us-east\""),
             "services",
         ),
         (
-            "upstream.profile.subject",
+            "provider.profile.subject",
             profile("subject = [\"/email\", \"/sub\"]"),
             "profile.subject",
         ),
-        ("upstream.profile.session", profile("session = []"), "profile.session"),
-        ("upstream.profile.client", profile("client = [\"/app\"]"), "profile.client"),
+        ("provider.profile.session", profile("session = []"), "profile.session"),
+        ("provider.profile.client", profile("client = [\"/app\"]"), "profile.client"),
         ("claim.from", edited("/number", "/badge"), employee),
         (
             "claim.first_of",
@@ -311,8 +311,8 @@ fn examples() -> Vec<(String, String, &'static str)> {
         ("claim.each", claim("each = \"/id\""), employee),
         ("claim.keys", claim("keys = true"), employee),
         ("claim.split", claim("split = \"comma\""), employee),
-        ("transfer.id", edited("\"travel\"", "\"trips\""), "].id"),
-        ("transfer.to", edited("https://travel.example", "https://login.travel.example"), "].to"),
+        ("border.id", edited("\"travel\"", "\"trips\""), "].id"),
+        ("border.to", edited("https://travel.example", "https://login.travel.example"), "].to"),
         ("resource.sector", resource("sector = \"shop\"").replace("/orders", "/v2"), "sector"),
         (
             "resource.provider_subject_until",
@@ -342,7 +342,7 @@ fn examples() -> Vec<(String, String, &'static str)> {
             (".same_as", "same_as = \"/sub\""),
         ] {
             let text = profile(&format!("{table} = [{{ at = \"/kind\", {mark} }}]"));
-            all.push((format!("upstream.profile.{table}{key}"), text, "].profile"));
+            all.push((format!("provider.profile.{table}{key}"), text, "].profile"));
         }
     }
     all

@@ -1,4 +1,4 @@
-//! Describes in sentences what a policy permits for claims, transfers, services and clients.
+//! Describes in sentences what a policy permits for claims, borders, services and clients.
 //! Comparing the sentences of two policies shows the effect of a change, even if lines have moved.
 //!
 //! Limits, such as a lifetime or the class of a login, get a sentence only in a table that both policies
@@ -14,19 +14,19 @@ use crate::{
     calls::{CALLS_MAX, Callee},
     client::{
         ActorMode, BoundSubject, CertificateName, Client, ClientAuth, ClientKeys, Grant,
-        KnownCertificate, UpstreamIds,
+        KnownCertificate, ProviderIds,
     },
     config::{
-        Admin, CompiledConfig, DEFAULT_SECTOR, KeyLocation, UpstreamFetch, UpstreamIntrospection,
+        Admin, CompiledConfig, DEFAULT_SECTOR, KeyLocation, ProviderFetch, ProviderIntrospection,
     },
     flows::{Exit, Flow},
     gateway::{GatewayRequirements, Route},
     operator::Role,
     permit::{Permit, Topic},
     region_policy::{RegionPolicy, Resource, TokenForm},
-    residency::{ClaimAction, Coarsening, TransferRule},
+    residency::{BorderRule, ClaimAction, Coarsening},
     subject::SubjectForm,
-    trust::{Marker, ScopeRule, Upstream},
+    trust::{Marker, Provider, ScopeRule},
 };
 
 /// Returns the requests that conditions restrict. A sentence contains a digest of the policy's
@@ -52,8 +52,8 @@ fn short_digest(bytes: &[u8]) -> String {
 /// trusts, who operates it, and what it does as a stand-in.
 pub(super) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
-    for UpstreamFetch { name, keys, ca_file, bearer_token_file, introspection, needs_keys: _ } in
-        compiled.settings.upstreams.values()
+    for ProviderFetch { name, keys, ca_file, bearer_token_file, introspection, needs_keys: _ } in
+        compiled.settings.providers.values()
     {
         let mut say = |text: String| sentences.push((Topic::Provider, text));
         match keys {
@@ -65,18 +65,18 @@ pub(super) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
             say(format!("the server of {url} receives the token in {file:?}"));
         }
         ca_file.iter().for_each(|ca| say(format!("the CAs in {ca:?} certify servers of {name}")));
-        if let Some(UpstreamIntrospection { endpoint, .. }) = introspection {
+        if let Some(ProviderIntrospection { endpoint, .. }) = introspection {
             say(format!(
                 "{endpoint} receives tokens of {name}, and decides whether they are valid"
             ));
         }
     }
-    for upstream in compiled.policy.upstreams.values() {
-        let Some(api) = &upstream.user_api else { continue };
+    for provider in compiled.policy.providers.values() {
+        let Some(api) = &provider.user_api else { continue };
         let (file, receiver) = api.credential_use();
         let asked = format!(
             "{} receives ids of users of {}, and can end their logins",
-            api.url, upstream.name
+            api.url, provider.name
         );
         sentences.push((Topic::Provider, asked));
         sentences.push((Topic::Provider, format!("{receiver} receives the secret in {file:?}")));
@@ -109,18 +109,18 @@ pub(super) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
         }
     }
     for home in compiled.homes.keys() {
-        sentences.push((Topic::Import, format!("this region may stand in for {home}")));
+        sentences.push((Topic::InboundBorder, format!("this region may stand in for {home}")));
     }
     sentences.extend(compiled.open_flows().filter_map(exit_terms));
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
-/// Describes the terms of an exit that is no `[[transfer]]`. They can change while the same data leaves.
+/// Describes the terms of an exit that is no `[[border]]`. They can change while the same data leaves.
 fn exit_terms(Flow { receiver, path, exit, basis, .. }: &Flow) -> Option<(Topic, String)> {
     if let Exit::Introspection { resource, region } = exit {
         return Some((Topic::Client, format!("{region} may introspect tokens for {resource}")));
     }
-    let basis = basis.as_ref().filter(|_| !matches!(exit, Exit::Transfer(_)))?;
+    let basis = basis.as_ref().filter(|_| !matches!(exit, Exit::Border(_)))?;
     let until = basis.last_day().map(|day| format!(" until {day}")).unwrap_or_default();
     let path = path.as_str();
     let code = basis.legal.code.as_str();
@@ -139,17 +139,17 @@ pub(crate) fn permits(policy: &RegionPolicy, other: Option<&RegionPolicy>) -> BT
             format!("{region} is evacuated without an operator when it is lost for {seconds} s");
         sentences.push((Topic::Border, text));
     }
-    for rule in policy.transfers.values() {
-        border(rule, other.and_then(|other| other.transfers.get(&rule.id)), &mut sentences);
+    for rule in policy.borders.values() {
+        border(rule, other.and_then(|other| other.borders.get(&rule.id)), &mut sentences);
     }
-    for rule in policy.imports.values() {
+    for rule in policy.inbound_borders.values() {
         for purpose in &rule.purposes {
             let text = format!("users from {} are accepted for {purpose}", rule.from);
-            sentences.push((Topic::Import, text));
+            sentences.push((Topic::InboundBorder, text));
         }
         for scope in &rule.scopes {
             let text = format!("users from {} can get the scope `{scope}`", rule.from);
-            sentences.push((Topic::Import, text));
+            sentences.push((Topic::InboundBorder, text));
         }
     }
     let sources = sources(policy);
@@ -167,44 +167,44 @@ pub(crate) fn permits(policy: &RegionPolicy, other: Option<&RegionPolicy>) -> BT
         describe_client(policy, client, counterpart, &mut sentences);
     }
     let workloads = policy.clients.values().filter_map(Client::workload);
-    let of_workloads: BTreeSet<&str> = workloads.map(|one| one.upstream.as_str()).collect();
-    for upstream in policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer) {
-        provider(upstream, &mut sentences);
-        if other.is_some_and(|other| other.upstreams.contains_key(&upstream.iss)) {
-            let has_workloads = of_workloads.contains(upstream.name.as_str());
-            provider_limits(upstream, has_workloads, &mut sentences);
-            describe_reading(upstream, &mut sentences);
+    let of_workloads: BTreeSet<&str> = workloads.map(|one| one.provider.as_str()).collect();
+    for provider in policy.providers.values().filter(|provider| provider.iss == provider.issuer) {
+        describe_provider(provider, &mut sentences);
+        if other.is_some_and(|other| other.providers.contains_key(&provider.iss)) {
+            let has_workloads = of_workloads.contains(provider.name.as_str());
+            provider_limits(provider, has_workloads, &mut sentences);
+            describe_reading(provider, &mut sentences);
         }
     }
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
-fn provider(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
-    let issuer = &upstream.issuer;
+fn describe_provider(provider: &Provider, sentences: &mut Vec<(Topic, String)>) {
+    let issuer = &provider.issuer;
     let mut say = |text: String| sentences.push((Topic::Provider, text));
-    if let Some(transmitter) = &upstream.transmitter {
+    if let Some(transmitter) = &provider.transmitter {
         for audience in &transmitter.audience {
             let events = format!("security events from {} for {audience}", transmitter.issuer);
             say(format!("{events} log out, block and release users of {issuer}"));
         }
     }
-    for alias in &upstream.aliases {
+    for alias in &provider.aliases {
         say(format!("tokens of {alias} count as tokens of {issuer}, for the same users"));
     }
-    for audience in &upstream.audience {
+    for audience in &provider.audience {
         let text = format!("tokens of {issuer} for {audience} are accepted");
-        say(text + &conditions(&upstream.required_claims));
+        say(text + &conditions(&provider.required_claims));
     }
-    for audience in &upstream.client_assertion.audience {
+    for audience in &provider.client_assertion.audience {
         say(format!("tokens of {issuer} for {audience} can authenticate clients"));
     }
-    if upstream.audience_optional {
+    if provider.audience_optional {
         say(format!("tokens of {issuer} without an audience are accepted"));
     }
-    if upstream.identity_assertions {
+    if provider.identity_assertions {
         say(format!("identity assertions of {issuer} are accepted"));
     }
-    match &upstream.scopes {
+    match &provider.scopes {
         ScopeRule::ByPolicy => say(format!("tokens of {issuer} give every scope of a resource")),
         ScopeRule::FromToken(map) => {
             for (theirs, ours) in map {
@@ -214,22 +214,22 @@ fn provider(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
     }
 }
 
-fn provider_limits(upstream: &Upstream, has_workloads: bool, sentences: &mut Vec<(Topic, String)>) {
-    let issuer = &upstream.issuer;
+fn provider_limits(provider: &Provider, has_workloads: bool, sentences: &mut Vec<(Topic, String)>) {
+    let issuer = &provider.issuer;
     let mut say = |text: String| sentences.push((Topic::Provider, text));
     if has_workloads {
-        let age = upstream.client_assertion.age_max.seconds();
+        let age = provider.client_assertion.age_max.seconds();
         say(format!("a token of {issuer} authenticates a client for {age} s"));
     }
-    for algorithm in &upstream.algorithms {
+    for algorithm in &provider.algorithms {
         say(format!("tokens of {issuer} may be signed with {}", algorithm.as_str()));
     }
-    say(format!("tokens of {issuer} may be valid for {} s", upstream.lifetime_max.seconds()));
+    say(format!("tokens of {issuer} may be valid for {} s", provider.lifetime_max.seconds()));
 }
 
 /// Adds how the tokens of a provider are read: who their subject is, and how strong their login.
-fn describe_reading(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
-    let Upstream { issuer, profile, acr_order, acr_of_methods, .. } = upstream;
+fn describe_reading(provider: &Provider, sentences: &mut Vec<(Topic, String)>) {
+    let Provider { issuer, profile, acr_order, acr_of_methods, .. } = provider;
     let mut say = |text: String| sentences.push((Topic::Provider, text));
     for (what, places) in [
         ("subject", &profile.subject),
@@ -257,11 +257,11 @@ fn describe_reading(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
 }
 
 fn border(
-    rule: &TransferRule,
-    counterpart: Option<&TransferRule>,
+    rule: &BorderRule,
+    counterpart: Option<&BorderRule>,
     sentences: &mut Vec<(Topic, String)>,
 ) {
-    let TransferRule { id, to, limits, legal_basis, .. } = rule;
+    let BorderRule { id, to, limits, legal_basis, .. } = rule;
     for purpose in &rule.purposes {
         let way = format!("{to} for {purpose} ({id})");
         let basis = legal_basis.code.as_str();
@@ -311,9 +311,13 @@ fn service(
         for source in sources.get(claim.as_str()).into_iter().flatten() {
             sentences.push((Topic::Claim, format!("{source} is released to {id} as `{claim}`")));
         }
-        let imports = policy.imports.values().filter(|_| resource.subject != SubjectForm::Provider);
-        for import in imports.filter(|import| import.claims.contains(claim)) {
-            let text = format!("`{claim}` of users from {} is released to {id}", import.from);
+        let inbound_borders =
+            policy.inbound_borders.values().filter(|_| resource.subject != SubjectForm::Provider);
+        for inbound_border in
+            inbound_borders.filter(|inbound_border| inbound_border.claims.contains(claim))
+        {
+            let text =
+                format!("`{claim}` of users from {} is released to {id}", inbound_border.from);
             sentences.push((Topic::Claim, text));
         }
     }
@@ -411,7 +415,7 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) 
     if resource.keeps_service_subject {
         say(format!("{id} gets the ids that service accounts have at the provider as `sub`"));
     }
-    if let Some(ids) = &resource.provider_ids {
+    if let Some(ids) = &resource.provider_subjects {
         let how = ids.last_day().map_or_else(
             || "in place of pseudonyms".to_owned(),
             |day| format!("beside their pseudonyms until {day}"),
@@ -505,7 +509,7 @@ fn describe_client(
         }
     }
     client.scopes.iter().for_each(|s| say(format!("`{id}` gets the scope `{s}` for itself")));
-    client.transfers.iter().for_each(|rule| say(format!("`{id}` uses the transfer {rule}")));
+    client.borders.iter().for_each(|rule| say(format!("`{id}` uses the border {rule}")));
     if let Some(period) = client.refresh_for {
         say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
     }
@@ -517,7 +521,7 @@ fn describe_client(
 
 /// Describes the requests on a route that a gateway lets through.
 fn passage(policy: &RegionPolicy, gateway: &Client, route: &Route) -> String {
-    let GatewayRequirements { resource, scopes, roles, swap, border } = &route.requirements;
+    let GatewayRequirements { resource, scopes, roles, exchange, border } = &route.requirements;
     let scopes = scopes.iter().map(|scope| format!(", the scope `{scope}`"));
     let roles = roles.iter().map(|role| format!(", the role `{role}`"));
     // Their order in the file has no meaning.
@@ -532,7 +536,7 @@ fn passage(policy: &RegionPolicy, gateway: &Client, route: &Route) -> String {
         );
     }
     let resource = policy.resource(resource).map_or(resource, |found| &found.id);
-    let global = if *swap { ", also by exchanging a global token" } else { "" };
+    let global = if *exchange { ", also by exchanging a global token" } else { "" };
     format!("{requests} through with a token for {resource}{needs}{global}")
 }
 
@@ -563,8 +567,8 @@ fn authentication(Client { id, auth, .. }: &Client) -> Vec<String> {
         }
         ClientAuth::Workload(workload) => {
             let subject = &workload.subject;
-            let upstream = &workload.upstream;
-            let text = format!("{subject} of {upstream} authenticates as `{id}`");
+            let provider = &workload.provider;
+            let text = format!("{subject} of {provider} authenticates as `{id}`");
             return vec![text + &conditions(&workload.required_claims)];
         }
     };
@@ -581,9 +585,9 @@ fn conditions(all: &[Marker]) -> String {
 fn subjects(client: &Client, counterpart: Option<&Client>, mut say: impl FnMut(String)) {
     let id = &client.id;
     let is_default =
-        matches!(&client.upstream_ids, UpstreamIds::Listed(ids) if *ids == [id.as_str()]);
+        matches!(&client.provider_ids, ProviderIds::Listed(ids) if *ids == [id.as_str()]);
     if counterpart.is_some() || !is_default {
-        names(client, &client.upstream_ids, "", &mut say);
+        names(client, &client.provider_ids, "", &mut say);
     }
     let tenant = client.tenant.as_deref();
     match counterpart.and_then(|other| requirement(tenant, other.tenant.is_some())) {
@@ -601,16 +605,16 @@ fn subjects(client: &Client, counterpart: Option<&Client>, mut say: impl FnMut(S
 
 /// Adds the names in global tokens that a client may exchange. `at` is the provider, if the names
 /// are for one.
-fn names(client: &Client, ids: &UpstreamIds, at: &str, say: &mut impl FnMut(String)) {
+fn names(client: &Client, ids: &ProviderIds, at: &str, say: &mut impl FnMut(String)) {
     let id = &client.id;
     match ids {
-        UpstreamIds::Any => say(format!("`{id}` exchanges tokens of every other client{at}")),
-        UpstreamIds::Listed(listed) => {
+        ProviderIds::Any => say(format!("`{id}` exchanges tokens of every other client{at}")),
+        ProviderIds::Listed(listed) => {
             listed.iter().for_each(|name| say(format!("`{id}` exchanges tokens of `{name}`{at}")));
         }
-        UpstreamIds::ByProvider(providers) => {
-            for (upstream, listed) in providers {
-                names(client, listed, &format!(" at {upstream}"), say);
+        ProviderIds::ByProvider(providers) => {
+            for (provider, listed) in providers {
+                names(client, listed, &format!(" at {provider}"), say);
             }
         }
     }
@@ -622,7 +626,7 @@ fn sources(policy: &RegionPolicy) -> BTreeMap<&str, Vec<String>> {
     let mut sources = BTreeMap::<&str, Vec<String>>::new();
     for rule in policy.rules.iter().filter(|rule| rule.action != ClaimAction::Drop) {
         let from: Vec<&str> = rule.from.iter().map(|from| from.as_str()).collect();
-        let of = rule.upstream.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
+        let of = rule.provider.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let action = described(&rule.action);
         let what = match from.as_slice() {
             [] => action,

@@ -35,7 +35,7 @@ fn texts(permits: &[Permit]) -> Vec<&str> {
 #[test]
 fn a_claim_for_another_region_is_listed_with_its_source_receiver_and_line() {
     let wider = edited(SENT, "claims = ['roles', 'age_over_18']");
-    let line = compiled(&wider).policy.transfers["eu-us-support"].line;
+    let line = compiled(&wider).policy.borders["eu-us-support"].line;
     let outflow = Outflow {
         receiver: "us-east (US)".to_owned(),
         is_abroad: true,
@@ -211,7 +211,7 @@ fn a_changed_rule_changes_the_permissions() {
         ("domains = [\"example.com\"]", "domains = [\"example.org\"]"),
         ("ttl = \"120s\"", "ttl = \"180s\""),
         ("{ acr = \"urn:example:mfa\"", "{ acr = \"urn:example:pwd\""),
-        ("upstream_ids = [\"gateway\"]", "upstream_ids = [\"mail\"]"),
+        ("provider_ids = [\"gateway\"]", "provider_ids = [\"mail\"]"),
     ];
     for (from, to) in changes {
         let Difference { permits, forbids, .. } = difference(REGION, &edited(from, to));
@@ -223,7 +223,7 @@ fn a_changed_rule_changes_the_permissions() {
 fn conditions_are_listed_in_permissions() {
     let issuer = "issuer      = \"https://login.example.com/realms/global\"";
     let owner = "required_claims = [{ at = \"/org\", one_of = [\"a\", \"b\"] }]";
-    let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { upstream = \"global\", \
+    let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { provider = \"global\", \
                  subject = \"batch\", required_claims = [{ at = \"/azp\", equals = \"batch\" }] }";
     let narrower = REGION.replacen(issuer, &format!("{issuer}\n{owner}"), 1);
     assert_ne!(narrower, REGION);
@@ -298,7 +298,7 @@ fn moved_lines_are_no_change() {
 fn keys_that_widen_access_have_a_sentence() {
     let service = "introspect_as = [\"orders-api\"]";
     let provider = "preset      = \"keycloak\"";
-    let client = "upstream_ids = [\"gateway\"]";
+    let client = "provider_ids = [\"gateway\"]";
     for (table, narrow, wide, sentence) in [
         (service, "token = 'opaque'", "", "can read its personal claims"),
         (service, "token = 'opaque'", "token = 'wrapped'", "claims that are not personal"),

@@ -23,7 +23,7 @@ pub struct Facts<'a> {
     pub target: RequestedTarget<'a>,
     /// The scopes that the token would have, separated by spaces.
     pub scope: &'a str,
-    /// The purpose of the transfer, if there is one.
+    /// The purpose of the border crossing, if there is one.
     pub purpose: Option<&'a str>,
     /// The subject's login.
     pub authentication: LoginFacts<'a>,
@@ -49,7 +49,7 @@ pub enum Principal<'a> {
 /// The target of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestedTarget<'a> {
-    /// The destination of a transfer: a region, or a server outside the federation.
+    /// The destination of a border: a region, or a server outside the federation.
     Destination(&'a str),
     /// A service of this region.
     Resource(&'a str),

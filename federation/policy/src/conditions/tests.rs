@@ -374,7 +374,7 @@ fn a_comparison_of_the_age_has_the_same_result_until_the_next_limit() {
 }
 
 #[test]
-fn a_fleeting_fact_causes_a_warning_if_a_gateway_can_swap() {
+fn a_fleeting_fact_causes_a_warning_if_a_gateway_can_exchange() {
     let readers = "introspect_as = [\"orders-api\"";
     let with_gateway = REGION.replacen(readers, &format!("{readers}, \"orders-gateway\""), 1);
     let warning = |region: &str, condition: &str| {

@@ -15,11 +15,11 @@ pub(crate) struct Vocabulary {
     pub(crate) clients: BTreeSet<String>,
     /// The ids of the services.
     pub(crate) resources: BTreeSet<String>,
-    /// The destinations of transfers.
+    /// The destinations of borders.
     pub(crate) destinations: BTreeSet<String>,
-    /// The scopes of services and transfers.
+    /// The scopes of services and borders.
     pub(crate) scopes: BTreeSet<String>,
-    /// The purposes of transfers and imports.
+    /// The purposes of borders and inbound borders.
     pub(crate) purposes: BTreeSet<String>,
     /// The authentication context classes of all providers.
     pub(crate) classes: BTreeSet<String>,

@@ -34,17 +34,17 @@ pub(super) struct AuthTable {
     pub(super) dns_name: Key<String>,
     /// URI in its certificates, such as a SPIFFE id.
     pub(super) uri_name: Key<String>,
-    /// Name of the `[[upstream]]` that issues the client's tokens, such as a Kubernetes cluster.
+    /// Name of the `[[provider]]` that issues the client's tokens, such as a Kubernetes cluster.
     /// The client sends such a token as `client_assertion`, with the region's issuer as its only
     /// `aud`. Add `subject`, `subject_prefix` or `required_claims`.
-    pub(super) upstream: Key<String>,
-    /// The exact `sub` of its tokens from `upstream`.
+    pub(super) provider: Key<String>,
+    /// The exact `sub` of its tokens from `provider`.
     pub(super) subject: Key<String>,
     /// The start of `sub`, for jobs whose `sub` contains a commit, a tag or a user. It must end with
     /// `:` or `/`, after the name of an owner, a project or a namespace.
     pub(super) subject_prefix: Key<String>,
-    /// Requirements on other claims of its tokens from `upstream`. All must be met, in addition to
-    /// those of the `[[upstream]]`.
+    /// Requirements on other claims of its tokens from `provider`. All must be met, in addition to
+    /// those of the `[[provider]]`.
     pub(super) required_claims: Key<List<MarkerTable>>,
     /// Accepted `aud` values of its assertions. "issuer-or-token-endpoint" is for libraries that
     /// still send the token endpoint.

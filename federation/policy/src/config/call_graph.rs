@@ -76,7 +76,7 @@ fn check_call(
         }
         Callee::Region(region) => {
             table.to.text().and_then(|to| federation.region(&to, report));
-            let rules = tables.transfers.iter().filter(|(_, t)| t.to.region() == Some(region));
+            let rules = tables.borders.iter().filter(|(_, t)| t.to.region() == Some(region));
             rules.flat_map(|(_, rule)| &rule.scopes).map(String::as_str).collect()
         }
     };
@@ -194,9 +194,9 @@ fn warn_of_call(
     let callee = match &call.to {
         Callee::Resource(id) => resource(tables, id),
         Callee::Region(region) => {
-            if tables.transfers.iter().all(|(_, rule)| rule.to.region() != Some(region)) {
-                let message = format!("no transfer goes to `{region}`");
-                let hint = "add a `[[transfer]]` to that region".to_owned();
+            if tables.borders.iter().all(|(_, rule)| rule.to.region() != Some(region)) {
+                let message = format!("no border goes to `{region}`");
+                let hint = "add a `[[border]]` to that region".to_owned();
                 report.warning(location, message, Some(hint));
             }
             None
@@ -209,12 +209,12 @@ fn warn_of_call(
         report.warning(location, message, Some(hint));
     }
     // The ids are no secret from a caller that has them as `sub`, or for at least as long.
-    let knows_ids = caller.provider_ids.as_ref().is_some_and(|ids| {
+    let knows_ids = caller.provider_subjects.as_ref().is_some_and(|ids| {
         ids.until.is_none_or(|until| callee.migration_end().is_some_and(|end| end <= until))
     });
     let [caller_keeps_ids, callee_keeps_ids] =
         [caller, callee].map(|resource| resource.subject == SubjectForm::Provider);
-    if callee.provider_ids.is_some() && !knows_ids && callee.form == TokenForm::Jwt {
+    if callee.provider_subjects.is_some() && !knows_ids && callee.form == TokenForm::Jwt {
         let message = "the caller can read the person's id at the provider in the token for the \
                        called service";
         let hint = "set token = \"opaque\" for the called service".to_owned();

@@ -14,7 +14,7 @@ use crate::calls::{Call, Callee};
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct CallTable {
     /// The `id` of another resource, or the name of another region. A region also needs a
-    /// `[[transfer]]` for the client that exchanges the token.
+    /// `[[border]]` for the client that exchanges the token.
     #[schemars(transform = Mark::Id)]
     pub(super) to: Required<String>,
     /// Table from scopes of this resource to the scopes that each gives at the called service. The

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     claims::Pointer,
     naming::meant,
-    provider_ids::PROVIDER_SUBJECT_CLAIM,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     residency::{
         ClaimAction, ClaimClass, ClaimRule, Coarsening, ITEMS_MAX, NESTING_MAX, RuleRequirement,
         Selector, Separator, ValueBounds, ValueKind, claim_path, is_linking_claim,
@@ -26,8 +26,8 @@ const NAME_BYTES_MAX: usize = 128;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ClaimTable {
-    /// The upstream that the rule applies to. Required if the region has several.
-    pub(super) upstream: Key<Name>,
+    /// The provider that the rule applies to. Required if the region has several.
+    pub(super) provider: Key<Name>,
     /// Location of the claim in the global token. Write either this or `first_of`.
     #[schemars(transform = Mark::Label)]
     pub(super) from: Key<Pointer>,
@@ -96,17 +96,17 @@ impl ClaimTable {
     }
 }
 
-/// Reads one `[[claim]]` table. `upstreams` contains the names of the region's providers.
+/// Reads one `[[claim]]` table. `providers` contains the names of the region's providers.
 pub(super) fn compile(
     table: &At<ClaimTable>,
-    upstreams: &[&str],
+    providers: &[&str],
     report: &mut Report<'_>,
 ) -> Option<ClaimRule> {
     let class = table.class.cloned();
     let action = table.action.at().and_then(|action| action::compile(action, class, report));
     let from = from(table, action.as_ref(), report);
     let selector = selector(table, report);
-    let upstream = upstream(table, upstreams, report);
+    let provider = provider(table, providers, report);
     let when = table.when.get().and_then(requirement);
     let bounds = ValueBounds {
         kind: table.r#type.cloned(),
@@ -128,7 +128,7 @@ pub(super) fn compile(
     }
     Some(ClaimRule {
         line: report.line(&table.location),
-        upstream: upstream?,
+        provider: provider?,
         from,
         class: class?,
         when,
@@ -144,9 +144,9 @@ pub(super) fn compile(
 pub(super) fn check_targets(rules: &[(&At<ClaimTable>, ClaimRule)], report: &mut Report<'_>) {
     for (index, (table, rule)) in rules.iter().enumerate() {
         let same = |(_, other): &&(&At<ClaimTable>, ClaimRule)| {
-            let both = other.upstream.is_none() || rule.upstream.is_none();
+            let both = other.provider.is_none() || rule.provider.is_none();
             let releases = other.action != ClaimAction::Drop && rule.action != ClaimAction::Drop;
-            releases && other.to == rule.to && (both || other.upstream == rule.upstream)
+            releases && other.to == rule.to && (both || other.provider == rule.provider)
         };
         if let Some((_, first)) = rules.iter().take(index).find(same) {
             let message = format!("the rule in line {} already writes `{}`", first.line, rule.to);
@@ -211,22 +211,22 @@ fn selector(table: &At<ClaimTable>, report: &mut Report<'_>) -> Option<Selector>
     })
 }
 
-/// Returns the upstream of the rule. `Some(None)` means the only upstream of the region.
-fn upstream(
+/// Returns the provider of the rule. `Some(None)` means the only provider of the region.
+fn provider(
     table: &At<ClaimTable>,
-    upstreams: &[&str],
+    providers: &[&str],
     report: &mut Report<'_>,
 ) -> Option<Option<String>> {
-    match table.upstream.text() {
-        Some(name) if upstreams.contains(&name.value.as_str()) => Some(Some(name.value)),
+    match table.provider.text() {
+        Some(name) if providers.contains(&name.value.as_str()) => Some(Some(name.value)),
         Some(name) => {
-            let message = format!("`{}` is not an upstream of this region", name.value);
-            report.error(&name.location, message, meant(&name.value, upstreams));
+            let message = format!("`{}` is not a provider of this region", name.value);
+            report.error(&name.location, message, meant(&name.value, providers));
             None
         }
-        None if upstreams.len() > 1 && !table.upstream.is_set => {
-            let message = "the rule needs `upstream`, because the region has several";
-            report.error(&table.location, message, meant("", upstreams));
+        None if providers.len() > 1 && !table.provider.is_set => {
+            let message = "the rule needs `provider`, because the region has several";
+            report.error(&table.location, message, meant("", providers));
             None
         }
         None => Some(None),

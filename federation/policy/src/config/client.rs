@@ -12,10 +12,10 @@ use super::{
     gateway,
     key::{At, Key, List, Required},
     node::{CheckRateTable, LimitsTable, RateTable, check_rate, rate},
+    provider_ids::{self, IdLists},
     route::{self, RouteTable},
     scalar::{Name, Period},
     schema::Mark,
-    upstream_ids::{self, IdLists},
 };
 use crate::client::{ActorMode, BoundSubject, Client, ClientId, Grant, REFRESH_FOR_MAX, Rate};
 
@@ -40,8 +40,8 @@ pub(super) struct ClientTable {
     pub(super) scopes: Key<List<String>>,
     /// The client's ids at the global provider. A global token must name one of them as audience or
     /// authorized party. By default its `id`; "*" accepts every token. With several providers,
-    /// write a table from the `name` of each `[[upstream]]` to the ids there.
-    pub(super) upstream_ids: Key<IdLists>,
+    /// write a table from the `name` of each `[[provider]]` to the ids there.
+    pub(super) provider_ids: Key<IdLists>,
     /// "delegate": tokens name the client in `act`. "subject": tokens name only the user.
     #[schemars(extend("default" = "delegate"))]
     pub(super) acts_as: Key<ActorMode>,
@@ -91,7 +91,7 @@ pub(super) fn compile(
     let origins = gateway::origins(&table.origins, report);
     let forwarders = gateway::forwarders(&table.certificate_forwarded_by, auth.as_ref(), report);
     let id = id?;
-    let upstream_ids = upstream_ids::compile(&table.upstream_ids, &id, report);
+    let provider_ids = provider_ids::compile(&table.provider_ids, &id, report);
     let limits = limits.get();
     let rate = rate(&table.rate).or_else(|| rate(&limits?.rate));
     let check_rate = check_rate(&table.check_rate).or_else(|| check_rate(&limits?.check_rate));
@@ -103,9 +103,9 @@ pub(super) fn compile(
         grants: table.grants.values(),
         resources: table.resources.strings(),
         scopes: table.scopes.strings(),
-        // The caller sets these from the transfer rules.
-        transfers: Vec::new(),
-        upstream_ids,
+        // The caller sets these from the borders.
+        borders: Vec::new(),
+        provider_ids,
         acts_as: table.acts_as.cloned()?,
         bound_subject: table.bound_subject.cloned()?,
         refresh_for: refresh_for(table, report),

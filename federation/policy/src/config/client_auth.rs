@@ -65,7 +65,7 @@ fn check_method(table: &At<AuthTable>, report: &mut Report<'_>) -> Option<()> {
         certificate_authority,
         dns_name,
         uri_name,
-        upstream,
+        provider,
         subject,
         subject_prefix,
         required_claims,
@@ -79,7 +79,7 @@ fn check_method(table: &At<AuthTable>, report: &mut Report<'_>) -> Option<()> {
         secret_sha256,
         certificate,
         certificate_authority,
-        upstream,
+        provider,
     ];
     let [method] = *present(&methods) else {
         let hint = format!("write one of {}", names(&methods));
@@ -89,11 +89,11 @@ fn check_method(table: &At<AuthTable>, report: &mut Report<'_>) -> Option<()> {
     };
     let details: [(&KeyState, bool); 7] = [
         (algorithms, attester.is_set || private_key_jwt.is_set),
-        (assertion_audience, private_key_jwt.is_set || upstream.is_set),
+        (assertion_audience, private_key_jwt.is_set || provider.is_set),
         (dns_name, certificate_authority.is_set),
-        (required_claims, upstream.is_set),
-        (subject, upstream.is_set),
-        (subject_prefix, upstream.is_set),
+        (required_claims, provider.is_set),
+        (subject, provider.is_set),
+        (subject_prefix, provider.is_set),
         (uri_name, certificate_authority.is_set),
     ];
     for (key, _) in details.iter().filter(|(key, belongs)| key.is_set && !belongs) {

@@ -32,8 +32,8 @@ pub(super) struct ClusterTable {
     pub(super) directory: Key<String>,
     /// File that shows whether the directory was wiped or restored. It must be outside that
     /// directory, preferably on another disk. The default is next to the default directory.
-    #[schemars(extend("default" = "cluster.anchor"), transform = Mark::BesideDatabase)]
-    pub(super) anchor: Key<String>,
+    #[schemars(extend("default" = "cluster.rollback_guard"), transform = Mark::BesideDatabase)]
+    pub(super) rollback_guard: Key<String>,
     /// Host and port at which other machines and regions reach this one. The default is
     /// `listen.peer`, or for `0.0.0.0` the address from which the machine reaches the database. If
     /// machines share one file, the environment variable `EXEQUATUR_CLUSTER_ADDRESS` overrides this key.
@@ -56,14 +56,14 @@ pub(super) struct AdminTable {
 pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Option<ClusterSettings> {
     let table = key.at()?;
     let directory = table.directory.text();
-    let anchor = table.anchor.text();
-    if let (Some(directory), Some(anchor)) = (&directory, &anchor)
-        && lies_in(&anchor.value, &directory.value)
+    let rollback_guard = table.rollback_guard.text();
+    if let (Some(directory), Some(rollback_guard)) = (&directory, &rollback_guard)
+        && lies_in(&rollback_guard.value, &directory.value)
     {
         let message = "the rollback guard is inside the cluster's directory, so both would be lost or \
                        restored together";
         let hint = "choose a file outside the directory, preferably on another disk".to_owned();
-        report.error(&anchor.location, message, Some(hint));
+        report.error(&rollback_guard.location, message, Some(hint));
     }
     let address = table.address.text().and_then(|text| address(text, report));
     let tls = if table.tls.is_set { Some(table.tls.get()?.files()?) } else { None };
@@ -71,9 +71,9 @@ pub(super) fn cluster(key: &Key<ClusterTable>, report: &mut Report<'_>) -> Optio
     Some(ClusterSettings {
         name,
         directory: directory?.value,
-        anchor: anchor?.value,
+        rollback_guard: rollback_guard?.value,
         is_directory_unplaced: false,
-        is_anchor_unplaced: false,
+        is_guard_unplaced: false,
         address,
         tls,
     })
@@ -97,7 +97,7 @@ pub(super) fn place_beside_database(
     let Some(table) = key.get() else { return };
     let StoreEngine::Sqlite(database) = &store.engine else {
         cluster.is_directory_unplaced = !table.directory.is_set;
-        cluster.is_anchor_unplaced = !table.anchor.is_set;
+        cluster.is_guard_unplaced = !table.rollback_guard.is_set;
         return;
     };
     let Some((location, _)) = database.rsplit_once('/') else { return };
@@ -105,8 +105,8 @@ pub(super) fn place_beside_database(
     if !table.directory.is_set {
         cluster.directory = beside(&cluster.directory);
     }
-    if !table.anchor.is_set {
-        cluster.anchor = beside(&cluster.anchor);
+    if !table.rollback_guard.is_set {
+        cluster.rollback_guard = beside(&cluster.rollback_guard);
     }
 }
 

@@ -15,8 +15,8 @@ use crate::{
     calls::Callee,
     change::permits,
     client::{
-        ActorMode, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate,
-        UpstreamIds,
+        ActorMode, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, ProviderIds,
+        Rate,
     },
     federation::FederationDocument,
     region_policy::TokenForm,
@@ -41,14 +41,14 @@ issuer       = "https://eu-central.id.example"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
 "#;
 
-const UPSTREAM: &str = r#"
-[[upstream]]
+const PROVIDER: &str = r#"
+[[provider]]
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
@@ -101,7 +101,7 @@ pub(crate) fn three_regions() -> FederationDocument {
 }
 
 fn compiled(tables: &str) -> CompiledConfig {
-    let text = format!("{REGION_FILE}{UPSTREAM}{tables}");
+    let text = format!("{REGION_FILE}{PROVIDER}{tables}");
     compiled_with(&text, FEDERATION).unwrap_or_else(|found| panic!("{}", rendered(&found)))
 }
 
@@ -111,7 +111,7 @@ fn rendered(findings: &[Diagnostic]) -> String {
 
 /// Returns the messages of the findings about tables that are appended to a valid file.
 fn complaints(tables: &str) -> Vec<String> {
-    let text = format!("{REGION_FILE}{UPSTREAM}{tables}");
+    let text = format!("{REGION_FILE}{PROVIDER}{tables}");
     let found = match compiled_with(&text, FEDERATION) {
         Ok(compiled) => compiled.warnings,
         Err(found) => found.into_iter().filter(|d| d.severity == Severity::Error).collect(),
@@ -155,10 +155,10 @@ fn misplaced_secrets_are_not_shown() {
         "client_secret = \"hunter2\n".to_owned(),
         "pin = \"hunter2\"\npin = \"hunter2\"\n".to_owned(),
     ]
-    .map(|tail| format!("{REGION_FILE}{UPSTREAM}{tail}"))
+    .map(|tail| format!("{REGION_FILE}{PROVIDER}{tail}"))
     .into();
     for url in ["[\"postgres://e:hunter2@d/e\"]", "[\"postgres://d/e?password=hunter2\"]"] {
-        files.push(REGION_FILE.replace("\"sqlite:region.db\"", url) + UPSTREAM);
+        files.push(REGION_FILE.replace("\"sqlite:region.db\"", url) + PROVIDER);
     }
     for file in files {
         let found = rendered(&compiled_with(&file, FEDERATION).unwrap_err());
@@ -170,7 +170,7 @@ fn misplaced_secrets_are_not_shown() {
 fn invalid_region_bounds_cause_no_error_in_a_resource() {
     let tables = "[revocation]\non_stale = \"never\"\n\
                   [[resource]]\nid = \"urn:a\"\nmax_staleness = \"8s\"\n";
-    let found = compiled_with(&format!("{REGION_FILE}{UPSTREAM}{tables}"), FEDERATION).unwrap_err();
+    let found = compiled_with(&format!("{REGION_FILE}{PROVIDER}{tables}"), FEDERATION).unwrap_err();
     let errors = found.iter().filter(|finding| finding.severity == Severity::Error);
     assert_eq!(errors.map(|error| &error.path).collect::<Vec<_>>(), ["revocation.on_stale"]);
 }
@@ -178,7 +178,7 @@ fn invalid_region_bounds_cause_no_error_in_a_resource() {
 /// A file with this key must not start a node that sends nothing.
 #[test]
 fn audit_export_is_an_error() {
-    let text = format!("{REGION_FILE}{UPSTREAM}[audit]\nexport = \"https://siem.example\"\n");
+    let text = format!("{REGION_FILE}{PROVIDER}[audit]\nexport = \"https://siem.example\"\n");
     let found = compiled_with(&text, FEDERATION).err().unwrap();
     let is_refused = |d: &Diagnostic| d.severity == Severity::Error && d.path == "audit.export";
     assert!(found.iter().any(is_refused), "{}", rendered(&found));
@@ -203,18 +203,18 @@ fn a_short_file_gets_sensible_defaults() {
     assert_eq!(policy.freshness.on_stale, OnStale::Local { stale_ttl, local_max });
     assert!(settings.limits.connections > 0 && settings.limits.requests_in_flight > 0);
     assert_eq!(settings.limits.cache_mib, 256);
-    let upstream = &policy.upstreams["https://login.example.com/realms/global"];
-    assert_eq!(upstream.clock_slack, Ttl::from_seconds(5));
-    assert_eq!(upstream.scopes, ScopeRule::FromToken(BTreeMap::new()));
+    let provider = &policy.providers["https://login.example.com/realms/global"];
+    assert_eq!(provider.clock_slack, Ttl::from_seconds(5));
+    assert_eq!(provider.scopes, ScopeRule::FromToken(BTreeMap::new()));
 }
 
 #[test]
 fn every_algorithm_that_can_be_verified_can_be_listed() {
     for algorithm in VerifiableAlgorithm::ALL {
-        // The key is one of the last table in the file, an upstream.
+        // The key is one of the last table in the file, a provider.
         let policy = compiled(&format!("algorithms = [\"{}\"]\n", algorithm.as_str())).policy;
-        let upstream = &policy.upstreams["https://login.example.com/realms/global"];
-        assert_eq!(upstream.algorithms, [algorithm]);
+        let provider = &policy.providers["https://login.example.com/realms/global"];
+        assert_eq!(provider.algorithms, [algorithm]);
     }
 }
 
@@ -241,7 +241,7 @@ fn a_stream_copies_the_events_that_it_lists_or_all() {
 
 #[test]
 fn a_revision_names_secrets_streams_and_archives_by_plain_names() {
-    // Keys without a header belong to the last table in the file, an upstream.
+    // Keys without a header belong to the last table in the file, a provider.
     let archive = "[[audit.archive]]\nname = 'a'\njurisdiction = 'EU'\n";
     let keys = [
         "jwks_file = 'NAME'".to_owned(),
@@ -338,14 +338,14 @@ fn slot_uri_is_accepted_without_a_pin() {
     let with_slot = |slot: &str| {
         let settings = format!(r#"{{ module = "m", slot = "{slot}", pin_file = "pin" }}"#);
         let region = REGION_FILE
-            .replace(r#"provider = "software""#, r#"provider = "pkcs11""#)
+            .replace(r#"store = "software""#, r#"store = "pkcs11""#)
             .replace(r#"software = { file = "keys", passphrase_file = "passphrase" }"#, "")
             .replace("[store]", &format!("pkcs11 = {settings}\n[store]"));
-        compiled_with(&(region + UPSTREAM), FEDERATION)
+        compiled_with(&(region + PROVIDER), FEDERATION)
     };
     let uri = "pkcs11:token=eu-central;serial=0a1b";
-    let provider = with_slot(uri).unwrap().settings.keys.provider;
-    assert!(matches!(provider, KeyProvider::Pkcs11 { slot, .. } if slot.as_str() == uri));
+    let store = with_slot(uri).unwrap().settings.keys.store;
+    assert!(matches!(store, KeyStoreSettings::Pkcs11 { slot, .. } if slot.as_str() == uri));
     let found = rendered(&with_slot("pkcs11:token=eu-central?pin-value=4711").err().unwrap());
     assert!(found.contains("`pin_file`") && !found.contains("4711"), "{found}");
 }
@@ -356,12 +356,12 @@ fn transit_needs_trusted_addresses_plain_paths_and_one_login() {
         r#"transit = { addresses = ["https://v"], mount = "a/b/", token_file = "t" }"#;
     let with = |table: &str| {
         let region = REGION_FILE
-            .replace(r#"provider = "software""#, r#"provider = "transit""#)
+            .replace(r#"store = "software""#, r#"store = "transit""#)
             .replace(r#"software = { file = "keys", passphrase_file = "passphrase" }"#, table);
-        compiled_with(&(region + UPSTREAM), FEDERATION)
+        compiled_with(&(region + PROVIDER), FEDERATION)
     };
-    let provider = with(TABLE).unwrap().settings.keys.provider;
-    assert!(matches!(provider, KeyProvider::Transit(transit) if transit.mount == "a/b"));
+    let store = with(TABLE).unwrap().settings.keys.store;
+    assert!(matches!(store, KeyStoreSettings::Transit(transit) if transit.mount == "a/b"));
     for (right, wrong, expected) in [
         ("https://v", "http://v", "https"),
         ("https://v", "https://v/v1", "has a path"),
@@ -381,16 +381,16 @@ fn aws_kms_needs_a_region_a_plain_prefix_and_one_source_of_credentials() {
     const TABLE: &str = r#"aws_kms = { region = "eu-west-1", alias_prefix = "a/b", credentials = "default-chain" }"#;
     let with = |table: &str| {
         let region = REGION_FILE
-            .replace(r#"provider = "software""#, r#"provider = "aws-kms""#)
+            .replace(r#"store = "software""#, r#"store = "aws-kms""#)
             .replace(r#"software = { file = "keys", passphrase_file = "passphrase" }"#, table);
-        compiled_with(&(region + UPSTREAM), FEDERATION)
+        compiled_with(&(region + PROVIDER), FEDERATION)
     };
-    let provider = with(TABLE).unwrap().settings.keys.provider;
-    assert!(matches!(provider, KeyProvider::AwsKms(kms) if kms.alias_prefix == "a/b"));
+    let store = with(TABLE).unwrap().settings.keys.store;
+    assert!(matches!(store, KeyStoreSettings::AwsKms(kms) if kms.alias_prefix == "a/b"));
     let tagged = TABLE.replace(" }", r#", tags = { "org.example/team" = "Identité 1" } }"#);
-    let provider = with(&tagged).unwrap().settings.keys.provider;
+    let store = with(&tagged).unwrap().settings.keys.store;
     assert!(
-        matches!(provider, KeyProvider::AwsKms(kms) if kms.tags["org.example/team"] == "Identité 1")
+        matches!(store, KeyStoreSettings::AwsKms(kms) if kms.tags["org.example/team"] == "Identité 1")
     );
     for (right, wrong, expected) in [
         ("eu-west-1", "eu-west", "not an AWS region"),
@@ -424,22 +424,19 @@ fn full_example_parses_as_written() {
     assert_eq!(rules[2].1, &ClaimAction::Coarsen(Coarsening::AgeOver { years: 18 }));
     assert_eq!(rules[3].1, &ClaimAction::Pseudonymise(Join::Subject));
     assert_eq!(rules[4].1, &ClaimAction::Drop);
-    let KeyProvider::Pkcs11 { sessions, slot, .. } = &settings.keys.provider else { panic!() };
+    let KeyStoreSettings::Pkcs11 { sessions, slot, .. } = &settings.keys.store else { panic!() };
     assert_eq!((*sessions, slot.as_str()), (4, "eu-central"));
     assert_eq!(settings.listen.admin, None);
-    let transfer = &policy.transfers["eu-us-support"];
+    let border = &policy.borders["eu-us-support"];
     // 2027-07-01T00:00:00Z: the rule is valid until the end of its last day.
-    assert_eq!(
-        transfer.limits.expires,
-        exequatur_core::time::UnixTime::from_seconds(1_814_400_000)
-    );
-    let there = &transfer.clients[&ClientId::new("support-gateway-us")];
+    assert_eq!(border.limits.expires, exequatur_core::time::UnixTime::from_seconds(1_814_400_000));
+    let there = &border.clients[&ClientId::new("support-gateway-us")];
     assert_eq!(there.as_str(), "support-gateway");
     let gateway = &policy.clients[&ClientId::new("orders-gateway")];
     assert_eq!(gateway.grants, [Grant::TokenExchange]);
-    assert_eq!(gateway.upstream_ids, UpstreamIds::Listed(vec!["gateway".to_owned()]));
+    assert_eq!(gateway.provider_ids, ProviderIds::Listed(vec!["gateway".to_owned()]));
     assert_eq!(gateway.acts_as, ActorMode::Delegate);
-    let home = &policy.upstreams["https://login.example.com/realms/global"].home;
+    let home = &policy.providers["https://login.example.com/realms/global"].home;
     assert_eq!(home.services, ServicesHome::Here);
     assert!(matches!(&home.people, UserHome::Claim { claims, .. } if claims[0].map.len() == 4));
 }
@@ -469,7 +466,7 @@ fn a_rule_reads_its_selector_bounds_and_condition() {
     assert_eq!(rule.from.len(), 2);
     assert!(matches!(&rule.selector, Selector::Each(Some(p)) if p.as_str() == "/name"));
     assert_eq!((rule.bounds.bytes_max, rule.bounds.items_max), (32, 8));
-    assert!(rule.required && rule.upstream.is_none());
+    assert!(rule.required && rule.provider.is_none());
     assert_eq!(rule.when.as_ref().unwrap().equals, "staff");
     assert_eq!(rule.line, 21);
 }
@@ -514,7 +511,7 @@ fn a_client_reads_its_secret_rate_and_names() {
     assert!(matches!(&client.auth, ClientAuth::Secret { hashes } if hashes.len() == 2));
     assert_eq!(client.rate, Rate { per_second: 5, burst: 6000 });
     assert_eq!(client.check_rate, Rate { per_second: 50_000, burst: 100_000 });
-    assert_eq!(client.upstream_ids, UpstreamIds::Listed(vec!["batch".to_owned()]));
+    assert_eq!(client.provider_ids, ProviderIds::Listed(vec!["batch".to_owned()]));
     assert_eq!(client.acts_as, ActorMode::Subject);
 }
 
@@ -525,25 +522,25 @@ fn a_profile_overrides_the_preset_member_by_member() {
         scopes  = { "global.read" = ["orders:read", "orders:list"] }
     "#;
     let policy = compiled(own).policy;
-    let upstream = &policy.upstreams["https://login.example.com/realms/global"];
-    assert_eq!(upstream.profile.access_typ, ["at+jwt"]);
-    assert!(upstream.profile.session.is_empty());
-    assert!(matches!(&upstream.profile.service[..], [Marker::Equals(_, text)] if text == "cc"));
-    assert_eq!(upstream.profile.id_markers.len(), 1);
-    let ScopeRule::FromToken(map) = &upstream.scopes else { panic!("scopes are a map") };
+    let provider = &policy.providers["https://login.example.com/realms/global"];
+    assert_eq!(provider.profile.access_typ, ["at+jwt"]);
+    assert!(provider.profile.session.is_empty());
+    assert!(matches!(&provider.profile.service[..], [Marker::Equals(_, text)] if text == "cc"));
+    assert_eq!(provider.profile.id_markers.len(), 1);
+    let ScopeRule::FromToken(map) = &provider.scopes else { panic!("scopes are a map") };
     assert_eq!(map["global.read"], ["orders:read", "orders:list"]);
 }
 
 #[test]
 fn issuer_must_be_secure_and_not_a_region() {
     let with = |issuer: &str| {
-        let upstream =
-            format!("[[upstream]]\naudience = [\"a\"]\nname = \"global\"\nissuer = \"{issuer}\"\n");
-        compiled_with(&format!("{REGION_FILE}{upstream}"), FEDERATION)
+        let provider =
+            format!("[[provider]]\naudience = [\"a\"]\nname = \"global\"\nissuer = \"{issuer}\"\n");
+        compiled_with(&format!("{REGION_FILE}{provider}"), FEDERATION)
     };
     let settings = with("http://127.0.0.1:9000/realms/x").unwrap().settings;
     let issuer = "http://127.0.0.1:9000/realms/x";
-    assert_eq!(settings.upstreams[issuer].keys, KeyLocation::Discovery(issuer.to_owned()));
+    assert_eq!(settings.providers[issuer].keys, KeyLocation::Discovery(issuer.to_owned()));
     for issuer in [
         "http://login.example.com",
         "https://login.example.com?x=1",
@@ -610,9 +607,9 @@ fn each_mistake_gives_one_finding() {
             "[[client]]\nid = \"c\"\ngrants = [\"token-exchange\"]\n\
              auth = { private_key_jwt = \"ok\" }\n"
                 .to_owned(),
-            "for no resource and no transfer",
+            "for no resource and no border",
         ),
-        (UPSTREAM.to_owned(), "two upstreams are named `global`"),
+        (PROVIDER.to_owned(), "two providers are named `global`"),
     ];
     for (tables, expected) in cases {
         let found = complaints(&tables);
@@ -622,9 +619,9 @@ fn each_mistake_gives_one_finding() {
 }
 
 /// Returns the messages about a region whose only provider is a platform of workloads.
-fn complaints_about_workloads(upstream: &str, clients: &str) -> Vec<String> {
+fn complaints_about_workloads(provider: &str, clients: &str) -> Vec<String> {
     let text = format!(
-        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{upstream}\n{clients}"
+        "{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = \"global\"\n{provider}\n{clients}"
     );
     let found = compiled_with(&text, FEDERATION).err().unwrap_or_default();
     found.into_iter().map(|finding| finding.message).collect()
@@ -677,7 +674,7 @@ fn a_token_of_a_provider_authenticates_one_client() {
     let client = |id: &str, auth: &str| {
         format!("[[client]]\nid = \"{id}\"\ngrants = []\nauth = {{ {auth} }}\n")
     };
-    let orders = "upstream = \"global\", subject = \"system:serviceaccount:shop:orders\"";
+    let orders = "provider = \"global\", subject = \"system:serviceaccount:shop:orders\"";
     let pod = |name: &str| {
         let at = "/kubernetes.io/pod/name";
         format!("{orders}, required_claims = [{{ at = \"{at}\", equals = \"{name}\" }}]")
@@ -688,8 +685,8 @@ fn a_token_of_a_provider_authenticates_one_client() {
         (cluster, client("a", &pod("one")) + &client("b", &pod("two")), ""),
         (cluster, client("a", &pod("one")) + &client("b", &pod("one")), "authenticate `a` and `b`"),
         (cluster, client("a", orders) + &client("b", &pod("one")), "authenticate `a` and `b`"),
-        (cluster, client("a", "upstream = \"global\""), "`upstream` needs `subject`"),
-        (cluster, client("a", &orders.replace("global", "glob")), "`glob` is not an upstream"),
+        (cluster, client("a", "provider = \"global\""), "`provider` needs `subject`"),
+        (cluster, client("a", &orders.replace("global", "glob")), "`glob` is not a provider"),
         (cluster, client("a", &format!("{orders}, uri_name = 'a'")), "`uri_name` cannot be used"),
         (cluster, client("a", "private_key_jwt = \"k\", subject = \"x\""), "`subject` cannot be"),
         (
@@ -703,8 +700,8 @@ fn a_token_of_a_provider_authenticates_one_client() {
             "tokens of `global` cannot authenticate clients",
         ),
     ];
-    for (upstream, clients, expected) in cases {
-        let found = complaints_about_workloads(upstream, &clients);
+    for (provider, clients, expected) in cases {
+        let found = complaints_about_workloads(provider, &clients);
         let errors = usize::from(!expected.is_empty());
         let about = found.iter().filter(|message| message.contains(expected)).count();
         assert_eq!((found.len(), about), (errors, errors), "{clients}\n{found:#?}");
@@ -714,9 +711,9 @@ fn a_token_of_a_provider_authenticates_one_client() {
 #[test]
 fn a_token_for_an_exchange_should_not_authenticate_a_client() {
     let text = format!(
-        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\npreset = \"kubernetes\"\n\
+        "{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = \"global\"\npreset = \"kubernetes\"\n\
          issuer = \"https://kubernetes.default.svc\"\n[[client]]\nid = \"orders\"\ngrants = []\n\
-         auth = {{ upstream = \"global\", subject = \"system:serviceaccount:shop:orders\" }}\n"
+         auth = {{ provider = \"global\", subject = \"system:serviceaccount:shop:orders\" }}\n"
     );
     let warns = |text: &str| {
         let warnings = compiled_with(text, FEDERATION).unwrap().warnings;
@@ -766,7 +763,10 @@ fn a_route_at_which_a_valid_token_would_be_refused_is_an_error() {
         ("host = 'a'\nresource = 'urn:a:bank'", "`edge` may not verify tokens for `urn:a:bank`"),
         ("host = 'a'\nresource = 'orders'\nscopes = ['write']", "`write` is not a scope of"),
         ("host = 'a'\nresource = 'orders'\nroles = [' ']", "a role is blank"),
-        ("host = 'a'\nresource = 'orders'\nswap = true", "`swap` needs a client that may exchange"),
+        (
+            "host = 'a'\nresource = 'orders'\nexchange = true",
+            "`exchange` needs a client that may exchange",
+        ),
         ("host = 'a'\npath = '/b/../c'\nresource = 'orders'", "`/b/../c` is not the path of"),
         ("host = 'a'\npath = '/b/*'\nresource = 'orders'", "`/b/*` is not the path of"),
         ("host = 'a'\nservice = 'http://b/c'\nresource = 'orders'", "this is not an origin"),
@@ -780,22 +780,22 @@ fn a_route_at_which_a_valid_token_would_be_refused_is_an_error() {
 }
 
 #[test]
-fn a_route_with_a_border_needs_a_transfer_that_has_its_scopes() {
+fn a_route_with_a_border_needs_a_border_that_has_its_scopes() {
     let route = "[[client.route]]\nhost = 'a'\nresource = 'reports'\nscopes = ['read']\n\
                  border = { to = 'us-east', purpose = 'billing', secret_file = 'us' }\n";
-    let transfer = "[[transfer]]\nid = 'us'\nto = 'us-east'\nclients = { edge = 'eu' }\n\
+    let border = "[[border]]\nid = 'us'\nto = 'us-east'\nclients = { edge = 'eu' }\n\
                     purposes = ['billing']\nowner = 'privacy'\nlegal_basis = { code = 'contract' }\n\
                     limits = { expires = 2027-06-30 }\n";
     let exchanging = GATEWAY.replace("grants = []", "grants = ['token-exchange']");
     for (tables, expected) in [
-        (format!("{GATEWAY}{route}{transfer}"), "`edge` may not exchange tokens"),
-        (format!("{exchanging}{route}"), "no `[[transfer]]` lets `edge` take users to `us-east`"),
-        (format!("{exchanging}{route}{transfer}"), "`read` is not a scope of the transfer `us`"),
+        (format!("{GATEWAY}{route}{border}"), "`edge` may not exchange tokens"),
+        (format!("{exchanging}{route}"), "no `[[border]]` lets `edge` take users to `us-east`"),
+        (format!("{exchanging}{route}{border}"), "`read` is not a scope of the border `us`"),
     ] {
         let found = complaints(&tables);
         assert!(found.iter().any(|message| message.starts_with(expected)), "{found:?}");
     }
-    let region = format!("{REGION_FILE}{UPSTREAM}{exchanging}{route}");
+    let region = format!("{REGION_FILE}{PROVIDER}{exchanging}{route}");
     let content = crate::content::RevisionContent { region, files: BTreeMap::new() };
     let copied = StandInCopy::new(&content).tables["client"][0]["route"][0]["border"].to_string();
     assert!(copied.contains("purpose") && !copied.contains("billing"), "{copied}");
@@ -812,7 +812,7 @@ fn a_gateway_forwards_only_to_homes_that_name_its_region_and_jurisdiction() {
             "forwarded_by": { forwarded_by: jurisdiction },
         });
         home.roles.gateway = Some(serde_json::from_value(gateway).unwrap());
-        let compiled = compiled_with(&format!("{REGION_FILE}{UPSTREAM}"), &document.canonical());
+        let compiled = compiled_with(&format!("{REGION_FILE}{PROVIDER}"), &document.canonical());
         compiled.unwrap().policy.gateways.into_values().collect::<Vec<_>>()
     };
     assert_eq!(gateways("eu-central", "EU"), ["https://us.api.example"]);
@@ -910,7 +910,7 @@ fn a_proxy_forwards_only_a_plain_uri_as_a_name() {
 
 #[test]
 fn a_plan_says_what_the_address_of_a_proxy_can_do() {
-    let region = format!("{REGION_FILE}{UPSTREAM}{GATEWAY}");
+    let region = format!("{REGION_FILE}{PROVIDER}{GATEWAY}");
     let policy = compiled_with(&region, FEDERATION).unwrap().policy;
     let said = format!("{:?}", permits(&policy, None));
     assert!(said.contains("connects from 127.0.0.6 can act as the gateway `edge`"), "{said}");
@@ -919,7 +919,7 @@ fn a_plan_says_what_the_address_of_a_proxy_can_do() {
 #[test]
 fn a_stand_in_gets_the_routes_of_a_gateway_but_trusts_none_of_its_proxies() {
     let host = "[[client.route]]\nhost = 'shop.example'\nresource = 'orders'\n";
-    let region = format!("{REGION_FILE}{UPSTREAM}{GATEWAY}{host}");
+    let region = format!("{REGION_FILE}{PROVIDER}{GATEWAY}{host}");
     let policy = compiled_with(&region, FEDERATION).unwrap().policy;
     let gateway = &policy.clients[&ClientId::new("edge")];
     assert_eq!(gateway.certificate_forwarded_by, [std::net::IpAddr::from([127, 0, 0, 6])]);
@@ -932,16 +932,16 @@ fn a_stand_in_gets_the_routes_of_a_gateway_but_trusts_none_of_its_proxies() {
 
 #[test]
 fn a_client_has_other_ids_at_each_provider() {
-    let staff = "[[upstream]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://staff.example\"\n";
+    let staff = "[[provider]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://staff.example\"\n";
     let client = |ids: &str| {
         format!(
             "[[resource]]\nid = \"urn:a:b\"\n[[client]]\nid = \"a\"\ngrants = [\"token-exchange\"]\n\
              auth = {{ secret_hash_file = \"hashes\" }}\nresources = [\"urn:a:b\"]\n{ids}\n"
         )
     };
-    let by_provider = "upstream_ids = { global = [\"web\"] }";
+    let by_provider = "provider_ids = { global = [\"web\"] }";
     let policy = compiled(&format!("{staff}{}", client(by_provider))).policy;
-    let ids = &policy.clients[&ClientId::new("a")].upstream_ids;
+    let ids = &policy.clients[&ClientId::new("a")].provider_ids;
     assert_eq!(ids.at("global"), Some(&["web".to_owned()][..]));
     assert_eq!(ids.at("us-staff"), Some(&[][..]));
     let of_every = "`a` may exchange tokens of every provider, if they name a client with one of \
@@ -949,13 +949,13 @@ fn a_client_has_other_ids_at_each_provider() {
     let all = "`a` may exchange every token of";
     for (providers, ids, expected) in [
         ("", "", None),
-        ("", "upstream_ids = [\"web\"]", None),
+        ("", "provider_ids = [\"web\"]", None),
         (staff, by_provider, None),
         (staff, "", Some(of_every)),
-        (staff, "upstream_ids = [\"web\"]", Some(of_every)),
-        (staff, "upstream_ids = [\"*\"]", Some(all)),
-        (staff, "upstream_ids = { us-staff = [\"*\"] }", Some(all)),
-        ("", "upstream_ids = { partner = [\"a\"] }", Some("`partner` is not an upstream")),
+        (staff, "provider_ids = [\"web\"]", Some(of_every)),
+        (staff, "provider_ids = [\"*\"]", Some(all)),
+        (staff, "provider_ids = { us-staff = [\"*\"] }", Some(all)),
+        ("", "provider_ids = { partner = [\"a\"] }", Some("`partner` is not a provider")),
     ] {
         let found = complaints(&format!("{providers}{}", client(ids)));
         let is_expected = match (found.as_slice(), expected) {
@@ -979,11 +979,11 @@ fn login_that_no_logout_ends_causes_a_warning() {
             .count()
     };
     let kept = EXAMPLES[1].replace(
-        "upstream_ids = [\"gateway\"]",
-        "refresh_for = \"8h\"\nupstream_ids = [\"gateway\"]",
+        "provider_ids = [\"gateway\"]",
+        "refresh_for = \"8h\"\nprovider_ids = [\"gateway\"]",
     );
     assert_eq!([warnings(EXAMPLES[1]), warnings(&kept)], [0, 1]);
-    let heard = kept.replace("[[upstream]]", "[[upstream]]\nlogout_audience = [\"exequatur-eu\"]");
+    let heard = kept.replace("[[provider]]", "[[provider]]\nlogout_audience = [\"exequatur-eu\"]");
     assert_eq!(warnings(&heard), 0);
 }
 
@@ -1006,7 +1006,7 @@ fn remote_database_needs_a_verified_certificate() {
         ("node@db.example/region?sslmode=full", "`full` is not a value of `sslmode`"),
     ] {
         let region = REGION_FILE.replace("sqlite:region.db", &format!("postgres://{url}"));
-        let found = match compiled_with(&format!("{region}{UPSTREAM}"), FEDERATION) {
+        let found = match compiled_with(&format!("{region}{PROVIDER}"), FEDERATION) {
             Ok(compiled) => compiled.warnings,
             Err(found) => found,
         };
@@ -1022,7 +1022,7 @@ fn clients_with_certificates_need_a_listener_that_asks_for_them() {
     let tls = "mtls = \"0.0.0.0:9443\"\ntls = { certificate = \"c\", private_key = \"k\" }";
     let with = |listen: &str, auth: &str| {
         let file = REGION_FILE.replace("plain_http = true", listen);
-        compiled_with(&format!("{file}{UPSTREAM}{}", client(auth)), FEDERATION)
+        compiled_with(&format!("{file}{PROVIDER}{}", client(auth)), FEDERATION)
     };
     let known = |auth: &str| {
         let policy = with(tls, auth).unwrap_or_else(|found| panic!("{}", rendered(&found))).policy;
@@ -1086,7 +1086,7 @@ fn only_an_explicit_key_opens_the_operations_listener_to_other_machines() {
     let with = |listen: &str| {
         let file =
             REGION_FILE.replace("plain_http = true", &format!("plain_http = true\n{listen}"));
-        match compiled_with(&format!("{file}{UPSTREAM}"), FEDERATION) {
+        match compiled_with(&format!("{file}{PROVIDER}"), FEDERATION) {
             Ok(compiled) => vec![compiled.settings.listen.operations.to_string()],
             Err(found) => found.into_iter().map(|finding| finding.message).collect(),
         }
@@ -1174,7 +1174,7 @@ fn other_regions_introspect_no_token_whose_claims_they_could_read() {
 fn a_stand_in_abroad_needs_a_legal_basis_an_owner_and_a_last_day() {
     let with = |entry: &str| {
         let named = REGION_FILE.replace("[listen]", &format!("stand_ins.{entry}\n[listen]"));
-        compiled_with(&(named + UPSTREAM), FEDERATION)
+        compiled_with(&(named + PROVIDER), FEDERATION)
     };
     let is_error = |found: &Diagnostic| found.severity == Severity::Error;
     let error = |entry: &str| with(entry).unwrap_err().into_iter().find(is_error).unwrap();
@@ -1200,26 +1200,26 @@ fn a_stand_in_abroad_needs_a_legal_basis_an_owner_and_a_last_day() {
 }
 
 #[test]
-fn only_a_server_outside_the_federation_gets_its_jurisdiction_from_the_transfer() {
-    let transfer = |to: &str, jurisdiction: &str, code: &str| {
+fn only_a_server_outside_the_federation_gets_its_jurisdiction_from_the_border() {
+    let border = |to: &str, jurisdiction: &str, code: &str| {
         format!(
             "[[client]]\nid = 'a'\ngrants = ['token-exchange']\nauth = {{ secret_hash_file = 'hashes' }}\n\
-             [[transfer]]\nid = 't'\nto = '{to}'\njurisdiction = '{jurisdiction}'\n\
+             [[border]]\nid = 't'\nto = '{to}'\njurisdiction = '{jurisdiction}'\n\
              clients = {{ a = 'b' }}\npurposes = ['support']\nlegal_basis = {{ code = '{code}' }}\n\
              limits = {{ ttl = '60s', expires = 2099-12-31 }}\nowner = 'privacy-office'\n"
         )
     };
     let server = "https://login.travel.example";
-    let flows = compiled(&transfer(server, "CH", "contract")).flows;
+    let flows = compiled(&border(server, "CH", "contract")).flows;
     let flow = flows.iter().find(|flow| flow.receiver.name.starts_with(server)).unwrap();
     assert_eq!(flow.receiver.jurisdiction.as_ref().unwrap().to_string(), "CH");
-    compiled(&transfer(server, "EU", "same-jurisdiction"));
+    compiled(&border(server, "EU", "same-jurisdiction"));
     assert_eq!(
-        complaints(&transfer(server, "CH", "same-jurisdiction")),
+        complaints(&border(server, "CH", "same-jurisdiction")),
         ["the region and the destination are in different jurisdictions"]
     );
     assert_eq!(
-        complaints(&transfer("us-east", "EU", "contract")),
+        complaints(&border("us-east", "EU", "contract")),
         ["`jurisdiction` is only for servers outside the federation"]
     );
 }
@@ -1238,7 +1238,7 @@ fn a_guarantee_names_claims_and_the_jurisdiction_of_the_region() {
             "did you mean `age-over`?",
         ),
     ] {
-        let text = format!("{REGION_FILE}{UPSTREAM}[[never]]\n{keys}\n");
+        let text = format!("{REGION_FILE}{PROVIDER}[[never]]\n{keys}\n");
         let found = compiled_with(&text, FEDERATION).unwrap_err();
         assert_eq!(found.iter().map(|error| &error.path).collect::<Vec<_>>(), [path], "{keys}");
         assert!(rendered(&found).contains(expected), "{}", rendered(&found));
@@ -1306,7 +1306,7 @@ fn a_call_that_no_chain_can_make_is_reported() {
         (chain("to = \"urn:x:a\"", ""), "a service does not call itself"),
         (chain("to = \"eu-central\"", ""), "it is this region"),
         (chain("to = \"https://us-east.id.example\"", ""), "it is the issuer of a region"),
-        (chain("to = \"us-east\"", ""), "no transfer goes to `us-east`"),
+        (chain("to = \"us-east\"", ""), "no border goes to `us-east`"),
         (chain(&b, &format!("[[resource.calls]]\n{b}")), "two calls have the same target"),
         (chain(&b.replace("a:read", "a:raed"), ""), "`a:raed` is not a scope of this resource"),
         (chain(&b.replace("b:read", "b:write"), ""), "`b:write` is not a scope of the called"),
@@ -1372,10 +1372,10 @@ fn every_key_can_be_explained_and_a_misspelt_one_is_suggested() {
     for doc in keys() {
         assert!(explain(&doc.path).is_ok_and(|found| found.contains(&doc)), "{}", doc.path);
     }
-    let post = &explain("upstream.introspection.post").unwrap()[0];
+    let post = &explain("provider.introspection.post").unwrap()[0];
     assert_eq!(
         (post.path.as_str(), post.absent.as_deref()),
-        ("upstream[].introspection.post", Some("false"))
+        ("provider[].introspection.post", Some("false"))
     );
     assert!(explain("client").unwrap().len() > 10);
     assert_eq!(explain("listen.pubilc"), Err(Some("listen.public".to_owned())));
@@ -1426,10 +1426,11 @@ proptest! {
 }
 
 #[test]
-fn an_import_into_a_region_without_a_peer_port_is_reported() {
-    let import = "[[import]]\nfrom = \"us-east\"\npurposes = [\"support\"]\nclaims = []";
+fn an_inbound_border_into_a_region_without_a_peer_port_is_reported() {
+    let inbound_border =
+        "[[inbound_border]]\nfrom = \"us-east\"\npurposes = [\"support\"]\nclaims = []";
     assert_eq!(
-        complaints(import),
+        complaints(inbound_border),
         [
             "this rule has no effect: without `listen.peer`, the region has no connection with others"
         ]
@@ -1438,7 +1439,7 @@ fn an_import_into_a_region_without_a_peer_port_is_reported() {
 
 #[test]
 fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
-    let text = format!("{REGION_FILE}{UPSTREAM}logout_audience = [\"exequatur-eu\"]\n");
+    let text = format!("{REGION_FILE}{PROVIDER}logout_audience = [\"exequatur-eu\"]\n");
     // The node's files are next to the database.
     for (database, location) in
         [("region.db", ""), ("/var/lib/exequatur/r.db", "/var/lib/exequatur/")]
@@ -1453,10 +1454,14 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
             policy.region_numbers.iter().map(|(id, n)| (id.as_str(), n.number())).collect();
         assert_eq!(numbers, [("eu-central", 1)]);
         let beside = |file: &str| format!("{location}{file}");
-        let ClusterSettings { name, directory, anchor, address, tls, .. } = settings.cluster;
+        let ClusterSettings { name, directory, rollback_guard, address, tls, .. } =
+            settings.cluster;
         assert_eq!(name, None);
         assert_eq!(cluster_settings(&file).unwrap().directory, beside("cluster"));
-        assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
+        assert_eq!(
+            (directory, rollback_guard),
+            (beside("cluster"), beside("cluster.rollback_guard"))
+        );
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
         assert_eq!(settings.listen.admin, None);
     }
@@ -1465,7 +1470,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_document() {
 #[test]
 fn the_name_of_a_machine_is_checked() {
     let compiled = |name: &str| {
-        compiled_with(&format!("{REGION_FILE}[cluster]\nname = \"{name}\"\n{UPSTREAM}"), FEDERATION)
+        compiled_with(&format!("{REGION_FILE}[cluster]\nname = \"{name}\"\n{PROVIDER}"), FEDERATION)
     };
     let named = compiled("eu-2").unwrap_or_else(|found| panic!("{}", rendered(&found)));
     assert_eq!(named.settings.cluster.name.unwrap().as_str(), "eu-2");
@@ -1478,7 +1483,7 @@ fn a_region_without_others_grows_with_a_peer_port_alone() {
     let region = |url: &str, cluster: &str| {
         let region = REGION_FILE.replace("[listen]", "[listen]\npeer = \"0.0.0.0:8445\"");
         let region = region.replace("sqlite:region.db", url);
-        format!("{region}[cluster]\n{cluster}{UPSTREAM}logout_audience = [\"exequatur-eu\"]\n")
+        format!("{region}[cluster]\n{cluster}{PROVIDER}logout_audience = [\"exequatur-eu\"]\n")
     };
     let address = "address = \"eu1.example:8445\"\n";
     let found = compiled_with(&region("postgres://localhost/eu", address), FEDERATION);
@@ -1574,14 +1579,14 @@ fn overlap_that_slows_rotation_is_a_warning() {
 fn provider_needs_keys_or_introspection() {
     let asked = |name: &str, rest: &str| {
         format!(
-            "[[upstream]]\naudience = [\"a\"]\nname = \"{name}\"\nissuer = \"https://{name}.example\"\n{rest}introspection = {{ \
+            "[[provider]]\naudience = [\"a\"]\nname = \"{name}\"\nissuer = \"https://{name}.example\"\n{rest}introspection = {{ \
              endpoint = \"https://{name}.example/introspect\", client_id = \"eu\", secret_file = \"s\" }}\n"
         )
     };
     let both = format!("{REGION_FILE}{}{}", asked("global", ""), asked("us-staff", ""));
     let found = compiled_with(&both, FEDERATION).unwrap_err();
     let only_one =
-        "only one upstream can have `introspection`: an opaque token does not name its issuer";
+        "only one provider can have `introspection`: an opaque token does not name its issuer";
     assert!(found.iter().any(|finding| finding.message == only_one), "{}", rendered(&found));
     let found = complaints(&asked("us-staff", "algorithms = [\"ES256\"]\n"));
     let signed = "`algorithms` cannot be used with `introspection`";
@@ -1592,9 +1597,9 @@ fn provider_needs_keys_or_introspection() {
         [(plain.clone(), false), (plain.replace("secret_file = \"s\"", settings), true)]
     {
         let CompiledConfig { policy, settings, .. } = compiled(&file);
-        let upstream = policy.introspected_upstream().unwrap();
-        assert_eq!((upstream.name.as_str(), upstream.audience_optional), ("us-staff", is_set));
-        let introspection = settings.upstreams[&upstream.issuer].introspection.as_ref().unwrap();
+        let provider = policy.introspected_provider().unwrap();
+        assert_eq!((provider.name.as_str(), provider.audience_optional), ("us-staff", is_set));
+        let introspection = settings.providers[&provider.issuer].introspection.as_ref().unwrap();
         assert_eq!(introspection.post, is_set);
     }
 }
@@ -1605,7 +1610,7 @@ fn a_password_in_the_query_of_a_database_is_refused_and_not_shown() {
         ["password=hunter2", "sslmode=verify-full&sslpassword=hunter2", "%70assword=hunter2"]
     {
         let url = format!("postgres://u@127.0.0.1/d?{query}");
-        let region = REGION_FILE.replace("sqlite:region.db", &url) + UPSTREAM;
+        let region = REGION_FILE.replace("sqlite:region.db", &url) + PROVIDER;
         let found = rendered(&compiled_with(&region, FEDERATION).unwrap_err());
         assert!(found.contains("contains a password") && !found.contains("hunter2"), "{found}");
     }
@@ -1622,26 +1627,26 @@ fn an_empty_list_of_countries_is_an_error() {
     );
 }
 
-/// Returns the place of the keys of each `iss` of an upstream with these lines.
+/// Returns the place of the keys of each `iss` of a provider with these lines.
 fn key_locations(lines: &str) -> Result<Vec<(String, KeyLocation)>, String> {
-    let text = format!("{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{lines}");
-    let upstreams =
-        compiled_with(&text, FEDERATION).map_err(|found| rendered(&found))?.settings.upstreams;
-    Ok(upstreams.into_iter().map(|(iss, fetch)| (iss, fetch.keys)).collect())
+    let text = format!("{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = \"global\"\n{lines}");
+    let providers =
+        compiled_with(&text, FEDERATION).map_err(|found| rendered(&found))?.settings.providers;
+    Ok(providers.into_iter().map(|(iss, fetch)| (iss, fetch.keys)).collect())
 }
 
 #[test]
 fn a_transmitter_whose_events_would_match_nobody_is_an_error() {
-    for (upstream, events, error) in [
+    for (provider, events, error) in [
         ("", r#"subject_formats = ["email"]"#, "an e-mail address would match no user"),
         (r#"preset = "adfs""#, "", "list the formats that have it in `subject_formats`"),
         (r#"preset = "google""#, "session_ids = true", "name no session"),
         ("", r#"issuer = "https://b/{tenant}""#, "must be used together"),
         ("", "forward = true", "`forward` needs `forward_logouts`"),
     ] {
-        let table = "[upstream.security_events]\naudience = [\"a\"]";
+        let table = "[provider.security_events]\naudience = [\"a\"]";
         let found =
-            key_locations(&format!("issuer = \"https://a\"\n{upstream}\n{table}\n{events}"));
+            key_locations(&format!("issuer = \"https://a\"\n{provider}\n{table}\n{events}"));
         assert!(found.as_ref().is_err_and(|message| message.contains(error)), "{error}: {found:?}");
     }
 }
@@ -1667,7 +1672,7 @@ fn only_what_is_fetched_needs_https() {
 #[test]
 fn issuers_and_keys_that_cannot_be_used_are_errors() {
     let issuer = "issuer = \"https://a\"\n";
-    let other = "[[upstream]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://b\"";
+    let other = "[[provider]]\naudience = [\"a\"]\nname = \"us-staff\"\nissuer = \"https://b\"";
     for (lines, error) in [
         ("issuer = \"http://adfs.example\"".to_owned(), "name the keys with `jwks_uri` or"),
         ("issuer = \"https://a/{tenantid}\"".to_owned(), "The only placeholder is `{tenant}`"),
@@ -1676,7 +1681,7 @@ fn issuers_and_keys_that_cannot_be_used_are_errors() {
         (format!("{issuer}jwks_file = \"k\"\njwks_uri = \"https://k\""), "cannot be used with"),
         (format!("{issuer}jwks_file = \"k\"\nbearer_token_file = \"t\""), "cannot be used with"),
         (format!("{issuer}issuer_aliases = [\"https://a\"]"), "lists the issuer `https://a` twice"),
-        (format!("{issuer}issuer_aliases = [\"https://b\"]\n{other}"), "two upstreams have"),
+        (format!("{issuer}issuer_aliases = [\"https://b\"]\n{other}"), "two providers have"),
         (format!("{issuer}issuer_aliases = [\"https://us-east.id.example\"]"), "of a region"),
         (
             "issuer = \"https://a/{tenant}\"\ntenants = [\"t\"]\nissuer_aliases = [\"b\"]"
@@ -1703,22 +1708,22 @@ fn a_proxy_that_cannot_be_used_is_an_error() {
         (format!("{url}no_proxy = [\"a.example:443\"]"), "is not a domain"),
         (format!("{url}no_proxy = [\"10.0.0.0/33\"]"), "is not a domain"),
     ] {
-        let text = format!("{REGION_FILE}{UPSTREAM}[proxy]\n{lines}");
+        let text = format!("{REGION_FILE}{PROVIDER}[proxy]\n{lines}");
         let found = rendered(&compiled_with(&text, FEDERATION).unwrap_err());
         assert!(found.contains(error) && !found.contains("hunter2"), "{lines}: {found}");
     }
 }
 
 /// Returns the findings about clients of a platform with these lines, each with this `auth`.
-fn findings_about_jobs(upstream: &str, auths: &[&str]) -> String {
+fn findings_about_jobs(provider: &str, auths: &[&str]) -> String {
     let client = |(number, auth)| {
         format!(
-            "[[client]]\nid = \"job-{number}\"\ngrants = []\nauth = {{ upstream = \"global\", {auth} }}\n"
+            "[[client]]\nid = \"job-{number}\"\ngrants = []\nauth = {{ provider = \"global\", {auth} }}\n"
         )
     };
     let clients: String = auths.iter().enumerate().map(client).collect();
     let text = format!(
-        "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = \"global\"\n{upstream}\n{clients}"
+        "{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = \"global\"\n{provider}\n{clients}"
     );
     compiled_with(&text, FEDERATION)
         .map_or_else(|found| rendered(&found), |compiled| rendered(&compiled.warnings))
@@ -1742,10 +1747,10 @@ fn a_client_is_not_open_to_every_job() {
         (prefix("repo:octo-org/*:"), "is no pattern"),
         (prefix("repo:a/") + ", subject = \"repo:a/b\"", "cannot be used with `subject`"),
         ("subject = \"repo:a/b:ref:refs/tags/v*\"".to_owned(), "= \"repo:a/b:ref:refs/tags/\""),
-        ("required_claims = []".to_owned(), "`upstream` needs `subject`"),
-        (condition("at = \"/sub\", starts_with = \"repo:\""), "`upstream` needs `subject`"),
-        (condition("at = \"/iss\", equals = \"https://ci.example\""), "`upstream` needs `subject`"),
-        (condition("at = \"/protected\", equals = true"), "`upstream` needs `subject`"),
+        ("required_claims = []".to_owned(), "`provider` needs `subject`"),
+        (condition("at = \"/sub\", starts_with = \"repo:\""), "`provider` needs `subject`"),
+        (condition("at = \"/iss\", equals = \"https://ci.example\""), "`provider` needs `subject`"),
+        (condition("at = \"/protected\", equals = true"), "`provider` needs `subject`"),
         (condition("at = \"/branch\", equals = \"main\""), "no requirement names an id"),
     ] {
         let found = findings_about_jobs(own, &[&auth]);
@@ -1772,7 +1777,7 @@ fn a_platform_for_everybody_needs_the_id_of_the_owner() {
     let shared = "issuer = \"https://agent.buildkite.com\"";
     let owner = "required_claims = [{ at = \"/organization_id\", equals = \"1\" }]";
     let alias = "issuer = \"https://ci.example\"\nissuer_aliases = [\"https://gitlab.com\"]";
-    for (upstream, auth, is_open) in [
+    for (provider, auth, is_open) in [
         (format!("{shared}\npreset = \"workload\""), "subject = \"a\"", true),
         (format!("{shared}\npreset = \"workload\"\n{owner}"), prefix, false),
         (shared.to_owned(), prefix, true),
@@ -1780,8 +1785,8 @@ fn a_platform_for_everybody_needs_the_id_of_the_owner() {
         (shared.to_owned(), "subject = \"a\"", false),
         (alias.to_owned(), "subject = \"a\"", true),
     ] {
-        let found = findings_about_jobs(&upstream, &[auth]);
-        assert_eq!(found.contains(missing), is_open, "{upstream} {auth}: {found}");
+        let found = findings_about_jobs(&provider, &[auth]);
+        assert_eq!(found.contains(missing), is_open, "{provider} {auth}: {found}");
     }
 }
 
@@ -1796,11 +1801,11 @@ fn only_a_condition_that_names_pull_requests_accepts_them() {
         ("one_of = ['push', 'pull_request']", true),
     ] {
         let text = format!(
-            "{REGION_FILE}[[upstream]]\naudience = [\"a\"]\nname = 'global'\npreset = 'github-actions'\nissuer = 'https://a'\n\
+            "{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = 'global'\npreset = 'github-actions'\nissuer = 'https://a'\n\
              required_claims = [{{ at = '/repository_id', equals = 1 }}, {{ at = '/event_name', {condition} }}]"
         );
         let policy = compiled_with(&text, FEDERATION).unwrap().policy;
-        let unmet = policy.upstreams["https://a"].first_unmet_claim(claims.as_object().unwrap());
+        let unmet = policy.providers["https://a"].first_unmet_claim(claims.as_object().unwrap());
         assert_eq!(unmet.is_none(), is_accepted, "{condition}");
     }
 }
@@ -1808,7 +1813,7 @@ fn only_a_condition_that_names_pull_requests_accepts_them() {
 #[test]
 fn an_alias_on_another_server_gets_no_bearer_token() {
     let lines = "issuer_aliases = ['https://login.example.com/b', 'https://c', 'd']\nbearer_token_file = 't'";
-    let upstreams = compiled(lines).settings.upstreams.into_iter();
-    let without = upstreams.filter(|(_, fetch)| fetch.bearer_token_file.is_none());
+    let providers = compiled(lines).settings.providers.into_iter();
+    let without = providers.filter(|(_, fetch)| fetch.bearer_token_file.is_none());
     assert_eq!(without.map(|(iss, _)| iss).collect::<Vec<_>>(), ["https://c"]);
 }

@@ -88,7 +88,7 @@ pub(super) fn compile(
     }
     let mut clients = tables.clients.iter().map(|(_, client)| client);
     if conditions.fleeting().next().is_some()
-        && let Some(gateway) = clients.find(|client| may_swap(client, tables))
+        && let Some(gateway) = clients.find(|client| exchanges_at_gateway(client, tables))
     {
         for (policy, fact) in conditions.fleeting() {
             let id = policy.name.split('/').next().unwrap_or_default();
@@ -98,7 +98,7 @@ pub(super) fn compile(
             };
             let (read, renewal, hint) = describe(fact);
             let message = format!(
-                "`{}` reads {read}, so a gateway that swaps tokens, such as `{}`, causes an exchange, a \
+                "`{}` reads {read}, so a gateway that exchanges tokens, such as `{}`, causes an exchange, a \
                  signature and an audit record for each active user {renewal}, whatever service the \
                  policy is about",
                 policy.name, gateway.id
@@ -109,12 +109,12 @@ pub(super) fn compile(
     conditions
 }
 
-/// Returns whether a client is a gateway that swaps tokens. One without routes asks for that in its own file,
+/// Returns whether a client is a gateway that exchanges tokens. One without routes asks for that in its own file,
 /// so only its permissions show it.
-fn may_swap(client: &Client, tables: &Tables<'_>) -> bool {
+fn exchanges_at_gateway(client: &Client, tables: &Tables<'_>) -> bool {
     if !client.routes.is_empty() {
         let mut required = client.routes.iter().map(|route| &route.requirements);
-        return required.any(|required| required.swap || required.border.is_some());
+        return required.any(|required| required.exchange || required.border.is_some());
     }
     client.grants.contains(&Grant::TokenExchange)
         && tables.resources.iter().any(|(_, resource)| {
@@ -149,26 +149,26 @@ fn vocabulary(tables: &Tables<'_>) -> Vocabulary {
             names.add_attribute(&rule.to, of);
         }
     }
-    for (_, import) in &tables.imports {
-        for claim in &import.claims {
+    for (_, inbound_border) in &tables.inbound_borders {
+        for claim in &inbound_border.claims {
             // The home region's rule determines the type. It is the same as here for a claim that
             // both regions release.
             names.attributes.entry(claim.clone()).or_insert(AttributeType::TEXTS);
         }
-        names.purposes.extend(import.purposes.iter().cloned());
-        names.scopes.extend(import.scopes.iter().cloned());
+        names.purposes.extend(inbound_border.purposes.iter().cloned());
+        names.scopes.extend(inbound_border.scopes.iter().cloned());
     }
-    for (_, transfer) in &tables.transfers {
-        names.destinations.insert(transfer.to.as_str().to_owned());
-        names.purposes.extend(transfer.purposes.iter().cloned());
-        names.scopes.extend(transfer.scopes.iter().cloned());
+    for (_, border) in &tables.borders {
+        names.destinations.insert(border.to.as_str().to_owned());
+        names.purposes.extend(border.purposes.iter().cloned());
+        names.scopes.extend(border.scopes.iter().cloned());
     }
     for (_, resource) in &tables.resources {
         names.resources.insert(resource.id.clone());
         names.scopes.extend(resource.scopes.iter().cloned());
     }
     names.clients.extend(tables.clients.iter().map(|(_, client)| client.id.to_string()));
-    let upstreams = tables.upstreams.iter().flat_map(|(_, compiled)| &compiled.upstreams);
-    names.classes.extend(upstreams.flat_map(|upstream| upstream.acr_order.iter().cloned()));
+    let providers = tables.providers.iter().flat_map(|(_, compiled)| &compiled.providers);
+    names.classes.extend(providers.flat_map(|provider| provider.acr_order.iter().cloned()));
     names
 }

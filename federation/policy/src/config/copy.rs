@@ -1,5 +1,5 @@
 //! The copy of a region's files for its stand-ins: providers, claim rules, conditions, resources,
-//! clients and the algorithm of tokens. It has no comments, transfers, paths or machine settings.
+//! clients and the algorithm of tokens. It has no comments, borders, paths or machine settings.
 //!
 //! The home region writes it, so the stand-in selects the same keys from it again, and takes the
 //! rest from the federation document.
@@ -24,7 +24,7 @@ const WITHHELD: &str = "withheld";
 /// The machine settings with which a stand-in compiles a copy. It uses none of them.
 const MACHINE: &str = r#"
     listen = { peer = "127.0.0.1:2", mtls = "127.0.0.1:1", tls = { certificate = "none", private_key = "none" } }
-    keys = { provider = "software", software = { file = "none", passphrase_file = "none" } }
+    keys = { store = "software", software = { file = "none", passphrase_file = "none" } }
     store = { url = "sqlite:none" }
 "#;
 

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use exequatur_core::region::{Jurisdiction, RegionId};
 
 use super::{
+    border,
     compiled::CompiledConfig,
     diagnostic::{Location, Report},
     federation::StandInEntry,
     key::At,
     never,
     region_file::RegionFile,
-    transfer,
 };
 use crate::{
     flows::{DeclaredExit, Exit, derive, field_sources},
@@ -58,9 +58,9 @@ fn declared(root: &At<RegionFile>, report: &Report<'_>) -> Vec<(DeclaredExit, Lo
     let region = |name: &str| RegionId::new(name).ok();
     let jurisdiction = |name: Option<&str>| Jurisdiction::new(name?).ok();
     let mut exits = Vec::new();
-    for table in root.transfer.items() {
-        let Some(id) = transfer::id(table) else { continue };
-        let (mut exit, at) = entry(Exit::Transfer(id), &table.location);
+    for table in root.border.items() {
+        let Some(id) = border::id(table) else { continue };
+        let (mut exit, at) = entry(Exit::Border(id), &table.location);
         exit.jurisdiction = jurisdiction(table.jurisdiction.as_str());
         exits.push((exit, at));
     }
@@ -70,10 +70,10 @@ fn declared(root: &At<RegionFile>, report: &Report<'_>) -> Vec<(DeclaredExit, Lo
             exits.push(entry(Exit::Introspection { resource, region }, &reader.location));
         }
     }
-    for table in root.upstream.items() {
+    for table in root.provider.items() {
         for (name, url) in table.forward_logouts.entries() {
-            let Some((upstream, region)) = table.name.string().zip(region(name)) else { continue };
-            let (mut exit, at) = entry(Exit::Logouts { upstream, region }, &url.location);
+            let Some((provider, region)) = table.name.string().zip(region(name)) else { continue };
+            let (mut exit, at) = entry(Exit::Logouts { provider, region }, &url.location);
             exit.address = Some(url.value.clone());
             exits.push((exit, at));
         }

@@ -18,7 +18,7 @@ pub(super) struct Files<'r> {
     pub(super) seen: RefCell<Vec<[u8; 32]>>,
     /// The fingerprints of the same files.
     pub(super) values: RefCell<ConfigValues>,
-    /// True for the copy of another region's files, which lacks the names that its transfers define.
+    /// True for the copy of another region's files, which lacks the names that its borders define.
     pub(super) is_copy: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `home_region` of an `[[upstream]]`: which of the provider's users and services belong to this
+//! `home_region` of a `[[provider]]`: which of the provider's users and services belong to this
 //! region.
 
 use std::{collections::BTreeMap, iter::once};

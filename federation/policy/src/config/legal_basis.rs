@@ -1,4 +1,4 @@
-//! `legal_basis` of a transfer, an archive or a stand-in.
+//! `legal_basis` of a border, an archive or a stand-in.
 
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -219,7 +219,7 @@ mod tests {
 public = "192.0.2.1:8443" # this machine
 
 [keys]
-provider     = "software"
+store        = "software"
 software     = { file = "a", passphrase_file = "b" }
 certificates = true
 
@@ -235,7 +235,7 @@ burst = 1
 
     #[test]
     fn machine_settings_are_the_documented_keys() {
-        let expected = "listen keys.provider keys.software keys.pkcs11 keys.transit keys.aws_kms \
+        let expected = "listen keys.store keys.software keys.pkcs11 keys.transit keys.aws_kms \
                         keys.access_token.signing store cluster folders admin limits.connections \
                         limits.requests_in_flight limits.cache_mib";
         assert_eq!(machine_keys().join(" "), expected);
@@ -271,7 +271,7 @@ burst = 1
             limits = { connections = 5, access_token_ttl = "1m" }
             cluster.directory = "here"
             [keys]
-            provider = "pkcs11"
+            store = "pkcs11"
             [keys.pkcs11]
             slot = "one"
             [listen.tls]
@@ -279,7 +279,7 @@ burst = 1
         "#;
         let expected = r#"
             listen.tls.certificate = "c"
-            keys = { provider = "pkcs11", pkcs11.slot = "one", certificates = true }
+            keys = { store = "pkcs11", pkcs11.slot = "one", certificates = true }
             cluster.directory = "here"
             limits.connections = 5
             client = [{ id = "gateway", rate.burst = 1 }]

@@ -21,6 +21,7 @@ mod archive;
 mod auth_table;
 mod aws;
 mod aws_kms;
+mod border;
 mod call_graph;
 mod calls;
 mod canonical;
@@ -59,8 +60,14 @@ mod ownership;
 mod periods;
 mod preset;
 mod profile;
+mod provider;
 mod provider_files;
 mod provider_ids;
+mod provider_keys;
+mod provider_subjects;
+mod provider_table;
+#[cfg(test)]
+mod provider_test;
 mod proxy;
 mod quasi;
 mod references;
@@ -83,15 +90,8 @@ mod team_table;
 #[cfg(test)]
 mod teams_test;
 mod tiebreaker;
-mod transfer;
 mod transit;
 mod transmitter;
-mod upstream;
-mod upstream_ids;
-mod upstream_keys;
-mod upstream_table;
-#[cfg(test)]
-mod upstream_test;
 mod uri;
 mod user_api;
 mod values;
@@ -118,7 +118,7 @@ pub use named_file::NamedFile;
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
 pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
 pub use provider_files::{InvitedRules, invited_rules, provider_files};
-pub(crate) use provider_ids::DEFAULT_SECTOR;
+pub(crate) use provider_subjects::DEFAULT_SECTOR;
 pub use region_file::region_schema;
 pub use scalar::FileContent;
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
@@ -126,9 +126,9 @@ pub use served_copy::ServedCopy;
 pub use settings::{
     Admin, ArchiveContent, ArchiveTarget, Audit, AuditArchive, AuditStream, AwsKms, Bucket,
     BucketFlaw, ClusterSettings, Encryption, EndpointLimits, FolderSettings, KeyLocation,
-    KeyProvider, Keys, Listen, NodeSettings, OnLoss, OperationsHosts, ProxySettings, StatusLists,
-    StoreEngine, StoreSettings, StreamFormat, StreamTarget, TlsFiles, Transit, TransitAuth,
-    Transport, UpstreamFetch, UpstreamIntrospection,
+    KeyStoreSettings, Keys, Listen, NodeSettings, OnLoss, OperationsHosts, ProviderFetch,
+    ProviderIntrospection, ProxySettings, StatusLists, StoreEngine, StoreSettings, StreamFormat,
+    StreamTarget, TlsFiles, Transit, TransitAuth, Transport,
 };
 pub use shared_rules::{shared_rules, with_users};
 pub use stand_in::StandInRule;

@@ -21,8 +21,8 @@ use super::{
     scalar::{GeneratedSecretFile, MachineFile, Name, OneOf, Period, SecretFile},
     schema::{Mark, Scope},
     settings::{
-        Audit, AuditArchive, AuditStream, EndpointLimits, KeyProvider, Keys, OnLoss, StatusLists,
-        StoreEngine, StoreSettings, StreamFormat, StreamTarget,
+        Audit, AuditArchive, AuditStream, EndpointLimits, KeyStoreSettings, Keys, OnLoss,
+        StatusLists, StoreEngine, StoreSettings, StreamFormat, StreamTarget,
     },
     transit::{TransitTable, transit},
 };
@@ -43,19 +43,19 @@ const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct KeysTable {
     /// Where signing keys are stored. `software` is for development. The node never falls back from
-    /// one provider to another.
+    /// one key store to another.
     #[schemars(transform = Mark::Machine)]
-    pub(super) provider: Required<ProviderKind>,
-    /// Needed with `provider = "software"`.
+    pub(super) store: Required<KeyStoreKind>,
+    /// Needed with `store = "software"`.
     #[schemars(transform = Mark::Machine)]
     pub(super) software: Key<SoftwareTable>,
-    /// Needed with `provider = "pkcs11"`.
+    /// Needed with `store = "pkcs11"`.
     #[schemars(transform = Mark::Machine)]
     pub(super) pkcs11: Key<Pkcs11Table>,
-    /// Needed with `provider = "transit"`: keys in Vault or OpenBao.
+    /// Needed with `store = "transit"`: keys in Vault or OpenBao.
     #[schemars(transform = Mark::Machine)]
     pub(super) transit: Key<TransitTable>,
-    /// Needed with `provider = "aws-kms"`: keys in AWS Key Management Service.
+    /// Needed with `store = "aws-kms"`: keys in AWS Key Management Service.
     #[schemars(transform = Mark::Machine)]
     pub(super) aws_kms: Key<AwsKmsTable>,
     /// The key that signs access tokens.
@@ -69,7 +69,7 @@ pub(super) struct KeysTable {
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum ProviderKind {
+pub(super) enum KeyStoreKind {
     Pkcs11,
     Software,
     Transit,
@@ -227,7 +227,7 @@ pub(super) struct LimitsTable {
     #[schemars(range(min = 1, max = 100_000), extend("default" = 1024))]
     #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
     pub(super) requests_in_flight: Key<u32>,
-    /// Memory for the cache of swapped and checked tokens, in MiB. The default holds 100,000 users.
+    /// Memory for the cache of exchanged and checked tokens, in MiB. The default holds 100,000 users.
     #[schemars(range(min = 1, max = 65_536), extend("default" = 256))]
     #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
     pub(super) cache_mib: Key<u32>,
@@ -267,7 +267,7 @@ pub(super) struct CheckRateTable {
 /// Reads `[keys]`.
 pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option<Keys> {
     let table = key.at()?;
-    let provider = key_provider(table, report);
+    let store = key_store(table, report);
     let access_token = table.access_token.at()?;
     let algorithm = access_token.algorithm.get()?.0;
     let rotate_every = access_token.rotate_every.duration()?;
@@ -296,7 +296,7 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
         report.warning(&overlap.location, message, Some(hint));
     }
     Some(Keys {
-        provider: provider?,
+        store: store?,
         algorithm,
         of_resources: BTreeSet::new(),
         delegated: access_token.signing.get() == Some(&Signer::Delegated),
@@ -509,29 +509,29 @@ pub(super) fn check_rate(key: &Key<CheckRateTable>) -> Option<Rate> {
     Some(Rate { per_second: table.per_second.cloned()?, burst: table.burst.cloned()? })
 }
 
-fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvider> {
-    let provider = table.provider.at()?;
+fn key_store(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyStoreSettings> {
+    let kind = table.store.at()?;
     let tables: [&KeyState; 4] = [&table.pkcs11, &table.software, &table.transit, &table.aws_kms];
-    let own: &KeyState = match provider.value {
-        ProviderKind::Pkcs11 => &table.pkcs11,
-        ProviderKind::Software => &table.software,
-        ProviderKind::Transit => &table.transit,
-        ProviderKind::AwsKms => &table.aws_kms,
+    let own: &KeyState = match kind.value {
+        KeyStoreKind::Pkcs11 => &table.pkcs11,
+        KeyStoreKind::Software => &table.software,
+        KeyStoreKind::Transit => &table.transit,
+        KeyStoreKind::AwsKms => &table.aws_kms,
     };
     for other in tables.into_iter().filter(|other| other.is_set && other.name != own.name) {
-        let message = format!("`{}` is set, but the provider is `{}`", other.name, own.name);
+        let message = format!("`{}` is set, but `store` is `{}`", other.name, own.name);
         let hint = "remove the table that is not used: the node never falls back to it".to_owned();
         report.error(&other.location, message, Some(hint));
     }
     if !own.is_set {
         let message =
-            format!("the table `{}` is missing, which configures the key provider", own.name);
-        report.error(&provider.location, message, None);
+            format!("the table `{}` is missing, which configures the key store", own.name);
+        report.error(&kind.location, message, None);
     }
-    match provider.value {
-        ProviderKind::Pkcs11 => {
+    match kind.value {
+        KeyStoreKind::Pkcs11 => {
             let own = table.pkcs11.at()?;
-            Some(KeyProvider::Pkcs11 {
+            Some(KeyStoreSettings::Pkcs11 {
                 module: own.module.string()?,
                 slot: slot(own, report)?,
                 pin_file: own.pin_file.string()?,
@@ -539,14 +539,16 @@ fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvide
                 session_copies: own.session_copies.is_true(),
             })
         }
-        ProviderKind::Software => {
+        KeyStoreKind::Software => {
             let SoftwareTable { file, passphrase_file } = table.software.get()?;
             let file = file.string()?;
             let passphrase_file = passphrase_file.string()?;
-            Some(KeyProvider::Software { file, passphrase_file })
+            Some(KeyStoreSettings::Software { file, passphrase_file })
         }
-        ProviderKind::Transit => transit(table.transit.at()?, report).map(KeyProvider::Transit),
-        ProviderKind::AwsKms => aws_kms(table.aws_kms.at()?, report).map(KeyProvider::AwsKms),
+        KeyStoreKind::Transit => {
+            transit(table.transit.at()?, report).map(KeyStoreSettings::Transit)
+        }
+        KeyStoreKind::AwsKms => aws_kms(table.aws_kms.at()?, report).map(KeyStoreSettings::AwsKms),
     }
 }
 

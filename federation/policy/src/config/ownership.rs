@@ -1,7 +1,7 @@
 //! Keeps each team's file away from the services and users of the other files.
 //!
 //! A client or a resource belongs to the file that has its table. The region file is one of these files, and
-//! is trusted beyond that: it can give a team's client a transfer, or let it introspect. Every error here
+//! is trusted beyond that: it can give a team's client a border, or let it introspect. Every error here
 //! concerns a team's file, so a region that has only its own gets none.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use super::{
     client::ClientTable,
     diagnostic::{Location, Report},
     key::At,
-    provider_ids::DEFAULT_SECTOR,
+    provider_subjects::DEFAULT_SECTOR,
     region_file::RegionFile,
     resource::ResourceTable,
     tables::Tables,
@@ -208,7 +208,7 @@ fn check_gateway_keys(client: &ClientTable, report: &mut Report<'_>) {
 /// any notation of an id, and an exact match goes first.
 fn check_names(tables: &Tables<'_>, report: &mut Report<'_>) {
     let borders: BTreeSet<&str> =
-        tables.transfers.iter().filter_map(|(_, rule)| Some(rule.to.region()?.as_str())).collect();
+        tables.borders.iter().filter_map(|(_, rule)| Some(rule.to.region()?.as_str())).collect();
     let mut taken = Reservations::default();
     let mut exact = BTreeSet::new();
     for (table, _) in &tables.resources {
@@ -216,7 +216,7 @@ fn check_names(tables: &Tables<'_>, report: &mut Report<'_>) {
             let At { value, location } = name;
             if borders.contains(value.as_str()) && report.is_of_team(location) {
                 let message = format!(
-                    "a `[[transfer]]` leads to the region `{value}`, and this resource would get the \
+                    "a `[[border]]` leads to the region `{value}`, and this resource would get the \
                      calls to it"
                 );
                 report.error(location, message, Some("choose another name".to_owned()));

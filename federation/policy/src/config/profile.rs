@@ -1,4 +1,4 @@
-//! `[[upstream]] profile`: locations of data in a provider's tokens, where they differ from the
+//! `[[provider]] profile`: locations of data in a provider's tokens, where they differ from the
 //! preset.
 
 use schemars::JsonSchema;

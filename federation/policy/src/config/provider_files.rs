@@ -36,15 +36,15 @@ pub fn provider_files(
     files: &BTreeMap<String, String>,
 ) -> Vec<ProviderFile> {
     let region = region.parse::<DocumentMut>().unwrap_or_default();
-    let upstreams = region.get("upstream").and_then(Item::as_array_of_tables);
+    let providers = region.get("provider").and_then(Item::as_array_of_tables);
     let mut room = RULES_BYTES_MAX.saturating_sub(rules.len());
     let mut named = Vec::new();
-    for (upstream, table) in (0..).zip(upstreams.into_iter().flat_map(|tables| tables.iter())) {
+    for (provider, table) in (0..).zip(providers.into_iter().flat_map(|tables| tables.iter())) {
         for key in KEYS {
             let Some(path) = table.get(key).and_then(Item::as_str) else { continue };
             let text = files.get(path).filter(|text| key == CA_FILE && text.len() <= room).cloned();
             room -= text.as_ref().map_or(0, String::len);
-            named.push(ProviderFile { upstream, key: key.to_owned(), certificates: text });
+            named.push(ProviderFile { provider, key: key.to_owned(), certificates: text });
         }
     }
     named
@@ -60,11 +60,11 @@ pub fn invited_rules(rules: &str, files: &[ProviderFile]) -> InvitedRules {
         return InvitedRules { text: shared, authorities };
     };
     let mut remarks = String::new();
-    for ProviderFile { upstream, key, certificates } in files {
-        let upstream = *upstream as usize;
-        let upstreams = tables.get_mut("upstream").and_then(Item::as_array_of_tables_mut);
-        let Some(table) = upstreams.and_then(|tables| tables.get_mut(upstream)) else { continue };
-        let number = upstream + 1;
+    for ProviderFile { provider, key, certificates } in files {
+        let provider = *provider as usize;
+        let providers = tables.get_mut("provider").and_then(Item::as_array_of_tables_mut);
+        let Some(table) = providers.and_then(|tables| tables.get_mut(provider)) else { continue };
+        let number = provider + 1;
         if key == CA_FILE {
             let name = format!("provider-{number}-ca.pem");
             let mut value = Value::from(name.as_str());
@@ -89,14 +89,14 @@ mod tests {
     use super::*;
 
     const REGION: &str = "\
-[[upstream]]
+[[provider]]
 name = 'public'
 
-[[upstream]]
+[[provider]]
 name = 'private'
 ca_file = '/etc/ca.pem'
 bearer_token_file = 'token'
-[upstream.acr]
+[provider.acr]
 order = ['low']
 ";
 
@@ -132,9 +132,9 @@ order = ['low']
     #[test]
     fn an_invite_cannot_name_other_keys_or_providers() {
         let files = [
-            ProviderFile { upstream: 0, key: "\n[[client]]".to_owned(), certificates: None },
+            ProviderFile { provider: 0, key: "\n[[client]]".to_owned(), certificates: None },
             ProviderFile {
-                upstream: 9,
+                provider: 9,
                 key: CA_FILE.to_owned(),
                 certificates: Some(String::new()),
             },

@@ -36,20 +36,20 @@ const FACTS: [(&str, &str); 22] = [
     ("zoneinfo", "time zone"),
 ];
 
-/// Warns about each resource and transfer that gets several kinds of information about the users of
+/// Warns about each resource and border that gets several kinds of information about the users of
 /// one provider.
 pub(super) fn check(tables: &Tables<'_>, report: &mut Report<'_>) {
     let resources = tables.resources.iter().map(|(t, r)| (&t.claims.location, &r.claims));
-    let transfers = tables.transfers.iter().map(|(t, r)| (&t.claims.location, &r.claims));
-    for (location, claims) in resources.chain(transfers) {
-        let mut by_upstream: BTreeMap<Option<&str>, BTreeMap<&str, &str>> = BTreeMap::new();
+    let borders = tables.borders.iter().map(|(t, r)| (&t.claims.location, &r.claims));
+    for (location, claims) in resources.chain(borders) {
+        let mut by_provider: BTreeMap<Option<&str>, BTreeMap<&str, &str>> = BTreeMap::new();
         for (_, rule) in tables.rules.iter().filter(|(_, r)| claims.contains(&r.to)) {
             if let Some(fact) = fact(rule) {
-                let facts = by_upstream.entry(rule.upstream.as_deref()).or_default();
+                let facts = by_provider.entry(rule.provider.as_deref()).or_default();
                 facts.insert(fact, &rule.to);
             }
         }
-        let Some(facts) = by_upstream.into_values().find(|f| f.len() >= TOGETHER) else { continue };
+        let Some(facts) = by_provider.into_values().find(|f| f.len() >= TOGETHER) else { continue };
         let listed: Vec<String> =
             facts.iter().map(|(fact, claim)| format!("{fact} (`{claim}`)")).collect();
         let message =

@@ -15,7 +15,7 @@ use super::{
     tables::{Tables, known},
 };
 use crate::{
-    client::{Client, ClientId, Grant, UpstreamIds},
+    client::{Client, ClientId, Grant, ProviderIds},
     conditions::Conditions,
     naming::meant,
     region_policy::FOREIGN_READERS_MAX,
@@ -37,13 +37,12 @@ pub(super) fn check(
     let clients =
         tables.clients.iter().map(|(t, c)| (&t.id.location, c.id.as_str(), c.id.number()));
     check_numbers(clients, "revoked", report);
-    let transfers =
-        tables.transfers.iter().map(|(t, r)| (&t.id.location, r.id.as_str(), r.number()));
-    check_numbers(transfers, "suspended", report);
+    let borders = tables.borders.iter().map(|(t, r)| (&t.id.location, r.id.as_str(), r.number()));
+    check_numbers(borders, "suspended", report);
     check_clients(tables, report);
-    check_transfers(tables, report);
+    check_borders(tables, report);
     check_ways(tables, report);
-    check_imports(tables, report);
+    check_inbound_borders(tables, report);
     call_graph::check(tables, here, federation, report);
 }
 
@@ -83,21 +82,21 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
         take(client.id.as_str(), "a client", &table.id.location, report);
     }
     let mut ids = BTreeSet::new();
-    for (table, transfer) in &tables.transfers {
+    for (table, border) in &tables.borders {
         for (resource_table, resource) in &tables.resources {
             let mut names = std::iter::once(&resource.id).chain(&resource.audience);
-            if let Some(name) = names.find(|name| transfer.to.is_server(name)) {
+            if let Some(name) = names.find(|name| border.to.is_server(name)) {
                 let message = format!(
-                    "`{name}` names a resource, but is also `to` of the transfer `{}`: a request for \
+                    "`{name}` names a resource, but is also `to` of the border `{}`: a request for \
                      it gets an identity assertion, and never an access token",
-                    transfer.id
+                    border.id
                 );
                 let hint = "give the resource another name, or remove one of the two".to_owned();
                 report.warning(&resource_table.id.location, message, Some(hint));
             }
         }
-        if !ids.insert(transfer.id.as_str()) {
-            let message = format!("two transfers have the id `{}`", transfer.id);
+        if !ids.insert(border.id.as_str()) {
+            let message = format!("two borders have the id `{}`", border.id);
             report.error(&table.id.location, message, None);
         }
     }
@@ -147,7 +146,7 @@ fn check_readers(
     }
 }
 
-/// Reports ids with the same number. Clients are revoked, and transfers suspended, by numbers that
+/// Reports ids with the same number. Clients are revoked, and borders suspended, by numbers that
 /// are derived from their ids, so both entries would be affected. With a thousand ids, this happens
 /// in one of 8,600 files.
 fn check_numbers<'t>(
@@ -177,8 +176,8 @@ fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     }
 }
 
-fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
-    for (table, _) in &tables.transfers {
+fn check_borders(tables: &Tables<'_>, report: &mut Report<'_>) {
+    for (table, _) in &tables.borders {
         known(
             &tables.references(table.claims.items()),
             &tables.targets(),
@@ -202,32 +201,32 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
     }
 }
 
-/// Refuses two transfers for the same client, destination and purpose: it would be unclear which
+/// Refuses two borders for the same client, destination and purpose: it would be unclear which
 /// one applies.
 fn check_ways(tables: &Tables<'_>, report: &mut Report<'_>) {
     let mut taken: BTreeMap<(&Destination, &ClientId, &str), &str> = BTreeMap::new();
-    for (table, rule) in &tables.transfers {
+    for (table, rule) in &tables.borders {
         for client in rule.clients.keys() {
             for purpose in &rule.purposes {
                 let way = (&rule.to, client, purpose.as_str());
                 let Some(other) = taken.insert(way, &rule.id) else { continue };
                 let message = format!(
-                    "the transfer `{other}` already covers `{client}`, `{}` and the purpose \
+                    "the border `{other}` already covers `{client}`, `{}` and the purpose \
                     `{purpose}`",
                     rule.to
                 );
-                let hint = "write one transfer for each client, destination and purpose".to_owned();
+                let hint = "write one border for each client, destination and purpose".to_owned();
                 report.error(&table.purposes.location, message, Some(hint));
             }
         }
     }
 }
 
-fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
+fn check_inbound_borders(tables: &Tables<'_>, report: &mut Report<'_>) {
     let mut regions = BTreeSet::new();
     let of_services = tables.resources.iter().flat_map(|(_, r)| &r.scopes);
     let scopes: Vec<&str> = of_services.map(String::as_str).collect();
-    for (table, rule) in &tables.imports {
+    for (table, rule) in &tables.inbound_borders {
         // Such a scope is dropped, so a region can approve a border before it has the service.
         for scope in
             table.scopes.texts().iter().filter(|scope| !scopes.contains(&scope.value.as_str()))
@@ -237,7 +236,7 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
             report.warning(&scope.location, message, meant(&scope.value, &scopes));
         }
         if !regions.insert(&rule.from) {
-            let message = format!("two imports are for the region `{}`", rule.from);
+            let message = format!("two inbound borders are for the region `{}`", rule.from);
             let hint = "merge them into one table".to_owned();
             report.error(&table.from.location, message, Some(hint));
         }
@@ -246,24 +245,24 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
 
 fn check_tenant(tenant: &Key<Name>, tables: &Tables<'_>, report: &mut Report<'_>) {
     let Some(tenant) = tenant.text() else { return };
-    let upstreams = tables.upstreams.iter().flat_map(|(_, u)| &u.upstreams);
-    let tenants: Vec<&str> = upstreams.filter_map(|u| u.tenant.as_deref()).collect();
-    known(&[tenant], &tenants, "is not a tenant of any upstream", report);
+    let providers = tables.providers.iter().flat_map(|(_, u)| &u.providers);
+    let tenants: Vec<&str> = providers.filter_map(|u| u.tenant.as_deref()).collect();
+    known(&[tenant], &tenants, "is not a tenant of any provider", report);
 }
 
 fn known_acr(acr: Option<At<String>>, tables: &Tables<'_>, report: &mut Report<'_>) {
     let Some(acr) = acr else { return };
-    let upstreams = tables.upstreams.iter().flat_map(|(_, u)| &u.upstreams);
-    let order: Vec<&str> = upstreams.flat_map(|u| &u.acr_order).map(String::as_str).collect();
-    known(&[acr], &order, "is not in `acr.order` of any upstream", report);
+    let providers = tables.providers.iter().flat_map(|(_, u)| &u.providers);
+    let order: Vec<&str> = providers.flat_map(|u| &u.acr_order).map(String::as_str).collect();
+    known(&[acr], &order, "is not in `acr.order` of any provider", report);
 }
 
 /// Warns about rules for other regions, which have no effect if the node does not connect with
 /// them.
 pub(super) fn warn_of_missing_peers(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let transfers = tables.transfers.iter().filter(|(_, rule)| rule.to.region().is_some());
-    let transfers = transfers.map(|(table, _)| &table.location);
-    for location in transfers.chain(tables.imports.iter().map(|(table, _)| &table.location)) {
+    let borders = tables.borders.iter().filter(|(_, rule)| rule.to.region().is_some());
+    let borders = borders.map(|(table, _)| &table.location);
+    for location in borders.chain(tables.inbound_borders.iter().map(|(table, _)| &table.location)) {
         let message = "this rule has no effect: without `listen.peer`, the region has no connection \
                        with others";
         report.warning(location, message, None);
@@ -272,13 +271,12 @@ pub(super) fn warn_of_missing_peers(tables: &Tables<'_>, report: &mut Report<'_>
 
 fn warn_of_unused_claims(tables: &Tables<'_>, conditions: &Conditions, report: &mut Report<'_>) {
     let by_resources = tables.resources.iter().flat_map(|(_, r)| &r.claims);
-    let by_transfers = tables.transfers.iter().flat_map(|(_, t)| &t.claims);
-    let used: BTreeSet<&String> = by_resources.chain(by_transfers).collect();
+    let by_borders = tables.borders.iter().flat_map(|(_, t)| &t.claims);
+    let used: BTreeSet<&String> = by_resources.chain(by_borders).collect();
     for (table, rule) in &tables.rules {
         let is_used = used.contains(&rule.to) || conditions.read(&rule.to);
         if rule.action != ClaimAction::Drop && !is_used {
-            let message =
-                format!("`{}` is not used by any resource, transfer or condition", rule.to);
+            let message = format!("`{}` is not used by any resource, border or condition", rule.to);
             let hint = "list it in `claims` of a resource, or remove the rule".to_owned();
             report.warning(&table.location, message, Some(hint));
         }
@@ -290,7 +288,7 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     let introspecting: BTreeSet<&ClientId> = resources().flat_map(|r| &r.introspect_as).collect();
     let representing: BTreeSet<&ClientId> = resources().flat_map(|r| &r.exchange_as).collect();
     for (table, client) in &tables.clients {
-        let targets = !client.resources.is_empty() || !client.transfers.is_empty();
+        let targets = !client.resources.is_empty() || !client.borders.is_empty();
         let represents = representing.contains(&client.id);
         let location = &table.id.location;
         // A gateway that only verifies tokens lists its services, unlike a client that they share.
@@ -300,10 +298,10 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         let has_scopes =
             |id: &String| tables.resource(id).is_some_and(|(_, r)| !r.scopes.is_empty());
         let is_gateway = client.resources.len() > 1
-            && client.transfers.is_empty()
+            && client.borders.is_empty()
             && client.resources.iter().all(verifies);
         if client.grants.is_empty() && targets && !is_gateway {
-            let message = "the client has resources or transfers but no grant, so it gets no token";
+            let message = "the client has resources or borders but no grant, so it gets no token";
             report.warning(
                 location,
                 message,
@@ -313,14 +311,14 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
             let message = "the client has no grant, and no resource names it in `introspect_as`";
             report.warning(location, message, None);
         } else if client.grants.contains(&Grant::JwtBearer)
-            && tables.imports.is_empty()
+            && tables.inbound_borders.is_empty()
             && !tables.takes_identity_assertions()
         {
             let message = "the client may redeem border grants, but the region accepts none";
-            let hint = "add an `[[import]]` for the region that issues them".to_owned();
+            let hint = "add an `[[inbound_border]]` for the region that issues them".to_owned();
             report.warning(location, message, Some(hint));
         } else if client.grants.contains(&Grant::TokenExchange) && !targets && !represents {
-            let message = "the client may exchange tokens, but for no resource and no transfer";
+            let message = "the client may exchange tokens, but for no resource and no border";
             report.warning(location, message, None);
         } else if client.grants.contains(&Grant::ClientCredentials)
             && client.scopes.is_empty()
@@ -336,22 +334,22 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
 /// Warns about ids that are valid for several providers. Each provider assigns ids by itself, so
 /// another provider may have given the same id to another client.
 pub(super) fn warn_of_ambiguous_ids(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let names = tables.upstreams.iter().filter_map(|(table, _)| table.name.text());
+    let names = tables.providers.iter().filter_map(|(table, _)| table.name.text());
     let names: Vec<String> = names.map(|name| name.value).collect();
     let [first, _, ..] = names.as_slice() else { return };
     // A client without targets of its own exchanges only tokens of this region.
-    let has_target = |client: &Client| !client.resources.is_empty() || !client.transfers.is_empty();
+    let has_target = |client: &Client| !client.resources.is_empty() || !client.borders.is_empty();
     let exchanging =
         |client: &Client| client.grants.contains(&Grant::TokenExchange) && has_target(client);
     for (table, client) in tables.clients.iter().filter(|(_, client)| exchanging(client)) {
-        let UpstreamIds::Listed(ids) = &client.upstream_ids else { continue };
+        let ProviderIds::Listed(ids) = &client.provider_ids else { continue };
         let message = format!(
             "`{}` may exchange tokens of every provider, if they name a client with one of its ids",
             client.id
         );
         let ids: Vec<String> = ids.iter().map(|id| format!("\"{id}\"")).collect();
         let ids = ids.join(", ");
-        let hint = format!("list the ids by provider: upstream_ids = {{ {first} = [{ids}] }}");
-        report.warning(&table.upstream_ids.location, message, Some(hint));
+        let hint = format!("list the ids by provider: provider_ids = {{ {first} = [{ids}] }}");
+        report.warning(&table.provider_ids.location, message, Some(hint));
     }
 }

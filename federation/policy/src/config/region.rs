@@ -11,7 +11,7 @@ use exequatur_core::{
 use exequatur_ledger::freshness::Bounds;
 
 use super::{
-    call_graph, claim, client, cluster, condition,
+    border, call_graph, claim, client, cluster, condition,
     diagnostic::Report,
     failover,
     federation::Federation,
@@ -20,12 +20,12 @@ use super::{
     key::At,
     listen, node, ownership,
     preset::Product,
-    provider_ids, proxy, quasi, references,
+    provider, provider_ids, provider_subjects, proxy, quasi, references,
     region_file::RegionFile,
     resource, roles, route,
     settings::{Listen, NodeSettings},
     tables::{NameIndex, Tables},
-    tiebreaker, transfer, upstream, upstream_ids, workload_checks,
+    tiebreaker, workload_checks,
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
@@ -33,7 +33,7 @@ use crate::{
     federation::RegionDescription,
     flows::claim_sources,
     region_policy::RegionPolicy,
-    trust::Upstream,
+    trust::Provider,
     url::RemoteUrl,
 };
 
@@ -48,9 +48,9 @@ pub(super) fn compile(
     let here = federation.here.as_ref();
     let freshness = freshness::region(&root.revocation, report);
     let mut tables = tables(root, here, freshness.as_ref(), federation, files, report);
-    provider_ids::compile(&mut tables, report);
+    provider_subjects::compile(&mut tables, report);
     claim::check_targets(&tables.rules, report);
-    upstream::check_collisions(&tables.upstreams, federation, report);
+    provider::check_collisions(&tables.providers, federation, report);
     references::check(&tables, here, federation, report);
     ownership::check(root, &tables, report);
     route::check(&tables, files.is_copy, report);
@@ -59,9 +59,9 @@ pub(super) fn compile(
     warn_of_lasting_logins(&tables, report);
     let settings = settings(root, report);
     let users = tables
-        .upstreams
+        .providers
         .iter()
-        .filter_map(|(table, upstream)| table.issuer.string().zip(upstream.users.clone()));
+        .filter_map(|(table, provider)| table.issuer.string().zip(provider.users.clone()));
     let own = root
         .region
         .at()
@@ -83,15 +83,15 @@ pub(super) fn compile(
         if !root.has_peers() {
             references::warn_of_missing_peers(&tables, report);
         }
-        if !root.upstream.is_set && !root.is_tiebreaker() {
-            let message = "the region has no `[[upstream]]`, so no token can be exchanged";
+        if !root.provider.is_set && !root.is_tiebreaker() {
+            let message = "the region has no `[[provider]]`, so no token can be exchanged";
             report.warning(&root.location, message, None);
         }
     }
     let own = own?;
     let (mut settings, ttl) = settings?;
-    settings.upstreams =
-        tables.upstreams.iter().flat_map(|(_, u)| u.fetches.iter().cloned()).collect();
+    settings.providers =
+        tables.providers.iter().flat_map(|(_, u)| u.fetches.iter().cloned()).collect();
     let mut policy = policy(here?, &own, freshness?, ttl, federation, tables);
     policy.conditions = Arc::new(conditions);
     policy.failover_after = failover_after;
@@ -104,17 +104,17 @@ pub(super) fn compile(
 /// Warns of `refresh_for` if refresh tokens do not end with a logout, or when their user leaves.
 fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
     let mut warnings = Vec::new();
-    for (table, compiled) in &tables.upstreams {
+    for (table, compiled) in &tables.providers {
         let stores_logins =
-            |upstream: &&Upstream| compiled.users.is_some() && !upstream.introspected;
-        let Some(upstream) = compiled.upstreams.first().filter(stores_logins) else { continue };
-        let name = &upstream.name;
-        if !upstream.reports_logouts() {
+            |provider: &&Provider| compiled.users.is_some() && !provider.introspected;
+        let Some(provider) = compiled.providers.first().filter(stores_logins) else { continue };
+        let name = &provider.name;
+        if !provider.reports_logouts() {
             let message = format!(
                 "this region receives no logouts from `{name}`, so refresh tokens stay valid after a logout"
             );
             let hint = "configure back-channel logout at the provider, and set `logout_audience` \
-                        of the `[[upstream]]`; or set its `security_events`";
+                        of the `[[provider]]`; or set its `security_events`";
             warnings.push((message, hint));
         }
         let is_ignored = |rule: &EffectRule| {
@@ -123,7 +123,7 @@ fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
             rule.event == "account-disabled" && rule.effect == EventEffect::None && !needs_reason
         };
         let gets_event = table.preset.cloned().and_then(Product::user_format).is_none()
-            && upstream
+            && provider
                 .transmitter
                 .as_ref()
                 .is_some_and(|events| !events.effects.iter().any(is_ignored));
@@ -133,7 +133,7 @@ fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
                  refreshing until `refresh_for` has passed"
             );
             warnings
-                .push((message, "set `user_api` of the `[[upstream]]`, or remove `refresh_for`"));
+                .push((message, "set `user_api` of the `[[provider]]`, or remove `refresh_for`"));
         }
     }
     for (table, _) in tables.clients.iter().filter(|(_, client)| client.refresh_for.is_some()) {
@@ -172,24 +172,22 @@ fn tables<'d>(
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Tables<'d> {
-    let upstreams = compiled(root.upstream.items(), |t| upstream::compile(t, federation, report));
-    let names = root.upstream_names();
+    let providers = compiled(root.provider.items(), |t| provider::compile(t, federation, report));
+    let names = root.provider_names();
     let resource_ids: Vec<&str> =
         root.resource.items().iter().filter_map(|table| table.id.as_str()).collect();
     let mut tables = Tables {
-        upstreams,
+        providers,
         rules: compiled(root.claim.items(), |t| claim::compile(t, &names, report)),
-        transfers: compiled(root.transfer.items(), |t| {
-            transfer::compile(t, here, federation, report)
-        }),
-        imports: compiled(root.import.items(), |t| {
-            transfer::compile_import(t, here, federation, report)
+        borders: compiled(root.border.items(), |t| border::compile(t, here, federation, report)),
+        inbound_borders: compiled(root.inbound_border.items(), |t| {
+            border::compile_inbound_border(t, here, federation, report)
         }),
         resources: compiled(root.resource.items(), |t| {
             resource::compile(t, freshness, &resource_ids, report)
         }),
         clients: compiled(root.client.items(), |t| {
-            upstream_ids::check(&t.upstream_ids, &names, report);
+            provider_ids::check(&t.provider_ids, &names, report);
             client::compile(t, &root.limits, files, report)
         }),
         unread: Vec::new(),
@@ -197,13 +195,12 @@ fn tables<'d>(
     };
     tables.index = NameIndex::new(&tables);
     for (_, client) in &mut tables.clients {
-        let rules =
-            tables.transfers.iter().filter(|(_, rule)| rule.clients.contains_key(&client.id));
-        client.transfers = rules.map(|(_, rule)| rule.id.clone()).collect();
+        let rules = tables.borders.iter().filter(|(_, rule)| rule.clients.contains_key(&client.id));
+        client.borders = rules.map(|(_, rule)| rule.id.clone()).collect();
     }
     tables.unread = [
         unread(root.claim.items(), &tables.rules, claim::declared_name),
-        unread(root.transfer.items(), &tables.transfers, transfer::id),
+        unread(root.border.items(), &tables.borders, border::id),
         unread(root.resource.items(), &tables.resources, |table| table.id.string()),
         unread(root.client.items(), &tables.clients, |table| table.id.string()),
     ]
@@ -249,7 +246,7 @@ fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSetti
         audit: audit?,
         status_list: status_list?,
         limits,
-        upstreams: BTreeMap::new(),
+        providers: BTreeMap::new(),
         cluster: cluster?,
         folders: folders::folders(&root.folders),
         admin: admin?,
@@ -268,8 +265,8 @@ fn policy(
     federation: &Federation,
     tables: Tables<'_>,
 ) -> RegionPolicy {
-    let upstreams = tables.upstreams.into_iter().flat_map(|(_, u)| u.upstreams);
-    let upstreams = upstreams.map(|u| (u.iss.clone(), u)).collect();
+    let providers = tables.providers.into_iter().flat_map(|(_, u)| u.providers);
+    let providers = providers.map(|u| (u.iss.clone(), u)).collect();
     let rules: Vec<_> = tables.rules.into_iter().map(|(_, rule)| rule).collect();
     let clients = tables.clients.into_iter().map(|(_, c)| (c.id.clone(), c));
     let clients: BTreeMap<ClientId, Client> = clients.collect();
@@ -298,14 +295,18 @@ fn policy(
             .collect(),
         region_number: own.number,
         region_numbers: numbers.map(|(id, region)| (id.clone(), region.number)).collect(),
-        claim_sources: Arc::new(claim_sources(&rules, &upstreams)),
-        upstreams,
+        claim_sources: Arc::new(claim_sources(&rules, &providers)),
+        providers,
         rules,
         // The caller sets these too.
         conditions: Arc::default(),
         field_sources: Arc::default(),
-        transfers: tables.transfers.into_iter().map(|(_, t)| (t.id.clone(), t)).collect(),
-        imports: tables.imports.into_iter().map(|(_, i)| (i.from.clone(), i)).collect(),
+        borders: tables.borders.into_iter().map(|(_, t)| (t.id.clone(), t)).collect(),
+        inbound_borders: tables
+            .inbound_borders
+            .into_iter()
+            .map(|(_, i)| (i.from.clone(), i))
+            .collect(),
         resources: tables.resources.into_iter().map(|(_, r)| (r.id.clone(), r)).collect(),
         client_numbers: clients.keys().map(ClientId::number).collect(),
         clients,

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
+    border::{BorderTable, InboundBorderTable},
     claim::ClaimTable,
     client::ClientTable,
     cluster::{AdminTable, ClusterTable},
@@ -18,14 +19,13 @@ use super::{
     listen::ListenTable,
     never::NeverTable,
     node::{AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
+    provider_table::ProviderTable,
     proxy::ProxyTable,
     resource::ResourceTable,
     roles::Granted,
     schema::{Field, Mark, Scope, derive, fields},
     stand_in::StandInTable,
     team_table::TeamsTable,
-    transfer::{ImportTable, TransferTable},
-    upstream_table::UpstreamTable,
 };
 
 /// The keys of a region's file.
@@ -86,7 +86,7 @@ pub(super) struct RegionFile {
     /// A global identity provider whose tokens this region exchanges.
     #[schemars(transform = Mark::InInvite)]
     #[schemars(transform = Mark::InCopy)]
-    pub(super) upstream: Key<List<UpstreamTable>>,
+    pub(super) provider: Key<List<ProviderTable>>,
     /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
     #[schemars(transform = Mark::InInvite)]
     #[schemars(transform = Mark::InCopy)]
@@ -97,14 +97,14 @@ pub(super) struct RegionFile {
     pub(super) condition: Key<List<ConditionTable>>,
     /// A rule that allows users' claims to be sent to one destination outside this region. Without
     /// a rule, nothing is sent.
-    pub(super) transfer: Key<List<TransferTable>>,
+    pub(super) border: Key<List<BorderTable>>,
     /// A guarantee that some claims never leave some jurisdictions. A change that would break it is refused,
     /// a rollback keeps it, and weakening it needs `exequatur config weaken` by the role `privacy`.
     pub(super) never: Key<List<NeverTable>>,
     /// What this region accepts in border grants of another region. Without a rule, it refuses
     /// them.
     #[schemars(transform = Mark::InCopy)]
-    pub(super) import: Key<List<ImportTable>>,
+    pub(super) inbound_border: Key<List<InboundBorderTable>>,
     /// A service that accepts this region's tokens.
     #[schemars(transform = Mark::InCopy)]
     pub(super) resource: Key<List<ResourceTable>>,
@@ -139,8 +139,8 @@ impl RegionFile {
 
     /// Returns the names of the providers. Those with errors count too, so that a mistake causes
     /// only one finding.
-    pub(super) fn upstream_names(&self) -> Vec<&str> {
-        self.upstream.items().iter().filter_map(|table| table.name.as_str()).collect()
+    pub(super) fn provider_names(&self) -> Vec<&str> {
+        self.provider.items().iter().filter_map(|table| table.name.as_str()).collect()
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) struct ResourceTable {
     pub(super) scopes: Key<List<String>>,
     /// Authorization details that the service supports (RFC 9396): each type with its allowed
     /// members and their allowed values. The global token must contain the requested details,
-    /// unless `scopes` of its upstream is "policy". None by default.
+    /// unless `scopes` of its provider is "policy". None by default.
     pub(super) authorization_details: Key<Map<Map<List<String>>>>,
     /// Claims that its tokens contain, by their names in this region. None by default.
     pub(super) claims: Key<List<String>>,
@@ -90,7 +90,7 @@ pub(super) struct ResourceTable {
     /// `sub`.
     #[schemars(extend("default" = "base64url"))]
     pub(super) subject: Key<SubjectForm>,
-    /// `sub` of the provider's service accounts. "name": `client:UPSTREAM:ID`, by default. "provider":
+    /// `sub` of the provider's service accounts. "name": `client:PROVIDER:ID`, by default. "provider":
     /// the account's own id at the provider, unless that is its client id. It needs subject = "provider".
     pub(super) service_subject: Key<ServiceSubject>,
     /// Whether its tokens have `azp`: the client id of the application that got the global token. Tokens
@@ -202,8 +202,8 @@ pub(super) fn compile(
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
         sector: table.sector.string()?,
         subject: table.subject.cloned()?,
-        // The module `provider_ids` sets it, because it depends on the upstreams.
-        provider_ids: None,
+        // The module `provider_subjects` sets it, because it depends on the providers.
+        provider_subjects: None,
         keeps_service_subject: keeps_service_subject(table, report),
         azp: table.azp.is_true(),
         token_bytes_max: table.token_bytes_max.cloned().and_then(|bytes| bytes.try_into().ok()),
@@ -270,12 +270,12 @@ fn form(
 ) -> TokenForm {
     let chosen = table.token.at();
     let form = table.token.cloned().unwrap_or_default();
-    // No `[[transfer]]` and no legal basis would cover these claims.
+    // No `[[border]]` and no legal basis would cover these claims.
     if form == TokenForm::Jwt && !no_readers_abroad && !table.claims.items().is_empty() {
         let message =
             "other regions would read the user's claims in the tokens that they introspect";
         let hint = "write token = \"wrapped\", or remove `introspect_in` and send the claims by a \
-                    `[[transfer]]`";
+                    `[[border]]`";
         report.error(&table.introspect_in.location, message, Some(hint.to_owned()));
     }
     let Some(chosen) = chosen.filter(|_| form != TokenForm::Jwt) else { return form };

@@ -48,12 +48,12 @@ pub(super) struct RouteTable {
     /// Whether a global token is accepted too, and exchanged in the gateway's name. A route with
     /// `border` accepts only global tokens, whatever this key says.
     #[schemars(extend("default" = false))]
-    swap: Key<bool>,
+    exchange: Key<bool>,
     /// For requests that come through oauth2-proxy. The exported gateway takes the token from
     /// `X-Forwarded-Access-Token`, and removes that proxy's headers and cookies.
     #[schemars(transform = Mark::NotInCopy)]
     oauth2_proxy: Key<OAuth2ProxyTable>,
-    /// For a service of another region, which gets a token of that region. A `[[transfer]]` must allow the
+    /// For a service of another region, which gets a token of that region. A `[[border]]` must allow the
     /// client to cross that border.
     pub(super) border: Key<BorderTable>,
 }
@@ -70,11 +70,11 @@ struct OAuth2ProxyTable {
 pub(super) struct BorderTable {
     /// The region of the service.
     to: Required<String>,
-    /// One of the `purposes` of the `[[transfer]]`.
+    /// One of the `purposes` of the `[[border]]`.
     #[schemars(transform = Mark::NotInCopy)]
     purpose: Required<String>,
     /// File with the secret of the client that redeems the grants in the other region: the one to which
-    /// `clients` of the `[[transfer]]` maps the gateway.
+    /// `clients` of the `[[border]]` maps the gateway.
     #[schemars(transform = Mark::NotInCopy)]
     secret_file: Required<SecretFile>,
 }
@@ -122,7 +122,7 @@ fn route(table: &At<RouteTable>, report: &mut Report<'_>) -> Option<Route> {
         resource: table.resource.string()?,
         scopes: table.scopes.strings(),
         roles: table.roles.strings(),
-        swap: table.swap.is_true(),
+        exchange: table.exchange.is_true(),
         border,
     };
     Some(Route { host: host?, path: path?, service, oauth2_proxy_cookie, requirements })
@@ -181,7 +181,7 @@ fn read_border(table: &BorderTable, report: &mut Report<'_>) -> Option<RouteBord
 }
 
 /// Reports each route at which a valid token would be refused. `is_copy` is true for the copy of a
-/// stand-in, which has no transfers.
+/// stand-in, which has no borders.
 pub(super) fn check(tables: &Tables<'_>, is_copy: bool, report: &mut Report<'_>) {
     for (of_client, client) in &tables.clients {
         for table in of_client.route.items() {
@@ -229,15 +229,19 @@ fn check_resource(
     known(table.scopes.items(), &scopes, &format!("is not a scope of `{id}`"), report);
     let may_exchange =
         client.grants.contains(&Grant::TokenExchange) && client.resources.contains(id);
-    if table.swap.is_true() && !may_exchange {
-        let message = format!("`swap` needs a client that may exchange tokens for `{id}`");
+    if table.exchange.is_true() && !may_exchange {
+        let message = format!("`exchange` needs a client that may exchange tokens for `{id}`");
         let hint =
             format!("add \"token-exchange\" to its `grants`, and \"{id}\" to its `resources`");
-        report.error(&table.swap.location, message, Some(hint));
+        report.error(&table.exchange.location, message, Some(hint));
     }
-    if table.oauth2_proxy.is_set && !table.swap.is_true() {
+    if table.oauth2_proxy.is_set && !table.exchange.is_true() {
         let message = "oauth2-proxy sends the provider's token, which this route does not accept";
-        report.error(&table.oauth2_proxy.location, message, Some("write swap = true".to_owned()));
+        report.error(
+            &table.oauth2_proxy.location,
+            message,
+            Some("write exchange = true".to_owned()),
+        );
     }
 }
 
@@ -255,7 +259,7 @@ fn check_border(
         let hint = "add \"token-exchange\" to its `grants`".to_owned();
         report.error(&border.location, message, Some(hint));
     }
-    let mut rules = tables.transfers.iter().map(|(_, rule)| rule);
+    let mut rules = tables.borders.iter().map(|(_, rule)| rule);
     let rule = rules.find(|rule| {
         rule.to.region().is_some_and(|region| region.as_str() == to)
             && rule.clients.contains_key(id)
@@ -263,16 +267,16 @@ fn check_border(
     });
     if let Some(rule) = rule {
         let scopes: Vec<&str> = rule.scopes.iter().map(String::as_str).collect();
-        let problem = format!("is not a scope of the transfer `{}`", rule.id);
+        let problem = format!("is not a scope of the border `{}`", rule.id);
         known(table.scopes.items(), &scopes, &problem, report);
     } else if tables.unread.is_empty() {
-        // This is no error, so that a route cannot hold up the removal of a transfer.
+        // This is no error, so that a route cannot hold up the removal of a border.
         let message = format!(
-            "no `[[transfer]]` lets `{id}` take users to `{to}` for `{purpose}`, so the route refuses \
+            "no `[[border]]` lets `{id}` take users to `{to}` for `{purpose}`, so the route refuses \
              every request"
         );
         let hint = format!(
-            "add a `[[transfer]]` with to = \"{to}\", \"{purpose}\" in `purposes` and \"{id}\" in \
+            "add a `[[border]]` with to = \"{to}\", \"{purpose}\" in `purposes` and \"{id}\" in \
              `clients`, or remove the route"
         );
         report.warning(&border.location, message, Some(hint));

@@ -315,8 +315,8 @@ mod tests {
             with(Scope::Operational),
             "region.federation region.gateway region.max_rtt_ms region.ca region.witness \
              region.prefer_leader listen keys store cluster folders admin roles proxy audit status_list limits.connections \
-             limits.requests_in_flight limits.cache_mib upstream[].user_api upstream[].ca_file \
-             upstream[].bearer_token_file upstream[].introspection.secret_file \
+             limits.requests_in_flight limits.cache_mib provider[].user_api provider[].ca_file \
+             provider[].bearer_token_file provider[].introspection.secret_file \
              stand_in[]"
         );
     }

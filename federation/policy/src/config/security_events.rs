@@ -1,4 +1,4 @@
-//! `security_events` of an `[[upstream]]`: who may say that a user is logged out or disabled.
+//! `security_events` of a `[[provider]]`: who may say that a user is logged out or disabled.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -50,9 +50,9 @@ pub(super) struct SecurityEventsTable {
     /// `aud` values of the transmitter's tokens for this region: that of the stream, and for Global
     /// Token Revocation the URL that is registered at the provider.
     pub(super) audience: Required<List<String>>,
-    /// The exact `iss` of the transmitter. By default `issuer` of the upstream.
+    /// The exact `iss` of the transmitter. By default `issuer` of the provider.
     pub(super) issuer: Key<String>,
-    /// URL of the transmitter's keys. By default it has those of the upstream.
+    /// URL of the transmitter's keys. By default it has those of the provider.
     pub(super) jwks_uri: Key<String>,
     /// Formats of subject identifiers (RFC 9493) whose value is exactly that of `profile.subject` in
     /// the user's tokens. By default "iss_sub", if the profile reads `/sub`.

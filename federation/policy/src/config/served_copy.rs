@@ -13,14 +13,14 @@ use super::{
     compiled::CompiledConfig,
     copy::StandInCopy,
     diagnostic::{Severity, SourceFile},
-    settings::UpstreamFetch,
+    settings::ProviderFetch,
     stand_in::StandInRule,
 };
 use crate::{
     client::{Client, ClientAuth},
     region_policy::{RegionPolicy, Resource},
     terms::StandInTerms,
-    trust::Upstream,
+    trust::Provider,
 };
 
 /// The copy of another region's files, as this region serves it.
@@ -34,14 +34,14 @@ pub struct ServedCopy {
     /// The home region's `keys.certificates`.
     pub certificates: bool,
     /// The providers by issuer, with this region's files and credentials.
-    pub upstreams: BTreeMap<String, UpstreamFetch>,
+    pub providers: BTreeMap<String, ProviderFetch>,
     /// The texts of the files that `ca_file` of these providers names.
     pub files: BTreeMap<String, String>,
     /// What is left out and why, each with the next step.
     pub faults: Vec<String>,
     /// The approved providers that are left out because `[[stand_in]]` lacks a file or credentials for
     /// them. Their users are served after the repair, so their logouts must not get a final answer.
-    pub keyless_providers: Vec<Upstream>,
+    pub keyless_providers: Vec<Provider>,
 }
 
 impl CompiledConfig {
@@ -80,7 +80,7 @@ impl CompiledConfig {
             policy: theirs.policy.served_by(&self.policy),
             default_algorithm: theirs.settings.keys.algorithm,
             certificates: theirs.settings.keys.certificates,
-            upstreams: theirs.settings.upstreams,
+            providers: theirs.settings.providers,
             files: content.files,
             faults: Vec::new(),
             keyless_providers: Vec::new(),
@@ -109,8 +109,8 @@ impl ServedCopy {
 
     fn restrict_providers(&mut self, rule: &StandInRule, terms: &StandInTerms) {
         let unapproved = self.unapproved();
-        let issuers = self.upstreams.keys().cloned().collect();
-        self.upstreams.retain(|issuer, fetch| {
+        let issuers = self.providers.keys().cloned().collect();
+        self.providers.retain(|issuer, fetch| {
             let is_approved = terms.providers.contains(issuer)
                 && StandInTerms::provider_hosts(fetch).all(|host| terms.hosts.contains(&host));
             let fault = if is_approved {
@@ -119,13 +119,13 @@ impl ServedCopy {
                 Some(unapproved.clone())
             };
             if is_approved && fault.is_some() {
-                self.keyless_providers.extend(self.policy.upstreams.get(issuer).cloned());
+                self.keyless_providers.extend(self.policy.providers.get(issuer).cloned());
             }
             let fault = fault.map(|why| format!("the provider {issuer:?} is not served: {why}"));
             self.faults.extend(fault.clone());
             fault.is_none()
         });
-        self.policy.upstreams.retain(|issuer, _| self.upstreams.contains_key(issuer));
+        self.policy.providers.retain(|issuer, _| self.providers.contains_key(issuer));
     }
 
     fn restrict_clients(&mut self, terms: &StandInTerms) {
@@ -150,8 +150,8 @@ impl ServedCopy {
             let may_sign = (resource.algorithm)
                 .is_some_and(|algorithm| terms.algorithms.contains(algorithm.as_str()));
             // With pseudonyms in their place, the service would open second accounts.
-            let may_name =
-                resource.provider_ids.is_none() || terms.provider_ids.contains(&resource.id);
+            let may_name = resource.provider_subjects.is_none()
+                || terms.provider_subjects.contains(&resource.id);
             let classes = StandInTerms::resource_classes(&self.policy, resource);
             may_sign && may_name && classes.is_subset(&terms.classes)
         };

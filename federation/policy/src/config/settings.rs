@@ -33,7 +33,7 @@ pub struct NodeSettings {
     /// The connection and request limits.
     pub limits: EndpointLimits,
     /// The settings to fetch the keys of global issuers, by exact issuer.
-    pub upstreams: BTreeMap<String, UpstreamFetch>,
+    pub providers: BTreeMap<String, ProviderFetch>,
     /// The ledger settings.
     pub cluster: ClusterSettings,
     /// The folders of the files that a revision names.
@@ -84,12 +84,12 @@ pub struct ClusterSettings {
     /// The directory of the Raft log, the snapshots and the node's key.
     pub directory: String,
     /// The file outside that directory that shows whether the directory was wiped or restored.
-    pub anchor: String,
+    pub rollback_guard: String,
     /// True if neither the file nor an SQLite database places `directory`. It is then a name in the
     /// directory of the region file, which an installed node may replace with a better place.
     pub is_directory_unplaced: bool,
-    /// The same for `anchor`.
-    pub is_anchor_unplaced: bool,
+    /// The same for `rollback_guard`.
+    pub is_guard_unplaced: bool,
     /// The host and port at which other machines of the region reach this node, if it is not
     /// `listen.peer`.
     pub address: Option<String>,
@@ -180,7 +180,7 @@ pub enum Transport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
     /// The key store.
-    pub provider: KeyProvider,
+    pub store: KeyStoreSettings,
     /// The default signature algorithm of access tokens.
     pub algorithm: Algorithm,
     /// Other algorithms that services request. Each needs its own key.
@@ -197,7 +197,7 @@ pub struct Keys {
 
 /// The key store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyProvider {
+pub enum KeyStoreSettings {
     /// An HSM.
     Pkcs11 {
         /// The path of the PKCS#11 library.
@@ -493,7 +493,7 @@ pub struct EndpointLimits {
 
 /// The settings to fetch the keys of a global issuer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UpstreamFetch {
+pub struct ProviderFetch {
     /// The issuer's name in rules and records.
     pub name: String,
     /// The place of its keys.
@@ -505,7 +505,7 @@ pub struct UpstreamFetch {
     /// The file with a bearer token for the server of [`KeyLocation::url`].
     pub bearer_token_file: Option<String>,
     /// The introspection endpoint that checks the issuer's tokens instead of their signature.
-    pub introspection: Option<UpstreamIntrospection>,
+    pub introspection: Option<ProviderIntrospection>,
 }
 
 /// The place of an issuer's keys.
@@ -532,7 +532,7 @@ impl KeyLocation {
 
 /// The settings to introspect the tokens of a global issuer (RFC 7662).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UpstreamIntrospection {
+pub struct ProviderIntrospection {
     /// The URL of the endpoint.
     pub endpoint: String,
     /// The region's client id at the issuer.

@@ -26,7 +26,7 @@ struct Locations<'t> {
     own: Vec<Range<usize>>,
 }
 
-/// Returns the `[[upstream]]` and `[[claim]]` tables of a region file, without the keys that belong
+/// Returns the `[[provider]]` and `[[claim]]` tables of a region file, without the keys that belong
 /// to that region.
 #[must_use]
 pub fn shared_rules(text: &str) -> String {
@@ -68,9 +68,9 @@ pub fn shared_rules(text: &str) -> String {
 #[must_use]
 pub fn with_users(rules: &str, value: &str) -> String {
     let Ok(mut rules) = rules.parse::<DocumentMut>() else { return String::new() };
-    let upstreams = rules.get_mut("upstream").and_then(Item::as_array_of_tables_mut);
-    for upstream in upstreams.into_iter().flat_map(|tables| tables.iter_mut()) {
-        let home = upstream.entry("home_region").or_insert_with(|| InlineTable::new().into());
+    let providers = rules.get_mut("provider").and_then(Item::as_array_of_tables_mut);
+    for provider in providers.into_iter().flat_map(|tables| tables.iter_mut()) {
+        let home = provider.entry("home_region").or_insert_with(|| InlineTable::new().into());
         let Some(table) = home.as_table_like_mut() else { continue };
         let values = Array::from_iter(table.contains_key("from").then_some(value));
         table.insert("values", toml_edit::value(values));
@@ -144,7 +144,7 @@ mod tests {
 name = \"eu-central\"
 
 # The staff.
-[[upstream]]
+[[provider]]
 name   = \"global\"              # a comment
 issuer = \"https://login.example.com\"
 ca_file = \"ca.pem\"
@@ -152,10 +152,10 @@ logout_audience = [
     \"eu-central\",
 ]
 profile = { subject = [\"/sub\"] }
-[upstream.introspection]
+[provider.introspection]
 endpoint = \"https://login.example.com/introspect\"
 secret_file = \"secret\"
-[upstream.acr]
+[provider.acr]
 order = [\"low\"]
 
 # One service.
@@ -174,11 +174,11 @@ id = \"gateway\"
 ";
         let shared = "\
 # The staff.
-[[upstream]]
+[[provider]]
 name   = \"global\"              # a comment
 issuer = \"https://login.example.com\"
 profile = { subject = [\"/sub\"] }
-[upstream.acr]
+[provider.acr]
 order = [\"low\"]
 
 [[claim]]
@@ -195,17 +195,17 @@ action = { coarsen = \"email-domain\" }
 
     #[test]
     fn an_invited_region_gets_the_further_claims_without_their_values() {
-        let start = "[[upstream]]\n[upstream.home_region]\nfrom = '/region'\nvalues = ['eu']\n";
+        let start = "[[provider]]\n[provider.home_region]\nfrom = '/region'\nvalues = ['eu']\n";
         let expected =
             "from = '/region'\nvalues = ['us']\notherwise = [{ from = '/c', values = [] }]";
         let expected = toml::Value::Table(expected.parse().unwrap());
         for further in [
             "missing = 'here'\notherwise = [{ from = '/c', values = ['DE'] }]\n",
-            "[[upstream.home_region.otherwise]]\nfrom = '/c'\nvalues = ['DE']\n",
+            "[[provider.home_region.otherwise]]\nfrom = '/c'\nvalues = ['DE']\n",
         ] {
             let rules = with_users(&shared_rules(&format!("{start}{further}")), "us");
             let rules: toml::Table = rules.parse().unwrap();
-            assert_eq!(rules["upstream"][0]["home_region"], expected, "{further}");
+            assert_eq!(rules["provider"][0]["home_region"], expected, "{further}");
         }
     }
 

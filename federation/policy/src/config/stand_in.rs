@@ -14,7 +14,7 @@ use super::{
     key::{At, Key, Map, Required},
     scalar::{BearerTokenFile, KeySetFile, SecretFile},
     schema::Mark,
-    settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
+    settings::{KeyLocation, ProviderFetch, ProviderIntrospection},
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
@@ -52,7 +52,7 @@ pub(super) struct CredentialsTable {
 pub struct StandInRule {
     jwks_files: BTreeMap<String, String>,
     bearer_token_files: BTreeMap<String, String>,
-    introspection: Option<UpstreamIntrospection>,
+    introspection: Option<ProviderIntrospection>,
 }
 
 /// Reads all `[[stand_in]]` tables.
@@ -73,7 +73,7 @@ pub(super) fn compile(
             let endpoint = own.endpoint.string()?;
             let client_id = own.client_id.string()?;
             let secret_file = own.secret_file.string()?;
-            Some(UpstreamIntrospection { endpoint, client_id, secret_file, post: false })
+            Some(ProviderIntrospection { endpoint, client_id, secret_file, post: false })
         });
         let keys = table.jwks_files.entries();
         let tokens = table.bearer_token_files.entries();
@@ -143,7 +143,7 @@ impl StandInRule {
         &self,
         issuer: &str,
         issuers: &BTreeSet<String>,
-        fetch: &mut UpstreamFetch,
+        fetch: &mut ProviderFetch,
     ) -> Result<(), String> {
         let lacks = |line: String| format!("write `{line}` in the `[[stand_in]]`");
         if let KeyLocation::File(path) = &mut fetch.keys {
@@ -160,7 +160,7 @@ impl StandInRule {
             let own = own.ok_or_else(|| lacks(format!("bearer_token_files.{url:?} = \"NAME\"")))?;
             fetch.bearer_token_file = Some(own);
         }
-        if let Some(UpstreamIntrospection { endpoint, post, .. }) = fetch.introspection.take() {
+        if let Some(ProviderIntrospection { endpoint, post, .. }) = fetch.introspection.take() {
             // The home region names the endpoint, and must not choose where this region's secret
             // goes.
             let own = self.introspection.clone().filter(|own| own.endpoint == endpoint);
@@ -169,7 +169,7 @@ impl StandInRule {
                     "introspection = {{ endpoint = {endpoint:?}, client_id = \"…\", secret_file = \"…\" }}"
                 ))
             })?;
-            fetch.introspection = Some(UpstreamIntrospection { post, ..own });
+            fetch.introspection = Some(ProviderIntrospection { post, ..own });
         }
         Ok(())
     }

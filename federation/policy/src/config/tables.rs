@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 
 use super::{
+    border::{BorderTable, InboundBorderTable},
     claim::ClaimTable,
     client::ClientTable,
     diagnostic::Report,
     key::At,
+    provider::CompiledProvider,
+    provider_table::ProviderTable,
     resource::ResourceTable,
-    transfer::{ImportTable, TransferTable},
-    upstream::CompiledUpstream,
-    upstream_table::UpstreamTable,
 };
 use crate::{
     client::Client,
     naming::meant,
     region_policy::Resource,
-    residency::{ClaimAction, ClaimRule, ImportRule, TransferRule},
+    residency::{BorderRule, ClaimAction, ClaimRule, InboundBorder},
 };
 
 /// The compiled tables of the file. Each value keeps its table, which locates findings.
 pub(super) struct Tables<'d> {
-    pub(super) upstreams: Vec<(&'d At<UpstreamTable>, CompiledUpstream)>,
+    pub(super) providers: Vec<(&'d At<ProviderTable>, CompiledProvider)>,
     pub(super) rules: Vec<(&'d At<ClaimTable>, ClaimRule)>,
-    pub(super) transfers: Vec<(&'d At<TransferTable>, TransferRule)>,
-    pub(super) imports: Vec<(&'d At<ImportTable>, ImportRule)>,
+    pub(super) borders: Vec<(&'d At<BorderTable>, BorderRule)>,
+    pub(super) inbound_borders: Vec<(&'d At<InboundBorderTable>, InboundBorder)>,
     pub(super) resources: Vec<(&'d At<ResourceTable>, Resource)>,
     pub(super) clients: Vec<(&'d At<ClientTable>, Client)>,
     /// The ids and claims of tables with errors. References to them cause no further finding.
@@ -94,7 +94,7 @@ impl<'d> Tables<'d> {
     }
 
     pub(super) fn takes_identity_assertions(&self) -> bool {
-        self.upstreams.iter().any(|(table, _)| table.identity_assertions.is_true())
+        self.providers.iter().any(|(table, _)| table.identity_assertions.is_true())
     }
 
     /// Returns names without those of tables with errors.
@@ -113,7 +113,7 @@ impl<'d> Tables<'d> {
     /// Returns the names of the claims that a resource can get, for this region's users and for
     /// users of other regions.
     pub(super) fn claims(&self) -> Vec<&str> {
-        let taken = self.imports.iter().flat_map(|(_, rule)| &rule.claims);
+        let taken = self.inbound_borders.iter().flat_map(|(_, rule)| &rule.claims);
         self.targets().into_iter().chain(taken.map(String::as_str)).collect()
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 const CENTRAL: &str = r#"
 [teams]
 folder = "../teams"
-[[upstream]]
+[[provider]]
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
@@ -214,17 +214,17 @@ fn a_name_belongs_to_one_file_in_every_notation() {
 }
 
 #[test]
-fn no_team_takes_the_names_that_a_transfer_uses() {
-    let transfer = |id: &str| {
+fn no_team_takes_the_names_that_a_border_uses() {
+    let border = |id: &str| {
         format!(
-            "[[transfer]]\nto = 'us-east'\nclients.{id} = 'theirs'\npurposes = ['support']\n\
+            "[[border]]\nto = 'us-east'\nclients.{id} = 'theirs'\npurposes = ['support']\n\
              legal_basis.code = 'contract'\nlimits.expires = 2099-12-31\nowner = 'privacy-office'\n"
         )
     };
     let resource = "[[resource]]\nid = 'us-east'\n";
-    assert_eq!(refusal(&transfer("gateway"), &[resource], "would get the calls"), "a.toml:2");
-    // The id is never free, because a transfer cannot name a client that no file has.
-    assert!(refusal(&transfer("job"), &[PAY], "`job` is not a client").starts_with("region.toml:"));
+    assert_eq!(refusal(&border("gateway"), &[resource], "would get the calls"), "a.toml:2");
+    // The id is never free, because a border cannot name a client that no file has.
+    assert!(refusal(&border("job"), &[PAY], "`job` is not a client").starts_with("region.toml:"));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn the_credentials_of_a_client_fit_no_client_of_another_file() {
         "certificate = 'a.pem'",
         "certificate_authority = 'a.pem', dns_name = 'a.example'",
         "certificate_authority = 'a.pem', uri_name = 'spiffe://example/a'",
-        "upstream = 'global', subject = 'job'",
+        "provider = 'global', subject = 'job'",
     ] {
         let [one, two] = ["one", "two"]
             .map(|id| format!("[[client]]\nid = '{id}'\nauth = {{ {auth} }}\ngrants = []\n"));

@@ -1,4 +1,4 @@
-//! Compiles `security_events` of an `[[upstream]]`, which depends on its tenants and its profile.
+//! Compiles `security_events` of a `[[provider]]`, which depends on its tenants and its profile.
 
 use exequatur_core::time::Ttl;
 
@@ -8,14 +8,14 @@ use super::{
     key::At,
     lifetime,
     preset::Product,
+    provider_table::ProviderTable,
     security_events::SecurityEventsTable,
-    settings::{KeyLocation, UpstreamFetch},
-    upstream_table::UpstreamTable,
+    settings::{KeyLocation, ProviderFetch},
     uri,
 };
 use crate::{
     client::Rate,
-    trust::{Profile, SubjectFormat, Transmitter, Upstream},
+    trust::{Profile, Provider, SubjectFormat, Transmitter},
 };
 
 /// The claims from which presets read an id, which is no e-mail address.
@@ -28,11 +28,11 @@ const SILENCE_MAX: Ttl = Ttl::from_seconds(24 * 3_600);
 const RATE: Rate = Rate { per_second: 50, burst: 500 };
 
 /// Reports the faults that all tenants share.
-pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mut Report<'_>) {
-    let Some(table) = upstream.security_events.at() else { return };
+pub(super) fn check(provider: &At<ProviderTable>, profile: &Profile, report: &mut Report<'_>) {
+    let Some(table) = provider.security_events.at() else { return };
     let formats = subject_formats(table, profile);
     let reads_id = profile.subject.iter().any(|at| ID_CLAIMS.contains(&at.as_str()));
-    let has_tenants = !upstream.tenants.items().is_empty();
+    let has_tenants = !provider.tenants.items().is_empty();
     let faults = [
         (
             table.audience.is_set && table.audience.items().is_empty(),
@@ -62,20 +62,20 @@ pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mu
         (
             table.session_ids.is_true() && profile.session.is_empty(),
             &table.session_ids.location,
-            "the tokens of this upstream name no session",
+            "the tokens of this provider name no session",
             "remove `session_ids`, or write `profile.session`",
         ),
         (
-            table.forward.is_true() && upstream.forward_logouts.entries().next().is_none(),
+            table.forward.is_true() && provider.forward_logouts.entries().next().is_none(),
             &table.forward.location,
             "`forward` needs `forward_logouts`",
-            "name the other regions in `forward_logouts` of the `[[upstream]]`",
+            "name the other regions in `forward_logouts` of the `[[provider]]`",
         ),
     ];
     for (_, location, message, hint) in faults.into_iter().filter(|(applies, ..)| *applies) {
         report.error(location, message, Some(hint.to_owned()));
     }
-    let is_keycloak = upstream.preset.cloned() == Some(Product::Keycloak);
+    let is_keycloak = provider.preset.cloned() == Some(Product::Keycloak);
     if let Some(other) = profile.subject.first().filter(|at| is_keycloak && at.as_str() != "/sub") {
         let message = format!(
             "Keycloak's events name a user by `sub`, so they miss the users whose subject is `{other}`, \
@@ -91,19 +91,19 @@ pub(super) fn check(upstream: &At<UpstreamTable>, profile: &Profile, report: &mu
 
 /// Returns the transmitter of one tenant, and the place of its keys if it has its own.
 pub(super) fn compile(
-    parent: &At<UpstreamTable>,
-    upstream: &Upstream,
+    parent: &At<ProviderTable>,
+    provider: &Provider,
     report: &mut Report<'_>,
-) -> Option<(Transmitter, Option<UpstreamFetch>)> {
+) -> Option<(Transmitter, Option<ProviderFetch>)> {
     let table = parent.security_events.get()?;
-    let filled = |text: At<String>| fill_tenant(&text, upstream.tenant.as_deref());
+    let filled = |text: At<String>| fill_tenant(&text, provider.tenant.as_deref());
     let issuer = match table.issuer.text() {
         Some(issuer) => name(filled(issuer), report)?.value,
-        None => upstream.issuer.clone(),
+        None => provider.issuer.clone(),
     };
     let url = table.jwks_uri.text().map(filled).filter(|url| uri::endpoint(url, report).is_some());
-    let fetch = url.map(|url| UpstreamFetch {
-        name: format!("the transmitter of {}", upstream.name),
+    let fetch = url.map(|url| ProviderFetch {
+        name: format!("the transmitter of {}", provider.name),
         keys: KeyLocation::Url(url.value),
         needs_keys: true,
         ca_file: parent.ca_file.string(),
@@ -112,12 +112,12 @@ pub(super) fn compile(
     });
     let own_keys = if fetch.is_some() { " (security events)" } else { "" };
     let names_sessions =
-        parent.preset.cloned() == Some(Product::Keycloak) && !upstream.profile.session.is_empty();
+        parent.preset.cloned() == Some(Product::Keycloak) && !provider.profile.session.is_empty();
     let transmitter = Transmitter {
         issuer,
-        key_set: format!("{}{own_keys}", upstream.issuer),
+        key_set: format!("{}{own_keys}", provider.issuer),
         audience: table.audience.strings(),
-        subject_formats: subject_formats(table, &upstream.profile),
+        subject_formats: subject_formats(table, &provider.profile),
         session_ids: table.session_ids.cloned().unwrap_or(names_sessions),
         typ_optional: table.typ_optional.is_true(),
         revocation_clients: table.revocation_clients.strings(),

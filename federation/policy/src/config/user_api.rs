@@ -1,4 +1,4 @@
-//! `user_api` of an `[[upstream]]`: where the region asks whether a user has left.
+//! `user_api` of a `[[provider]]`: where the region asks whether a user has left.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -14,14 +14,14 @@ use super::{
 use crate::{
     claims::Pointer,
     reusable_subject::{NAME_CLAIMS, of_keycloak, of_name},
-    trust::Upstream,
+    trust::Provider,
     user_api::{ApiCredential, IdMember, USER_ID, UserApi, UserFormat, directory_in_id},
 };
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct UserApiTable {
     /// The kind of API: Auth0's Management API, Microsoft Graph, Keycloak's admin API, Okta's Users API, or
-    /// SCIM 2.0. By default the upstream's preset.
+    /// SCIM 2.0. By default the provider's preset.
     preset: Key<UserFormat>,
     /// URL of an account. `{id}` stands for the value of `id_claim`, and `{tenant}` for the tenant. For
     /// "scim", it can be a search with `?filter=externalId eq "{id}"`, or the same with `userName`. For the
@@ -76,11 +76,11 @@ enum ControlUsers {
     ByTenant(Map<String>),
 }
 
-/// Reads the user API of one tenant. `product` is the upstream's preset.
+/// Reads the user API of one tenant. `product` is the provider's preset.
 pub(super) fn compile(
     table: &At<UserApiTable>,
     product: Option<Product>,
-    upstream: &Upstream,
+    provider: &Provider,
     report: &mut Report<'_>,
 ) -> Option<UserApi> {
     let of_product = product.and_then(Product::user_format);
@@ -90,12 +90,12 @@ pub(super) fn compile(
         "name the kind of API",
         report,
     )?;
-    if upstream.introspected {
+    if provider.introspected {
         let message = "`user_api` has no effect, because introspected tokens get no refresh tokens";
         report.warning(&table.location, message, Some("remove it".to_owned()));
     }
     let id_claims =
-        table.id_claim.cloned().map_or_else(|| upstream.profile.subject.clone(), |at| vec![at]);
+        table.id_claim.cloned().map_or_else(|| provider.profile.subject.clone(), |at| vec![at]);
     let id_claim = id_claims.first().map_or("", Pointer::as_str);
     let sub_is_no_id = matches!(format, UserFormat::Entra | UserFormat::Okta);
     if format != UserFormat::Scim {
@@ -113,9 +113,9 @@ pub(super) fn compile(
             report.error(&key.location, message, Some("remove it".to_owned()));
         }
     }
-    let (url, searched) = account_url(table, format, upstream, report)?;
-    let credential = credential(table, format, &url, upstream, report);
-    let control_users = control_users(table, upstream, report);
+    let (url, searched) = account_url(table, format, provider, report)?;
+    let credential = credential(table, format, &url, provider, report);
+    let control_users = control_users(table, provider, report);
     let has_service_account =
         format == UserFormat::Keycloak && id_claim == "/sub" && !table.token_file.is_set;
     if !has_service_account {
@@ -123,7 +123,7 @@ pub(super) fn compile(
         require(&table.control_user, control_users.first(), hint, report);
     }
     let id_member = table.id_member.cloned().or(searched).unwrap_or(IdMember::Id);
-    if let Some(subject) = upstream.profile.subject.first().filter(|at| at.as_str() == id_claim) {
+    if let Some(subject) = provider.profile.subject.first().filter(|at| at.as_str() == id_claim) {
         if control_users.iter().any(|id| directory_in_id(id).is_some()) {
             report.warning(&table.control_user.location, of_keycloak(), None);
         } else if id_member == IdMember::UserName {
@@ -159,10 +159,10 @@ pub(super) fn compile(
 fn account_url(
     table: &UserApiTable,
     format: UserFormat,
-    upstream: &Upstream,
+    provider: &Provider,
     report: &mut Report<'_>,
 ) -> Option<(At<String>, Option<IdMember>)> {
-    let url = address(&table.url, default_url(format, &upstream.issuer), upstream, report)?;
+    let url = address(&table.url, default_url(format, &provider.issuer), provider, report)?;
     let (base, query) = url.split_once('?').unwrap_or((url.as_str(), ""));
     // Operators write a filter as the standard prints it.
     let query = query.replace(' ', "%20").replace('"', "%22");
@@ -190,7 +190,7 @@ fn account_url(
 /// Returns the control accounts that the file names for this tenant.
 fn control_users(
     table: &UserApiTable,
-    upstream: &Upstream,
+    provider: &Provider,
     report: &mut Report<'_>,
 ) -> Vec<String> {
     let ids = match table.control_user.get() {
@@ -198,12 +198,12 @@ fn control_users(
         Some(ControlUsers::One(id)) => vec![id.clone()],
         Some(ControlUsers::Several(ids)) => strings(ids),
         Some(ControlUsers::ByTenant(ids)) => {
-            let tenant = upstream.tenant.as_deref().unwrap_or_default();
+            let tenant = provider.tenant.as_deref().unwrap_or_default();
             ids.get(tenant).map(|id| id.value.clone()).into_iter().collect()
         }
     };
     if ids.is_empty() {
-        let message = format!("`control_user` has no account for {}", upstream.issuer);
+        let message = format!("`control_user` has no account for {}", provider.issuer);
         let hint = "name one for each of `tenants`, or write a text if there are none".to_owned();
         report.error(&table.control_user.location, message, Some(hint));
     }
@@ -214,7 +214,7 @@ fn credential(
     table: &UserApiTable,
     format: UserFormat,
     url: &str,
-    upstream: &Upstream,
+    provider: &Provider,
     report: &mut Report<'_>,
 ) -> Option<ApiCredential> {
     let is_okta = format == UserFormat::Okta;
@@ -237,8 +237,8 @@ fn credential(
     let secret_file = require(&table.secret_file, table.secret_file.string(), hint, report)?;
     let endpoint = address(
         &table.token_endpoint,
-        default_token_endpoint(format, &upstream.issuer),
-        upstream,
+        default_token_endpoint(format, &provider.issuer),
+        provider,
         report,
     )?;
     uri::endpoint(&endpoint, report)?;
@@ -298,12 +298,12 @@ fn origin(url: &str) -> &str {
 fn address(
     key: &Key<String>,
     default: Option<String>,
-    upstream: &Upstream,
+    provider: &Provider,
     report: &mut Report<'_>,
 ) -> Option<At<String>> {
     let value =
         require(key, key.string().or(default), "it does not follow from this `issuer`", report)?;
-    Some(fill_tenant(&At { value, location: key.location.clone() }, upstream.tenant.as_deref()))
+    Some(fill_tenant(&At { value, location: key.location.clone() }, provider.tenant.as_deref()))
 }
 
 /// Reports a key that is needed here and is missing. An invalid one has been reported already.

@@ -91,7 +91,7 @@ fn notation_defaults_and_table_order_are_no_change() {
         ("limits = { connections = 16 }", "[limits]\nconnections = 0x10 # a comment"),
         ("client = [{ id = 'x' }, { id = 'y' }]", "[[client]]\nid = 'y'\n[[client]]\nid = 'x'"),
         ("resource = [{ id = 'x' }]", "resource = [{ id = 'x', token = 'jwt' }]"),
-        ("upstream = [{ name = 'x' }]", "upstream = [{ name = 'x', profile = {} }]"),
+        ("provider = [{ name = 'x' }]", "provider = [{ name = 'x', profile = {} }]"),
         ("", "limits.access_token_ttl = '5m'"),
         ("", "[audit]"),
     ] {
@@ -111,8 +111,8 @@ fn similar_documents_are_distinguished() {
         ("client = [{ id = 'x' }]", "client = [{ id = 'x', rate = {} }]"),
         ("client = [{ scopes = ['x', 'y'] }]", "client = [{ scopes = ['x\", \"y'] }]"),
         ("claim = [{ when.equals = 1 }]", "claim = [{ when.equals = '1' }]"),
-        ("upstream = [{}]", "upstream = [{ scopes = {} }]"),
-        ("upstream = [{}]", "upstream = [{ profile.service = [] }]"),
+        ("provider = [{}]", "provider = [{ scopes = {} }]"),
+        ("provider = [{}]", "provider = [{ profile.service = [] }]"),
         ("audit.stream = [{}]", "audit.stream = [{ events = [] }]"),
         ("", "cluster.directory = 'cluster'"),
     ] {
@@ -140,7 +140,7 @@ fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
     let region = format!("{}\n{}", EXAMPLES[2], tables.concat())
         .replacen("[region]", "[region]\nca = 'ca'", 1)
         .replacen("[listen]", "[listen]\nmtls = '0.0.0.0:9443'", 1)
-        .replacen("\n[[upstream]]", "\n[[upstream]]\nca_file = 'ca_file'", 1);
+        .replacen("\n[[provider]]", "\n[[provider]]\nca_file = 'ca_file'", 1);
     let read = |path: &str| {
         let text = match path {
             "cedar" => "forbid (principal, action, resource);".to_owned(),
@@ -203,8 +203,8 @@ fn a_name_in_a_key_cannot_pass_for_its_path() {
         (r#"client["a\"].b"].id"#, Some(("client[].id", r#"client["a\"].b"]"#))),
         (r#"claim[["/a", "/b"]].to"#, Some(("claim[].to", r#"claim[["/a", "/b"]]"#))),
         (
-            r#"client["a"].route[#1].swap"#,
-            Some(("client[].route[].swap", r#"client["a"].route[#1]"#)),
+            r#"client["a"].route[#1].exchange"#,
+            Some(("client[].route[].exchange", r#"client["a"].route[#1]"#)),
         ),
         (r#"roles."a[]""#, None),
     ] {

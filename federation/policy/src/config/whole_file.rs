@@ -65,11 +65,11 @@ issuer       = \"https://eu-central.id.example\"
 [listen]
 plain_http = true
 [keys]
-provider = \"software\"
+store = \"software\"
 software = { file = \"keys\", passphrase_file = \"passphrase\" }
 [store]
 url = \"sqlite:region.db\"
-[[upstream]]
+[[provider]]
 name   = \"global\"
 preset = \"keycloak\"
 audience = [\"a\"]

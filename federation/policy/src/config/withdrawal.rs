@@ -51,13 +51,13 @@ impl StandInCopy {
                         RESOURCE_LISTS.contains(&key) && contains_all(new, old) && !is_first_scope
                     });
                 }
-                "upstream" => contains_all(new, old),
+                "provider" => contains_all(new, old),
                 // A condition only forbids.
                 "condition" => contains_all(old, new),
                 "claim" => change.only_adds_claims(items(old), items(new)),
                 "limits" => differing(old, new).all(|(key, ..)| RATES.contains(&key)),
                 // A stand-in accepts no border grants for the home region.
-                "import" => true,
+                "inbound_border" => true,
                 _ => false,
             };
             (!is_harmless).then(|| key.to_owned())
@@ -170,7 +170,7 @@ mod tests {
     use crate::content::RevisionContent;
 
     const FILE: &str = r#"
-[[upstream]]
+[[provider]]
 name    = "global"
 issuer  = "https://login.example.com"
 ca_file = "old.pem"
@@ -228,7 +228,7 @@ grants = []
         for (new, key) in [
             (added("[[client]]\nid = 'new'\ngrants = []"), r#"client["new"]"#),
             (added("[[resource]]\nid = 'new'"), r#"resource["new"]"#),
-            (added("[[upstream]]\nname = 'new'"), "upstream"),
+            (added("[[provider]]\nname = 'new'"), "provider"),
             (added(CLAIM), "claim"),
             (added("scopes = ['read']"), r#"client["batch"].scopes"#),
             (added("route = [{ host = 'a', resource = 'orders' }]"), r#"client["batch"].route"#),
@@ -271,7 +271,7 @@ grants = []
     #[test]
     fn every_other_change_is_a_withdrawal() {
         for (new, key) in [
-            (edited("old.pem", "new.pem"), "upstream"),
+            (edited("old.pem", "new.pem"), "provider"),
             (edited("a.jwks", "b.jwks"), r#"client["gateway"].auth"#),
             (edited("a.jwks", "https://gateway.example/keys"), r#"client["gateway"].auth"#),
             (edited(r#"["one"]"#, r#"["two"]"#), r#"client["job"].auth"#),

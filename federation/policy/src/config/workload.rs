@@ -1,4 +1,4 @@
-//! `required_claims`, and clients that authenticate with a token of an `[[upstream]]`.
+//! `required_claims`, and clients that authenticate with a token of a `[[provider]]`.
 
 use exequatur_core::time::Ttl;
 
@@ -9,7 +9,7 @@ use super::{
     key::At,
     preset::{Product, owner_claims},
     profile::markers,
-    upstream_table::UpstreamTable,
+    provider_table::ProviderTable,
 };
 use crate::{
     claims::Pointer,
@@ -26,9 +26,9 @@ const LABELS: [&str; 3] = ["ns", "project", "sa"];
 /// Claims whose value is the same for all jobs of a platform, or that a job chooses.
 const NO_IDENTITY: [&str; 2] = ["/aud", "/iss"];
 
-/// Reads `client_assertion` of an `[[upstream]]`.
+/// Reads `client_assertion` of a `[[provider]]`.
 pub(super) fn assertion_rules(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<AssertionRules> {
@@ -55,10 +55,10 @@ pub(super) fn assertion_rules(
     Some(AssertionRules { audience: table.audience.strings(), age_max: age_max.value })
 }
 
-/// Returns the requirements on the claims of an `[[upstream]]`: those of the file, and those of the
+/// Returns the requirements on the claims of a `[[provider]]`: those of the file, and those of the
 /// preset, unless the file names the accepted values of their member.
 pub(super) fn required_claims(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     of_preset: Vec<Marker>,
     report: &mut Report<'_>,
 ) -> Vec<Marker> {
@@ -85,7 +85,7 @@ pub(super) fn required_claims(
 /// platform gets an acceptable token, because a job chooses the audience of its token. Returns
 /// whether the platform is known to serve several owners.
 pub(super) fn check_owner(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     conditions: &[Marker],
     location: &Location,
     report: &mut Report<'_>,
@@ -130,13 +130,13 @@ fn require_owner(
     report.error(location, message, Some(hint));
 }
 
-/// Reads the authentication with a token of an `[[upstream]]`.
+/// Reads the authentication with a token of a `[[provider]]`.
 pub(super) fn compile(
     table: &At<AuthTable>,
     audience: AssertionAudience,
     report: &mut Report<'_>,
 ) -> Option<ClientAuth> {
-    let upstream = table.upstream.string()?;
+    let provider = table.provider.string()?;
     let required_claims = markers(&table.required_claims, report);
     let subject = match (table.subject.is_set, table.subject_prefix.is_set) {
         (true, true) => {
@@ -156,7 +156,7 @@ pub(super) fn compile(
             WorkloadSubject::Any
         }
         (false, false) => {
-            let message = "`upstream` needs `subject`: without it, every service of the provider would \
+            let message = "`provider` needs `subject`: without it, every service of the provider would \
                            authenticate this client";
             let hint = "write subject = \"…\" with the exact `sub` of the client's tokens, or \
                         `subject_prefix`, or `required_claims` with `equals` for the id of a project";
@@ -164,7 +164,7 @@ pub(super) fn compile(
             return None;
         }
     };
-    Some(ClientAuth::Workload(Workload { upstream, subject, required_claims, audience }))
+    Some(ClientAuth::Workload(Workload { provider, subject, required_claims, audience }))
 }
 
 fn exact_subject(subject: At<String>, report: &mut Report<'_>) -> WorkloadSubject {

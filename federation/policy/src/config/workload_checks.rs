@@ -1,4 +1,4 @@
-//! Checks the clients that authenticate with a token of an `[[upstream]]` against the providers, and
+//! Checks the clients that authenticate with a token of a `[[provider]]` against the providers, and
 //! against each other.
 
 use std::collections::BTreeMap;
@@ -7,50 +7,50 @@ use super::{
     diagnostic::{Location, Report},
     key::At,
     preset::Product,
+    provider_table::ProviderTable,
     region_file::RegionFile,
     tables::Tables,
-    upstream_table::UpstreamTable,
     workload::{check_owner, identifying_claim, values},
 };
 use crate::{
     client::{Client, Workload, WorkloadSubject},
     naming::meant,
-    trust::{Marker, Upstream},
+    trust::{Marker, Provider},
 };
 
-/// Checks that the upstreams of clients exist and can authenticate services, and that a token
+/// Checks that the providers of clients exist and can authenticate services, and that a token
 /// authenticates at most one client.
 pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
-    let names = root.upstream_names();
+    let names = root.provider_names();
     let issuer = root.region.at().and_then(|region| region.issuer.text());
     // The earlier clients by their exact subject, if they have one. Two different ones never overlap.
     let mut known: BTreeMap<Option<&str>, Vec<(&Client, &Workload, &Location)>> = BTreeMap::new();
     for (table, client) in &tables.clients {
         let Some(workload) = client.workload() else { continue };
         let location = &table.auth.location;
-        let mut upstreams =
-            tables.upstreams.iter().filter_map(|(table, u)| Some((*table, u.upstreams.first()?)));
-        let found = upstreams.find(|(_, upstream)| upstream.name == workload.upstream);
-        let upstream = found.map(|(_, upstream)| upstream);
-        if !names.contains(&workload.upstream.as_str()) {
-            let message = format!("`{}` is not an upstream of this region", workload.upstream);
-            report.error(location, message, meant(&workload.upstream, &names));
-        } else if let Some(objection) = upstream.and_then(objection) {
-            let message = format!("tokens of `{}` cannot authenticate clients", workload.upstream);
+        let mut providers =
+            tables.providers.iter().filter_map(|(table, u)| Some((*table, u.providers.first()?)));
+        let found = providers.find(|(_, provider)| provider.name == workload.provider);
+        let provider = found.map(|(_, provider)| provider);
+        if !names.contains(&workload.provider.as_str()) {
+            let message = format!("`{}` is not a provider of this region", workload.provider);
+            report.error(location, message, meant(&workload.provider, &names));
+        } else if let Some(objection) = provider.and_then(objection) {
+            let message = format!("tokens of `{}` cannot authenticate clients", workload.provider);
             report.error(location, message, Some(objection.to_owned()));
         } else if let Some(found) = found {
             check_selection(workload, found, location, report);
         }
-        let is_exchanged = |upstream: &Upstream| {
-            let mut accepted = upstream.client_assertion.audience.iter().chain(issuer.as_deref());
-            accepted.any(|audience| upstream.audience.contains(audience))
+        let is_exchanged = |provider: &Provider| {
+            let mut accepted = provider.client_assertion.audience.iter().chain(issuer.as_deref());
+            accepted.any(|audience| provider.audience.contains(audience))
         };
-        if upstream.is_some_and(is_exchanged) {
+        if provider.is_some_and(is_exchanged) {
             let message = format!(
                 "a gateway that exchanges a token of `{}` could authenticate as `{}` with it",
-                workload.upstream, client.id
+                workload.provider, client.id
             );
-            let hint = "`audience` of the upstream contains this region's \
+            let hint = "`audience` of the provider contains this region's \
                         issuer, or one of `client_assertion.audience`: use another value there";
             report.warning(location, message, Some(hint.to_owned()));
         }
@@ -81,7 +81,7 @@ pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Rep
 /// Checks that a client without an exact subject is not open to the jobs of others.
 fn check_selection(
     workload: &Workload,
-    (table, upstream): (&At<UpstreamTable>, &Upstream),
+    (table, provider): (&At<ProviderTable>, &Provider),
     location: &Location,
     report: &mut Report<'_>,
 ) {
@@ -91,14 +91,14 @@ fn check_selection(
     if let WorkloadSubject::Prefix(prefix) = &workload.subject
         && values(prefix)
             .iter()
-            .all(|part| upstream.issuer.split('/').any(|segment| segment == *part))
+            .all(|part| provider.issuer.split('/').any(|segment| segment == *part))
     {
         let message = format!("`{prefix}` only repeats the issuer, so it selects all of its jobs");
         report.warning(location, message, Some("continue it with a project".to_owned()));
     }
-    let conditions = [&upstream.required_claims[..], &workload.required_claims].concat();
-    // The upstream's own check has reported a missing owner.
-    let is_checked = Product::needs_owner(table.preset.cloned(), &upstream.issuer);
+    let conditions = [&provider.required_claims[..], &workload.required_claims].concat();
+    // The provider's own check has reported a missing owner.
+    let is_checked = Product::needs_owner(table.preset.cloned(), &provider.issuer);
     let is_shared = !is_checked && check_owner(table, &conditions, location, report);
     let mut claims = conditions.iter().filter_map(identifying_claim);
     let names_id =
@@ -106,34 +106,34 @@ fn check_selection(
     if workload.subject == WorkloadSubject::Any && !is_shared && !names_id {
         let message = format!(
             "no requirement names an id, so jobs of other users of `{}` may meet them all",
-            upstream.issuer
+            provider.issuer
         );
         let hint = "add a requirement with `equals` on the id of the owner or the project";
         report.warning(location, message, Some(hint.to_owned()));
     }
 }
 
-/// Returns the reason why tokens of an upstream cannot authenticate clients.
-fn objection(upstream: &Upstream) -> Option<&'static str> {
-    if upstream.introspected {
-        Some("the upstream has `introspection`, but client assertions are checked by signature")
-    } else if upstream.tenant.is_some() {
+/// Returns the reason why tokens of a provider cannot authenticate clients.
+fn objection(provider: &Provider) -> Option<&'static str> {
+    if provider.introspected {
+        Some("the provider has `introspection`, but client assertions are checked by signature")
+    } else if provider.tenant.is_some() {
         Some(
-            "the upstream has `tenants`, which may use the same `sub`: write an `[[upstream]]` for one",
+            "the provider has `tenants`, which may use the same `sub`: write a `[[provider]]` for one",
         )
-    } else if upstream.profile.service.is_empty() {
-        Some("nothing tells its services from people: set `profile.service` of the upstream")
+    } else if provider.profile.service.is_empty() {
+        Some("nothing tells its services from people: set `profile.service` of the provider")
     } else {
         None
     }
 }
 
-/// Returns whether a token could match both. A SPIFFE id is unique among all upstreams, because its
+/// Returns whether a token could match both. A SPIFFE id is unique among all providers, because its
 /// token may have no `iss`.
 fn share_tokens(one: &Workload, other: &Workload) -> bool {
     let excludes = |a: &Marker| other.required_claims.iter().any(|b| a.excludes(b));
-    // Without `iss`, the subject alone selects the upstream.
-    let is_same = one.upstream == other.upstream;
+    // Without `iss`, the subject alone selects the provider.
+    let is_same = one.provider == other.provider;
     one.subject.overlaps(&other.subject)
         && (is_same || (one.is_spiffe() && other.is_spiffe()))
         && !(is_same && one.required_claims.iter().any(excludes))

@@ -17,8 +17,8 @@ use crate::{
     config::{ArchiveContent, ArchiveTarget, CompiledConfig, StreamTarget},
     content::Fingerprint,
     region_policy::{Resource, TokenForm},
-    residency::{Destination, LegalBasis, TransferRule},
-    trust::{ScopeRule, ServicesHome, Upstream},
+    residency::{BorderRule, Destination, LegalBasis},
+    trust::{Provider, ScopeRule, ServicesHome},
 };
 
 /// An entry of the files that lets data out, with what only the files say about it.
@@ -75,32 +75,32 @@ pub(crate) fn derive(compiled: &CompiledConfig, exits: &[DeclaredExit]) -> Vec<F
 /// Returns the value of [`RegionPolicy::field_sources`](crate::region_policy::RegionPolicy::field_sources).
 pub(crate) fn field_sources(compiled: &CompiledConfig) -> BTreeMap<String, Fingerprint> {
     let region = Region::new(compiled);
-    let digest = |upstream: &Upstream| {
-        let mut sources = Fields { scope: true, acr: true, auth_time: true }.sources(upstream);
-        sources.extend(names(upstream, true));
-        let tested = region.tested.iter().filter(|one| one.provider == upstream.declared_issuer);
+    let digest = |provider: &Provider| {
+        let mut sources = Fields { scope: true, acr: true, auth_time: true }.sources(provider);
+        sources.extend(names(provider, true));
+        let tested = region.tested.iter().filter(|one| one.provider == provider.declared_issuer);
         let parts = sources.iter().chain(tested).map(|source| {
             (&source.name, source.claim.as_ref().map(Pointer::as_str), source.definition)
         });
         Fingerprint::of_json(&Vec::from_iter(parts))
     };
-    region.providers.iter().map(|upstream| (upstream.name.clone(), digest(upstream))).collect()
+    region.providers.iter().map(|provider| (provider.name.clone(), digest(provider))).collect()
 }
 
 struct Region<'c> {
     compiled: &'c CompiledConfig,
-    /// One entry for each `[[upstream]]`. Its tenants and aliases read tokens alike.
-    providers: Vec<&'c Upstream>,
+    /// One entry for each `[[provider]]`. Its tenants and aliases read tokens alike.
+    providers: Vec<&'c Provider>,
     /// What conditions write into every token.
     tested: Vec<Source>,
 }
 
 impl<'c> Region<'c> {
     fn new(compiled: &'c CompiledConfig) -> Self {
-        let upstreams = compiled.policy.upstreams.values();
-        let providers: BTreeMap<&str, &Upstream> =
-            upstreams.map(|upstream| (upstream.name.as_str(), upstream)).collect();
-        let providers: Vec<&Upstream> = providers.into_values().collect();
+        let providers = compiled.policy.providers.values();
+        let providers: BTreeMap<&str, &Provider> =
+            providers.map(|provider| (provider.name.as_str(), provider)).collect();
+        let providers: Vec<&Provider> = providers.into_values().collect();
         Self { compiled, tested: tested(compiled, &providers), providers }
     }
 
@@ -111,9 +111,7 @@ impl<'c> Region<'c> {
             Delivery { path, receiver, data, basis: declared.basis.clone() }
         };
         let delivery = match &declared.exit {
-            Exit::Transfer(id) => {
-                policy.transfers.get(id).map(|rule| self.transfer(rule, declared))
-            }
+            Exit::Border(id) => policy.borders.get(id).map(|rule| self.border(rule, declared)),
             Exit::Introspection { resource, region } => (policy.resources.get(resource))
                 .map(|resource| to_region(FlowPath::Introspection, region, self.token(resource))),
             Exit::StandIn(region) => {
@@ -172,7 +170,7 @@ impl<'c> Region<'c> {
         flows
     }
 
-    fn transfer(&self, rule: &TransferRule, declared: &DeclaredExit) -> Delivery {
+    fn border(&self, rule: &BorderRule, declared: &DeclaredExit) -> Delivery {
         let (path, receiver) = match &rule.to {
             Destination::Region(region) => (FlowPath::BorderGrant, self.receiver(region, declared)),
             Destination::Server(issuer) => {
@@ -211,12 +209,12 @@ impl<'c> Region<'c> {
             acr: resource.acr.is_some(),
             auth_time: resource.auth_age_max.is_some(),
         };
-        let of_provider = |upstream: &&Upstream| {
-            let mut sources = fields.sources(upstream);
-            sources.extend(names(upstream, resource.azp));
+        let of_provider = |provider: &&Provider| {
+            let mut sources = fields.sources(provider);
+            sources.extend(names(provider, resource.azp));
             if resource.details.iter().next().is_some() {
                 let claims = fixed("/authorization_details");
-                sources.extend(kept("authorization_details", upstream, &claims));
+                sources.extend(kept("authorization_details", provider, &claims));
             }
             sources
         };
@@ -274,14 +272,14 @@ fn records(name: String, address: String, place: &Jurisdiction, basis: Option<Ba
 impl Fields {
     /// Returns the sources of these fields in a provider's tokens. `profile` can point a field at any claim,
     /// so a field is a way out like a rule.
-    fn sources(self, upstream: &Upstream) -> Vec<Source> {
-        let Upstream { profile, acr_order, acr_of_methods, .. } = upstream;
+    fn sources(self, provider: &Provider) -> Vec<Source> {
+        let Provider { profile, acr_order, acr_of_methods, .. } = provider;
         let mut sources = Vec::new();
         let mut add = |name: &str, claims: &[Pointer], derivation, parameters| {
-            let source = |claim| Source::of_field(name, upstream, claim, derivation, &parameters);
+            let source = |claim| Source::of_field(name, provider, claim, derivation, &parameters);
             sources.extend(claims.iter().map(source));
         };
-        if let (true, ScopeRule::FromToken(map)) = (self.scope, &upstream.scopes) {
+        if let (true, ScopeRule::FromToken(map)) = (self.scope, &provider.scopes) {
             add("scope", &profile.scope, Some(Derivation::Map), json!(map));
         }
         if self.acr {
@@ -298,26 +296,26 @@ impl Fields {
 }
 
 /// Returns the sources of the names that a token has in plain text.
-fn names(upstream: &Upstream, has_azp: bool) -> Vec<Source> {
+fn names(provider: &Provider, has_azp: bool) -> Vec<Source> {
     let mut sources = Vec::new();
     if has_azp {
-        sources.extend(kept("azp", upstream, &upstream.profile.client));
+        sources.extend(kept("azp", provider, &provider.profile.client));
     }
     // A service has no pseudonym, and the file decides which tokens count as those of services.
-    if upstream.home.services != ServicesHome::Refuse {
-        sources.extend(kept("sub of a service", upstream, upstream.profile.service_name()));
+    if provider.home.services != ServicesHome::Refuse {
+        sources.extend(kept("sub of a service", provider, provider.profile.service_name()));
     }
     sources
 }
 
 /// Returns the sources of a field that has the value of one of these claims.
-fn kept(name: &str, upstream: &Upstream, claims: &[Pointer]) -> Vec<Source> {
-    claims.iter().map(|claim| Source::of_field(name, upstream, claim, None, &json!(null))).collect()
+fn kept(name: &str, provider: &Provider, claims: &[Pointer]) -> Vec<Source> {
+    claims.iter().map(|claim| Source::of_field(name, provider, claim, None, &json!(null))).collect()
 }
 
 /// Returns the sources of the claims that conditions read, if one of them changes a token. A few such
 /// conditions can spell out a claim in the scopes that they remove.
-fn tested(compiled: &CompiledConfig, providers: &[&Upstream]) -> Vec<Source> {
+fn tested(compiled: &CompiledConfig, providers: &[&Provider]) -> Vec<Source> {
     let mut tested = Vec::new();
     for (name, claim) in compiled.policy.claim_sources.iter() {
         let policies = compiled.policy.conditions.changing_tokens_by(name);
@@ -331,10 +329,10 @@ fn tested(compiled: &CompiledConfig, providers: &[&Upstream]) -> Vec<Source> {
     let policies = compiled.policy.conditions.changing_tokens_by("authentication");
     if !policies.is_empty() {
         let digest = Fingerprint::of_json(&policies);
-        for upstream in providers {
+        for provider in providers {
             let claims =
-                [upstream.profile.acr.clone(), fixed("/amr"), fixed("/auth_time")].concat();
-            let read = kept("context.authentication", upstream, &claims);
+                [provider.profile.acr.clone(), fixed("/amr"), fixed("/auth_time")].concat();
+            let read = kept("context.authentication", provider, &claims);
             tested.extend(read.iter().map(|source| source.tested_by(digest)));
         }
     }

@@ -106,8 +106,8 @@ pub struct Receiver {
 /// An entry of a region's files that lets data out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
-    /// The `[[transfer]]` with this id.
-    Transfer(String),
+    /// The `[[border]]` with this id.
+    Border(String),
     /// An element of `introspect_in`.
     Introspection {
         /// The id of the resource.
@@ -122,7 +122,7 @@ pub enum Exit {
     /// An entry of `forward_logouts`.
     Logouts {
         /// The name of the provider.
-        upstream: String,
+        provider: String,
         /// The region that gets them.
         region: RegionId,
     },

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     calls::Callee,
     client::Client,
-    residency::{LegalBasisCode, TransferRule},
+    residency::{BorderRule, LegalBasisCode},
 };
 
 /// What depends on one legal basis. A node cannot learn that a basis has fallen, so nothing stops by itself.
@@ -68,7 +68,7 @@ impl Register<'_> {
     /// Describes the exit of a flow. `stopped` are all exits with the same basis.
     fn dependent(&self, flow: &Flow, stopped: &BTreeSet<&Exit>) -> Option<BasisDependent> {
         match &flow.exit {
-            Exit::Transfer(id) => Some(self.border(self.compiled.policy.transfers.get(id)?, flow)),
+            Exit::Border(id) => Some(self.border(self.compiled.policy.borders.get(id)?, flow)),
             Exit::StandIn(_) => Some(self.stand_in(flow, stopped)),
             Exit::Archive(_) => Some(archive(flow)),
             // These have no key for a legal basis.
@@ -80,10 +80,10 @@ impl Register<'_> {
         }
     }
 
-    fn border(&self, rule: &TransferRule, flow: &Flow) -> BasisDependent {
+    fn border(&self, rule: &BorderRule, flow: &Flow) -> BasisDependent {
         let policy = &self.compiled.policy;
-        let TransferRule { id, to, purposes, .. } = rule;
-        let clients = policy.clients.values().filter(|client| client.transfers.contains(id));
+        let BorderRule { id, to, purposes, .. } = rule;
+        let clients = policy.clients.values().filter(|client| client.borders.contains(id));
         let clients: Vec<&Client> = clients.collect();
         let names: Vec<&str> = clients.iter().map(|client| client.id.as_str()).collect();
         let mut effects = vec![format!(
@@ -114,8 +114,8 @@ impl Register<'_> {
             }
         }
         let step = format!(
-            "Run `exequatur revoke transfer {id}`, which suspends the border. To end it, remove the \
-             `[[transfer]]` ({}) with its routes and calls, and run `exequatur apply`.",
+            "Run `exequatur revoke border {id}`, which suspends the border. To end it, remove the \
+             `[[border]]` ({}) with its routes and calls, and run `exequatur apply`.",
             flow.place
         );
         BasisDependent { name: format!("The border `{id}` to {}", flow.receiver), effects, step }

@@ -29,15 +29,15 @@ pub fn provider_servers(compiled: &CompiledConfig) -> BTreeSet<ProviderServer> {
         data: data.to_owned(),
     };
     let mut servers = BTreeSet::new();
-    for asked in settings.upstreams.values().filter_map(|fetch| fetch.introspection.as_ref()) {
+    for asked in settings.providers.values().filter_map(|fetch| fetch.introspection.as_ref()) {
         servers.insert(server(&asked.endpoint, "introspection endpoint", "the whole global token"));
     }
-    for api in policy.upstreams.values().filter_map(|upstream| upstream.user_api.as_ref()) {
+    for api in policy.providers.values().filter_map(|provider| provider.user_api.as_ref()) {
         for claim in &api.id_claims {
             servers.insert(server(&api.url, "user API", &format!("`{claim}`")));
         }
     }
-    let forwards = policy.upstreams.values().any(|upstream| !upstream.forward_logouts.is_empty());
+    let forwards = policy.providers.values().any(|provider| !provider.forward_logouts.is_empty());
     // With a `ca_file` of the same author, a proxy can read what passes through it.
     if let Some(proxy) = settings.proxy.as_ref().filter(|_| forwards || !servers.is_empty()) {
         servers.insert(server(&proxy.url, "proxy", "the requests that the region sends over TLS"));

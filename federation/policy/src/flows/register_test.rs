@@ -24,12 +24,12 @@ stand_ins    = { eu-west = "EU" }
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name        = "global"
 preset      = "keycloak"
 issuer      = "https://login.example.com/realms/global"
@@ -48,7 +48,7 @@ class  = "identity"
 action = { coarsen = "age-over", years = 18 }
 to     = "adult"
 
-[[transfer]]
+[[border]]
 id          = "support"
 to          = "us-east"
 clients     = { edge = "eu-edge" }
@@ -117,7 +117,7 @@ fn receivers_abroad_come_first() {
 #[test]
 fn a_flow_expires_at_the_end_of_its_last_day() {
     let compiled = compiled(REGION);
-    let end = compiled.policy.transfers["support"].limits.expires.seconds();
+    let end = compiled.policy.borders["support"].limits.expires.seconds();
     let state =
         |now| border_state(&Register::new(&compiled, true, &[], UnixTime::from_seconds(now)));
     assert_eq!([state(end - 1), state(end)], [FlowState::Open, FlowState::Expired]);
@@ -196,7 +196,7 @@ fn a_fallen_basis_stops_the_clients_routes_and_calls_of_a_border() {
             "The service `urn:a:orders` can no longer call us-east for these purposes.",
         ]
     );
-    assert!(border.step.contains("`exequatur revoke transfer support`"), "{}", border.step);
+    assert!(border.step.contains("`exequatur revoke border support`"), "{}", border.step);
     assert!(register.for_basis(LegalBasisCode::Consent).entries.is_empty());
 }
 

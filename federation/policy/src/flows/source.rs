@@ -16,7 +16,7 @@ use crate::{
     claims::Pointer,
     content::Fingerprint,
     residency::{ClaimAction, ClaimClass, ClaimRule, Coarsening, Selector, Separator},
-    trust::Upstream,
+    trust::Provider,
 };
 
 /// A way to make a value that says less than its source.
@@ -108,7 +108,7 @@ impl Source {
     /// Returns the source of a field of the protocol. `parameters` are the settings that determine it.
     pub(super) fn of_field(
         name: &str,
-        upstream: &Upstream,
+        provider: &Provider,
         claim: &Pointer,
         derivation: Option<Derivation>,
         parameters: &serde_json::Value,
@@ -116,7 +116,7 @@ impl Source {
         let action = derivation.map_or("keep", Derivation::as_str);
         Self {
             name: name.to_owned(),
-            provider: upstream.declared_issuer.clone(),
+            provider: provider.declared_issuer.clone(),
             claim: Some(claim.clone()),
             derivation,
             action: action.to_owned(),
@@ -158,10 +158,10 @@ impl fmt::Display for Source {
 /// Returns the sources of each claim that the rules release, by its regional name.
 pub(crate) fn claim_sources(
     rules: &[ClaimRule],
-    upstreams: &BTreeMap<String, Upstream>,
+    providers: &BTreeMap<String, Provider>,
 ) -> BTreeMap<String, ClaimSources> {
-    let providers: BTreeMap<&str, &str> = (upstreams.values())
-        .map(|upstream| (upstream.name.as_str(), upstream.declared_issuer.as_str()))
+    let providers: BTreeMap<&str, &str> = (providers.values())
+        .map(|provider| (provider.name.as_str(), provider.declared_issuer.as_str()))
         .collect();
     let mut claims = BTreeMap::<String, BTreeSet<Source>>::new();
     for rule in rules.iter().filter(|rule| rule.action != ClaimAction::Drop) {

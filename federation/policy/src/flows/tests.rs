@@ -22,19 +22,19 @@ issuer       = "https://eu-central.id.example"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name            = "global"
 preset          = "keycloak"
 issuer          = "https://login.example.com/realms/global"
 audience        = ["https://exequatur.example"]
 logout_audience = ["web"]
 home_region     = { from = "/home_region", values = ["eu"] }
-#upstream
+#provider
 
 [[claim]]
 from   = "/email"
@@ -54,7 +54,7 @@ class  = "identity"
 action = { coarsen = "age-over", years = 18 }
 to     = "adult"
 
-[[transfer]]
+[[border]]
 to          = "us-east"
 clients     = { gateway = "gateway" }
 purposes    = ["support"]
@@ -83,7 +83,7 @@ pub(crate) const STAND_IN_ABROAD: &str = r#"stand_ins.us-east = { jurisdiction =
 pub(crate) const INTROSPECTED: &str =
     "token = \"wrapped\"\nintrospect_in = [\"us-east\"]\nazp = true";
 pub(crate) const ASSERTIONS: &str = r#"
-[[transfer]]
+[[border]]
 id          = "chat"
 to          = "https://chat.example"
 #server
@@ -150,7 +150,7 @@ fn a_border_sends_the_sources_of_its_claims_and_of_the_protocols_fields() {
             "a pseudonym to us-east (US)",
         ]
     );
-    let line = FILE.lines().position(|line| line == "[[transfer]]").unwrap() + 1;
+    let line = FILE.lines().position(|line| line == "[[border]]").unwrap() + 1;
     assert_eq!(compiled.flows[0].place, Place { file: None, line });
 }
 
@@ -171,7 +171,7 @@ fn every_other_region_gets_the_ledger_and_is_searched() {
 #[test]
 fn forwarded_logouts_show_their_host() {
     let key = r#"forward_logouts = { eu-west = "https://elsewhere.example/logout" }"#;
-    let compiled = compiled(&edited(FILE, &[("#upstream", key)]));
+    let compiled = compiled(&edited(FILE, &[("#provider", key)]));
     assert_eq!(
         by_path(&compiled, FlowPath::ForwardedLogout),
         [

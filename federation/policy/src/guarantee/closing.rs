@@ -7,8 +7,8 @@ pub(crate) fn close(compiled: &mut CompiledConfig, exit: &Exit) {
     let CompiledConfig { policy, description, .. } = compiled;
     match exit {
         // The rule stays without clients, so that operators can still suspend it for earlier grants.
-        Exit::Transfer(id) => {
-            if let Some(rule) = policy.transfers.get_mut(id) {
+        Exit::Border(id) => {
+            if let Some(rule) = policy.borders.get_mut(id) {
                 rule.clients.clear();
                 rule.claims.clear();
             }
@@ -28,8 +28,8 @@ pub(crate) fn close(compiled: &mut CompiledConfig, exit: &Exit) {
                 gateway.forwarded_by.remove(region);
             }
         }
-        Exit::Logouts { upstream, region } => {
-            for provider in policy.upstreams.values_mut().filter(|one| one.name == *upstream) {
+        Exit::Logouts { provider: name, region } => {
+            for provider in policy.providers.values_mut().filter(|one| one.name == *name) {
                 provider.forward_logouts.remove(region);
             }
         }

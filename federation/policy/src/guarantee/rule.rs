@@ -187,7 +187,7 @@ impl Breach {
         let Flow { receiver, place, data, path, .. } = &self.flow;
         if receiver.jurisdiction.is_none() {
             if *path == FlowPath::IdentityAssertion {
-                return format!("write `jurisdiction` in the `[[transfer]]` ({place})");
+                return format!("write `jurisdiction` in the `[[border]]` ({place})");
             }
             if let (FlowPath::AuditCopy, Some(host)) = (path, &receiver.via) {
                 return format!("ask {host} to give its {} a valid `jurisdiction`", receiver.name);

@@ -20,7 +20,7 @@ const EXCEPT: &str = r#"except = ["age-over"]"#;
 const SENT: &str = r#"claims      = ["tier"]"#;
 const SENDS_ADULT: (&str, &str) = (SENT, r#"claims = ["tier", "adult"]"#);
 const LOGOUTS_IN_THE_EU: (&str, &str) =
-    ("#upstream", r#"forward_logouts = { eu-west = "https://eu-west.id.example/logout" }"#);
+    ("#provider", r#"forward_logouts = { eu-west = "https://eu-west.id.example/logout" }"#);
 const GATEWAY_IN_THE_EU: (&str, &str) = (
     "#region",
     r#"gateway = { address = "https://eu.api.example", forwarded_by = { eu-west = "EU" } }"#,
@@ -55,12 +55,12 @@ fn each_way_to_send_a_guaranteed_claim_abroad_is_a_breach() {
         (&[("/plan", "/address"), ("#tier", "keys = true")], BorderGrant),
         (&[("/plan", "/email/value")], BorderGrant),
         (&[("#tier", r#"when = { at = "/email", equals = "a" }"#)], BorderGrant),
-        (&[("#upstream", r#"profile = { scope = ["/email"] }"#)], BorderGrant),
+        (&[("#provider", r#"profile = { scope = ["/email"] }"#)], BorderGrant),
         (&[("#tables", condition)], BorderGrant),
         (&[SENDS_ADULT, (r#""age-over", years = 18"#, r#""year""#)], BorderGrant),
         (&[("#tables", ASSERTIONS)], IdentityAssertion),
         (
-            &[("#resource", INTROSPECTED), ("#upstream", r#"profile = { client = ["/email"] }"#)],
+            &[("#resource", INTROSPECTED), ("#provider", r#"profile = { client = ["/email"] }"#)],
             Introspection,
         ),
         (&[("#region", STAND_IN_ABROAD)], StandIn),
@@ -99,14 +99,14 @@ fn a_breach_names_the_path_and_both_lines() {
     let line = |header| file.lines().position(|line| line == header).unwrap() + 1;
     let compiled = compiled(&file);
     let [error] = compiled.breach_errors.as_slice() else { panic!("{:?}", compiled.breach_errors) };
-    assert_eq!(error.line, line("[[transfer]]"));
+    assert_eq!(error.line, line("[[border]]"));
     assert_eq!(
         error.message,
         format!(
             "sending `/email` (keep) as `tier` to us-east (US), by the path `border grant` (line {}), \
              breaks the guarantee that `/address/street_address`, `/birthdate` and `/email` never leave \
              EU, except as `age-over` (line {})",
-            line("[[transfer]]"),
+            line("[[border]]"),
             line("[[never]]")
         )
     );
@@ -148,8 +148,8 @@ fn another_regions_change_closes_the_paths_to_it() {
         let CompiledConfig { policy, description, .. } = compiled;
         let forwarders = &description.roles.gateway.as_ref().unwrap().forwarded_by;
         [
-            !policy.transfers["eu-west"].clients.is_empty(),
-            policy.upstreams.values().any(|upstream| !upstream.forward_logouts.is_empty()),
+            !policy.borders["eu-west"].clients.is_empty(),
+            policy.providers.values().any(|provider| !provider.forward_logouts.is_empty()),
             policy.resources.values().any(|resource| !resource.introspect_in.is_empty()),
             forwarders.contains_key(&region("eu-west")),
         ]
@@ -269,7 +269,7 @@ fn a_stand_in_with_a_false_jurisdiction_is_a_breach() {
 #[test]
 fn a_server_that_counts_as_the_providers_is_a_destination() {
     let introspection = (
-        "#upstream",
+        "#provider",
         r#"introspection = { endpoint = "https://other.example/i", client_id = "a", secret_file = "s" }"#,
     );
     let found = weakenings(&guarded(&[]), &guarded(&[introspection]));

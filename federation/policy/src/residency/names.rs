@@ -1,7 +1,7 @@
 //! Names of claims: those that rules must not write, those that must not be released unchanged, and
 //! those that stand for a member of an object.
 //!
-//! A name such as `/realm_access/roles` is one name for rules, conditions, transfers, border grants and
+//! A name such as `/realm_access/roles` is one name for rules, conditions, borders, border grants and
 //! records. It becomes an object only in the token that a service reads. So no object is ever released as
 //! a whole, and each of its members has its own rule, class and approval.
 

@@ -22,8 +22,8 @@ use crate::{
 /// The input of a projection, besides rules and claims.
 #[derive(Clone, Copy, Debug)]
 pub struct ProjectionInput<'a> {
-    /// The name of the upstream that issued the token.
-    pub upstream: &'a str,
+    /// The name of the provider that issued the token.
+    pub provider: &'a str,
     /// The user that the claims describe.
     pub subject: Subject<'a>,
     /// The key for pseudonyms.
@@ -37,7 +37,7 @@ pub struct ProjectionInput<'a> {
 pub struct Projection {
     /// The released claims, under their regional names.
     pub claims: RegionalClaims,
-    /// The result of each rule for this upstream, in the order of the file.
+    /// The result of each rule for this provider, in the order of the file.
     pub effects: Vec<RuleEffect>,
 }
 
@@ -61,7 +61,7 @@ pub enum ProjectionFault {
     },
 }
 
-/// The result of the rules of an upstream, even if no token may be issued.
+/// The result of the rules of a provider, even if no token may be issued.
 #[derive(Clone, Debug)]
 pub struct Explanation {
     /// The released claims. If there is a fault, they must not be used.
@@ -72,7 +72,7 @@ pub struct Explanation {
     pub fault: Option<ProjectionFault>,
 }
 
-/// Applies the rules of an upstream.
+/// Applies the rules of a provider.
 pub fn project(
     rules: &[ClaimRule],
     claims: &GlobalClaims,
@@ -108,7 +108,7 @@ fn walk<E>(
 ) -> Result<Projection, E> {
     let mut released = Map::new();
     let mut effects = Vec::with_capacity(rules.len());
-    for (index, rule) in rules.iter().enumerate().filter(|(_, r)| r.is_for(input.upstream)) {
+    for (index, rule) in rules.iter().enumerate().filter(|(_, r)| r.is_for(input.provider)) {
         let releases = rule.action != ClaimAction::Drop;
         // The user has values that the token does not show. A token without them would say that the
         // user has none.

@@ -15,7 +15,7 @@ const NOW: UnixTime = UnixTime::from_seconds(1_781_913_600);
 fn rule(from: &str, action: ClaimAction, to: &str) -> ClaimRule {
     ClaimRule {
         line: 1,
-        upstream: None,
+        provider: None,
         from: vec![Pointer::new(from).unwrap()],
         class: ClaimClass::Technical,
         when: None,
@@ -43,7 +43,7 @@ fn run_at(
     let Value::Object(members) = claims else { panic!("claims are an object") };
     let key = PairwiseKey::new(&[7; 32]);
     let subject = Subject { issuer: "https://login.example", tenant: None, value: "ada" };
-    let input = ProjectionInput { upstream: "global", subject, pairwise: &key, now };
+    let input = ProjectionInput { provider: "global", subject, pairwise: &key, now };
     project(rules, &GlobalClaims::new(members), &input)
 }
 
@@ -51,7 +51,7 @@ fn explained(rules: &[ClaimRule], claims: Value) -> Vec<Step> {
     let Value::Object(members) = claims else { panic!("claims are an object") };
     let key = PairwiseKey::new(&[7; 32]);
     let subject = Subject { issuer: "https://login.example", tenant: None, value: "ada" };
-    let input = ProjectionInput { upstream: "global", subject, pairwise: &key, now: NOW };
+    let input = ProjectionInput { provider: "global", subject, pairwise: &key, now: NOW };
     explain(rules, &GlobalClaims::new(members), &input).steps
 }
 
@@ -66,7 +66,7 @@ fn explanation_continues_after_a_projection_error() {
     let rules = [missing, rule("/locale", ClaimAction::Keep, "locale")];
     let key = PairwiseKey::new(&[7; 32]);
     let subject = Subject { issuer: "https://login.example", tenant: None, value: "ada" };
-    let input = ProjectionInput { upstream: "global", subject, pairwise: &key, now: NOW };
+    let input = ProjectionInput { provider: "global", subject, pairwise: &key, now: NOW };
     let Value::Object(members) = json!({"locale": "de"}) else { unreachable!() };
     let claims = GlobalClaims::new(members);
     let fault = ProjectionFault::Required { rule: 0 };
@@ -239,9 +239,9 @@ fn distributed_claim_is_refused_only_if_read() {
 }
 
 #[test]
-fn rules_of_another_upstream_do_not_apply() {
+fn rules_of_another_provider_do_not_apply() {
     let mut other = rule("/locale", ClaimAction::Keep, "locale");
-    other.upstream = Some("elsewhere".to_owned());
+    other.provider = Some("elsewhere".to_owned());
     assert_eq!(released_claims(&[other], json!({"locale": "de"})), json!({}));
 }
 

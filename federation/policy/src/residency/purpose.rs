@@ -1,4 +1,4 @@
-//! The purpose of a transfer, as an authorization detail (RFC 9396) of type [`PURPOSE_TYPE`] in
+//! The purpose of a border crossing, as an authorization detail (RFC 9396) of type [`PURPOSE_TYPE`] in
 //! requests and tokens. The purpose and its legal basis stay together, and no region on the way can
 //! change them.
 
@@ -9,9 +9,9 @@ use super::LegalBasisCode;
 /// The `type` of the authorization detail that only regions may write.
 pub const PURPOSE_TYPE: &str = "exequatur_purpose";
 
-/// The purpose of a transfer.
+/// The purpose of a border crossing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransferPurpose {
+pub struct BorderPurpose {
     /// The name of the purpose, as listed in the rule.
     pub name: String,
     /// The legal basis of the transfer.
@@ -25,7 +25,7 @@ pub struct TransferPurpose {
 )]
 pub struct UnknownDetails;
 
-impl TransferPurpose {
+impl BorderPurpose {
     /// Returns the authorization detail for tokens and responses.
     #[must_use]
     pub fn to_detail(&self) -> Value {
@@ -89,8 +89,8 @@ mod tests {
     #[test]
     fn purpose_round_trips_through_a_token() {
         for legal_basis in LegalBasisCode::ALL {
-            let purpose = TransferPurpose { name: "support".to_owned(), legal_basis };
-            assert_eq!(TransferPurpose::from_details(&json!([purpose.to_detail()])), Some(purpose));
+            let purpose = BorderPurpose { name: "support".to_owned(), legal_basis };
+            assert_eq!(BorderPurpose::from_details(&json!([purpose.to_detail()])), Some(purpose));
         }
     }
 

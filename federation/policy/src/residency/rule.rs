@@ -21,8 +21,8 @@ pub const ITEMS_MAX: usize = JSON_VALUES_MAX;
 pub struct ClaimRule {
     /// The line of the rule in the region's file, from 1.
     pub line: usize,
-    /// The upstream that the rule applies to, or `None` if the region has only one.
-    pub upstream: Option<String>,
+    /// The provider that the rule applies to, or `None` if the region has only one.
+    pub provider: Option<String>,
     /// The locations of the claim in the global token. The first one with a value is used. The list
     /// is empty only for a constant that is always released.
     pub from: Vec<Pointer>,
@@ -175,10 +175,10 @@ pub enum Coarsening {
 }
 
 impl ClaimRule {
-    /// Returns whether the rule applies to tokens of this upstream.
+    /// Returns whether the rule applies to tokens of this provider.
     #[must_use]
-    pub fn is_for(&self, upstream: &str) -> bool {
-        self.upstream.as_deref().is_none_or(|name| name == upstream)
+    pub fn is_for(&self, provider: &str) -> bool {
+        self.provider.as_deref().is_none_or(|name| name == provider)
     }
 }
 

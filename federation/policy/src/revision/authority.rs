@@ -275,7 +275,7 @@ issuer = "https://eu-central.id.example"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
@@ -307,7 +307,7 @@ client_ca = "ca"
     /// Returns a guarantee for `/email`, and a rule that keeps that claim.
     fn guarded(tables: &str) -> CompiledConfig {
         with(&format!(
-            "[[upstream]]\nname = 'global'\npreset = 'keycloak'\n\
+            "[[provider]]\nname = 'global'\npreset = 'keycloak'\n\
              issuer = 'https://login.example.com/realms/global'\naudience = ['https://exequatur.example']\n\
              home_region = {{ from = '/region', values = ['eu'] }}\n\
              [[claim]]\nfrom = '/email'\nclass = 'contact'\naction = 'keep'\n\
@@ -320,10 +320,10 @@ client_ca = "ca"
         ))
     }
 
-    /// Returns a transfer of `email`. `to` has the lines that name its destination.
-    fn transfer(id: &str, to: &str) -> String {
+    /// Returns a border of `email`. `to` has the lines that name its destination.
+    fn border(id: &str, to: &str) -> String {
         format!(
-            "[[transfer]]\nid = '{id}'\n{to}\nclients.gateway = 'ours'\npurposes = ['{id}']\n\
+            "[[border]]\nid = '{id}'\n{to}\nclients.gateway = 'ours'\npurposes = ['{id}']\n\
              legal_basis.code = 'contract'\nclaims = ['email']\nlimits.expires = 2099-12-31\n\
              owner = 'privacy-office'\n"
         )
@@ -331,7 +331,7 @@ client_ca = "ca"
 
     #[test]
     fn a_change_adds_no_breach_but_may_keep_one() {
-        let to = |id| transfer(id, &format!("to = 'https://{id}.example'\njurisdiction = 'US'"));
+        let to = |id| border(id, &format!("to = 'https://{id}.example'\njurisdiction = 'US'"));
         let judge = |old: &str, new: &str| {
             Succession { old: &guarded(old), new: &guarded(new) }.check_breaches()
         };
@@ -347,7 +347,7 @@ client_ca = "ca"
 
     #[test]
     fn a_new_region_breaks_no_guarantee_but_may_name_a_region_that_has_not_joined() {
-        let judge = |to: &str| Succession::check_first_breaches(&guarded(&transfer("out", to)));
+        let judge = |to: &str| Succession::check_first_breaches(&guarded(&border("out", to)));
         assert_eq!(judge("to = 'eu-west'"), Ok(()));
         for to in ["to = 'https://a.example'", "to = 'https://a.example'\njurisdiction = 'US'"] {
             assert!(matches!(judge(to), Err(Breaks { .. })), "{to}");

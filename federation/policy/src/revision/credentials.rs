@@ -84,7 +84,7 @@ fn fingerprints(client: &Client) -> (&'static str, Vec<Fingerprint>) {
                 WorkloadSubject::Any => "",
                 WorkloadSubject::Exact(subject) | WorkloadSubject::Prefix(subject) => subject,
             };
-            ("the workload", vec![shared(&[workload.upstream.as_bytes(), subject.as_bytes()])])
+            ("the workload", vec![shared(&[workload.provider.as_bytes(), subject.as_bytes()])])
         }
     }
 }

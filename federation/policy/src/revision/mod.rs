@@ -24,7 +24,9 @@ pub use crate::content::{Fingerprint, RevisionContent};
 pub use authority::{Author, AuthorRefusal, Succession, WeakeningConsent};
 pub use credentials::{Credentials, secret_fingerprint};
 pub use machines::MachineSettings;
-pub use providers::{Provider, ProviderHistory, ProviderPeriod, SearchScope, SearchedIssuer};
+pub use providers::{
+    ProviderHistory, ProviderIdentity, ProviderPeriod, SearchScope, SearchedIssuer,
+};
 pub use record::{describe_change, record_parts, without_queries};
 
 /// The maximum number of tables that a header names.
@@ -103,10 +105,10 @@ impl RevisionHeader {
         self.last_withdrawal.unwrap_or(self.number)
     }
 
-    /// Returns false if the header shows that the revision has the `[[upstream]]` tables of its parent.
+    /// Returns false if the header shows that the revision has the `[[provider]]` tables of its parent.
     #[must_use]
     pub fn may_change_providers(&self) -> bool {
-        self.changes.iter().any(|change| change.contains("upstream[") || change.ends_with(" more"))
+        self.changes.iter().any(|change| change.contains("provider[") || change.ends_with(" more"))
     }
 }
 

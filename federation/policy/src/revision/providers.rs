@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::region_policy::RegionPolicy;
 
-/// An issuer and tenant of an `[[upstream]]`.
+/// An issuer and tenant of a `[[provider]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Provider {
-    /// The name of the `[[upstream]]`.
+pub struct ProviderIdentity {
+    /// The name of the `[[provider]]`.
     pub name: String,
     /// The issuer that its users belong to, with the tenant filled in.
     pub issuer: String,
-    /// The tenant, if the upstream has several.
+    /// The tenant, if the provider has several.
     pub tenant: Option<String>,
     /// The other values of `iss` for the same users.
     pub aliases: Vec<String>,
@@ -34,7 +34,7 @@ pub struct ProviderPeriod {
     /// The time at which the next revision was made, or `None` for the one in force.
     pub until: Option<UnixTime>,
     /// The providers, or `None` if the revision cannot be read.
-    pub providers: Option<Vec<Provider>>,
+    pub providers: Option<Vec<ProviderIdentity>>,
 }
 
 /// The providers of all revisions of a region.
@@ -60,7 +60,7 @@ pub struct SearchedIssuer {
 /// Where to search for a person, and what such a search leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SearchScope {
-    /// The issuers to search under. None if the region has never had the upstream or tenant.
+    /// The issuers to search under. None if the region has never had the provider or tenant.
     pub issuers: BTreeSet<SearchedIssuer>,
     /// The issuers of removed providers that are not searched.
     pub removed: BTreeSet<String>,
@@ -69,19 +69,19 @@ pub struct SearchScope {
     pub doubts: BTreeSet<String>,
 }
 
-impl Provider {
+impl ProviderIdentity {
     /// Returns the providers of a policy.
     #[must_use]
     pub fn of_policy(policy: &RegionPolicy) -> Vec<Self> {
-        let upstreams =
-            policy.upstreams.values().filter(|upstream| upstream.iss == upstream.issuer);
-        upstreams
-            .map(|upstream| Self {
-                name: upstream.name.clone(),
-                issuer: upstream.issuer.clone(),
-                tenant: upstream.tenant.clone(),
-                aliases: upstream.aliases.clone(),
-                subject: upstream.profile.subject.iter().map(|at| at.as_str().to_owned()).collect(),
+        let providers =
+            policy.providers.values().filter(|provider| provider.iss == provider.issuer);
+        providers
+            .map(|provider| Self {
+                name: provider.name.clone(),
+                issuer: provider.issuer.clone(),
+                tenant: provider.tenant.clone(),
+                aliases: provider.aliases.clone(),
+                subject: provider.profile.subject.iter().map(|at| at.as_str().to_owned()).collect(),
             })
             .collect()
     }
@@ -96,14 +96,14 @@ impl Provider {
 }
 
 impl ProviderHistory {
-    /// Returns the scope of a search for a user of an upstream, and of the `named` issuers.
+    /// Returns the scope of a search for a user of a provider, and of the `named` issuers.
     ///
     /// The same id at another provider is another person, whose data must not be erased. So only the
-    /// issuers that this upstream has had are searched unasked. Other removed ones are reported.
+    /// issuers that this provider has had are searched unasked. Other removed ones are reported.
     #[must_use]
     pub fn scope(
         &self,
-        upstream: Option<&str>,
+        provider: Option<&str>,
         tenant: Option<&str>,
         named: &[String],
     ) -> SearchScope {
@@ -119,9 +119,9 @@ impl ProviderHistory {
                 });
             }
         }
-        let lineage = upstream.map(|name| self.lineage(name, tenant)).unwrap_or_default();
+        let lineage = provider.map(|name| self.lineage(name, tenant)).unwrap_or_default();
         let Some(latest) = lineage.iter().flatten().next() else {
-            return if upstream.is_some() { SearchScope::default() } else { scope };
+            return if provider.is_some() { SearchScope::default() } else { scope };
         };
         scope.issuers.extend(lineage.iter().flatten().map(|provider| provider.searched()));
         let in_force =
@@ -142,8 +142,8 @@ impl ProviderHistory {
                     .map(|alias| SearchedIssuer { issuer: alias.clone(), ..latest.searched() });
                 scope.issuers.extend(aliases);
                 scope.doubts.insert(format!(
-                    "revision {revision} cannot be read. If the upstream had another issuer then, run \
-                     the command with --issuer in place of --upstream"
+                    "revision {revision} cannot be read. If the provider had another issuer then, run \
+                     the command with --issuer in place of --provider"
                 ));
                 continue;
             };
@@ -151,7 +151,7 @@ impl ProviderHistory {
                 own.iter().find(|provider| !latest.subject.starts_with(&provider.subject))
             {
                 scope.doubts.insert(format!(
-                    "the upstream has identified users by `{}` before. Run the command also with that id",
+                    "the provider has identified users by `{}` before. Run the command also with that id",
                     former.subject.join("` or `")
                 ));
             }
@@ -161,14 +161,14 @@ impl ProviderHistory {
                     continue;
                 }
                 scope.removed.insert(provider.issuer.clone());
-                // A provider from before this upstream may be the one that it has replaced. Another
-                // tenant of the same upstream has other users.
+                // A provider that was removed before this one was added may be its predecessor. Another
+                // tenant of the same provider has other users.
                 let is_other_tenant = provider.name == latest.name
                     && provider.tenant.is_some()
                     && latest.tenant.is_some();
                 if is_earlier && !is_other_tenant {
                     scope.doubts.insert(format!(
-                        "`{}` may have replaced the upstream `{}`. If the person was its user, add \
+                        "`{}` may have replaced the provider `{}`. If the person was its user, add \
                          --issuer {}",
                         latest.name, provider.name, provider.issuer
                     ));
@@ -178,38 +178,38 @@ impl ProviderHistory {
         scope
     }
 
-    /// Returns the scope of a search for a user whom a record names under this issuer: that of the upstream
+    /// Returns the scope of a search for a user whom a record names under this issuer: that of the provider
     /// which has had the issuer, and of the `named` issuers.
     #[must_use]
     pub fn scope_from(&self, recorded: &SearchedIssuer, named: &[String]) -> SearchScope {
-        // The present upstreams come first, because a scope covers only the revisions up to its name.
-        let upstream = self.providers().find(|provider| {
+        // The present providers come first, because a scope covers only the revisions up to its name.
+        let provider = self.providers().find(|provider| {
             let lineage = self.lineage(&provider.name, provider.tenant.as_deref());
             lineage.iter().flatten().any(|former| former.issuer == recorded.issuer)
         });
-        let mut scope = match upstream {
+        let mut scope = match provider {
             Some(provider) => self.scope(Some(&provider.name), provider.tenant.as_deref(), named),
             None => self.scope(None, recorded.tenant.as_deref(), named),
         };
-        if upstream.is_none() {
+        if provider.is_none() {
             scope.issuers.insert(recorded.clone());
         }
         scope
     }
 
-    fn providers(&self) -> impl Iterator<Item = &Provider> {
+    fn providers(&self) -> impl Iterator<Item = &ProviderIdentity> {
         self.periods.iter().flat_map(|period| period.providers.iter().flatten())
     }
 
-    /// Returns for each period the providers that became this upstream. An issuer identifies a
+    /// Returns for each period the predecessors of the provider with this name. An issuer identifies a
     /// provider better than its name, which an operator can change or give to another one.
-    fn lineage(&self, name: &str, tenant: Option<&str>) -> Vec<Vec<&Provider>> {
+    fn lineage(&self, name: &str, tenant: Option<&str>) -> Vec<Vec<&ProviderIdentity>> {
         let mut names = BTreeSet::from([name]);
         let mut issuers = BTreeSet::new();
         let mut lineage = Vec::new();
         for period in &self.periods {
             let providers = || period.providers.iter().flatten();
-            let mut own: Vec<&Provider> = providers()
+            let mut own: Vec<&ProviderIdentity> = providers()
                 .filter(|provider| provider.names().any(|issuer| issuers.contains(issuer)))
                 .collect();
             if own.is_empty() {
@@ -239,7 +239,7 @@ mod tests {
             let mut issuers = issuers.split('+').map(str::to_owned);
             let issuer = issuers.next().unwrap();
             let subject = vec!["/sub".to_owned()];
-            Provider {
+            ProviderIdentity {
                 name: name.to_owned(),
                 issuer,
                 tenant: None,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_covers_the_issuers_that_the_upstream_has_had_and_no_others() {
+    fn a_search_covers_the_issuers_that_the_provider_has_had_and_no_others() {
         for (periods, searched, doubts) in [
             (&["g=a"][..], "a", 0),
             (&["g=c", "g=b", "g=a"], "abc", 0),
@@ -269,7 +269,7 @@ mod tests {
             (&["other=b", "g=a other=b"], "a", 0),
             // Two providers have exchanged their names.
             (&["g=a h=b", "g=b h=a"], "a", 0),
-            // One that was removed beside the upstream has not been replaced by it.
+            // One that was removed beside the provider has not been replaced by it.
             (&["g=a", "g=a ci=b"], "a", 0),
             (&["g=b", "old=a"], "b", 1),
             (&["g=b", "g=b old=a", "old=a"], "b", 1),

@@ -404,7 +404,7 @@ pub struct Overview {
     pub transmitters: Vec<TransmitterOverview>,
     /// The clients whose logout tokens that node's region accepts.
     pub logout_clients: Vec<LogoutClientOverview>,
-    /// The transfer rules from and to that node's region. It does not know those between others.
+    /// The borders from and to that node's region. It does not know those between others.
     pub borders: Vec<BorderOverview>,
     /// The stand-ins with a last day that that node's region has or is.
     #[serde(default)]
@@ -436,7 +436,7 @@ pub struct TrafficOverview {
     pub window_ms: u64,
     /// The endpoints that had requests, by the name that they have in metrics.
     pub endpoints: BTreeMap<String, EndpointTraffic>,
-    /// The cache of swapped tokens and checked regional tokens.
+    /// The cache of exchanged tokens and checked regional tokens.
     pub cache: CacheOverview,
 }
 
@@ -524,7 +524,7 @@ pub struct BackupOverview {
     pub made_at: Option<UnixTime>,
 }
 
-/// A transfer rule in an overview, as far as it is approved.
+/// A border in an overview, as far as it is approved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BorderOverview {
     /// The id of the rule.
@@ -568,8 +568,8 @@ pub struct KeyOverview {
 /// A transmitter of security events in an overview.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransmitterOverview {
-    /// The name of its `[[upstream]]`.
-    pub upstream: String,
+    /// The name of its `[[provider]]`.
+    pub provider: String,
     /// Its `iss`.
     pub issuer: String,
     /// The region for whose users it is heard, if the node's region hears it as a stand-in.
@@ -581,8 +581,8 @@ pub struct TransmitterOverview {
 /// A value of `logout_audience` in an overview.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogoutClientOverview {
-    /// The name of its `[[upstream]]`.
-    pub upstream: String,
+    /// The name of its `[[provider]]`.
+    pub provider: String,
     /// The client's id at the provider.
     pub client: String,
     /// The region for whose users it is heard, if the node's region hears it as a stand-in.
@@ -888,12 +888,12 @@ pub struct Blocks {
     pub pending: u64,
 }
 
-/// A block of a client or a subject, or the suspension of a transfer rule.
+/// A block of a client or a subject, or the suspension of a border.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Block {
     /// The region that the target belongs to.
     pub region: String,
-    /// `client`, `subject` or `transfer`.
+    /// `client`, `subject` or `border`.
     pub kind: String,
     /// The id. It is `None` for a subject, of which the ledger has only a digest, and for what the
     /// revision in force does not have.

@@ -110,11 +110,11 @@ issuer       = "https://{name}.id.example"
 plain_http = true
 peer       = "127.0.0.1:8445"
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "keys", passphrase_file = "passphrase" }}
 [store]
 url = "sqlite:region.db"
-[[upstream]]
+[[provider]]
 name        = "global"
 preset      = "keycloak"
 issuer      = "https://login.example.com/realms/global"

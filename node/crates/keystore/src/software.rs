@@ -80,7 +80,7 @@ impl SoftwareKeyStore {
         tracing::warn!(
             region = %store.file.region,
             key_file = %store.file.path.display(),
-            "keys are stored in software, for development only: use provider pkcs11 in production"
+            "keys are stored in software, for development only: set `keys.store = \"pkcs11\"` in production"
         );
         Ok(store)
     }

@@ -73,7 +73,7 @@ impl LoadedConfig {
         let settings = &self.compiled.settings;
         let named = self.compiled.files.iter().filter(|file| file.part == ConfigPart::Machine);
         let mut names: Vec<String> = named.map(|file| file.path.clone()).collect();
-        names.push(settings.cluster.anchor.clone());
+        names.push(settings.cluster.rollback_guard.clone());
         match &settings.store.engine {
             StoreEngine::Sqlite(path) => names.push(path.clone()),
             StoreEngine::Postgres(url) => {

@@ -53,7 +53,7 @@ pub struct OpenIdentity {
     /// The node's key and ticket.
     pub node: NodeIdentity,
     /// The rollback guards of the identity.
-    pub anchors: RollbackGuards,
+    pub guards: RollbackGuards,
     /// The region's identity key.
     pub region: Arc<dyn Signer>,
     /// The federation that the node has pinned.
@@ -94,7 +94,7 @@ pub enum IdentityError {
     #[error(transparent)]
     KeyStore(Box<RegionKeysError>),
     #[error("the rollback guard {place} is missing: run `exequatur init`, which makes it")]
-    NoAnchor { place: String },
+    NoGuard { place: String },
     #[error(
         "`{}` belongs to a previous node of this machine, and cannot be moved away: move it \
          yourself, and run the command again",
@@ -151,15 +151,15 @@ impl<'c> Membership<'c> {
     /// Returns whether the machine has the directory or the rollback guard of a node.
     pub(crate) fn has_files(&self) -> Result<bool, IdentityError> {
         let directory = self.directory();
-        let has_anchor =
+        let has_guard =
             || Ok::<_, IdentityError>(self.file_rollback_guard(&directory)?.read()?.is_some());
-        Ok(directory.contents()? == Contents::Node || has_anchor()?)
+        Ok(directory.contents()? == Contents::Node || has_guard()?)
     }
 
     /// Returns whether the node has run.
     pub(crate) fn has_started(&self) -> Result<bool, IdentityError> {
-        let anchor = self.file_rollback_guard(&self.directory())?.read()?;
-        Ok(anchor.is_some_and(|anchor| anchor.starts > 0))
+        let guard = self.file_rollback_guard(&self.directory())?.read()?;
+        Ok(guard.is_some_and(|guard| guard.starts > 0))
     }
 
     /// Returns whether the directory contains a node that has pinned a federation and can still
@@ -208,7 +208,7 @@ impl<'c> Membership<'c> {
         directory: &ClusterDirectory,
     ) -> Result<FileRollbackGuard, RollbackGuardError> {
         FileRollbackGuard::new(
-            resolve(&self.configured.directory, &self.cluster.anchor),
+            resolve(&self.configured.directory, &self.cluster.rollback_guard),
             directory.path(),
         )
     }
@@ -238,7 +238,7 @@ impl<'c> Membership<'c> {
             }
         };
         // The directory comes last, because it shows that this is not finished.
-        aside(&resolve(&self.configured.directory, &self.cluster.anchor))?;
+        aside(&resolve(&self.configured.directory, &self.cluster.rollback_guard))?;
         aside(directory.path()).map(Some)
     }
 
@@ -255,10 +255,10 @@ impl<'c> Membership<'c> {
             let id = node.ticket.description.node;
             stores.push(Box::new(SlotRollbackGuard::new(records, id)));
         }
-        let anchors = RollbackGuards::new(stores);
+        let guards = RollbackGuards::new(stores);
         Ok(match (directory.succeeds()?, directory.pin()?) {
-            (Some(before), Some(pin)) => anchors.succeeding(before, pin.genesis),
-            _ => anchors,
+            (Some(before), Some(pin)) => guards.succeeding(before, pin.genesis),
+            _ => guards,
         })
     }
 
@@ -326,8 +326,8 @@ pub async fn initialise_identity(
     if !membership.is_own(&node.ticket.description) {
         return Err(IdentityError::OtherMembership);
     }
-    let anchors = membership.rollback_guards(&directory, &node, keys)?;
-    let missing = anchors.missing()?;
+    let guards = membership.rollback_guards(&directory, &node, keys)?;
+    let missing = guards.missing()?;
     let pinned = directory.pin()?.is_some();
     if !missing.is_empty() {
         // A node that has pinned a federation needs its rollback guard. Without a pinned
@@ -335,10 +335,10 @@ pub async fn initialise_identity(
         let id = node.ticket.description.node;
         if pinned {
             let place = missing.iter().map(|store| store.place()).collect::<Vec<_>>().join(", ");
-            let rejoin = Rejoin::AnchorMissing { node: id };
+            let rejoin = Rejoin::GuardMissing { node: id };
             return Err(StartRefusal::Rejoin { place, rejoin }.into());
         }
-        anchors.remember(&new_facts(&node, None), RollbackGuardChange::Promise)?;
+        guards.remember(&new_facts(&node, None), RollbackGuardChange::Promise)?;
     }
     Ok(InitialisedIdentity { ticket: node.ticket, region, made })
 }
@@ -403,9 +403,9 @@ pub fn open_identity_with(
     if !membership.is_own(&node.ticket.description) {
         return Err(IdentityError::OtherMembership);
     }
-    let anchors = membership.rollback_guards(&directory, &node, keys)?;
+    let guards = membership.rollback_guards(&directory, &node, keys)?;
     let pin = directory.pin()?;
-    Ok(OpenIdentity { directory, node, anchors, region, pin })
+    Ok(OpenIdentity { directory, node, guards, region, pin })
 }
 
 impl OpenIdentity {
@@ -428,14 +428,14 @@ impl OpenIdentity {
         &self,
         write: impl FnOnce(&ClusterDirectory) -> Result<Digest, DirectoryError>,
     ) -> Result<Digest, IdentityError> {
-        if let Some(anchor) = self.anchors.missing()?.first() {
+        if let Some(guard) = self.guards.missing()?.first() {
             // The node belongs to no federation yet, so a missing rollback guard hides nothing.
-            return Err(IdentityError::NoAnchor { place: anchor.place() });
+            return Err(IdentityError::NoGuard { place: guard.place() });
         }
-        self.anchors.examine(&DirectoryState::Present(self.unstarted(None)))?;
+        self.guards.examine(&DirectoryState::Present(self.unstarted(None)))?;
         let digest = write(&self.directory)?;
         let pinned = self.directory.pin()?;
-        self.anchors.remember(&self.unstarted(pinned), RollbackGuardChange::Promise)?;
+        self.guards.remember(&self.unstarted(pinned), RollbackGuardChange::Promise)?;
         Ok(digest)
     }
 
@@ -454,11 +454,11 @@ fn refuse_wiped(
 ) -> Result<(), IdentityError> {
     // A new node under a remembered rollback guard would hide that a voter has lost its log and its
     // votes.
-    let anchor = membership.file_rollback_guard(directory)?;
-    match anchor.read()? {
+    let guard = membership.file_rollback_guard(directory)?;
+    match guard.read()? {
         None => Ok(()),
         Some(remembered) => {
-            let place = anchor.place();
+            let place = guard.place();
             let node = remembered.node;
             Err(StartRefusal::Rejoin { place, rejoin: Rejoin::DirectoryMissing { node } }.into())
         }

@@ -12,7 +12,7 @@ use exequatur_keystore::{
     transit::{AuthMethod, BATCH_DEFAULT, CONNECTIONS_DEFAULT, TransitConfig, TransitKeyStore},
 };
 use exequatur_platform::seams::Seams;
-use exequatur_policy::config::{KeyProvider, Transit, TransitAuth};
+use exequatur_policy::config::{KeyStoreSettings, Transit, TransitAuth};
 
 use crate::configured::{LoadedConfig, resolve};
 
@@ -32,13 +32,15 @@ impl From<&LoadedConfig> for KeyStoreConfig {
     fn from(configured: &LoadedConfig) -> Self {
         let region = &configured.compiled.policy.region;
         let directory = &configured.directory;
-        match &configured.compiled.settings.keys.provider {
-            KeyProvider::Software { file, passphrase_file } => Self::Software(SoftwareConfig {
-                region: region.clone(),
-                key_file: resolve(directory, file),
-                passphrase_file: resolve(directory, passphrase_file),
-            }),
-            KeyProvider::Pkcs11 { module, slot, pin_file, sessions, session_copies } => {
+        match &configured.compiled.settings.keys.store {
+            KeyStoreSettings::Software { file, passphrase_file } => {
+                Self::Software(SoftwareConfig {
+                    region: region.clone(),
+                    key_file: resolve(directory, file),
+                    passphrase_file: resolve(directory, passphrase_file),
+                })
+            }
+            KeyStoreSettings::Pkcs11 { module, slot, pin_file, sessions, session_copies } => {
                 let sessions = u8::try_from(*sessions).ok().and_then(NonZeroU8::new);
                 Self::Pkcs11(Pkcs11Config {
                     region: region.clone(),
@@ -50,7 +52,7 @@ impl From<&LoadedConfig> for KeyStoreConfig {
                     deadline: DEADLINE_DEFAULT,
                 })
             }
-            KeyProvider::AwsKms(kms) => Self::AwsKms(KmsConfig {
+            KeyStoreSettings::AwsKms(kms) => Self::AwsKms(KmsConfig {
                 region: region.clone(),
                 aws_region: kms.region.clone(),
                 alias_prefix: kms.alias_prefix.clone(),
@@ -63,7 +65,7 @@ impl From<&LoadedConfig> for KeyStoreConfig {
                 deadline: DEADLINE_DEFAULT,
                 patience: aws_kms::PATIENCE_DEFAULT,
             }),
-            KeyProvider::Transit(Transit { addresses, mount, namespace, ca_file, auth }) => {
+            KeyStoreSettings::Transit(Transit { addresses, mount, namespace, ca_file, auth }) => {
                 Self::Transit(TransitConfig {
                     region: region.clone(),
                     addresses: addresses.clone(),

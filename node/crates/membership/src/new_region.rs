@@ -58,7 +58,7 @@ pub enum NewRegionFault {
     OtherRegion { invited: String, here: String },
     #[error(
         "this region has run in another federation, whose revocations it would lose: use new keys, a \
-         new database, a new `cluster.directory` and a new `cluster.anchor`"
+         new database, a new `cluster.directory` and a new `cluster.rollback_guard`"
     )]
     HasRun,
     #[error("the region file does not fit the federation: {0}")]

@@ -17,7 +17,7 @@ use exequatur_platform::{
     private_file::PrivateFileError,
 };
 use exequatur_policy::{
-    config::{KeyProvider, NodeSettings, StoreEngine},
+    config::{KeyStoreSettings, NodeSettings, StoreEngine},
     revision::Fingerprint,
 };
 
@@ -94,8 +94,8 @@ pub fn check_rehearsal(configured: &LoadedConfig) -> Result<bool, RehearsalError
 pub fn check_isolation(settings: &NodeSettings) -> Result<(), RehearsalError> {
     let mut steps = Vec::new();
     // Nothing shows where an HSM is, or what a proxy on loopback forwards to.
-    if !matches!(settings.keys.provider, KeyProvider::Software { .. }) {
-        steps.push("set `keys.provider = \"software\"`, with a new file in `keys.software`");
+    if !matches!(settings.keys.store, KeyStoreSettings::Software { .. }) {
+        steps.push("set `keys.store = \"software\"`, with a new file in `keys.software`");
     }
     if let StoreEngine::Postgres(url) = &settings.store.engine {
         let parsed = DatabaseUrl::parse(url, settings.store.user_file.is_some());

@@ -100,7 +100,7 @@ pub const AUDIT_INDEX: &str = "audit-index";
 /// Steps at which a crash, a pause or a panic must cause no damage.
 #[rustfmt::skip]
 pub const STEPS: &[&str] = &[
-    "anchor-flush", "anchor-vote", "anchor-voted", "append-take", "applied", "apply",
+    "guard-flush", "guard-vote", "guard-voted", "append-take", "applied", "apply",
     "apply-committed", "apply-recorded",
     "audit-anchor", "audit-anchored", "audit-append", "audit-appended", "audit-edge", "audit-pack",
     "audit-rewrite",
@@ -132,7 +132,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("age-by-wall-clock", "the age of a view is measured by a clock that can be set"),
     ("agreed-ignored", "tokens are checked without the revocations in the ledger"),
     ("always-fresh", "no view is ever stale"),
-    ("anchor-not-lowered", "the rollback guard is not lowered when the log is truncated"),
+    ("guard-not-lowered", "the rollback guard is not lowered when the log is truncated"),
     ("audit-not-restored", "a node continues at the end of the log that a promoted standby has"),
     ("audit-not-written", "requests continue without their audit record"),
     ("audit-written-twice", "each audit record is saved twice"),

@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn replacement_with_a_spare_creates_no_third_file() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("anchor");
+        let path = directory.path().join("guard");
         let inodes = ["the longest", "longer", "short", "the last"].map(|text| {
             Replacement::begin(&path).unwrap().commit_with_spare(text.as_bytes()).unwrap();
             assert_eq!(read(&path, 1, 64).unwrap().as_slice(), text.as_bytes());

@@ -29,7 +29,7 @@ const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
 struct Members {
     event: String,
     resource: String,
-    upstream: Option<String>,
+    provider: Option<String>,
     tenant: Option<String>,
     border: Option<IgnoredAny>,
     claims: Vec<String>,
@@ -201,11 +201,11 @@ fn period(data: &AffectedData, rules: &Retention) -> Range<UnixTime> {
 fn selects(data: &AffectedData, facts: &RecordFacts, members: &Members, rules: &Retention) -> bool {
     let is_token = members.event == EventKind::TokenAuthorized.as_str();
     // A client's token for itself has neither member, and no personal part.
-    let is_of_user = is_token && (members.upstream.is_some() || members.border.is_some());
+    let is_of_user = is_token && (members.provider.is_some() || members.border.is_some());
     let is_free = || rules.holds.covering(facts).is_none();
     match data {
-        AffectedData::Users { upstream, tenant, .. } => {
-            is_token && members.upstream.as_ref() == Some(upstream) && members.tenant == *tenant
+        AffectedData::Users { provider, tenant, .. } => {
+            is_token && members.provider.as_ref() == Some(provider) && members.tenant == *tenant
         }
         AffectedData::Tokens => is_token,
         AffectedData::TokensFor(resource) => is_token && members.resource == *resource,

@@ -50,7 +50,7 @@ pub use self::{
     indexer::{index_own_log, measure_index, review_index},
     mapping::{MappedSubjects, PseudonymBasis, SubjectMapping},
     persons::PersonalReader,
-    processing::{PermittedClaim, PermittedTransfer, Processing, RecordArchive},
+    processing::{PermittedBorder, PermittedClaim, Processing, RecordArchive},
     pseudonyms::{LinkedPerson, PseudonymSearch, RecordLink, read_link},
     receipt::{Receipt, RegionReceipt},
     report::{Accounts, RegionAnswer, Report, ReportDraft},

@@ -17,11 +17,11 @@ use tokio::task::yield_now;
 /// The number of ids after which a conversion lets requests for tokens run.
 const IDS_PER_TURN: usize = 256;
 
-/// A service, and an upstream whose users can get tokens for it.
+/// A service, and a provider whose users can get tokens for it.
 pub struct SubjectMapping<'p> {
     region: &'p RegionId,
     resource: &'p Resource,
-    /// A user of the upstream and tenant, whose id is empty.
+    /// A user of the provider and tenant, whose id is empty.
     blank: Subject<'p>,
 }
 
@@ -31,7 +31,7 @@ pub struct MappedSubjects {
     /// What the pseudonyms depend on. Those of two replies belong together only if this is equal.
     pub basis: PseudonymBasis,
     /// True if the service's tokens have the provider's id as `sub`, and no pseudonym yet.
-    pub keeps_provider_ids: bool,
+    pub keeps_provider_subjects: bool,
     /// One pseudonym for each id, in the same order.
     pub pseudonyms: Vec<String>,
 }
@@ -54,7 +54,7 @@ pub struct PseudonymBasis {
 }
 
 impl<'p> SubjectMapping<'p> {
-    /// Finds a resource by its `id` or `audience`, and an upstream by its name and tenant. The default
+    /// Finds a resource by its `id` or `audience`, and a provider by its name and tenant. The default
     /// of `tenant` is that of the resource.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl<'p> SubjectMapping<'p> {
     pub fn select(
         policy: &'p RegionPolicy,
         resource: &str,
-        upstream: &str,
+        provider: &str,
         tenant: Option<&str>,
     ) -> Result<Self, AdminError> {
         let region = &policy.region;
@@ -80,22 +80,22 @@ impl<'p> SubjectMapping<'p> {
                 "only users of the tenant `{only}` get tokens for {id}: name that tenant, or none"
             )));
         }
-        let named = || policy.upstreams.values().filter(|other| other.name == upstream);
-        let Some(upstream) = named().find(|upstream| upstream.tenant.as_deref() == tenant) else {
+        let named = || policy.providers.values().filter(|other| other.name == provider);
+        let Some(provider) = named().find(|provider| provider.tenant.as_deref() == tenant) else {
             let fault = match named().next() {
-                None => "the region has no such upstream",
-                Some(_) if tenant.is_none() => "the upstream has tenants, and none was named",
-                Some(_) => "the upstream has no such tenant",
+                None => "the region has no such provider",
+                Some(_) if tenant.is_none() => "the provider has tenants, and none was named",
+                Some(_) => "the provider has no such tenant",
             };
             return Err(AdminError::refused(format_args!(
-                "{fault}: see `[[upstream]]` in `exequatur config show`"
+                "{fault}: see `[[provider]]` in `exequatur config show`"
             )));
         };
         let user =
-            Subject { issuer: &upstream.issuer, tenant: upstream.tenant.as_deref(), value: "" };
-        if let Some(ids) = resource.provider_ids.as_ref().filter(|ids| !ids.covers(&user)) {
+            Subject { issuer: &provider.issuer, tenant: provider.tenant.as_deref(), value: "" };
+        if let Some(ids) = resource.provider_subjects.as_ref().filter(|ids| !ids.covers(&user)) {
             return Err(AdminError::refused(format_args!(
-                "{id} has the ids of {:?}, and not those of {:?}: name the upstream of that issuer",
+                "{id} has the ids of {:?}, and not those of {:?}: name the provider of that issuer",
                 ids.issuer, user.issuer
             )));
         }
@@ -127,8 +127,8 @@ impl<'p> SubjectMapping<'p> {
             tenant: blank.tenant.map(str::to_owned),
             sample: resource.pseudonym(key, &blank),
         };
-        let keeps_provider_ids = resource.subject == SubjectForm::Provider;
-        MappedSubjects { basis, keeps_provider_ids, pseudonyms }
+        let keeps_provider_subjects = resource.subject == SubjectForm::Provider;
+        MappedSubjects { basis, keeps_provider_subjects, pseudonyms }
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_audit::RecordPeriods;
 use exequatur_core::region::{Jurisdiction, RegionId};
 use exequatur_policy::{
-    config::ArchiveContent, region_policy::RegionPolicy, residency::TransferRule,
+    config::ArchiveContent, region_policy::RegionPolicy, residency::BorderRule,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,8 @@ pub struct Processing {
     pub periods: RecordPeriods,
     /// Its services, with the names of the claims that each may get.
     pub services: BTreeMap<String, Vec<String>>,
-    /// Its `[[transfer]]` rules.
-    pub transfers: Vec<PermittedTransfer>,
+    /// Its `[[border]]` tables.
+    pub borders: Vec<PermittedBorder>,
     /// The regions that may stand in for it.
     pub stand_ins: BTreeSet<RegionId>,
     /// Its archives that get the public parts of records.
@@ -34,9 +34,9 @@ pub struct Processing {
     pub streams: Vec<String>,
 }
 
-/// A transfer that a region permits.
+/// A border that a region permits.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct PermittedTransfer {
+pub struct PermittedBorder {
     /// The region, or the issuer of a server outside the federation.
     pub to: String,
     /// The purposes.
@@ -47,7 +47,7 @@ pub struct PermittedTransfer {
     pub claims: BTreeSet<PermittedClaim>,
 }
 
-/// A claim that a transfer permits. Its name alone would not tell the person which data it has.
+/// A claim that a border permits. Its name alone would not tell the person which data it has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct PermittedClaim {
     /// Its name in the region.
@@ -58,8 +58,8 @@ pub struct PermittedClaim {
     pub action: String,
 }
 
-impl PermittedTransfer {
-    pub(crate) fn new(rule: &TransferRule, policy: &RegionPolicy) -> Self {
+impl PermittedBorder {
+    pub(crate) fn new(rule: &BorderRule, policy: &RegionPolicy) -> Self {
         let released = rule.claims.iter().filter_map(|name| policy.claim_sources.get(name));
         let claims = released.flat_map(|claim| &claim.sources).map(|source| PermittedClaim {
             name: source.name.clone(),
@@ -98,7 +98,7 @@ impl Processing {
             .resources
             .values()
             .map(|resource| (resource.id.clone(), resource.claims.clone()));
-        let transfers = policy.transfers.values().map(|rule| PermittedTransfer::new(rule, policy));
+        let borders = policy.borders.values().map(|rule| PermittedBorder::new(rule, policy));
         let archives = custodian.settings.archives.iter();
         let archives = archives.filter(|archive| archive.content == ArchiveContent::Records);
         let archives = archives.map(|archive| RecordArchive {
@@ -111,7 +111,7 @@ impl Processing {
             regions: regions.collect(),
             periods: custodian.periods(),
             services: services.collect(),
-            transfers: transfers.collect(),
+            borders: borders.collect(),
             stand_ins: policy.stand_ins.clone(),
             archives: archives.collect(),
             streams: custodian.settings.streams.iter().map(|stream| stream.name.clone()).collect(),

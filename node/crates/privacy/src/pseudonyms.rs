@@ -8,7 +8,7 @@ use std::time::Duration;
 use exequatur_admin_api::{AdminError, Cause};
 use exequatur_audit::{Guest, PersonName, PersonalData, SearchCursor};
 use exequatur_core::region::RegionId;
-use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey, trust::Provider};
 use exequatur_store::{LogNumber, RecordId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,22 +108,22 @@ impl LinkedPerson {
         self.guest.as_ref().filter(|_| self.served_for.is_none())
     }
 
-    /// Returns the upstream that accepts the tokens of the person now. The issuer decides, and not the name in
+    /// Returns the provider that accepts the tokens of the person now. The issuer decides, and not the name in
     /// the record: that name may belong to another provider by now, at which the id is another person's.
     ///
     /// # Errors
-    /// No `[[upstream]]` has the issuer and the tenant.
-    pub fn upstream<'p>(&self, policy: &'p RegionPolicy) -> Result<&'p Upstream, AdminError> {
+    /// No `[[provider]]` has the issuer and the tenant.
+    pub fn provider<'p>(&self, policy: &'p RegionPolicy) -> Result<&'p Provider, AdminError> {
         let with_issuer = |issuer: &str| {
-            let mut upstreams = policy.upstreams.values();
-            upstreams.find(|upstream| upstream.issuer == issuer && upstream.tenant == self.tenant)
+            let mut providers = policy.providers.values();
+            providers.find(|provider| provider.issuer == issuer && provider.tenant == self.tenant)
         };
         let by_alias = || with_issuer(policy.issuer_of_subjects(&self.issuer));
         with_issuer(&self.issuer).or_else(by_alias).ok_or_else(|| {
             let text = format_args!(
-                "the `sub` belongs to {}, but no `[[upstream]]` has that issuer and tenant any more, so the \
+                "the `sub` belongs to {}, but no `[[provider]]` has that issuer and tenant any more, so the \
                  region accepts no token of it. If the person has an account at another provider, name that \
-                 one with --upstream",
+                 one with --provider",
                 self.describe()
             );
             AdminError::new(Cause::NotRevocable, text)
@@ -143,7 +143,7 @@ impl LinkedPerson {
         }
         Err(AdminError::refused(format_args!(
             "the `sub` is ambiguous: records link it to {} and to {}. A service with this `sub` gets the \
-             provider's id, so name the person with --upstream in place of --pseudonym",
+             provider's id, so name the person with --provider in place of --pseudonym",
             self.describe(),
             other.describe(),
         )))
@@ -248,7 +248,7 @@ fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
         let text = format_args!(
             "no readable record of `{region}` links this `sub` to a person, but {unreadable} rows or \
              personal parts cannot be read: run `exequatur audit verify`, or name the person with \
-             --upstream and the id at the provider"
+             --provider and the id at the provider"
         );
         return AdminError::new(Cause::NotRevocable, text);
     }
@@ -263,7 +263,7 @@ fn not_linked(policy: &RegionPolicy, unreadable: u64) -> AdminError {
         format_args!(
             "no record of `{region}` links this `sub` to a person. Copy it exactly, with its capital \
              letters, and ask the region that has issued the token (`iss`){stand_ins}. After `audit.keep` \
-             or an erasure, name the person with --upstream and the id at the provider. For a client's \
+             or an erasure, name the person with --provider and the id at the provider. For a client's \
              own token, use `exequatur revoke client`"
         ),
     )
@@ -319,23 +319,23 @@ mod tests {
     }
 
     #[test]
-    fn a_person_belongs_to_the_upstream_with_the_issuer_and_tenant_of_the_record() {
+    fn a_person_belongs_to_the_provider_with_the_issuer_and_tenant_of_the_record() {
         const FORMER: &str = "https://former.example";
         let mut policy = RegionFiles::example("eu-central").policy();
-        let current = policy.upstreams.values().next().unwrap().clone();
-        let record = json!({"upstream": current.name, "tenant": current.tenant});
+        let current = policy.providers.values().next().unwrap().clone();
+        let record = json!({"provider": current.name, "tenant": current.tenant});
         let person = linked(&record, &current.issuer, "marker");
-        assert_eq!(person.upstream(&policy).unwrap().name, current.name);
+        assert_eq!(person.provider(&policy).unwrap().name, current.name);
 
         let of_other_tenant = linked(&json!({"tenant": "other"}), &current.issuer, "marker");
         let of_former_issuer = linked(&record, FORMER, "marker");
         for person in [&of_other_tenant, &of_former_issuer] {
-            let message = person.upstream(&policy).unwrap_err().message;
+            let message = person.provider(&policy).unwrap_err().message;
             assert!(message.contains(&person.issuer) && !message.contains("marker"), "{message}");
         }
 
         // The former issuer has become an alias.
-        policy.upstreams.insert(FORMER.to_owned(), current.clone());
-        assert_eq!(of_former_issuer.upstream(&policy).unwrap().issuer, current.issuer);
+        policy.providers.insert(FORMER.to_owned(), current.clone());
+        assert_eq!(of_former_issuer.provider(&policy).unwrap().issuer, current.issuer);
     }
 }

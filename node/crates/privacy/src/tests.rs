@@ -125,7 +125,7 @@ fn token(n: u64) -> AuditRecord {
         txn: None,
         actor_sha256: None,
         refreshed: false,
-        upstream: None,
+        provider: None,
         tenant: None,
         service: false,
         border: None,

@@ -66,7 +66,7 @@ pub enum DiscoveryError {
 pub(super) const fn token_advice(cause: &FetchError) -> &'static str {
     if matches!(cause, FetchError::Status { status: 401 | 403, .. }) {
         ". If the server needs a token, as Kubernetes does, set `bearer_token_file` of the \
-         `[[upstream]]` (--bearer-token-file of `exequatur config new`)"
+         `[[provider]]` (--bearer-token-file of `exequatur config new`)"
     } else {
         ""
     }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use exequatur_platform::{error_chain::with_causes, private_file};
-use exequatur_policy::config::{ProxySettings, UpstreamFetch};
+use exequatur_policy::config::{ProviderFetch, ProxySettings};
 use http::HeaderValue;
 use tokio::io::AsyncReadExt as _;
 use zeroize::Zeroizing;
@@ -55,10 +55,10 @@ pub(super) struct BearerToken {
 impl<'a> Egress<'a> {
     /// Returns these settings with those of a provider.
     #[must_use]
-    pub fn for_upstream(self, upstream: &'a UpstreamFetch) -> Self {
-        let token = upstream.bearer_token_file.as_ref().map(Path::new);
-        let ca_file = upstream.ca_file.as_ref().map(Path::new);
-        Self { ca_file, bearer_token: token.zip(upstream.keys.url()), ..self }
+    pub fn for_provider(self, provider: &'a ProviderFetch) -> Self {
+        let token = provider.bearer_token_file.as_ref().map(Path::new);
+        let ca_file = provider.ca_file.as_ref().map(Path::new);
+        Self { ca_file, bearer_token: token.zip(provider.keys.url()), ..self }
     }
 
     /// Creates the HTTP client. `system` has the CA certificates of the operating system.

@@ -157,7 +157,7 @@ pub enum FetchError {
     TokenWithheld { status: u16, said: ServerReason, server: String },
     #[error(
         "the server's certificate is from an unknown authority: add the authority to those of the \
-         system. For a provider, `ca_file` of its `[[upstream]]` can name the authority or the \
+         system. For a provider, `ca_file` of its `[[provider]]` can name the authority or the \
          certificate itself (--ca-file of `exequatur config new`). TLS reports `{said}`"
     )]
     UnknownAuthority { said: &'static str },

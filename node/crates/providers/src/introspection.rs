@@ -18,7 +18,7 @@ use exequatur_platform::{
     renewed_file::RenewedFile,
     sync::lock,
 };
-use exequatur_policy::{config::UpstreamIntrospection, trust::Upstream};
+use exequatur_policy::{config::ProviderIntrospection, trust::Provider};
 use exequatur_verify::jose::sha256;
 use lru::LruCache;
 
@@ -47,8 +47,8 @@ const NO_TOKEN: &str = "exequatur-check";
 
 /// Introspects tokens at one provider.
 pub struct Introspector {
-    /// The name of the `[[upstream]]`.
-    upstream: String,
+    /// The name of the `[[provider]]`.
+    provider: String,
     endpoint: RemoteUrl,
     credentials: RenewedFile<Credentials>,
     fetch: Arc<dyn DocumentFetcher>,
@@ -81,13 +81,13 @@ struct Answers {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum IntrospectorError {
-    #[error("the introspection endpoint of an upstream cannot be used")]
+    #[error("the introspection endpoint of a provider cannot be used")]
     Endpoint(#[from] UrlError),
     #[error("`{}` does not exist: write the secret of the region's client at the provider into it", path.display())]
     Missing { path: PathBuf },
-    #[error("cannot read the secret for an upstream's introspection endpoint")]
+    #[error("cannot read the secret for a provider's introspection endpoint")]
     Secret(#[source] PrivateFileError),
-    #[error("the secret for an upstream's introspection endpoint is not a single line of text")]
+    #[error("the secret for a provider's introspection endpoint is not a single line of text")]
     NoText,
 }
 
@@ -122,11 +122,11 @@ impl From<FetchError> for IntrospectionError {
 }
 
 impl Introspector {
-    /// Creates an introspector for the upstream with this name. The secret is read from
+    /// Creates an introspector for the provider with this name. The secret is read from
     /// `secret_file` for each request. Other users must not be able to read that file.
     pub fn new(
-        upstream: &str,
-        settings: &UpstreamIntrospection,
+        provider: &str,
+        settings: &ProviderIntrospection,
         secret_file: &Path,
         fetch: Arc<dyn DocumentFetcher>,
         clock: Arc<dyn Clock>,
@@ -136,7 +136,7 @@ impl Introspector {
         let credentials =
             RenewedFile::open(secret_file, move |file| read_credentials(file, &client_id, post))?;
         Ok(Self {
-            upstream: upstream.to_owned(),
+            provider: provider.to_owned(),
             endpoint: RemoteUrl::configured(&settings.endpoint)?,
             credentials,
             fetch,
@@ -153,14 +153,14 @@ impl Introspector {
         })
     }
 
-    /// Introspects a token of `upstream` for a client of the region. Returns its claims, or `None`
+    /// Introspects a token of `provider` for a client of the region. Returns its claims, or `None`
     /// if it is not active.
     ///
     /// # Errors
     /// The provider does not answer correctly, or too many requests are waiting for it.
     pub async fn ask(
         &self,
-        upstream: &Upstream,
+        provider: &Provider,
         client: &str,
         token: &str,
     ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
@@ -182,7 +182,7 @@ impl Introspector {
         lock(&self.endpoint_state).begin_request(asked_at)?;
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };
-            Ok(VerifiedToken::from_introspection(digest, upstream, &response, now)?.map(Arc::new))
+            Ok(VerifiedToken::from_introspection(digest, provider, &response, now)?.map(Arc::new))
         });
         let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
         if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused(_))) {
@@ -239,14 +239,14 @@ impl Introspector {
     /// text does not change while the fault remains.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
-        let upstream = &self.upstream;
+        let provider = &self.provider;
         match &*lock(&self.endpoint_state) {
             EndpointState::Unknown | EndpointState::Answers => None,
             EndpointState::Fails { error, .. } => {
-                Some(format!("`{upstream}` does not introspect tokens: {error}"))
+                Some(format!("`{provider}` does not introspect tokens: {error}"))
             }
             EndpointState::RefusesRegion { answer, .. } => Some(format!(
-                "`{upstream}` refuses the region's credentials for introspection with {answer}: {}",
+                "`{provider}` refuses the region's credentials for introspection with {answer}: {}",
                 remedy(&self.credentials.current())
             )),
         }

@@ -16,8 +16,8 @@ use super::{FetchError, IntrospectionError, Introspector, testing::Pages};
 const ISSUER: &str = "https://legacy.example";
 const ENDPOINT: &str = "https://legacy.example/introspect";
 const SECRET: &str = "s3+cret/=";
-const UPSTREAM: &str = r#"
-[[upstream]]
+const PROVIDER: &str = r#"
+[[provider]]
 name          = "global"
 issuer        = "https://legacy.example"
 audience    = ["https://exequatur.example"]
@@ -35,9 +35,9 @@ struct Bench {
 
 impl Bench {
     fn new(pages: Arc<Pages>, post: bool) -> Self {
-        let files = RegionFiles::minimal().append(UPSTREAM).replace("POST", &post.to_string());
+        let files = RegionFiles::minimal().append(PROVIDER).replace("POST", &post.to_string());
         let compiled = files.compile();
-        let settings = compiled.settings.upstreams[ISSUER].introspection.clone().unwrap();
+        let settings = compiled.settings.providers[ISSUER].introspection.clone().unwrap();
         // Only its owner can read a temporary file.
         let secret = NamedTempFile::new().unwrap();
         std::fs::write(secret.path(), format!("{SECRET}\n")).unwrap();
@@ -57,8 +57,8 @@ impl Bench {
         client: &str,
         token: &str,
     ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
-        let upstream = self.policy.introspected_upstream().unwrap();
-        self.introspector.ask(upstream, client, token).await
+        let provider = self.policy.introspected_provider().unwrap();
+        self.introspector.ask(provider, client, token).await
     }
 
     fn answer(&self, active: bool) {

@@ -227,7 +227,7 @@ impl KeySets {
     }
 
     fn until_due(&self) -> Duration {
-        /// The waiting time of a node without upstreams.
+        /// The waiting time of a node without providers.
         const IDLE: Duration = Duration::from_secs(3_600);
         let now = self.clock.monotonic();
         let next = self.issuers.values().map(|issuer| issuer.due_at()).min();

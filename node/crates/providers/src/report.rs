@@ -105,7 +105,7 @@ struct FetchCounts {
 
 impl FetchCounts {
     fn new(metrics: &Metrics) -> Self {
-        let counters = ["ok", "failed", "set_refused"].map(|o| metrics.upstream_fetches(o));
+        let counters = ["ok", "failed", "set_refused"].map(|o| metrics.provider_fetches(o));
         Self { counters, reported: [0; 3] }
     }
 
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provider_without_keys_fails_its_condition_and_the_node_stays_in_rotation() {
+    fn a_provider_without_keys_fails_its_health_check_and_the_node_stays_in_rotation() {
         let error = Some(Arc::new(crate::RefreshError::Paused));
         for (age_seconds, usable, last_error, is_met, has_reason) in [
             (None, false, None, true, true),
@@ -159,7 +159,7 @@ mod tests {
             };
             report_keys(&health.add_check("issuer_keys"), std::slice::from_ref(&status));
             let readiness = health.readiness();
-            let shown = &readiness.conditions[0];
+            let shown = &readiness.checks[0];
             assert!(readiness.ready, "{status}");
             assert_eq!((shown.ready, shown.reason.is_some()), (is_met, has_reason), "{status}");
         }

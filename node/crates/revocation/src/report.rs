@@ -158,7 +158,7 @@ mod tests {
         let shown = || {
             report.report(Duration::ZERO);
             let readiness = health.readiness();
-            let reason = readiness.conditions[0].reason.clone().unwrap_or_default();
+            let reason = readiness.checks[0].reason.clone().unwrap_or_default();
             (readiness.ready, reason.into_owned(), metrics.text().unwrap())
         };
         let has = |text: &str, line: &str| {

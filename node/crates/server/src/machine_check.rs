@@ -9,7 +9,7 @@ use exequatur_membership::{
     check_peer_certificate, location, log_binding, node_id,
 };
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
-use exequatur_policy::config::{KeyProvider, Listen, StoreEngine};
+use exequatur_policy::config::{KeyStoreSettings, Listen, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
 use crate::{
@@ -85,17 +85,17 @@ async fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartE
 fn faulty_setting<'c>(configured: &'c LoadedConfig, error: &StartError) -> (&'static str, &'c str) {
     let secret = configured.compiled.files.iter().find(|file| file.key == "secret_file");
     let is_elsewhere = matches!(error, StartError::Secrets(SecretsError::Undecryptable { .. }));
-    match (secret, &configured.compiled.settings.keys.provider) {
+    match (secret, &configured.compiled.settings.keys.store) {
         (Some(file), _) if matches!(error, StartError::Revision(PrepareError::Introspector(_))) => {
             (file.key, &file.path)
         }
-        (_, KeyProvider::AwsKms(kms)) if is_elsewhere => {
+        (_, KeyStoreSettings::AwsKms(kms)) if is_elsewhere => {
             ("alias_prefix", kms.alias_prefix.as_str())
         }
-        (_, KeyProvider::AwsKms(_)) => ("provider", "aws-kms"),
-        (_, KeyProvider::Pkcs11 { .. }) => ("provider", "pkcs11"),
-        (_, KeyProvider::Software { .. }) => ("provider", "software"),
-        (_, KeyProvider::Transit(_)) => ("provider", "transit"),
+        (_, KeyStoreSettings::AwsKms(_)) => ("store", "aws-kms"),
+        (_, KeyStoreSettings::Pkcs11 { .. }) => ("store", "pkcs11"),
+        (_, KeyStoreSettings::Software { .. }) => ("store", "software"),
+        (_, KeyStoreSettings::Transit(_)) => ("store", "transit"),
     }
 }
 

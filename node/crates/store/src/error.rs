@@ -159,7 +159,7 @@ pub enum OpenError {
     #[error(
         "the database `{location}` was written by a release before 0.4.0, and this program opens only \
          those of 0.4.0 or later. It is unchanged: run the release that wrote it, or name an empty \
-         database. A new region also needs its own key store, `cluster.directory`, `cluster.anchor` and \
+         database. A new region also needs its own key store, `cluster.directory`, `cluster.rollback_guard` and \
          state directory (`--state`)"
     )]
     ObsoleteFormat { location: String },

@@ -41,8 +41,8 @@ const PROMISES: &[(u16, &str, &str)] = &[
         "invalid_target",
         "call_not_allowed condition_not_met sender_constraint_required target_ambiguous \
          target_for_residents \
-         target_missing target_tenant target_unknown transfer_expired transfer_not_allowed \
-         transfer_of_service",
+         target_missing target_tenant target_unknown border_expired border_not_allowed \
+         border_of_service",
     ),
     (400, "unauthorized_client", "client_blocked feed_not_allowed grant_not_allowed"),
     (400, "unsupported_grant_type", "grant_type_unsupported"),

@@ -143,8 +143,8 @@ impl RunningNode {
         };
         wait_until("a node that may issue tokens", || {
             let answer = HttpRequest::new("GET", "/readyz").send(operations);
-            let mut conditions = answer.json["conditions"].as_array().into_iter().flatten();
-            conditions.any(|of| of["name"] == "issuance" && of["ready"] == true)
+            let mut checks = answer.json["checks"].as_array().into_iter().flatten();
+            checks.any(|of| of["name"] == "issuance" && of["ready"] == true)
         });
         Ok(node)
     }

@@ -22,7 +22,7 @@ pub const STOCK: &str = "https://api.example/stock";
 const LEDGER: &str = "
 [cluster]
 directory = \"cluster\"
-anchor    = \"cluster.anchor\"
+rollback_guard = \"cluster.rollback_guard\"
 ";
 
 /// Clients with certificates, and a service that one of them represents.
@@ -36,14 +36,14 @@ id           = "pinned"
 auth         = { certificate = "pinned.pem" }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 
 [[client]]
 id           = "named"
 auth         = { certificate_authority = "clients-ca.pem", uri_name = "spiffe://lab/named" }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 "#;
 
 /// A client that publishes its keys.
@@ -53,7 +53,7 @@ id           = "publisher"
 auth         = { private_key_jwt = "PROVIDERS/publisher/jwks" }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 "#;
 
 /// Services that call each other, and their clients. [`CALLS_OF_ORDERS`] are those of the first one.
@@ -108,8 +108,8 @@ pub struct Variation {
     pub logouts: bool,
     /// The keys of `security_events` of the global issuer and of the partner, as an inline table.
     pub security_events: Option<&'static str>,
-    /// Further lines of the global issuer's `[[upstream]]`. They can contain `PROVIDERS` too.
-    pub upstream: String,
+    /// Further lines of the global issuer's `[[provider]]`. They can contain `PROVIDERS` too.
+    pub provider: String,
     /// Further tables. `PROVIDERS` stands for the address of the providers' server.
     pub tables: String,
     /// Whether the mail service asks for RS256.
@@ -139,7 +139,7 @@ impl Variation {
         if let Some(keys) = &self.keys {
             let software =
                 "software = { file = \"keys.sealed\", passphrase_file = \"passphrase\" }";
-            files = files.replace(&format!("provider = \"software\"\n{software}"), keys);
+            files = files.replace(&format!("store = \"software\"\n{software}"), keys);
         }
         if let Some(store) = &self.store {
             files = files.replace("sqlite:region.db", store);
@@ -169,7 +169,7 @@ impl Variation {
                 &format!("{partner}{introspection}"),
             );
         }
-        let further = self.upstream.replace("PROVIDERS", &providers);
+        let further = self.provider.replace("PROVIDERS", &providers);
         if !further.is_empty() {
             files = files.replace(&global, &format!("{global}{further}\n"));
         }

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde_json::{Map, Value};
 
 use super::{
-    configuration::{OTHER_REGION, TRANSFER, VISITED},
+    configuration::{BORDER, OTHER_REGION, VISITED},
     http::{Answer, Credentials},
     journey::{Endpoints, JourneyContext, JourneyError},
     propagation::ready_within,
@@ -20,7 +20,7 @@ use super::{
 pub(crate) struct Border {
     /// The region that the user visits.
     pub(crate) region: &'static str,
-    /// The id of the `[[transfer]]` rule.
+    /// The id of the `[[border]]` table.
     pub(crate) rule: &'static str,
     pub(crate) global_claims: Map<String, Value>,
     pub(crate) grant_claims: Map<String, Value>,
@@ -56,7 +56,7 @@ impl JourneyContext<'_> {
         revoked?;
         Ok(Border {
             region: there.region,
-            rule: TRANSFER,
+            rule: BORDER,
             global_claims: unverified_claims("global", &global_token)?,
             grant_claims: unverified_claims("border", &grant)?,
             regional_claims: unverified_claims("regional", &token)?,

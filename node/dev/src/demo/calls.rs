@@ -5,8 +5,8 @@ use super::configuration::{
     with_aligned_comment,
 };
 
-/// The id of the transfer rule for calls into [`OTHER_REGION`].
-const TRANSFER: &str = "eu-us-stock";
+/// The id of the border for calls into [`OTHER_REGION`].
+const BORDER: &str = "eu-us-stock";
 
 /// The settings of one region.
 #[derive(Default)]
@@ -79,8 +79,8 @@ id        = "{BILLING_API}"
 auth      = {of_billing}
 grants    = ["token-exchange"]
 
-[[transfer]]
-id          = "{TRANSFER}"
+[[border]]
+id          = "{BORDER}"
 to          = "{OTHER_REGION}"
 clients     = {{ {BILLING_API} = "{BILLING_API}" }}
 purposes    = ["fulfilment"]

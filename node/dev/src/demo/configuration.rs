@@ -20,8 +20,8 @@ pub(crate) const RESOURCE: &str = "https://orders.eu.example";
 pub(crate) const CATALOGUE: &str = "https://catalogue.eu.example";
 /// The resource in [`OTHER_REGION`] that users of [`REGION`] visit.
 pub(crate) const VISITED: &str = "https://support.us.example";
-/// The id of the transfer rule that allows these visits.
-pub(crate) const TRANSFER: &str = "eu-us-support";
+/// The id of the border that allows these visits.
+pub(crate) const BORDER: &str = "eu-us-support";
 /// The service that [`RESOURCE`] calls, and the one in [`OTHER_REGION`] that it calls in turn.
 pub(crate) const BILLING: &str = "https://billing.eu.example";
 pub(crate) const STOCK: &str = "https://stock.us.example";
@@ -98,7 +98,7 @@ id           = "{GATEWAY}"
 auth         = {{ secret_sha256 = ["{gateway}"] }}
 grants       = [{grants}]
 resources    = ["{RESOURCE}", "{CATALOGUE}"{resources}]
-upstream_ids = ["{PARTY}"]                          # its name in global tokens
+provider_ids = ["{PARTY}"]                          # its name in global tokens
 
 [[client]]                                          # checks tokens for the services, as a gateway does
 id        = "{INTROSPECTOR}"
@@ -120,8 +120,8 @@ resources = ["{RESOURCE}", "{CATALOGUE}"{introspected}]
             REGION => {
                 visits.tables = format!(
                     r#"
-[[transfer]]                                        # what may be sent to another region, and why
-id          = "{TRANSFER}"
+[[border]]                                          # what may be sent to another region, and why
+id          = "{BORDER}"
 to          = "{OTHER_REGION}"
 clients     = {{ {GATEWAY} = "{GATEWAY}" }}     # id here = id there
 purposes    = ["support"]
@@ -138,7 +138,7 @@ owner       = "privacy-office"
                 visits.resources = format!(", \"{VISITED}\"");
                 visits.tables = format!(
                     r#"
-[[import]]                                          # what is accepted from another region
+[[inbound_border]]                                  # what is accepted from another region
 from     = "{REGION}"
 purposes = ["fulfilment", "support"]
 claims   = ["age_over_18", "roles"]

@@ -49,7 +49,7 @@ pub(crate) struct Surroundings<'a> {
     /// The path of `exequatur`.
     pub(crate) program: &'a Path,
     /// The `iss` of the global issuer.
-    pub(crate) upstream: &'a str,
+    pub(crate) provider: &'a str,
     /// The authority that certifies the regions' endpoints, or `None` for plain HTTP.
     pub(crate) authority: Option<&'a Authority>,
     /// True if the keys are in SoftHSM.
@@ -72,7 +72,7 @@ impl Layout {
 /// Writes the directory of a region below that of the shared files.
 pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
     let name = tables.site.name;
-    let mut file = RegionFile::new(tables.site, around.upstream)?;
+    let mut file = RegionFile::new(tables.site, around.provider)?;
     let directory = tables.shared.join(name);
     "demo".clone_into(&mut file.federation);
     // All regions are on one host, whose name would not tell them apart.
@@ -170,7 +170,7 @@ mod tests {
             names.push(entry.file_name().into_string().unwrap());
         }
         names.sort();
-        assert_eq!(names, ["anchor", "region.toml", "tls.key", "tls.pem"]);
+        assert_eq!(names, ["guard", "region.toml", "tls.key", "tls.pem"]);
         assert!(layout.issuer.starts_with("https://localhost:"));
     }
 

@@ -195,7 +195,7 @@ impl JourneyContext<'_> {
     /// Ends all logins of a user.
     async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
         self.program.0.write("user", user).map_err(ProgramError::from)?;
-        self.program.run(&["revoke", "subject", "--upstream", "global", "--from", "user"]).await?;
+        self.program.run(&["revoke", "subject", "--provider", "global", "--from", "user"]).await?;
         Ok(())
     }
 }

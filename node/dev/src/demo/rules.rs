@@ -30,7 +30,7 @@ pub(crate) enum RulesError {
     #[error("`{path}` cannot be read")]
     Read { path: String, source: std::io::Error },
     #[error("the demo's configuration does not name the token's issuer")]
-    Upstream,
+    Provider,
 }
 
 /// Returns the effect of the rules on each claim of a global token: the rules in the order of the
@@ -42,13 +42,13 @@ pub(crate) fn steps(
 ) -> Result<Vec<Step>, RulesError> {
     let policy = compile_files(layout)?.policy;
     let text = |name| claims.get(name).and_then(Value::as_str).unwrap_or_default();
-    let upstream = policy.upstreams.get(text("iss")).ok_or(RulesError::Upstream)?;
+    let provider = policy.providers.get(text("iss")).ok_or(RulesError::Provider)?;
     // The region's own key never leaves the region. A random key is sufficient, because no key
     // determines whether a rule releases a claim.
     let stand_in = PairwiseKey::new(&draw(seams.entropy.as_ref())?);
     let input = ProjectionInput {
-        upstream: &upstream.name,
-        subject: Subject { issuer: &upstream.issuer, tenant: None, value: text("sub") },
+        provider: &provider.name,
+        subject: Subject { issuer: &provider.issuer, tenant: None, value: text("sub") },
         pairwise: &stand_in,
         now: seams.clock.now(),
     };
@@ -145,6 +145,6 @@ mod tests {
         let outer = tempfile::tempdir().unwrap();
         let layout = &written(outer.path(), false)[0];
         let error = steps(layout, &claims("http://127.0.0.1:2"), &seams()).unwrap_err();
-        assert!(matches!(error, RulesError::Upstream), "{error}");
+        assert!(matches!(error, RulesError::Provider), "{error}");
     }
 }

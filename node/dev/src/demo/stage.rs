@@ -131,10 +131,10 @@ impl Stage<'_> {
         page: &mut Page<'_>,
     ) -> Result<PreparedStage, DemoError> {
         let program = &self.program;
-        let upstream = self.issuer.issuer();
+        let provider = self.issuer.issuer();
         let hsm = self.options.hsm;
         story::print_title(page)?;
-        story::up(page, "global issuer", upstream, None)?;
+        story::up(page, "global issuer", provider, None)?;
         let (gateway, gateway_hash) = new_client(program, GATEWAY)?;
         let (introspector, hash) = new_client(program, INTROSPECTOR)?;
         let secret_hashes = SecretHashes { gateway: &gateway_hash, introspector: &hash };
@@ -151,7 +151,7 @@ impl Stage<'_> {
         let balancer = (self.options.story == Story::Tour).then(free_port);
         let balancer = balancer.transpose().map_err(KitError::Listen)?;
         let around =
-            Surroundings { program, upstream, authority: authority.as_ref(), hsm, balancer };
+            Surroundings { program, provider, authority: authority.as_ref(), hsm, balancer };
         let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
         let nodes = tables.into_iter().map(|tables| files::write(tables, around));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;

@@ -303,7 +303,7 @@ fn border(page: &mut Page<'_>, border: &Border) -> io::Result<()> {
 
 fn logout(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
     page.heading("9  An operator logs a user out in every region")?;
-    page.note("exequatur revoke subject --upstream global --from FILE")?;
+    page.note("exequatur revoke subject --provider global --from FILE")?;
     page.gap()?;
     spread(page, &journey.logout)
 }

@@ -33,11 +33,11 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     for id in [ORDERS_API, BILLING_API] {
         files::new_key_client(&above, id).unwrap();
     }
-    let upstream = "http://127.0.0.1:1/realms/global";
+    let provider = "http://127.0.0.1:1/realms/global";
     let authority = (!plain_http).then(|| Authority::new("an authority").unwrap());
     let program = Path::new("/usr/bin/exequatur");
     let authority = authority.as_ref();
-    let around = Surroundings { program, upstream, authority, hsm: false, balancer: None };
+    let around = Surroundings { program, provider, authority, hsm: false, balancer: None };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
     let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
     nodes.iter().map(Layout::new).collect()

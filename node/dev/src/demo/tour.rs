@@ -135,7 +135,7 @@ impl Tour {
     pub(super) fn print(&self, page: &mut Page<'_>, keeps_running: bool) -> io::Result<()> {
         self.print_claims(page)?;
         page.heading(&format!("2  An operator in {REGION} revokes a second user"))?;
-        page.note("exequatur revoke subject --upstream global --from FILE")?;
+        page.note("exequatur revoke subject --provider global --from FILE")?;
         page.gap()?;
         for (region, took) in &self.logout.refused {
             let refuses = format!("refuses the user's token after {} ms", took.as_millis());

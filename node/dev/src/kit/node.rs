@@ -66,7 +66,7 @@ impl Node {
             prefix: Vec::new(),
             environment: Vec::new(),
         };
-        create_directory(&node.path("anchor"))?;
+        create_directory(&node.path("guard"))?;
         node.write_region_file()?;
         Ok(node)
     }

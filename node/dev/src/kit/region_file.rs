@@ -81,7 +81,7 @@ pub struct RegionFile {
     /// The URL of the database.
     pub store: String,
     /// `iss` of the global issuer, whose name is `global`.
-    pub upstream: String,
+    pub provider: String,
     /// `aud` of its tokens.
     pub audience: String,
     /// The value of the claim `region` for the region's users.
@@ -97,7 +97,7 @@ impl RegionFile {
     ///
     /// # Errors
     /// No port is free.
-    pub fn new(region: Region, upstream: &str) -> Result<Self, KitError> {
+    pub fn new(region: Region, provider: &str) -> Result<Self, KitError> {
         let port = || free_port().map_err(KitError::Listen);
         Ok(Self {
             region,
@@ -115,7 +115,7 @@ impl RegionFile {
             slot: None,
             transit: None,
             store: "sqlite:region.db".to_owned(),
-            upstream: upstream.to_owned(),
+            provider: provider.to_owned(),
             audience: AUDIENCE.to_owned(),
             users: region.name,
             logout_audience: None,
@@ -134,7 +134,7 @@ impl RegionFile {
         if let Some(peer) = self.peer {
             writeln!(f, "peer       = \"{peer}\"")?;
         }
-        writeln!(f, "\n[cluster]\ndirectory = \"cluster\"\nanchor    = \"anchor/node\"")?;
+        writeln!(f, "\n[cluster]\ndirectory = \"cluster\"\nrollback_guard = \"guard/node\"")?;
         if let Some(name) = &self.name {
             writeln!(f, "name      = \"{name}\"")?;
         }
@@ -151,18 +151,18 @@ impl RegionFile {
         }
         let Some(Slot { module, label, pin_file, .. }) = &self.slot else {
             let files = r#"{ file = "keys.sealed", passphrase_file = "passphrase" }"#;
-            return writeln!(f, "provider = \"software\"\nsoftware = {files}");
+            return writeln!(f, "store = \"software\"\nsoftware = {files}");
         };
         let module = module.display();
         let pin = pin_file.display();
         let slot = format!(r#"{{ module = "{module}", slot = "{label}", pin_file = "{pin}" }}"#);
-        writeln!(f, "provider = \"pkcs11\"\npkcs11   = {slot}")
+        writeln!(f, "store = \"pkcs11\"\npkcs11   = {slot}")
     }
 }
 
 impl Display for RegionFile {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { region: Region { name, jurisdiction }, issuer, store, upstream, .. } = self;
+        let Self { region: Region { name, jurisdiction }, issuer, store, provider, .. } = self;
         writeln!(f, "# `exequatur config explain KEY` explains a key of this file.\n")?;
         writeln!(f, "[region]\nname         = \"{name}\"\njurisdiction = \"{jurisdiction}\"")?;
         writeln!(f, "issuer       = \"{issuer}\"")?;
@@ -176,8 +176,8 @@ impl Display for RegionFile {
         self.write_listeners(f)?;
         self.write_keys(f)?;
         writeln!(f, "\n[store]\nurl = \"{store}\"")?;
-        writeln!(f, "\n[[upstream]]\nname   = \"global\"\npreset = \"keycloak\"")?;
-        writeln!(f, "issuer = \"{upstream}\"")?;
+        writeln!(f, "\n[[provider]]\nname   = \"global\"\npreset = \"keycloak\"")?;
+        writeln!(f, "issuer = \"{provider}\"")?;
         writeln!(f, "audience    = [\"{}\"]", self.audience)?;
         let users = self.users;
         writeln!(

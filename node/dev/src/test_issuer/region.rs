@@ -10,15 +10,15 @@ use std::{
 use exequatur_core::time::Ttl;
 use exequatur_policy::{
     claims::Pointer,
-    client::{Client, ClientId, SecretHash, UpstreamIds},
+    client::{Client, ClientId, ProviderIds, SecretHash},
     config::{
-        CompiledConfig, KeyLocation, Keys, Listen, NodeSettings, SourceFile, StatusLists,
-        UpstreamFetch, compile, secret_hash_text,
+        CompiledConfig, KeyLocation, Keys, Listen, NodeSettings, ProviderFetch, SourceFile,
+        StatusLists, compile, secret_hash_text,
     },
-    provider_ids::ProviderIds,
+    provider_subjects::ProviderSubjects,
     region_policy::{RegionPolicy, Resource},
     residency::ClaimRule,
-    trust::{HomeRegion, ServicesHome, Upstream, UserHome},
+    trust::{HomeRegion, Provider, ServicesHome, UserHome},
 };
 use exequatur_verify::jose::Algorithm;
 
@@ -51,13 +51,13 @@ issuer       = "http://127.0.0.1:8443"
 plain_http = true
 
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys.sealed", passphrase_file = "passphrase" }
 
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name   = "test"
 preset = "keycloak"
 issuer = "http://127.0.0.1:8444"
@@ -131,7 +131,7 @@ pub(super) fn on_loopback(
     let policy = policy(theirs.policy, ours.policy, format!("http://{public}"))?;
     let theirs = theirs.settings;
     let settings = ours.settings;
-    let keys = |of| UpstreamFetch { keys: KeyLocation::Url(provider_keys.to_owned()), ..of };
+    let keys = |of| ProviderFetch { keys: KeyLocation::Url(provider_keys.to_owned()), ..of };
     let settings = NodeSettings {
         listen: Listen {
             public: Some(public),
@@ -149,8 +149,8 @@ pub(super) fn on_loopback(
             publish_every: LIST_PUBLISHED_EVERY,
         },
         limits: theirs.limits,
-        upstreams: settings
-            .upstreams
+        providers: settings
+            .providers
             .into_values()
             .map(|of| (PROVIDER.to_owned(), keys(of)))
             .collect(),
@@ -176,8 +176,8 @@ fn policy(
     let test_client = ours.clients.get(&id).ok_or(TestIssuerError::Template)?;
     let known = |client: Client| Client {
         auth: test_client.auth.clone(),
-        transfers: Vec::new(),
-        upstream_ids: UpstreamIds::Any,
+        borders: Vec::new(),
+        provider_ids: ProviderIds::Any,
         refresh_for: None,
         tenant: None,
         certificate_forwarded_by: Vec::new(),
@@ -194,12 +194,15 @@ fn policy(
         let introspect_as = others.chain([id.clone()]).collect();
         let introspect_in = Vec::new();
         // The test's users stand for those of the region's provider.
-        let provider_ids = (resource.provider_ids).map(|ids| ProviderIds {
+        let provider_subjects = (resource.provider_subjects).map(|ids| ProviderSubjects {
             issuer: PROVIDER.to_owned(),
             tenant: None,
             ..ids
         });
-        (name, Resource { introspect_as, introspect_in, provider_ids, tenant: None, ..resource })
+        (
+            name,
+            Resource { introspect_as, introspect_in, provider_subjects, tenant: None, ..resource },
+        )
     });
     let resources: BTreeMap<String, Resource> = resources.collect();
     let home = HomeRegion {
@@ -209,11 +212,11 @@ fn policy(
     // A token has the class that its service requires.
     let classes: BTreeSet<&String> = resources.values().filter_map(|r| r.acr.as_ref()).collect();
     let acr_order: Vec<String> = classes.into_iter().cloned().collect();
-    let upstreams = ours.upstreams.into_values().map(|upstream| {
+    let providers = ours.providers.into_values().map(|provider| {
         let issuer = PROVIDER.to_owned();
         let home = home.clone();
         let acr_order = acr_order.clone();
-        (issuer.clone(), Upstream { iss: issuer.clone(), issuer, home, acr_order, ..upstream })
+        (issuer.clone(), Provider { iss: issuer.clone(), issuer, home, acr_order, ..provider })
     });
     let rule = ours.rules.first().ok_or(TestIssuerError::Template)?;
     Ok(RegionPolicy {
@@ -222,7 +225,7 @@ fn policy(
         region: theirs.region,
         jurisdiction: theirs.jurisdiction,
         issuer,
-        upstreams: upstreams.collect(),
+        providers: providers.collect(),
         rules: rules(&resources, rule),
         resources,
         client_numbers: clients.keys().map(ClientId::number).collect(),
@@ -255,11 +258,9 @@ mod tests {
 
     #[test]
     fn a_file_that_describes_a_region_is_not_completed() {
-        for region in [
-            "[region]\nname = \"eu\"\n",
-            "[region]\nname = \"eu",
-            "[keys]\nprovider = \"pkcs11\"\n",
-        ] {
+        for region in
+            ["[region]\nname = \"eu\"\n", "[region]\nname = \"eu", "[keys]\nstore = \"pkcs11\"\n"]
+        {
             assert!(completed(region).is_none(), "{region}");
         }
     }
@@ -278,7 +279,7 @@ mod tests {
         let mut theirs = compiled(services);
         theirs.policy.certificate_base = Some("https://eu.example:8444".to_owned());
         let clients = theirs.policy.clients.values_mut();
-        clients.for_each(|client| client.transfers.push("eu-us".to_owned()));
+        clients.for_each(|client| client.borders.push("eu-us".to_owned()));
         let public = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         let ours = on_loopback(Some(theirs), Some(Algorithm::EdDsa), public, "http://127.0.0.1:2");
         let CompiledConfig { policy, settings, .. } = ours.unwrap();
@@ -287,10 +288,10 @@ mod tests {
         let service = &policy.resources["https://api.example/a"];
         assert_eq!(service.ttl, Some(Ttl::from_seconds(600)));
         assert_eq!(service.introspect_as, ["a-api", CLIENT].map(ClientId::new));
-        assert_eq!(policy.upstreams[PROVIDER].acr_order, ["phishing-resistant"]);
+        assert_eq!(policy.providers[PROVIDER].acr_order, ["phishing-resistant"]);
         assert_eq!(policy.rules[0].from[0].as_str(), "/claims/https:~1~1claims.example~1rank");
-        assert!(policy.clients.values().all(|client| client.transfers.is_empty()));
+        assert!(policy.clients.values().all(|client| client.borders.is_empty()));
         assert_eq!(settings.keys.algorithm, Algorithm::EdDsa);
-        assert!(matches!(settings.upstreams[PROVIDER].keys, KeyLocation::Url(_)));
+        assert!(matches!(settings.providers[PROVIDER].keys, KeyLocation::Url(_)));
     }
 }

@@ -9,7 +9,7 @@
     {{- fail (printf "`rules` has [%s]: remove it, because the chart writes the machine settings" .) }}
   {{- end }}
 {{- end }}
-{{- range list "provider" "software" "pkcs11" "transit" "aws_kms" }}
+{{- range list "store" "software" "pkcs11" "transit" "aws_kms" }}
   {{- if hasKey ($rules.keys | default dict) . }}
     {{- fail (printf "`rules` has keys.%s: remove it, and set the value `transit`, `pkcs11` or `awsKms`" .) }}
   {{- end }}
@@ -192,15 +192,15 @@ secrets = "/run/secrets/rules"
 
 [cluster]
 directory = "/var/lib/exequatur/cluster"
-anchor = "/var/lib/exequatur/cluster.anchor"
+rollback_guard = "/var/lib/exequatur/cluster.rollback_guard"
 {{ end }}
 
 {{/* The rules come first, so that messages have their line numbers. They may have a table [keys] of their own. */}}
 {{- define "exequatur.regionFile" -}}
 {{- $header := `(?m)^[ \t]*\[[ \t]*keys[ \t]*\]` }}
-{{- $provider := "transit" }}
-{{- if .Values.pkcs11 }}{{ $provider = "pkcs11" }}{{ else if .Values.awsKms }}{{ $provider = "aws-kms" }}{{ end }}
-{{- $keys := printf "[keys]\nprovider = %q" $provider }}
+{{- $keyStore := "transit" }}
+{{- if .Values.pkcs11 }}{{ $keyStore = "pkcs11" }}{{ else if .Values.awsKms }}{{ $keyStore = "aws-kms" }}{{ end }}
+{{- $keys := printf "[keys]\nstore = %q" $keyStore }}
 {{- if regexMatch $header .Values.rules }}
   {{- regexReplaceAllLiteral $header .Values.rules $keys }}
 {{- else }}

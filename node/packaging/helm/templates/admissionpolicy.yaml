@@ -45,7 +45,7 @@ spec:
     - expression: "!variables.hasThree || variables.after >= 3 || variables.stops || variables.keepsSize"
       message: >-
         the region has 3 pods, and with fewer it could lose its majority: set `replicas` to 3, or follow "Shrink a
-        region" in operate/kubernetes.md
+        region" in operate/kubernetes-shrink.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
     config::CompiledConfig,
-    trust::{HomeClaim, Marker, ServicesHome, Upstream, UserHome},
+    trust::{HomeClaim, Marker, Provider, ServicesHome, UserHome},
 };
 use serde_json::{Value, json};
 
@@ -27,29 +27,29 @@ pub(super) fn write(arguments: &RulesArguments, output: &mut Output<'_>) -> Resu
 /// Returns the content of the file for client libraries.
 fn federation(compiled: &CompiledConfig) -> Value {
     let issuers = &compiled.policy.region_issuers;
-    let upstreams = &compiled.policy.upstreams;
+    let providers = &compiled.policy.providers;
     let regions =
         issuers.iter().map(|(region, issuer)| (region.as_str(), json!({ "issuer": issuer })));
     let regions: BTreeMap<&str, Value> = regions.collect();
-    let homes = upstreams.iter().map(|(issuer, upstream)| (issuer.as_str(), home_region(upstream)));
+    let homes = providers.iter().map(|(issuer, provider)| (issuer.as_str(), home_region(provider)));
     let homes: BTreeMap<&str, Value> = homes.collect();
     json!({ "regions": regions, "home_regions": homes })
 }
 
-fn home_region(upstream: &Upstream) -> Value {
-    let mut rule = match &upstream.home.people {
+fn home_region(provider: &Provider) -> Value {
+    let mut rule = match &provider.home.people {
         UserHome::Fixed(region) => json!({ "fixed": region.as_str() }),
         UserHome::Nowhere => json!({ "from": "/sub", "map": {} }),
         UserHome::Claim { claims, missing } => by_claims(claims, missing.as_ref()),
     };
     // Under the other settings, all regions give a service the same answer.
-    if let ServicesHome::Region(region) = &upstream.home.services
+    if let ServicesHome::Region(region) = &provider.home.services
         && let Some(members) = rule.as_object_mut()
     {
         let any =
             |marks: &[Marker]| json!({ "any": marks.iter().map(requirement).collect::<Value>() });
         // A token with a mark of a person must not leave that person's home region.
-        let all = [any(&upstream.profile.service), json!({ "not": any(&upstream.profile.person) })];
+        let all = [any(&provider.profile.service), json!({ "not": any(&provider.profile.person) })];
         let services = json!({ "fixed": region.as_str(), "when": { "all": all } });
         members.insert("services".to_owned(), services);
     }

@@ -24,7 +24,7 @@ Without a command, this prints the file with which client libraries find a perso
 is JSON, with the issuer of each region, and for each provider the claim that names the home region.
 It contains no secret. Clients send global tokens where this file says, so protect it from changes
 like their code. Give clients a new file after a change of the regions, of `home_region` or of an
-`[[upstream]]`.
+`[[provider]]`.
 
 The command uses the revision in force. A region file alone knows no other region, so in a checkout
 add --address or --federation.

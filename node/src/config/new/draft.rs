@@ -91,7 +91,7 @@ impl Draft<'_> {
     /// Returns the text of `region.toml`.
     pub(super) fn region_file(&self) -> String {
         let mut file = self.node_part();
-        file.push_str(&self.upstream_part());
+        file.push_str(&self.provider_part());
         file.extend(match self.shape() {
             Some(shape) => [shape.rules_part(), shape.parties_part(&self.secret)],
             None => [self.rules_part(), self.parties_part()],
@@ -126,8 +126,8 @@ federation   = "example"                         # CHANGE: it stays after `exequ
 public     = "127.0.0.1:8443"                    # tls = {{ certificate = "…", private_key = "…" }}
 plain_http = true                                # in place of plain_http
 
-[keys]                                           # in production: provider = "pkcs11"
-provider = "software"
+[keys]                                           # in production: store = "pkcs11"
+store = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
 {algorithm}
 [store]                                          # several machines: postgres://…
@@ -139,11 +139,11 @@ url = "sqlite:{state}region.db"
         )
     }
 
-    fn upstream_part(&self) -> String {
+    fn provider_part(&self) -> String {
         let Provider { issuer, aliases, keys, preset, .. } = self.provider;
         let mut lines = vec![
             "\n# The global identity provider. Its tokens must contain one of `audience` in `aud`. All its users\n\
-             # belong to this region, until `home_region` names a claim.\n[[upstream]]\nname   = \"global\""
+             # belong to this region, until `home_region` names a claim.\n[[provider]]\nname   = \"global\""
                 .to_owned(),
             format!("issuer = {}", toml_text(issuer)),
             format!("audience = {}", self.audience()),
@@ -208,7 +208,7 @@ url = "sqlite:{state}region.db"
         if !profile.is_empty() {
             let is_guess = preset.is_none() && self.sample.is_none();
             let comment = if is_guess { "CHANGE if a claim differs" } else { "as in the token" };
-            lines.push(format!("\n{}", commented("[upstream.profile]", comment)));
+            lines.push(format!("\n{}", commented("[provider.profile]", comment)));
         }
         lines.extend(profile);
         lines.join("\n") + "\n"
@@ -442,7 +442,7 @@ scopes   = []                                    # scopes of the service
 # `client_assertion`. The only `aud` of that token must be this region's issuer.
 [[client]]
 id        = "job"
-auth      = {{ upstream = "global", {selection} }}{mark}
+auth      = {{ provider = "global", {selection} }}{mark}
 grants    = ["client-credentials"]
 resources = ["https://api.example/orders"]
 scopes    = []                                   # those of the service that the workload needs
@@ -468,7 +468,7 @@ scopes    = []                                   # those of the service that the
 pub(super) fn gateway_part(id: &str, secret: &SecretHash, id_at_provider: Option<&str>) -> String {
     let id = toml_text(id);
     let hash = secret_hash_text(secret);
-    let upstream_ids = match id_at_provider {
+    let provider_ids = match id_at_provider {
         Some(found) => format!("[{}]", toml_text(found)),
         None => {
             "[\"gateway\"]                       # CHANGE: its client id at the provider".to_owned()
@@ -490,7 +490,7 @@ id           = {id}
 auth         = {{ secret_sha256 = ["{hash}"] }}
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = {upstream_ids}
+provider_ids = {provider_ids}
 "#
     )
 }

@@ -192,7 +192,7 @@ pub(crate) fn check_written_from(
     let text = format_args!(
         "`{}` was written from an invite with the fingerprint {}, but this invite has {given}. Ask the \
          inviting region which is right, remove the file, and run `exequatur config new --invite` with \
-         the right invite. If you have checked every `[[upstream]]` and `[[claim]]` of the file, remove \
+         the right invite. If you have checked every `[[provider]]` and `[[claim]]` of the file, remove \
          its line with that fingerprint instead",
         path.display(),
         printable(found)
@@ -233,8 +233,8 @@ name         = {name}
 jurisdiction = {jurisdiction}
 issuer       = {issuer}
 {listen}
-[keys]                                           # in production: provider = "pkcs11"
-provider = "software"
+[keys]                                           # in production: store = "pkcs11"
+store = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
 
 [store]                                          # several machines: postgres://…
@@ -270,7 +270,7 @@ tiebreaker   = true
 max_rtt_ms   = {max_rtt_ms:<33} # raise it if another region is further away
 {listen}
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
 
 [store]

@@ -64,7 +64,7 @@ const GATEWAY_SECRET: &str = "gateway.secret";
 /// The warning for an issuer whose metadata lists only unknown or symmetric algorithms.
 const UNVERIFIABLE: &str = "the issuer lists no signature algorithm that a region can verify: \
                             configure it to sign with one that `exequatur config explain \
-                            upstream.algorithms` lists";
+                            provider.algorithms` lists";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -12,7 +12,7 @@ use crate::{CliError, Exit};
 /// The `iss` of Google's tokens. Some have the second.
 const GOOGLE: [&str; 2] = ["https://accounts.google.com", "accounts.google.com"];
 
-/// What the `[[upstream]]` says about the provider's address.
+/// What the `[[provider]]` says about the provider's address.
 pub(super) struct Provider {
     pub(super) issuer: String,
     pub(super) aliases: Vec<String>,

@@ -251,7 +251,7 @@ impl Shape<'_> {
             "grants       = [\"token-exchange\"]".to_owned(),
             format!("resources    = [{resource}]"),
             commented(
-                &format!("upstream_ids = {}", toml_list(accepted)),
+                &format!("provider_ids = {}", toml_list(accepted)),
                 "it exchanges every token with this audience or client",
             ),
             commented("acts_as      = \"subject\"", "tokens name the user, and not the gateway in `act`"),
@@ -276,10 +276,10 @@ impl Shape<'_> {
     fn routes_part(&self, resource: &str) -> String {
         let table = |host: &str, path: &str, service: &str| {
             format!(
-                "\n[[client.route]]\n{host}\npath     = {path}\n{service}\nresource = {resource}\nswap     = true\n"
+                "\n[[client.route]]\n{host}\npath     = {path}\n{service}\nresource = {resource}\nexchange = true\n"
             )
         };
-        let mut text = "\n# Each route leads a host and a path to a service. With `swap`, the gateway replaces the provider's token.\n"
+        let mut text = "\n# Each route leads a host and a path to a service. With `exchange`, the gateway replaces the provider's token.\n"
             .to_owned();
         if self.routes.is_empty() {
             let host = commented("host     = \"api.example\"", "CHANGE");

@@ -42,16 +42,16 @@ pub(super) async fn fetch_keys(
     given: &KeyLocation,
     fetcher: Arc<dyn DocumentFetcher>,
 ) -> Result<Arc<JwkSet>, CliError> {
-    let upstream = compiled.settings.upstreams.get(issuer).ok_or_else(|| {
+    let provider = compiled.settings.providers.get(issuer).ok_or_else(|| {
         CliError::new(
             Exit::Local,
             "no file was written: `iss` of the token has a control character",
         )
     })?;
-    let keys = if matches!(given, KeyLocation::File(_)) { given } else { &upstream.keys };
+    let keys = if matches!(given, KeyLocation::File(_)) { given } else { &provider.keys };
     let source = IssuerSource::new(issuer, keys, Path::new(""), fetcher)?;
     source.fetch_keys().await.map(Arc::new).map_err(|error| {
-        let exit = if upstream.keys.url().is_some() { Exit::Remote } else { Exit::Local };
+        let exit = if provider.keys.url().is_some() { Exit::Remote } else { Exit::Local };
         CliError::new(
             exit,
             format_args!("no file was written, because a node would get no keys: {error}"),

@@ -208,7 +208,7 @@ impl Try {
         let client = asserted.map_or_else(|| self.client(policy), Ok)?;
         let via = self.via.iter().map(|id| find_client(policy, id));
         let via = via.collect::<Result<Vec<_>, _>>()?;
-        if let Some(asked) = policy.introspected_upstream()
+        if let Some(asked) = policy.introspected_provider()
             && read
                 .as_ref()
                 .map_or(true, |jws| jws.issuer().is_some_and(|issuer| asked.is_named(issuer)))
@@ -276,7 +276,7 @@ impl Try {
         let to = self.to.as_ref().map(|to| {
             let mut regions = policy.region_issuers.iter();
             let found = regions.find(|(region, _)| region.as_str() == to).map(|(_, issuer)| issuer);
-            let server = policy.transfers.values().any(|rule| rule.to.is_server(to)).then_some(to);
+            let server = policy.borders.values().any(|rule| rule.to.is_server(to)).then_some(to);
             found.or(server).cloned().ok_or_else(|| {
                 let text = format_args!(
                     "no region `{to}` is known: name the output of `exequatur config show --federation` with --federation"
@@ -308,7 +308,7 @@ impl Try {
         let may_go = |client: &Client| match &self.to {
             None => !client.resources.is_empty(),
             Some(to) => {
-                let rules = client.transfers.iter().filter_map(|id| policy.transfers.get(id));
+                let rules = client.borders.iter().filter_map(|id| policy.borders.get(id));
                 rules.into_iter().any(|rule| rule.to.as_str() == to)
             }
         };
@@ -328,7 +328,7 @@ impl Try {
             }),
             (None, [only]) => Ok(only),
             (None, []) if self.to.is_some() => Err(local(
-                "no client of this region may request a border grant there: add a `[[transfer]]` to `transfers` of one"
+                "no client of this region may request a border grant there: name one in `clients` of a `[[border]]`"
                     .to_owned(),
             )),
             (None, []) => Err(local(

@@ -62,7 +62,7 @@ pub(super) struct Report<'a> {
     client: &'a str,
     /// The parameter of the request that has the token.
     parameter: &'static str,
-    upstream: Option<&'a str>,
+    provider: Option<&'a str>,
     subject: Option<&'static str>,
     /// What to change before the region issues the first token.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -176,7 +176,7 @@ impl<'a> Report<'a> {
             now,
             client: client.id.as_str(),
             parameter: if is_assertion { ASSERTION } else { "subject_token" },
-            upstream: admitted.map(|a| a.upstream.as_str()),
+            provider: admitted.map(|a| a.provider.as_str()),
             subject: admitted.map(|a| if a.is_service { "service" } else { "person" }),
             warnings: admitted.map(|a| a.warnings.clone()).unwrap_or_default(),
             rules: admitted.map(|a| effects(a, token)).unwrap_or_default(),
@@ -219,8 +219,8 @@ impl<'a> Report<'a> {
         };
         writeln!(out, "client     {}, {how}", self.client)?;
         writeln!(out, "now        {}", self.now)?;
-        if let (Some(upstream), Some(subject)) = (self.upstream, self.subject) {
-            writeln!(out, "token      of a {subject}, from `{upstream}`")?;
+        if let (Some(provider), Some(subject)) = (self.provider, self.subject) {
+            writeln!(out, "token      of a {subject}, from `{provider}`")?;
         }
         for warning in &self.warnings {
             writeln!(out, "warning    {warning}")?;

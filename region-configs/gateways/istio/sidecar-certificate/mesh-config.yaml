@@ -6,7 +6,7 @@ meshConfig:
       service: mtls.exequatur.internal
       port: 80
       # Keep the `?`. Envoy appends the caller's path, which then lies in the query, where no proxy resolves `..`.
-      pathPrefix: "/verify/resource=orders;scope=orders:read;swap=true?"
+      pathPrefix: "/verify/resource=orders;scope=orders:read;exchange=true?"
       timeout: 5s                                 # by default ten minutes
       statusOnError: "503"                        # by default 403, which a client would not try again
       includeRequestHeadersInCheck: [authorization, dpop]

@@ -6,12 +6,12 @@ meshConfig:
       service: tls.exequatur.internal
       port: 80
       # Keep the `?`. Envoy appends the caller's path, which then lies in the query, where no proxy resolves `..`.
-      pathPrefix: "/verify/resource=orders;scope=orders:read;swap=true?"
+      pathPrefix: "/verify/resource=orders;scope=orders:read;exchange=true?"
       timeout: 5s                                 # by default ten minutes
       statusOnError: "503"                        # by default 403, which a client would not try again
       includeRequestHeadersInCheck: [authorization, dpop]
       includeAdditionalHeadersInCheck:
-        # `printf %s 'orders-check:SECRET' | base64 --wrap=0`. The MeshConfig is no Secret: see node/docs/services/mesh.md.
+        # `printf %s 'orders-check:SECRET' | base64 --wrap=0`. The MeshConfig is no Secret: see node/docs/reference/mesh.md.
         exequatur-authorization: "Basic CREDENTIALS"
         # A DPoP proof names the request. Envoy fills these in.
         x-forwarded-method: "%REQ(:METHOD)%"

@@ -2,7 +2,7 @@
 # policy asks only for the service's own names, and the second refuses every other host.
 #
 # Apply both, and keep `hosts` and `notHosts` equal: a host that neither policy matches passes unchecked. Write each name
-# with the port that callers send, and without `*`, which would let them choose the rest. See node/docs/services/mesh.md.
+# with the port that callers send, and without `*`, which would let them choose the rest. See node/docs/reference/mesh.md.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

@@ -24,8 +24,8 @@ pub(super) async fn measure_warm_up(
     stage: &Stage<'_>,
     report: &mut Report,
 ) -> Result<(), LabError> {
-    let known = stage.swaps(stage.few())?;
-    let new = stage.swaps(stage.many())?;
+    let known = stage.exchanges(stage.few())?;
+    let new = stage.exchanges(stage.many())?;
     let _core = LoadCore::enter()?;
     let region = Region::start(stage, Limits::DEFAULT).await?;
     let cached = region.checks(stage, &known);
@@ -55,18 +55,18 @@ pub(super) async fn measure_renewals(
     lifetime: u32,
     report: &mut Report,
 ) -> Result<(), LabError> {
-    let swaps = stage.swaps(stage.many())?;
+    let exchanges = stage.exchanges(stage.many())?;
     let _core = LoadCore::enter()?;
     let limits = Limits { lifetime: Some(lifetime), ..Limits::DEFAULT };
     let region = Region::start(stage, limits).await?;
-    fill(stage, &region, &swaps).await?;
+    fill(stage, &region, &exchanges).await?;
 
     // Every token of the warm-up ends within this time.
     let duration = Duration::from_secs(lifetime.into());
     let per_second = stage.users / SECONDS_BETWEEN_REQUESTS;
     eprintln!("{per_second} checks a second for {lifetime} s");
     let before = region.records().await?;
-    let checks = region.checks(stage, &swaps);
+    let checks = region.checks(stage, &exchanges);
     let latencies = checks.paced(per_second, RENEWAL_CONNECTIONS, |time| time >= duration).await?;
     let renewals = region.records().await? - before;
     report.add_value("renewal_checks_per_s", latencies.total() as f64 / f64::from(lifetime));
@@ -81,10 +81,10 @@ pub(super) async fn measure_renewals(
 async fn fill(
     stage: &Stage<'_>,
     region: &Region,
-    swaps: &[Vec<u8>],
+    exchanges: &[Vec<u8>],
 ) -> Result<(f64, u64), LabError> {
     let refusals = Failures::default();
-    let seconds = Checks { failures: &refusals, ..region.checks(stage, swaps) }.pass().await?;
+    let seconds = Checks { failures: &refusals, ..region.checks(stage, exchanges) }.pass().await?;
     Ok((seconds, refusals.count()))
 }
 

@@ -140,13 +140,13 @@ impl Stage<'_> {
     }
 
     /// Returns a gateway's question about a global token.
-    fn swap(&self, token: &str) -> Vec<u8> {
-        self.run.parties.client.swap(&TARGET, token)
+    fn exchange(&self, token: &str) -> Vec<u8> {
+        self.run.parties.client.check_with_exchange(&TARGET, token)
     }
 
     /// Returns such a question for each of `count` new users.
-    fn swaps(&self, count: usize) -> Result<Vec<Vec<u8>>, LabError> {
-        self.mint(count, |token| self.swap(&token))
+    fn exchanges(&self, count: usize) -> Result<Vec<Vec<u8>>, LabError> {
+        self.mint(count, |token| self.exchange(&token))
     }
 }
 

@@ -95,7 +95,7 @@ impl Nginx {
         Self::start(directory, file, address)
     }
 
-    /// Starts the gateway of the recipe with `swap=true`, after some replacements in its file.
+    /// Starts the gateway of the recipe with `exchange=true`, after some replacements in its file.
     fn start_gateway(
         region: &Region,
         name: &str,
@@ -110,7 +110,7 @@ impl Nginx {
             plain_http: true,
             service,
             credentials: lab.parties.client.authorization().replacen("Basic ", "", 1),
-            query: Some(format!("resource={RESOURCE}&scope={SCOPE}&swap=true")),
+            query: Some(format!("resource={RESOURCE}&scope={SCOPE}&exchange=true")),
         };
         fs::create_dir(&files.directory)?;
         let address = free_port()?;

@@ -1,8 +1,8 @@
 //! The capacity and the memory of a node with many users, beside the base, the peer, and a node with few.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use exequatur_lab::{LabError, federation::Setup};
+use exequatur_lab::{LabError, federation::Setup, former_names};
 
 use super::{
     Stage,
@@ -24,7 +24,15 @@ pub(super) async fn measure(
     report: &mut Report,
 ) -> Result<(), LabError> {
     let tokens = stage.mint(stage.many(), |token| token)?;
-    let swaps: Vec<Vec<u8>> = tokens.iter().map(|token| stage.swap(token)).collect();
+    let client = &stage.run.parties.client;
+    let questions_for = |program: &PathBuf| -> Vec<Vec<u8>> {
+        if former_names::are_used_by(program) {
+            tokens.iter().map(|token| client.check_with_swap(&TARGET, token)).collect()
+        } else {
+            tokens.iter().map(|token| stage.exchange(token)).collect()
+        }
+    };
+    let exchanges: Vec<Vec<Vec<u8>>> = stage.run.programs.iter().map(questions_for).collect();
     let _core = LoadCore::enter()?;
     // Everything starts before the warm-ups, so that a fault shows at once.
     let peer = peer.map(|program| Peer::start(stage, program, &tokens)).transpose()?;
@@ -38,8 +46,8 @@ pub(super) async fn measure(
     }
     let of_few = Region::start(stage, Limits::RAISED).await?;
 
-    let regional = warm_up(stage, &regions, &swaps, report).await?;
-    measure_swaps(stage, &regions, &of_few, peer.as_ref(), &swaps, report).await?;
+    let regional = warm_up(stage, &regions, &exchanges, report).await?;
+    measure_exchanges(stage, &regions, &of_few, peer.as_ref(), &exchanges, report).await?;
     drop((of_few, peer));
     measure_regional(stage, &mut regions, &regional, report).await
 }
@@ -49,7 +57,7 @@ pub(super) async fn measure(
 async fn warm_up(
     stage: &Stage<'_>,
     regions: &[Region],
-    swaps: &[Vec<u8>],
+    exchanges: &[Vec<Vec<u8>>],
     report: &mut Report,
 ) -> Result<Vec<Vec<Vec<u8>>>, LabError> {
     let question = |response: &[u8]| -> Option<Vec<u8>> {
@@ -59,11 +67,11 @@ async fn warm_up(
     let mut regional = Vec::new();
     let mut idle_mib = Vec::new();
     let mut per_user = Vec::new();
-    for region in regions {
+    for (region, exchanges) in regions.iter().zip(exchanges) {
         let idle = region.idle_bytes(stage).await?;
-        let questions = region.checks(stage, swaps).collect(question).await?;
+        let questions = region.checks(stage, exchanges).collect(question).await?;
         idle_mib.push(vec![idle / MIB]);
-        per_user.push(vec![(region.resident_bytes()? - idle) / swaps.len() as f64]);
+        per_user.push(vec![(region.resident_bytes()? - idle) / exchanges.len() as f64]);
         let questions: Option<Vec<Vec<u8>>> = questions.into_iter().collect();
         regional.push(questions.ok_or("the answer about a global token has no regional token")?);
     }
@@ -72,18 +80,19 @@ async fn warm_up(
     Ok(regional)
 }
 
-async fn measure_swaps(
+async fn measure_exchanges(
     stage: &Stage<'_>,
     regions: &[Region],
     of_few: &Region,
     peer: Option<&Peer>,
-    swaps: &[Vec<u8>],
+    exchanges: &[Vec<Vec<u8>>],
     report: &mut Report,
 ) -> Result<(), LabError> {
-    let few_checks = of_few.checks(stage, swaps.get(..stage.few()).unwrap_or(swaps));
+    let own = exchanges.first().ok_or("no program is measured")?;
+    let few_checks = of_few.checks(stage, own.get(..stage.few()).unwrap_or(own));
     few_checks.pass().await?;
     let mut servers: Vec<Checks<'_>> =
-        regions.iter().map(|region| region.checks(stage, swaps)).collect();
+        regions.iter().zip(exchanges).map(|(region, asked)| region.checks(stage, asked)).collect();
     servers.push(few_checks);
     servers.extend(peer.map(|peer| peer.checks(stage)));
 
@@ -125,7 +134,7 @@ async fn measure_regional(
 ) -> Result<(), LabError> {
     let mut servers = Vec::new();
     for (region, questions) in regions.iter_mut().zip(questions) {
-        // The swapped tokens would share the budget, so the region would have twice the users.
+        // The exchanged tokens would share the budget, so the region would have twice the users.
         region.restart().await?;
         let checks = region.checks(stage, questions);
         checks.wait_until_served().await?;

@@ -17,7 +17,7 @@ use super::{
 use crate::{apply::add_client, report::Report};
 
 pub(super) async fn measure(stage: &Stage<'_>, report: &mut Report) -> Result<(), LabError> {
-    let mut swaps = stage.swaps(stage.many())?;
+    let mut exchanges = stage.exchanges(stage.many())?;
     let setup = Setup { grows: true, ..Setup::default() };
     let program = measured_program(stage)?;
     let mut region = Region::start_with(stage, program, Limits::RAISED, setup).await?;
@@ -29,7 +29,7 @@ pub(super) async fn measure(stage: &Stage<'_>, report: &mut Report) -> Result<()
         ..BalancerSetup::new(lab.directory().join("haproxy"), free_port()?)
     };
     // A machine that the balancer leaves out at first would later take over users of the others.
-    let probe = stage.swaps(1)?;
+    let probe = stage.exchanges(1)?;
     for place in &places {
         Checks { place: place.clone(), ..region.checks(stage, &probe) }.wait_until_served().await?;
     }
@@ -38,13 +38,13 @@ pub(super) async fn measure(stage: &Stage<'_>, report: &mut Report) -> Result<()
     let place = setup.listen.clone();
 
     let before = region.records().await?;
-    Checks { place: place.clone(), ..region.checks(stage, &swaps) }.pass().await?;
+    Checks { place: place.clone(), ..region.checks(stage, &exchanges) }.pass().await?;
     let after_first = region.records().await?;
     add_client(lab.node(0), &places, "added").await?;
     // In the same order, a balancer that takes turns could send each user to the same machine again.
-    swaps.shuffle(&mut rand::rng());
-    Checks { place, ..region.checks(stage, &swaps) }.pass().await?;
-    let users = swaps.len() as f64;
+    exchanges.shuffle(&mut rand::rng());
+    Checks { place, ..region.checks(stage, &exchanges) }.pass().await?;
+    let users = exchanges.len() as f64;
     report.add_value("first_records_per_user", (after_first - before) / users);
     report.add_value("records_per_user", (region.records().await? - before) / users);
     Ok(())

@@ -32,28 +32,28 @@ pub(super) async fn measure_overfull(
 ) -> Result<(), LabError> {
     let _core = LoadCore::enter()?;
     let region = start_for(stage, stage.many() / SMALL_DIVISOR).await?;
-    let mut swaps = stage.swaps(stage.few())?;
-    region.checks(stage, &swaps).pass().await?;
-    let held = capacity_in_users(&region, swaps.len()).await?;
-    swaps.extend(stage.swaps((2 * held).saturating_sub(swaps.len()))?);
-    region.checks(stage, &swaps).pass().await?;
-    report.add_value("overfull_users", swaps.len() as f64);
-    measure_beside_few(stage, "overfull", &region, &swaps, report).await
+    let mut exchanges = stage.exchanges(stage.few())?;
+    region.checks(stage, &exchanges).pass().await?;
+    let held = capacity_in_users(&region, exchanges.len()).await?;
+    exchanges.extend(stage.exchanges((2 * held).saturating_sub(exchanges.len()))?);
+    region.checks(stage, &exchanges).pass().await?;
+    report.add_value("overfull_users", exchanges.len() as f64);
+    measure_beside_few(stage, "overfull", &region, &exchanges, report).await
 }
 
 pub(super) async fn measure_million(
     stage: &Stage<'_>,
     report: &mut Report,
 ) -> Result<(), LabError> {
-    let swaps = stage.swaps(stage.many() * LARGE_FACTOR)?;
+    let exchanges = stage.exchanges(stage.many() * LARGE_FACTOR)?;
     let _core = LoadCore::enter()?;
-    let region = start_for(stage, swaps.len()).await?;
+    let region = start_for(stage, exchanges.len()).await?;
     let idle = region.idle_bytes(stage).await?;
-    let seconds = region.checks(stage, &swaps).pass().await?;
+    let seconds = region.checks(stage, &exchanges).pass().await?;
     let grown = region.resident_bytes()? - idle;
     report.add_value("million_warm_up_s", seconds);
-    report.add_value("million_bytes_per_user", grown / swaps.len() as f64);
-    measure_beside_few(stage, "million", &region, &swaps, report).await
+    report.add_value("million_bytes_per_user", grown / exchanges.len() as f64);
+    measure_beside_few(stage, "million", &region, &exchanges, report).await
 }
 
 /// Starts a node whose budget for each of `users` is that of the default.
@@ -87,15 +87,15 @@ async fn measure_beside_few(
     stage: &Stage<'_>,
     prefix: &str,
     region: &Region,
-    swaps: &[Vec<u8>],
+    exchanges: &[Vec<u8>],
     report: &mut Report,
 ) -> Result<(), LabError> {
     let of_few = Region::start(stage, Limits::RAISED).await?;
-    let few_checks = of_few.checks(stage, swaps.get(..stage.few()).unwrap_or(swaps));
+    let few_checks = of_few.checks(stage, exchanges.get(..stage.few()).unwrap_or(exchanges));
     few_checks.pass().await?;
     let usage = region.usage()?;
     let records = region.records().await?;
-    let measured = alternate(stage.pace, &[region.checks(stage, swaps), few_checks]).await?;
+    let measured = alternate(stage.pace, &[region.checks(stage, exchanges), few_checks]).await?;
     let [ours, few] = measured.as_slice() else { return Err("a node was not measured".into()) };
     let exchanges = region.records().await? - records;
     add_rates(report, prefix, std::slice::from_ref(ours));

@@ -46,7 +46,7 @@ impl Region {
         }
         let setup = Setup {
             database: Some(database.url()),
-            upstream: Some(keycloak.issuer()),
+            provider: Some(keycloak.issuer()),
             tables: Some(tables),
             core: Some(NODE_CORE),
             keep_files: run.keep_files,
@@ -59,7 +59,7 @@ impl Region {
             std::fs::create_dir_all(node.path("secrets"))?;
             node.write("secrets/keycloak.secret", &keycloak.secret)?;
             let table = format!(
-                "\n[upstream.user_api]\nclient_id = \"{USER_READER}\"\n\
+                "\n[provider.user_api]\nclient_id = \"{USER_READER}\"\n\
                  secret_file = \"keycloak.secret\"\ncache_for = \"{seconds}s\"\n"
             );
             node.file.tables.insert_str(0, &table);

@@ -234,7 +234,7 @@ impl Region {
         sleep(PAUSE).await;
         let began = Instant::now();
         let report =
-            node.json(&["subject", "report", "--upstream", "global", "--from", "person"])?;
+            node.json(&["subject", "report", "--provider", "global", "--from", "person"])?;
         let seconds = began.elapsed().as_secs_f64();
         let mut found = BTreeSet::new();
         collect_token_ids(&report, &mut found);

@@ -30,8 +30,8 @@ pub(super) struct Front {
     pub(super) authority: PathBuf,
     /// The URL of the service at an nginx that takes regional tokens.
     pub(super) api: String,
-    /// Its URL at an nginx with `swap=true`, which takes global tokens.
-    pub(super) swapping_api: String,
+    /// Its URL at an nginx with `exchange=true`, which takes global tokens.
+    pub(super) exchanging_api: String,
     /// What HAProxy sends to the stand-in.
     pub(super) tap: Tap,
     balancer: Balancer,
@@ -97,15 +97,15 @@ impl Front {
             ))
         };
         let (api, plain) = gateway("nginx", "")?;
-        let (swapping_api, swapping) = gateway("nginx-swap", "&swap=true")?;
+        let (exchanging_api, exchanging) = gateway("nginx-exchange", "&exchange=true")?;
         Ok(Self {
             issuer: issuer_at(listen),
             authority: authority_file,
             api,
-            swapping_api,
+            exchanging_api,
             tap,
             balancer,
-            gateways: [plain, swapping],
+            gateways: [plain, exchanging],
         })
     }
 
@@ -118,11 +118,11 @@ impl Front {
 
     /// Returns the names of the proxies' logs in the evidence, and their texts.
     pub(super) fn logs(&self) -> [(String, String); 3] {
-        let [plain, swapping] = &self.gateways;
+        let [plain, exchanging] = &self.gateways;
         [
             ("haproxy.log".to_owned(), self.balancer.log()),
             ("nginx.log".to_owned(), plain.log()),
-            ("nginx-swap.log".to_owned(), swapping.log()),
+            ("nginx-exchange.log".to_owned(), exchanging.log()),
         ]
     }
 }

@@ -238,7 +238,7 @@ impl ApiStage {
         let subject = claim(&self.users.global_token(Some(user))?, "sub")?;
         let stand_in = self.lab.node(OTHER);
         stand_in.write("user.txt", subject.as_str().ok_or("`sub` is no text")?)?;
-        let whom = ["revoke", "subject", "--upstream", "global", "--from", "user.txt"];
+        let whom = ["revoke", "subject", "--provider", "global", "--from", "user.txt"];
         let block = ["--home", self.lab.name(HOME), "--mode", "block", "--for", "30d"];
         block_in_place(|| stand_in.run(&[whom, block].concat()))?;
         Ok(())

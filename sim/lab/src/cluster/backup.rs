@@ -43,7 +43,7 @@ impl Site {
     pub fn destroy(&self, kept: &[&str]) {
         delete_files(self.directory(), &[kept, &["region.toml"]].concat());
         // The set-up of a machine makes the folder of the rollback guard.
-        fs::create_dir_all(self.path("anchor")).unwrap();
+        fs::create_dir_all(self.path("guard")).unwrap();
     }
 }
 

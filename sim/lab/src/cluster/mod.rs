@@ -489,16 +489,16 @@ fn create_network(regions: usize) -> Result<Network, LabError> {
     Ok(Network::new(namespaces, Distance::Near)?)
 }
 
-/// The words before a program that put its directories `cluster` and `anchor` on one disk of limited
+/// The words before a program that put its directories `cluster` and `guard` on one disk of limited
 /// size, with what was in them. The file system is in a namespace that goes with the process.
 fn on_a_small_disk(size: &str) -> [OsString; 7] {
     let script = r#"
         set -e
         mkdir -p disk
         mount -t tmpfs -o "mode=0700,size=$1" tmpfs disk
-        cp -a cluster anchor disk
+        cp -a cluster guard disk
         mount --bind disk/cluster cluster
-        mount --bind disk/anchor anchor
+        mount --bind disk/guard guard
         shift
         exec "$@"
     "#;

@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
-    LabError,
+    LabError, former_names,
     laboratory::{Laboratory, copy_keys},
     load::{self, request::SecretClient},
     network::{Distance, Namespace, Network, Place, Quality, RELAYS},
@@ -112,7 +112,7 @@ pub struct Setup {
     /// `true` if the only region can [get more machines](DrillLab::add_machines).
     pub grows: bool,
     /// The issuer of global tokens, in place of the provider of the [`Parties`].
-    pub upstream: Option<String>,
+    pub provider: Option<String>,
     /// The claims, resources and clients of a region, in place of the usual ones.
     pub tables: Option<String>,
     /// The value of `audit.heartbeat`, if it is not the default.
@@ -154,7 +154,7 @@ impl Default for Setup {
             database: None,
             issuer: None,
             grows: false,
-            upstream: None,
+            provider: None,
             tables: None,
             heartbeat: None,
             core: None,
@@ -373,10 +373,11 @@ fn create_nodes(
     // The program of 0.3.0 refuses the key. Its `rate` limits checks too.
     let explained = Command::new(program).args(["config", "explain", "limits.check_rate"]).output();
     let knows_check_rate = explained.is_ok_and(|output| output.status.success());
+    let has_former_names = former_names::are_used_by(program);
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
-        let upstream = setup.upstream.as_deref().unwrap_or(parties.provider.issuer());
-        let mut file = RegionFile::new(*region, upstream)?;
+        let provider = setup.provider.as_deref().unwrap_or(parties.provider.issuer());
+        let mut file = RegionFile::new(*region, provider)?;
         let readers = if number == 0 && !setup.borders { others.as_slice() } else { &[] };
         let after = |steps: usize| regions.get((number + steps) % regions.len()).unwrap_or(region);
         let borders = Borders { from: after(1).name, to: after(regions.len() - 1).name };
@@ -433,7 +434,9 @@ fn create_nodes(
             certify(authority, node.file.issuer.trim_start_matches("https://"), &node.directory)?;
             node.file.tls = true;
         }
-        node.write_region_file()?;
+        let text = node.file.to_string();
+        let text = if has_former_names { former_names::restore(&text) } else { text };
+        node.write(kit::REGION_FILE, &text)?;
         nodes.push(node);
     }
     Ok(nodes)

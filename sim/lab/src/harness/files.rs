@@ -40,7 +40,7 @@ pub fn loopback_host(node: usize) -> Ipv4Addr {
 }
 
 /// Returns the file of a machine at `host`.
-pub fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> RegionFile {
+pub fn region_file(region: Region, host: Ipv4Addr, provider: &str) -> RegionFile {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     RegionFile {
         public: (host, PUBLIC_PORT).into(),
@@ -49,7 +49,7 @@ pub fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> RegionFile
         audience: AUDIENCE.to_owned(),
         logout_audience: Some(region.name.to_owned()),
         tables: tables(region),
-        ..require(RegionFile::new(region, upstream))
+        ..require(RegionFile::new(region, provider))
     }
 }
 

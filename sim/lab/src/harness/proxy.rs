@@ -1,4 +1,4 @@
-//! The proxies of `node/docs/operate/machines.md` in front of a region, and their clients.
+//! The proxies of `node/docs/operate/proxies.md` in front of a region, and their clients.
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
@@ -41,7 +41,7 @@ pub fn configured(proxy: &str, replacements: &[(&str, String)]) -> String {
 
 /// Returns the text of the page.
 pub fn page() -> String {
-    require(recipe::read_page("operate/machines.md"))
+    require(recipe::read_page("operate/proxies.md"))
 }
 
 /// Returns a text after replacements, each of which must find something.

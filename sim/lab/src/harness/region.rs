@@ -29,13 +29,13 @@ operations = "127.0.0.1:0"
 plain_http = true
 
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys.sealed", passphrase_file = "passphrase" }
 
 [store]
 url = "sqlite:region.db"
 
-[[upstream]]
+[[provider]]
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
@@ -70,7 +70,7 @@ id           = "orders-gateway"
 auth         = { secret_sha256 = ["sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"] }
 grants       = ["token-exchange"]
 resources    = ["https://api.eu.example/orders"]
-upstream_ids = ["gateway"]
+provider_ids = ["gateway"]
 acts_as      = "subject"
 "#;
 
@@ -96,8 +96,8 @@ pub struct Region {
 impl Region {
     /// Writes the files, runs `init` and `run`, and returns when the region says that it is ready.
     /// The directory must have `orders-api.jwks`, `orders-gateway.jwks` and `orders-batch.jwks`.
-    pub fn start(directory: &Path, upstream: &str) -> Self {
-        let file = require(RegionFile::new(super::files::REGIONS[0], upstream));
+    pub fn start(directory: &Path, provider: &str) -> Self {
+        let file = require(RegionFile::new(super::files::REGIONS[0], provider));
         // A path puts RFC 8414's insertion of the well-known part to the test.
         let issuer = format!("https://localhost:{}/eu-central", file.public.port());
         let file = RegionFile {

@@ -207,7 +207,7 @@ impl Site {
 
     /// Moves the node's directory and its rollback guard away, as if the machine were replaced.
     pub fn move_state_aside(&mut self) {
-        for name in ["cluster", "anchor"] {
+        for name in ["cluster", "guard"] {
             let gone = self.path(&format!("{name}.gone"));
             if gone.exists() {
                 fs::remove_dir_all(&gone).unwrap();
@@ -217,7 +217,7 @@ impl Site {
                 _ => {}
             }
         }
-        fs::create_dir(self.path("anchor")).unwrap();
+        fs::create_dir(self.path("guard")).unwrap();
         self.id = None;
     }
 }

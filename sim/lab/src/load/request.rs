@@ -109,7 +109,12 @@ impl SecretClient {
     }
 
     /// Returns the question of a gateway that accepts global tokens too.
-    pub fn swap(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
+    pub fn check_with_exchange(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
+        self.question(target, token, &[("exchange", "true")])
+    }
+
+    /// Returns the same question with the parameter that 0.3.0 has for it.
+    pub fn check_with_swap(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
         self.question(target, token, &[("swap", "true")])
     }
 

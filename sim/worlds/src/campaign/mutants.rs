@@ -161,7 +161,7 @@ impl Mutants {
 fn kind_for(mutant: &str) -> Kind {
     match mutant {
         "abroad-not-noted" => Kind::Logouts,
-        "anchor-not-lowered" | "log-not-cut" | "vote-not-saved" => Kind::DeposedLeader,
+        "guard-not-lowered" | "log-not-cut" | "vote-not-saved" => Kind::DeposedLeader,
         "audit-not-restored"
         | "batches-not-kept"
         | "late-batch-not-fenced"

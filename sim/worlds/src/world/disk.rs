@@ -41,18 +41,18 @@ pub(crate) enum OriginalImage {
     /// The machine has an old copy, from which no node may start.
     Newer(Image),
     /// The machine has a copy with a flipped bit. A node may start from it if the bit makes no
-    /// difference. `anchor` is the content of the rollback guard's file at the time of the image.
-    Undamaged { image: Image, anchor: Option<Vec<u8>> },
+    /// difference. `guard` is the content of the rollback guard's file at the time of the image.
+    Undamaged { image: Image, guard: Option<Vec<u8>> },
 }
 
 impl OriginalImage {
-    /// Returns the image, unless it is too old for `anchor_now`. A start that still waits, for
+    /// Returns the image, unless it is too old for `guard_now`. A start that still waits, for
     /// example for its database, may have accepted the log with the flipped bit, and advanced the
     /// rollback guard already.
-    pub(crate) fn into_image(self, anchor_now: Option<&[u8]>) -> Option<Image> {
+    pub(crate) fn into_image(self, guard_now: Option<&[u8]>) -> Option<Image> {
         match self {
             Self::Newer(image) => Some(image),
-            Self::Undamaged { image, anchor } => (anchor.as_deref() == anchor_now).then_some(image),
+            Self::Undamaged { image, guard } => (guard.as_deref() == guard_now).then_some(image),
         }
     }
 
@@ -109,7 +109,7 @@ pub(crate) fn facts_without_power(disk: &SimulatedDisk) -> Result<DirectoryFacts
         disk: Arc::new(copy.clone()),
         executor: Arc::new(InlineExecutor),
         reads: Arc::new(InlineExecutor),
-        anchor: Arc::new(copy),
+        guard: Arc::new(copy),
         fault: FaultSignal::default(),
     };
     LogStore::open(parts).map(|opened| opened.facts).map_err(|error| error.to_string())
@@ -149,7 +149,7 @@ mod tests {
     fn an_undamaged_image_is_not_put_back_behind_its_rollback_guard() {
         let undamaged = || OriginalImage::Undamaged {
             image: Image { log: Vec::new(), snapshots: Vec::new() },
-            anchor: Some(vec![2]),
+            guard: Some(vec![2]),
         };
         assert!(undamaged().into_image(Some(&[2])).is_some());
         assert!(undamaged().into_image(Some(&[3])).is_none());
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_start_that_fails_before_it_opens_the_log_keeps_the_undamaged_image() {
         let image = Image { log: Vec::new(), snapshots: Vec::new() };
-        let undamaged = OriginalImage::Undamaged { image: image.clone(), anchor: None };
+        let undamaged = OriginalImage::Undamaged { image: image.clone(), guard: None };
         let no_hsm = "the region's identity key cannot sign the node's ticket";
         assert!(!undamaged.is_outdated_by(no_hsm, false));
         assert!(undamaged.is_outdated_by(no_hsm, true));

@@ -103,8 +103,7 @@ impl Region {
     fn wipe(&self, loss: Loss) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            if path.ends_with("region.toml") || (path.ends_with("anchor") && loss == Loss::OneDisk)
-            {
+            if path.ends_with("region.toml") || (path.ends_with("guard") && loss == Loss::OneDisk) {
                 continue;
             }
             if path.is_dir() {
@@ -113,7 +112,7 @@ impl Region {
                 fs::remove_file(&path)?;
             }
         }
-        fs::create_dir_all(self.directory.join("anchor"))?;
+        fs::create_dir_all(self.directory.join("guard"))?;
         self.erase_log()
     }
 

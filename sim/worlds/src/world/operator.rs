@@ -23,7 +23,7 @@ use super::{
     admin::{personal, region_id},
     faults::Order,
     lock,
-    provider::{PEOPLE, UPSTREAM, markers},
+    provider::{PEOPLE, PROVIDER_NAME, markers},
     region::Region,
     scale,
     sites::neighbour,
@@ -159,14 +159,14 @@ impl MachineOperator {
         };
         let asked = elapsed();
         tokens.asked(&concerned, asked);
-        let upstream = UPSTREAM.to_owned();
+        let provider = PROVIDER_NAME.to_owned();
         let value = personal(value)?;
         let (kind, done) = if session.is_some() {
-            let request = RevokeSession { upstream, tenant: None, value, home: None, reason: None };
+            let request = RevokeSession { provider, tenant: None, value, home: None, reason: None };
             ("session revoked", self.machine.send(&request).await)
         } else {
             let request = RevokeSubject {
-                upstream,
+                provider,
                 tenant: None,
                 value,
                 service: false,

@@ -24,7 +24,7 @@ use super::{lock, sites::Site, time};
 /// The issuer (`iss`) of the provider's tokens.
 pub(crate) const ISSUER: &str = "https://login.example/realms/global";
 /// The provider's name in the regions' files.
-pub(crate) const UPSTREAM: &str = "global";
+pub(crate) const PROVIDER_NAME: &str = "global";
 /// The number of users of each region. It is small, so that each user returns.
 pub(crate) const PEOPLE: u64 = 4;
 

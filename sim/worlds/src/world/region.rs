@@ -177,7 +177,7 @@ impl Layout {
 impl Region {
     /// Returns the content of the rollback guard's file, or `None` if the machine has none.
     pub(crate) fn rollback_guard_bytes(&self) -> Option<Vec<u8>> {
-        fs::read(self.directory.join("anchor/node")).ok()
+        fs::read(self.directory.join("guard/node")).ok()
     }
 
     /// Reads the configuration from the region's files, as at a start.
@@ -257,7 +257,7 @@ pub(crate) fn machines(
         } else if layout.has_operators {
             file = Rules::default().apply_to(&file, home)?;
         }
-        fs::create_dir_all(directory.join(host).join("anchor"))?;
+        fs::create_dir_all(directory.join(host).join("guard"))?;
         fs::write(directory.join(host).join("region.toml"), file)?;
         regions.push(Region {
             site: *site,
@@ -295,11 +295,11 @@ peer = "0.0.0.0:{PEER_PORT}"
 
 [cluster]
 directory = "cluster"
-anchor    = "anchor/node"
+rollback_guard = "guard/node"
 address   = "{name}:{PEER_PORT}"
 
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "none", passphrase_file = "none" }}
 
 [store]
@@ -369,7 +369,7 @@ plain_http = true
 
 [cluster]
 directory = "cluster"
-anchor    = "anchor/node"
+rollback_guard = "guard/node"
 {address}
 
 [revocation]
@@ -379,13 +379,13 @@ on_stale = "{on_stale}"
 publish_every = "3s"
 
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "none", passphrase_file = "none" }}
 
 [store]
 url = "{url}"
 
-[[upstream]]
+[[provider]]
 name         = "global"
 preset       = "keycloak"
 issuer       = "{ISSUER}"

@@ -271,8 +271,8 @@ impl World {
         let whole = Image::from_disk(&region.disk)?;
         if let Some(flipped) = whole.clone().with_flipped_bit(&since, at) {
             flipped.restore_to(&region.disk)?;
-            let anchor = region.rollback_guard_bytes();
-            *lock(&region.aside) = Some(OriginalImage::Undamaged { image: whole, anchor });
+            let guard = region.rollback_guard_bytes();
+            *lock(&region.aside) = Some(OriginalImage::Undamaged { image: whole, guard });
         }
         self.start(place);
         Ok(())

@@ -281,13 +281,13 @@ const ROWS: &[Row] = &[
     ("42 an identity assertion is requested", "requested_token_type_unsupported", |r| {
         requested(r, "urn:ietf:params:oauth:token-type:id-jag")
     }),
-    ("43 a border without a transfer for the client", "transfer_not_allowed", |r| {
+    ("43 a crossing without a border for the client", "border_not_allowed", |r| {
         refused_by("orders-api", r, |ask| ask.request.resource = vec![US_ISSUER.to_owned()])
     }),
-    ("43 a suspended transfer", "transfer_suspended", |r| {
+    ("43 a suspended border", "border_suspended", |r| {
         let token = r.chain(&[("orders-api", BILLING)]).unwrap();
-        let number = r.eu.world.policy.transfers["eu-us-stock"].number();
-        r.revoke(Target::TransferRule(number), Mode::Block(BlockId::default()));
+        let number = r.eu.world.policy.borders["eu-us-stock"].number();
+        r.revoke(Target::BorderRule(number), Mode::Block(BlockId::default()));
         r.eu.refusal("billing-api", &token, |ask| ask.request.resource = vec![US_ISSUER.to_owned()])
     }),
     ("44 a grant under another key", "grant_bound", |r| {
@@ -307,7 +307,7 @@ const ROWS: &[Row] = &[
         let token = visitor(r);
         r.us.refusal("stock-api", &token, |ask| ask.request.resource = vec![ISSUER.to_owned()])
     }),
-    ("45 a border for a service's own token", "transfer_of_service", |r| {
+    ("45 a crossing with a service's own token", "border_of_service", |r| {
         let mut ask = r.eu.world.ask(&person()).by_client("nightly").with_random_byte(r.eu.draw());
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
         let own = r.eu.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());

@@ -63,7 +63,7 @@ fn acr_is_judged_by_the_original_provider() {
     let elsewhere = EU_CENTRAL.replace(order, "");
     let refused = |region: &str| {
         let regions = Regions::with(&format!(
-            "{region}\n[[upstream]]\naudience = [\"https://exequatur.example\"]\nname = \"partner\"\nissuer = \"https://id.partner.example\"\n\
+            "{region}\n[[provider]]\naudience = [\"https://exequatur.example\"]\nname = \"partner\"\nissuer = \"https://id.partner.example\"\n\
              algorithms = [\"EdDSA\"]\n{order}\n[[condition]]\nid = \"test\"\npolicies = '''\n\
              @acr(\"urn:example:mfa\")\n\
              forbid (principal, action, resource == Resource::\"{BILLING}\");\n'''\n"

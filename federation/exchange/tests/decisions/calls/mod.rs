@@ -8,7 +8,7 @@ mod chains;
 mod conditions;
 mod identity_assertions;
 mod properties;
-mod provider_ids;
+mod provider_subjects;
 mod shapes;
 mod sources;
 

@@ -13,7 +13,7 @@ const ADDRESS: &str = "eva@example.com";
 /// Returns a file in which both services and the border have the claim `tier`.
 fn with_tier(from: &str) -> String {
     let rule = format!(
-        "[[claim]]\nupstream = 'global'\nfrom = '{from}'\nclass = 'technical'\naction = 'rename'\nto = 'tier'\n"
+        "[[claim]]\nprovider = 'global'\nfrom = '{from}'\nclass = 'technical'\naction = 'rename'\nto = 'tier'\n"
     );
     format!("{}\n{rule}", EU_CENTRAL.replace("= [\"roles\"", "= [\"tier\", \"roles\""))
 }

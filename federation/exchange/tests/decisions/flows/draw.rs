@@ -3,8 +3,8 @@
 use super::{
     dice::Dice,
     model::{
-        Action, Condition, Federation, HOME, HOME_JURISDICTION, Home, Never, Profile, Region, Rule,
-        SERVERS, Shared, Transfer,
+        Action, Border, Condition, Federation, HOME, HOME_JURISDICTION, Home, Never, Profile,
+        Region, Rule, SERVERS, Shared,
     },
     users::{
         BIRTHDATE, CLAIMS, COUNTRY, EMAIL, GROUPS, ORGANIZATION, POSTAL_CODE, TEXTS, USERNAME,
@@ -60,7 +60,7 @@ impl Federation {
             ..Home::default()
         };
         for to in [dice.maybe(85, names), dice.maybe(20, names), dice.maybe(40, &SERVERS)] {
-            federation.home.transfers.extend(to.map(|to| (to, transfer(dice, to))));
+            federation.home.borders.extend(to.map(|to| (to, border(dice, to))));
         }
         for _ in 0..dice.one_of(&[0, 1, 1, 1, 1, 2]) {
             let guarantee = never(dice, &federation.home);
@@ -95,7 +95,7 @@ impl Federation {
             5 | 6 => home.profile = profile(dice),
             7 | 8 => {
                 let to = dice.maybe(70, &names).unwrap_or_else(|| dice.one_of(&SERVERS));
-                home.transfers.insert(to, transfer(dice, to));
+                home.borders.insert(to, border(dice, to));
             }
             9 => home.shared = shared(dice, &names),
             10 => home.stand_in = entry,
@@ -174,8 +174,8 @@ fn profile(dice: &mut Dice) -> Profile {
     }
 }
 
-fn transfer(dice: &mut Dice, to: &str) -> Transfer {
-    Transfer {
+fn border(dice: &mut Dice, to: &str) -> Border {
+    Border {
         rules: dice.some_of(60, &RULES),
         jurisdiction: dice.maybe(85, &JURISDICTIONS).filter(|_| SERVERS.contains(&to)),
         has_acr: dice.chance(20),

@@ -5,7 +5,7 @@ use super::{
     check,
     files::Stage,
     judge::Promises,
-    model::{Action, Condition, Federation, Home, Region, Rule, Shared, Transfer},
+    model::{Action, Border, Condition, Federation, Home, Region, Rule, Shared},
     observe::{Observer, Way},
     users::EMAIL,
 };
@@ -19,10 +19,10 @@ fn harmless() -> Federation {
         class: "organisation",
         when: None,
     };
-    let transfer = Transfer { rules: vec![0], has_scopes: true, ..Transfer::default() };
+    let border = Border { rules: vec![0], has_scopes: true, ..Border::default() };
     let home = Home {
         rules: vec![rule; 3],
-        transfers: [("west", transfer)].into(),
+        borders: [("west", border)].into(),
         shared: Shared { readers: vec!["west"], has_acr: true, has_azp: true, is_wrapped: false },
         has_calls: true,
         ..Home::default()

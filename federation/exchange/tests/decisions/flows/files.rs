@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 use super::{
     model::{
-        Action, Condition, Federation, HOME, HOME_JURISDICTION, Home, Never, Profile, Rule,
-        SERVERS, SERVICE, SHARED, TIEBREAKER, Transfer, issuer,
+        Action, Border, Condition, Federation, HOME, HOME_JURISDICTION, Home, Never, Profile, Rule,
+        SERVERS, SERVICE, SHARED, TIEBREAKER, issuer,
     },
     users::Claim,
 };
@@ -85,11 +85,11 @@ issuer = "{issuer}"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = {{ file = "keys", passphrase_file = "passphrase" }}
 [store]
 url = "sqlite:region.db"
-[[upstream]]
+[[provider]]
 name = "global"
 preset = "keycloak"
 issuer = "{GLOBAL}"
@@ -113,12 +113,12 @@ impl Home {
             format!("[[claim]]\nfrom = {from:?}\nclass = {class:?}\naction = \"drop\"")
         }));
         lines.extend(self.condition.map(|condition| self.condition_table(condition)));
-        lines.extend(self.transfers.iter().map(|(to, transfer)| self.transfer_table(to, transfer)));
+        lines.extend(self.borders.iter().map(|(to, border)| self.border_table(to, border)));
         lines.push(self.resources());
         for (client, resources) in [("gateway", vec![SERVICE, SHARED]), ("service", vec![SHARED])] {
             lines.push(format!(
                 "[[client]]\nid = {client:?}\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\
-                 grants = [\"token-exchange\"]\nresources = {resources:?}\nupstream_ids = [\"gateway\"]"
+                 grants = [\"token-exchange\"]\nresources = {resources:?}\nprovider_ids = [\"gateway\"]"
             ));
         }
         lines.extend(self.archive.map(|place| {
@@ -166,18 +166,18 @@ impl Home {
         )
     }
 
-    fn transfer_table(&self, to: &str, transfer: &Transfer) -> String {
+    fn border_table(&self, to: &str, border: &Border) -> String {
         let server = SERVERS.iter().position(|server| *server == to);
         let id = server.map_or_else(|| to.to_owned(), |position| format!("server-{position}"));
-        let claims: Vec<&str> = transfer.rules.iter().map(|rule| self.claim_name(*rule)).collect();
-        let acr = if transfer.has_acr { "acr = \"pwd\", " } else { "" };
+        let claims: Vec<&str> = border.rules.iter().map(|rule| self.claim_name(*rule)).collect();
+        let acr = if border.has_acr { "acr = \"pwd\", " } else { "" };
         let mut lines = vec![format!(
-            "[[transfer]]\nid = {id:?}\nto = {to:?}\npurposes = [\"support\"]\n{BASIS}\n\
+            "[[border]]\nid = {id:?}\nto = {to:?}\npurposes = [\"support\"]\n{BASIS}\n\
              clients = {{ gateway = \"guest\", service = \"guest\" }}\nclaims = {claims:?}\n\
              limits = {{ {acr}expires = 2027-06-30 }}\nowner = \"privacy-office\""
         )];
-        lines.extend(transfer.jurisdiction.map(|place| format!("jurisdiction = {place:?}")));
-        lines.extend(transfer.has_scopes.then(|| SCOPES.to_owned()));
+        lines.extend(border.jurisdiction.map(|place| format!("jurisdiction = {place:?}")));
+        lines.extend(border.has_scopes.then(|| SCOPES.to_owned()));
         lines.join("\n")
     }
 
@@ -195,8 +195,8 @@ impl Home {
         lines.push(format!("[[resource]]\nid = {SERVICE:?}\n{SCOPES}\nclaims = {claims:?}"));
         if self.has_calls {
             lines.push("exchange_as = [\"service\"]".to_owned());
-            let borders = self.transfers.iter().filter(|(to, _)| !SERVERS.contains(*to));
-            let borders = borders.map(|(to, transfer)| (*to, transfer.has_scopes));
+            let borders = self.borders.iter().filter(|(to, _)| !SERVERS.contains(*to));
+            let borders = borders.map(|(to, border)| (*to, border.has_scopes));
             for (to, has_scopes) in borders.chain([(SHARED, true)]) {
                 let scopes = if has_scopes { SAME_SCOPES } else { "" };
                 lines.push(format!("[[resource.calls]]\nto = {to:?}\n{scopes}"));

@@ -44,10 +44,10 @@ pub(super) struct Home {
     pub(super) dropped: Option<(&'static str, &'static str)>,
     pub(super) profile: Profile,
     pub(super) condition: Option<Condition>,
-    /// The transfers, by the name of a region or the issuer of a server.
-    pub(super) transfers: BTreeMap<&'static str, Transfer>,
+    /// The borders, by the name of a region or the issuer of a server.
+    pub(super) borders: BTreeMap<&'static str, Border>,
     pub(super) shared: Shared,
-    /// True if [`SERVICE`] calls [`SHARED`] and each region with a transfer.
+    /// True if [`SERVICE`] calls [`SHARED`] and each region with a border.
     pub(super) has_calls: bool,
     /// A region, and the jurisdiction that the file gives it.
     pub(super) stand_in: Option<(&'static str, &'static str)>,
@@ -110,7 +110,7 @@ pub(super) enum Condition {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Transfer {
+pub(super) struct Border {
     /// The positions of the rules whose claims are sent.
     pub(super) rules: Vec<usize>,
     /// The jurisdiction that the file gives a server.
@@ -149,7 +149,7 @@ impl Federation {
             ARCHIVE => self.home.archive,
             STREAM => self.home.stream,
             TIEBREAKER => self.tiebreaker,
-            server if SERVERS.contains(&server) => self.home.transfers.get(server)?.jurisdiction,
+            server if SERVERS.contains(&server) => self.home.borders.get(server)?.jurisdiction,
             region => Some(self.regions[region].jurisdiction),
         }
     }

@@ -220,7 +220,7 @@ impl Observer {
         }
         let jws = UnverifiedJws::parse(&self.logout_token);
         let logout = logged_out(policy, jws, Some(&self.keys), TIME.into()).unwrap();
-        for address in logout.upstream().forward_logouts.values() {
+        for address in logout.provider().forward_logouts.values() {
             let notice = whole(&self.logout_token, Data::ProviderNotice);
             found.add(FlowPath::ForwardedLogout, at_address(address), &notice);
         }
@@ -407,9 +407,9 @@ fn follow_record(stage: &Stage, issued: &Authorization, found: &mut Observations
 /// Follows the revocation of the user into the ledger, and a search for the user into the other regions.
 fn follow_names(policy: &RegionPolicy, found: &mut Observations) {
     let claims = User::default().payload();
-    let subject = policy.upstreams[GLOBAL].profile.subject[0].as_str();
+    let subject = policy.providers[GLOBAL].profile.subject[0].as_str();
     let value = claims.pointer(subject).unwrap().as_str().unwrap();
-    let party = RevokedParty { upstream: "global", tenant: None, value, service: false };
+    let party = RevokedParty { provider: "global", tenant: None, value, service: false };
     let target = RevocationTarget::Subject(party);
     let commands = order(policy, &seal_keys(policy), target, RevocationMode::Cutoff, TIME).unwrap();
     let digests = searched(&json!(commands).to_string(), Data::Digests);

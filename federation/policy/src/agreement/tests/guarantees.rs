@@ -18,7 +18,7 @@ fn stand_in_of_a_receiver_that_breaks_a_guarantee_can_only_be_rejected() {
     let proposal = world.proposal(EU, US).unwrap();
     assert!(proposal.words.concat().contains("CANNOT be approved"), "{proposal:?}");
     let refusal = world.approve(EU, US).unwrap_err();
-    let line = world.regions[EU].text.lines().position(|line| line == "[[transfer]]").unwrap() + 1;
+    let line = world.regions[EU].text.lines().position(|line| line == "[[border]]").unwrap() + 1;
     let path = format!("by the path `stand-in of a receiver` (line {line})");
     for part in ["ap-southeast (SG) through us-east", path.as_str(), "approve us-east --reject"] {
         assert!(refusal.contains(part), "{refusal}");

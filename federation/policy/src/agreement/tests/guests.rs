@@ -82,7 +82,7 @@ fn introspection_is_a_border_too() {
         "[[client]]",
         "token = 'wrapped'\nintrospect_as = ['gateway']\nintrospect_in = ['us-east']\n[[client]]",
     );
-    world.regions[US].text += IMPORT;
+    world.regions[US].text += INBOUND_BORDER;
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();
     world.name_stand_in_of_receiver();
@@ -98,8 +98,8 @@ fn plan_of_a_new_border_shows_the_stand_ins_that_its_apply_approves() {
     world.activate(&world.staged(US, &[]).unwrap());
     assert_eq!(world.proposal(EU, US), None, "without a border, nothing reaches the stand-in");
     let before = world.compiled(EU);
-    world.regions[EU].text += TRANSFER;
-    world.regions[US].text += IMPORT;
+    world.regions[EU].text += BORDER;
+    world.regions[US].text += INBOUND_BORDER;
     let compiled = world.compiled(EU);
     assert!(Terms::proposed(&before, &compiled).concat().contains(REACHES));
 

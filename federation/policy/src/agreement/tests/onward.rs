@@ -1,6 +1,6 @@
 //! The second region keeps records of the users of the first.
 
-use super::{EU, IMPORT, TRANSFER, US, World};
+use super::{BORDER, EU, INBOUND_BORDER, US, World};
 use crate::{
     agreement::{Agreements, Awaited, Keeping},
     config::Audit,
@@ -181,8 +181,8 @@ fn a_host_from_a_backup_gets_a_later_approval_again() {
 #[test]
 fn the_terms_outlast_the_agreement() {
     let mut world = World::with_border();
-    world.regions[US].edit(IMPORT, WIDER);
-    world.regions[EU].edit(TRANSFER, "");
+    world.regions[US].edit(INBOUND_BORDER, WIDER);
+    world.regions[EU].edit(BORDER, "");
     world.talk();
     assert!(!is_wide(&world));
     let rows = world.regions[EU].agreements.onward_transfers(&world.compiled(EU));
@@ -204,8 +204,8 @@ fn a_home_region_that_has_lost_its_approval_takes_nothing_from_an_archive() {
 #[test]
 fn wider_terms_from_before_the_border_need_an_approval_too() {
     let mut world = World::new();
-    world.regions[EU].text += TRANSFER;
-    world.regions[US].text += &format!("{IMPORT}{WIDER}");
+    world.regions[EU].text += BORDER;
+    world.regions[US].text += &format!("{INBOUND_BORDER}{WIDER}");
     world.talk();
     world.approve(EU, US).unwrap();
     world.approve(US, EU).unwrap();

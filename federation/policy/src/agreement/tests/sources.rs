@@ -42,7 +42,7 @@ fn rule_of_a_claim_that_does_not_cross_needs_no_approval() {
 #[test]
 fn offer_names_a_provider_once_and_no_value_of_a_rule() {
     let mut world = World::new();
-    world.regions[EU].text += &TRANSFER.replace("[\"roles\"]", "[\"roles\", \"domain\"]");
+    world.regions[EU].text += &BORDER.replace("[\"roles\"]", "[\"roles\", \"domain\"]");
     let terms = Terms::from_config(&world.compiled(EU), &world.name(US));
     let text = serde_json::to_string(&terms).unwrap();
     assert_eq!(text.matches(PROVIDER).count(), 1, "{text}");
@@ -60,7 +60,7 @@ fn sources_from_another_region_are_escaped() {
         class: Some(text.to_owned()),
         definition: crate::content::Fingerprint([0; 32]),
     };
-    statement.offers.transfers.values_mut().next().unwrap().claims.insert(text, text, source);
+    statement.offers.borders.values_mut().next().unwrap().claims.insert(text, text, source);
     statement.sequence += 1;
     world.deliver(EU, US, &world.regions[EU].sign(statement)).unwrap();
     let words = world.proposal(US, EU).unwrap().words.concat();

@@ -40,7 +40,7 @@ impl Vocabulary {
             })),
             "client": entity("Client"),
             "network": {"type": "Extension", "name": "ipaddr"},
-            // Only transfers have a purpose, so policies must test for it.
+            // Only border crossings have a purpose, so policies must test for it.
             "purpose": {"type": "Entity", "name": "Purpose", "required": false},
             "scopes": {"type": "Set", "element": entity("Scope")},
             "time": record(json!({

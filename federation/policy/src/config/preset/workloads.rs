@@ -55,7 +55,7 @@ pub(super) fn gitlab_ci() -> Preset {
     workload(all_present(&["/project_id", "/job_id"]))
 }
 
-/// JWT-SVIDs. `iss` is optional in the standard, but needed here to find the upstream: SPIRE adds it
+/// JWT-SVIDs. `iss` is optional in the standard, but needed here to find the provider: SPIRE adds it
 /// if `jwt_issuer` is set.
 pub(super) fn spiffe() -> Preset {
     let preset = workload(starts_with("/sub", "spiffe://"));
@@ -122,7 +122,7 @@ pub(in crate::config) fn owner_claims(
 }
 
 impl Product {
-    /// Returns whether an upstream with this preset and issuer must name the owner of jobs itself.
+    /// Returns whether a provider with this preset and issuer must name the owner of jobs itself.
     /// Otherwise a client's exact `subject` may name the owner.
     pub(in crate::config) fn needs_owner(preset: Option<Self>, issuer: &str) -> bool {
         matches!(preset, Some(Self::GithubActions | Self::GitlabCi | Self::Workload))

@@ -52,7 +52,7 @@ pub(super) fn next_step(
         .or_else(|| advisor.for_approval_elsewhere())
         .or_else(|| regions().find_map(|home| advisor.for_stand_ins(home)))
         .or_else(|| regions().find_map(|home| advisor.for_absent_region(home)))
-        .or_else(|| degraded.first().map(|condition| wait(until_over(*condition))))
+        .or_else(|| degraded.first().map(|degradation| wait(until_over(*degradation))))
         .or_else(|| advisor.for_configuration())
         .or_else(|| advisor.for_missing_quorum())
 }
@@ -586,8 +586,8 @@ fn wait(until: impl Into<String>) -> NextStep {
     NextStep::here(Action::Wait).noting(until)
 }
 
-fn repair(condition: &str, place: Place) -> NextStep {
-    NextStep::new(Action::Repair { condition: condition.to_owned() }, place)
+fn repair(check: &str, place: Place) -> NextStep {
+    NextStep::new(Action::Repair { check: check.to_owned() }, place)
 }
 
 fn start(region: &RegionOverview) -> NextStep {
@@ -595,8 +595,8 @@ fn start(region: &RegionOverview) -> NextStep {
 }
 
 /// Says what ends a degradation for which no rule has a step.
-const fn until_over(condition: Degradation) -> &'static str {
-    match condition {
+const fn until_over(degradation: Degradation) -> &'static str {
+    match degradation {
         Degradation::ReducedSurvival | Degradation::VotersChange | Degradation::VoterProblem => {
             "when the leader has chosen voters that run"
         }

@@ -58,7 +58,7 @@ impl Observation {
             // Writing to memory does not fail.
             write_open(open, &mut approvals).ok();
         }
-        let Verdict { degraded: conditions, next } = Verdict::new(status, overview, *at);
+        let Verdict { degraded, next } = Verdict::new(status, overview, *at);
         let names = overview.names();
         let last_drill = overview.last_drill.as_ref();
         let values = json!({
@@ -68,8 +68,8 @@ impl Observation {
             "at": at,
             "is_outdated": now.since(*at) > OUTDATED_SECONDS,
             "refreshes": refreshes,
-            "is_degraded": !conditions.is_empty(),
-            "problems": self.problems(&conditions, &names),
+            "is_degraded": !degraded.is_empty(),
+            "problems": self.problems(&degraded, &names),
             "next": next.map(|step| step.to_string()),
             "quorum": quorum(status, &names),
             "outlooks": Outlook::of_all(overview).map(|(home, outlook)| {
@@ -104,7 +104,7 @@ impl Observation {
     }
 
     /// Returns what is wrong: first with regions, then with the federation, then with this node.
-    fn problems(&self, conditions: &[Degradation], names: &MachineNames) -> Vec<String> {
+    fn problems(&self, degraded: &[Degradation], names: &MachineNames) -> Vec<String> {
         let Self { at, status, overview } = self;
         let with_tone =
             |tone| overview.regions.iter().filter(move |region| self.state(region).0 == tone);
@@ -140,7 +140,7 @@ impl Observation {
             .chain(regions)
             .chain(unserved.map(|(home, outlook)| outlook.describe(home, overview)))
             .chain(silent.map(|(node, _)| format!("{} does not answer", names.label(node))))
-            .chain(conditions.iter().map(|degradation| degradation.as_str().to_owned()))
+            .chain(degraded.iter().map(|degradation| degradation.as_str().to_owned()))
             .chain(approvals.map(|open| format!("a change of {} waits for approval", open.region)))
             .chain(faults.map(|fault| format!("this node, `{}`: {}", fault.name, fault.reason)))
             .chain(warnings(overview, *at))

@@ -36,7 +36,7 @@ pub enum Action {
     /// Start the nodes at the place that do not run, or repair their network.
     StartNodes,
     /// Repair what the reason of this health check of `/readyz` names.
-    Repair { condition: String },
+    Repair { check: String },
     /// `exequatur audit new-origin`
     NewAuditOrigin,
     /// `exequatur plan`
@@ -174,11 +174,11 @@ impl fmt::Display for NextStep {
                 let place = place.phrase().unwrap_or_else(|| "here".to_owned());
                 Some(format!("{place}: start its node if it does not run"))
             }
-            (Action::Repair { condition }, place) => Some(match place.phrase() {
+            (Action::Repair { check }, place) => Some(match place.phrase() {
                 Some(place) => {
-                    format!("{place}: repair what the health check {condition} says there")
+                    format!("{place}: repair what the health check {check} says there")
                 }
-                None => format!("after you have repaired what the health check {condition} says"),
+                None => format!("after you have repaired what the health check {check} says"),
             }),
             (_, place) => place.phrase(),
         };
@@ -187,7 +187,7 @@ impl fmt::Display for NextStep {
         if !remarks.is_empty() {
             text = format!("{text}  ({})", remarks.join(", "));
         }
-        // The names of conditions come from another node, and could contain control characters.
+        // The names of checks come from another node, and could contain control characters.
         f.write_str(&printable(&text))
     }
 }

@@ -104,11 +104,11 @@ impl Scene {
         self.region("eu").stand_in_faults.insert("us".to_owned(), faults);
     }
 
-    fn fail(&mut self, machine: &str, condition: &str, reason: &str) {
-        self.summary(machine).failed.insert(condition.to_owned(), 60);
+    fn fail(&mut self, machine: &str, check: &str, reason: &str) {
+        self.summary(machine).failed.insert(check.to_owned(), 60);
         if self.status.node.to_string() == id(machine) {
             let fault = Fault {
-                name: condition.to_owned(),
+                name: check.to_owned(),
                 is_met: false,
                 reason: reason.to_owned(),
                 seconds: 60,

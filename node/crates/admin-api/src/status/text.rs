@@ -9,7 +9,7 @@ use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use exequatur_policy::{
     agreement::{Awaited, Proposal},
     machine::MachineNames,
-    provider_ids::migration_warning,
+    provider_subjects::migration_warning,
     residency::expiry_notice,
     stand_in::{StandInFault, would_help},
 };
@@ -429,7 +429,7 @@ fn describe_awaited_stand_ins(open: &OpenAgreement) -> String {
     if open.awaited == Some(Awaited::Rejected) {
         return format!(
             "{sender} has rejected the stand-in {names} for its border to here: remove either the stand-in \
-             or the `[[import]]` of {sender}, and run `exequatur apply`"
+             or the `[[inbound_border]]` of {sender}, and run `exequatur apply`"
         );
     }
     format!(

@@ -262,9 +262,9 @@ pub(super) mod tests {
         (0..2).for_each(|_| check(None, 3_000));
         check(Some(HOME_REGION_ELSEWHERE), 51);
         metrics.requests.unanswered(OVERLOADED);
-        metrics.cache("swapped_tokens").hits.inc_by(90);
+        metrics.cache("exchanged_tokens").hits.inc_by(90);
         metrics.cache("regional_tokens").hits.inc_by(7);
-        metrics.cache("swapped_tokens").misses.inc_by(3);
+        metrics.cache("exchanged_tokens").misses.inc_by(3);
         // These tokens are in another part of the cache.
         metrics.cache("subject_tokens").misses.inc_by(3);
         metrics.token_cache.entries.set(1_500);

@@ -438,7 +438,7 @@ impl Consensus {
                     .map(|cause| format!("a rollback guard lacks the last vote: {cause}")),
                 Err(error) => Some(format!("a rollback guard falls behind the Raft log: {error}")),
             };
-            self.report("anchor", problem);
+            self.report("guard", problem);
         };
         self.log.keep_rollback_guard(updated).await
     }

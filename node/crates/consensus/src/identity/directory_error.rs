@@ -56,7 +56,7 @@ pub enum DirectoryError {
     #[error(
         "the directory `{}` was written by a release before 0.4.0, and this program opens only those of \
          0.4.0 or later. It is unchanged: run the release that wrote it, or set up a new region with \
-         its own database, key store, `cluster.directory`, `cluster.anchor` and state directory (`--state`)",
+         its own database, key store, `cluster.directory`, `cluster.rollback_guard` and state directory (`--state`)",
         path.display()
     )]
     ObsoleteFormat { path: PathBuf },

@@ -55,7 +55,7 @@ pub enum Rejoin {
          was restored from a backup. If the rollback guard was only moved, put it back; if it is lost, \
          {WAY_OUT}"
     )]
-    AnchorMissing { node: NodeId },
+    GuardMissing { node: NodeId },
     #[error(
         "wiped: the rollback guard belongs to node {node}, but the node's directory is missing. If it \
          was only moved, or its disk is not mounted, put it back; if it is lost, {WAY_OUT}"
@@ -67,42 +67,42 @@ pub enum Rejoin {
     )]
     DirectoryEmpty { node: NodeId },
     #[error(
-        "the directory belongs to node {directory}, but the rollback guard to node {anchor}: restore the \
+        "the directory belongs to node {directory}, but the rollback guard to node {guard}: restore the \
          one that was replaced, or {WAY_OUT}"
     )]
-    Foreign { directory: NodeId, anchor: NodeId },
+    Foreign { directory: NodeId, guard: NodeId },
     #[error(
-        "rolled back: the directory has recorded {directory} starts, its rollback guard {anchor}: {WAY_OUT}"
+        "rolled back: the directory has recorded {directory} starts, its rollback guard {guard}: {WAY_OUT}"
     )]
-    StartsForgotten { directory: u64, anchor: u64 },
+    StartsForgotten { directory: u64, guard: u64 },
     #[error(
         "rolled back: the directory has {} as its last vote, its rollback guard {}: {WAY_OUT}",
         vote(*directory),
-        vote(Some(*anchor))
+        vote(Some(*guard))
     )]
-    VoteForgotten { directory: Option<Vote>, anchor: Vote },
+    VoteForgotten { directory: Option<Vote>, guard: Vote },
     #[error(
         "rolled back: the log ends with {}, but its rollback guard has recorded {} as durable: {WAY_OUT}",
         entry(*directory),
-        entry(Some(*anchor))
+        entry(Some(*guard))
     )]
-    EntriesForgotten { directory: Option<LogId>, anchor: LogId },
+    EntriesForgotten { directory: Option<LogId>, guard: LogId },
     /// The rollback guard is older than a single crash can explain.
     #[error(
-        "the rollback guard was restored from an older copy: it has recorded {anchor} starts, the \
+        "the rollback guard was restored from an older copy: it has recorded {guard} starts, the \
          directory {directory}, and they may differ by one at most: {WAY_OUT}"
     )]
-    AnchorBehind { directory: u64, anchor: u64 },
+    GuardBehind { directory: u64, guard: u64 },
     #[error(
-        "rolled back: the rollback guard has pinned the genesis {anchor}, but the directory has none: \
+        "rolled back: the rollback guard has pinned the genesis {guard}, but the directory has none: \
          {WAY_OUT}"
     )]
-    GenesisForgotten { anchor: Digest },
+    GenesisForgotten { guard: Digest },
     #[error(
-        "the directory has pinned the genesis {directory}, but its rollback guard {anchor}: restore the \
+        "the directory has pinned the genesis {directory}, but its rollback guard {guard}: restore the \
          one that was replaced, or {WAY_OUT}"
     )]
-    OtherGenesis { directory: Digest, anchor: Digest },
+    OtherGenesis { directory: Digest, guard: Digest },
 }
 
 /// The instructions for rejoining as a new node.
@@ -114,42 +114,42 @@ pub(super) const WAY_OUT: &str = "rejoin as a new node: run \
 ///
 /// # Errors
 /// The node must not continue in this directory.
-pub fn examine(directory: &DirectoryState, anchor: Option<&RollbackGuard>) -> Result<(), Rejoin> {
-    let (facts, anchor) = match (directory, anchor) {
+pub fn examine(directory: &DirectoryState, guard: Option<&RollbackGuard>) -> Result<(), Rejoin> {
+    let (facts, guard) = match (directory, guard) {
         (DirectoryState::Missing | DirectoryState::Empty, None) => return Err(Rejoin::NeverMade),
-        (DirectoryState::Missing, Some(anchor)) => {
-            return Err(Rejoin::DirectoryMissing { node: anchor.node });
+        (DirectoryState::Missing, Some(guard)) => {
+            return Err(Rejoin::DirectoryMissing { node: guard.node });
         }
-        (DirectoryState::Empty, Some(anchor)) => {
-            return Err(Rejoin::DirectoryEmpty { node: anchor.node });
+        (DirectoryState::Empty, Some(guard)) => {
+            return Err(Rejoin::DirectoryEmpty { node: guard.node });
         }
         (DirectoryState::Present(facts), None) => {
-            return Err(Rejoin::AnchorMissing { node: facts.node });
+            return Err(Rejoin::GuardMissing { node: facts.node });
         }
-        (DirectoryState::Present(facts), Some(anchor)) => (facts, anchor),
+        (DirectoryState::Present(facts), Some(guard)) => (facts, guard),
     };
-    if facts.node != anchor.node {
-        return Err(Rejoin::Foreign { directory: facts.node, anchor: anchor.node });
+    if facts.node != guard.node {
+        return Err(Rejoin::Foreign { directory: facts.node, guard: guard.node });
     }
-    match (facts.genesis, anchor.genesis) {
-        (None, Some(anchor)) => return Err(Rejoin::GenesisForgotten { anchor }),
-        (Some(directory), Some(anchor)) if directory != anchor => {
-            return Err(Rejoin::OtherGenesis { directory, anchor });
+    match (facts.genesis, guard.genesis) {
+        (None, Some(guard)) => return Err(Rejoin::GenesisForgotten { guard }),
+        (Some(directory), Some(guard)) if directory != guard => {
+            return Err(Rejoin::OtherGenesis { directory, guard });
         }
         _ => {}
     }
-    if facts.starts < anchor.starts {
-        return Err(Rejoin::StartsForgotten { directory: facts.starts, anchor: anchor.starts });
+    if facts.starts < guard.starts {
+        return Err(Rejoin::StartsForgotten { directory: facts.starts, guard: guard.starts });
     }
-    if facts.starts - anchor.starts > 1 {
-        return Err(Rejoin::AnchorBehind { directory: facts.starts, anchor: anchor.starts });
+    if facts.starts - guard.starts > 1 {
+        return Err(Rejoin::GuardBehind { directory: facts.starts, guard: guard.starts });
     }
     // `None` is less than any other value. Votes and entries have the same order as in Raft.
-    if let Some(vote) = anchor.vote.filter(|vote| facts.vote < Some(*vote)) {
-        return Err(Rejoin::VoteForgotten { directory: facts.vote, anchor: vote });
+    if let Some(vote) = guard.vote.filter(|vote| facts.vote < Some(*vote)) {
+        return Err(Rejoin::VoteForgotten { directory: facts.vote, guard: vote });
     }
-    if let Some(entry) = anchor.flushed.filter(|entry| facts.last < Some(*entry)) {
-        return Err(Rejoin::EntriesForgotten { directory: facts.last, anchor: entry });
+    if let Some(entry) = guard.flushed.filter(|entry| facts.last < Some(*entry)) {
+        return Err(Rejoin::EntriesForgotten { directory: facts.last, guard: entry });
     }
     Ok(())
 }

@@ -28,16 +28,16 @@ fn facts() -> DirectoryFacts {
     }
 }
 
-fn anchor() -> RollbackGuard {
+fn guard() -> RollbackGuard {
     let DirectoryFacts { node, starts, genesis, vote, last } = facts();
     RollbackGuard { node, starts, genesis, vote, flushed: last }
 }
 
 fn judged(change: impl FnOnce(&mut DirectoryFacts, &mut RollbackGuard)) -> Result<(), Rejoin> {
     let mut facts = facts();
-    let mut anchor = anchor();
-    change(&mut facts, &mut anchor);
-    examine(&DirectoryState::Present(facts), Some(&anchor))
+    let mut guard = guard();
+    change(&mut facts, &mut guard);
+    examine(&DirectoryState::Present(facts), Some(&guard))
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn a_rollback_guard_that_a_crash_left_behind_is_accepted() {
     assert_eq!(judged(|directory, _| directory.starts = 6), Ok(()));
     assert_eq!(judged(|directory, _| directory.vote = Some(vote(4, 1, false))), Ok(()));
     assert_eq!(judged(|directory, _| directory.last = Some(entry(4, 101))), Ok(()));
-    assert_eq!(judged(|_, anchor| anchor.genesis = None), Ok(()));
-    assert_eq!(judged(|_, anchor| (anchor.vote, anchor.flushed) = (None, None)), Ok(()));
+    assert_eq!(judged(|_, guard| guard.genesis = None), Ok(()));
+    assert_eq!(judged(|_, guard| (guard.vote, guard.flushed) = (None, None)), Ok(()));
 }
 
 #[test]
@@ -62,50 +62,50 @@ fn a_log_may_have_lost_entries_that_were_not_committed() {
 
 #[test]
 fn each_missing_part_has_its_own_error() {
-    let anchor = anchor();
+    let guard = guard();
     let present = DirectoryState::Present(facts());
     let node = node(7);
     let cases = [
         (DirectoryState::Missing, None, Rejoin::NeverMade),
         (DirectoryState::Empty, None, Rejoin::NeverMade),
-        (DirectoryState::Missing, Some(&anchor), Rejoin::DirectoryMissing { node }),
-        (DirectoryState::Empty, Some(&anchor), Rejoin::DirectoryEmpty { node }),
-        (present, None, Rejoin::AnchorMissing { node }),
+        (DirectoryState::Missing, Some(&guard), Rejoin::DirectoryMissing { node }),
+        (DirectoryState::Empty, Some(&guard), Rejoin::DirectoryEmpty { node }),
+        (present, None, Rejoin::GuardMissing { node }),
     ];
-    for (directory, anchor, expected) in cases {
-        assert_eq!(examine(&directory, anchor), Err(expected));
+    for (directory, guard, expected) in cases {
+        assert_eq!(examine(&directory, guard), Err(expected));
     }
 }
 
 #[test]
 fn directory_older_than_its_rollback_guard_is_refused() {
     let starts = judged(|directory, _| directory.starts = 4);
-    assert_eq!(starts, Err(Rejoin::StartsForgotten { directory: 4, anchor: 5 }));
+    assert_eq!(starts, Err(Rejoin::StartsForgotten { directory: 4, guard: 5 }));
     let had = vote(3, 2, true);
     let now = vote(3, 2, false);
     for now in [Some(now), Some(vote(3, 1, true)), Some(vote(2, 9, true)), None] {
         let forgotten = judged(|directory, _| directory.vote = now);
-        assert_eq!(forgotten, Err(Rejoin::VoteForgotten { directory: now, anchor: had }));
+        assert_eq!(forgotten, Err(Rejoin::VoteForgotten { directory: now, guard: had }));
     }
     for now in [Some(entry(3, 99)), Some(entry(2, 500)), None] {
         let forgotten = judged(|directory, _| directory.last = now);
-        let anchor = entry(3, 100);
-        assert_eq!(forgotten, Err(Rejoin::EntriesForgotten { directory: now, anchor }));
+        let guard = entry(3, 100);
+        assert_eq!(forgotten, Err(Rejoin::EntriesForgotten { directory: now, guard }));
     }
     let genesis = judged(|directory, _| directory.genesis = None);
-    assert_eq!(genesis, Err(Rejoin::GenesisForgotten { anchor: FixedBytes([1; 32]) }));
+    assert_eq!(genesis, Err(Rejoin::GenesisForgotten { guard: FixedBytes([1; 32]) }));
 }
 
 #[test]
 fn a_foreign_directory_an_old_rollback_guard_and_another_federation_are_refused() {
     let foreign = judged(|directory, _| directory.node = node(8));
-    assert_eq!(foreign, Err(Rejoin::Foreign { directory: node(8), anchor: node(7) }));
+    assert_eq!(foreign, Err(Rejoin::Foreign { directory: node(8), guard: node(7) }));
     let behind = judged(|directory, _| directory.starts = 7);
-    assert_eq!(behind, Err(Rejoin::AnchorBehind { directory: 7, anchor: 5 }));
+    assert_eq!(behind, Err(Rejoin::GuardBehind { directory: 7, guard: 5 }));
     let other = judged(|directory, _| directory.genesis = Some(FixedBytes([2; 32])));
     let directory = FixedBytes([2; 32]);
-    let anchor = FixedBytes([1; 32]);
-    assert_eq!(other, Err(Rejoin::OtherGenesis { directory, anchor }));
+    let guard = FixedBytes([1; 32]);
+    assert_eq!(other, Err(Rejoin::OtherGenesis { directory, guard }));
 }
 
 #[test]
@@ -164,13 +164,13 @@ proptest! {
         let mut facts = DirectoryFacts {
             node: node(7), starts: 0, genesis: None, vote: None, last: None,
         };
-        let mut anchor = remembered(&facts);
+        let mut guard = remembered(&facts);
         for step in steps {
             take(step, &mut facts);
             let state = DirectoryState::Present(facts);
-            prop_assert_eq!(examine(&state, Some(&anchor)), Ok(()));
-            anchor = remembered(&facts);
-            prop_assert_eq!(examine(&state, Some(&anchor)), Ok(()));
+            prop_assert_eq!(examine(&state, Some(&guard)), Ok(()));
+            guard = remembered(&facts);
+            prop_assert_eq!(examine(&state, Some(&guard)), Ok(()));
         }
     }
 

@@ -32,7 +32,7 @@ use exequatur_platform::{
 use super::rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};
 
 /// The maximum size of a rollback guard. Its values have a fixed size of about 150 bytes in total.
-const ANCHOR_BYTES_MAX: usize = 512;
+const GUARD_BYTES_MAX: usize = 512;
 const MODE_OWNER_ONLY: u32 = 0o700;
 /// The time limit for writing a vote to a slot before the next vote is written.
 const VOTE_WRITE_MAX: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub trait RollbackGuardStore: Send + Sync {
     ///
     /// # Errors
     /// The rollback guard cannot be written.
-    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError>;
+    fn write(&self, guard: &RollbackGuard) -> Result<(), RollbackGuardError>;
 
     /// Returns the location in words, for messages.
     fn place(&self) -> String;
@@ -72,7 +72,7 @@ pub enum RollbackGuardError {
     File(#[from] PrivateFileError),
     #[error(
         "the rollback guard `{}` is in the cluster's directory, so both would be lost or restored \
-         together: set `cluster.anchor` to a file elsewhere",
+         together: set `cluster.rollback_guard` to a file elsewhere",
         path.display()
     )]
     Inside { path: PathBuf },
@@ -83,7 +83,7 @@ pub enum RollbackGuardError {
     /// The path is a symbolic link, which could lead into the directory or to another node's
     /// rollback guard.
     #[error(
-        "the rollback guard `{}` is a symbolic link: set `cluster.anchor` to the file itself",
+        "the rollback guard `{}` is a symbolic link: set `cluster.rollback_guard` to the file itself",
         path.display()
     )]
     Symlink { path: PathBuf },
@@ -179,18 +179,18 @@ impl RollbackGuardStore for FileRollbackGuard {
         if fs::symlink_metadata(&self.path).is_ok_and(|found| found.is_symlink()) {
             return Err(RollbackGuardError::Symlink { path: self.path.clone() });
         }
-        match private_file::read(&self.path, 1, ANCHOR_BYTES_MAX) {
+        match private_file::read(&self.path, 1, GUARD_BYTES_MAX) {
             Ok(frame) => decode_rollback_guard(&frame, self.place()).map(Some),
             Err(PrivateFileError::Missing { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
+    fn write(&self, guard: &RollbackGuard) -> Result<(), RollbackGuardError> {
         make_parent(&self.path)
             .map_err(|source| RollbackGuardError::Parent { path: self.path.clone(), source })?;
         // A node with a full disk must still be able to vote for another leader.
-        Ok(Replacement::begin(&self.path)?.commit_with_spare(&anchor.seal())?)
+        Ok(Replacement::begin(&self.path)?.commit_with_spare(&guard.seal())?)
     }
 
     fn place(&self) -> String {
@@ -206,7 +206,7 @@ impl SlotRollbackGuard {
     /// Creates a handle for the rollback guard of `node` in an HSM slot.
     #[must_use]
     pub fn new(records: Arc<dyn Records>, node: NodeId) -> Self {
-        Self { records, label: format!("exequatur-anchor-{node}") }
+        Self { records, label: format!("exequatur-guard-{node}") }
     }
 
     fn failed(&self, source: KeyStoreError) -> RollbackGuardError {
@@ -217,14 +217,14 @@ impl SlotRollbackGuard {
 impl RollbackGuardStore for SlotRollbackGuard {
     fn read(&self) -> Result<Option<RollbackGuard>, RollbackGuardError> {
         let records = self.records.read(&self.label).map_err(|error| self.failed(error))?;
-        let anchors: Result<Vec<RollbackGuard>, RollbackGuardError> =
+        let guards: Result<Vec<RollbackGuard>, RollbackGuardError> =
             records.iter().map(|frame| decode_rollback_guard(frame, self.place())).collect();
         // After a crash during an update, the slot may contain the old and the new rollback guard.
-        Ok(anchors?.into_iter().max_by_key(|a| (a.starts, a.vote, a.genesis, a.flushed)))
+        Ok(guards?.into_iter().max_by_key(|a| (a.starts, a.vote, a.genesis, a.flushed)))
     }
 
-    fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
-        self.records.write(&self.label, &anchor.seal()).map_err(|error| self.failed(error))
+    fn write(&self, guard: &RollbackGuard) -> Result<(), RollbackGuardError> {
+        self.records.write(&self.label, &guard.seal()).map_err(|error| self.failed(error))
     }
 
     fn place(&self) -> String {
@@ -280,14 +280,14 @@ impl RollbackGuards {
     /// The node must not start in this directory.
     pub fn examine(&self, directory: &DirectoryState) -> Result<(), StartRefusal> {
         for store in &self.stores {
-            let mut anchor = store.read()?;
-            if let (Some(anchor), Some((before, after))) = (&mut anchor, self.genesis_change)
-                && anchor.genesis == Some(before)
+            let mut guard = store.read()?;
+            if let (Some(guard), Some((before, after))) = (&mut guard, self.genesis_change)
+                && guard.genesis == Some(before)
             {
-                *anchor =
-                    RollbackGuard { genesis: Some(after), vote: None, flushed: None, ..*anchor };
+                *guard =
+                    RollbackGuard { genesis: Some(after), vote: None, flushed: None, ..*guard };
             }
-            examine(directory, anchor.as_ref())
+            examine(directory, guard.as_ref())
                 .map_err(|rejoin| StartRefusal::Rejoin { place: store.place(), rejoin })?;
         }
         Ok(())
@@ -304,13 +304,13 @@ impl RollbackGuards {
         change: RollbackGuardChange,
     ) -> Result<(), RollbackGuardError> {
         let DirectoryFacts { node, starts, genesis, vote, last } = *facts;
-        let anchor = RollbackGuard { node, starts, genesis, vote, flushed: last };
+        let guard = RollbackGuard { node, starts, genesis, vote, flushed: last };
         // Storage that wears out is not updated when entries are cut from the log, so its record
         // contains no entry. The number of starts reveals an older directory.
-        let without_entry = RollbackGuard { flushed: None, ..anchor };
+        let without_entry = RollbackGuard { flushed: None, ..guard };
         for store in &self.stores {
             match (store.wears_storage(), change) {
-                (false, _) => store.write(&anchor)?,
+                (false, _) => store.write(&guard)?,
                 (true, RollbackGuardChange::Promise) => store.write(&without_entry)?,
                 (true, RollbackGuardChange::Vote | RollbackGuardChange::Progress) => {}
             }
@@ -340,7 +340,7 @@ impl RollbackGuards {
             let stores: Vec<_> =
                 self.stores.iter().filter(|s| s.wears_storage()).cloned().collect();
             let behind = Arc::clone(&self.behind);
-            let writer = thread::Builder::new().name("anchor".to_owned());
+            let writer = thread::Builder::new().name("guard".to_owned());
             if let Err(error) = writer.spawn(move || write_votes(&stores, &votes, &behind)) {
                 tracing::error!(%error, "cannot start the thread for votes in the HSM slot");
             }
@@ -386,7 +386,7 @@ fn write_in_time(store: &Arc<dyn RollbackGuardStore>, vote: RollbackGuard) -> Re
         // A late result has no receiver.
         let _ = done.send(own.write(&vote));
     };
-    let writer = thread::Builder::new().name("anchor-write".to_owned());
+    let writer = thread::Builder::new().name("guard-write".to_owned());
     writer.spawn(write).map_err(|error| error.to_string())?;
     match written.recv_timeout(VOTE_WRITE_MAX) {
         Ok(outcome) => outcome.map_err(|error| with_causes(&error)),
@@ -426,38 +426,38 @@ mod tests {
         let lab = tempfile::tempdir().unwrap();
         let file =
             FileRollbackGuard::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
-        let anchors = || RollbackGuards::new(vec![Box::new(file.clone())]);
-        anchors().remember(&facts(3), RollbackGuardChange::Promise).unwrap();
+        let guards = || RollbackGuards::new(vec![Box::new(file.clone())]);
+        guards().remember(&facts(3), RollbackGuardChange::Promise).unwrap();
         let [before, after, other] = [3, 4, 5].map(|byte| FixedBytes([byte; 32]));
         let next = DirectoryState::Present(DirectoryFacts { genesis: Some(after), ..facts(3) });
-        assert!(anchors().examine(&next).is_err());
-        assert!(anchors().succeeding(other, after).examine(&next).is_err());
-        anchors().succeeding(before, after).examine(&next).unwrap();
+        assert!(guards().examine(&next).is_err());
+        assert!(guards().succeeding(other, after).examine(&next).is_err());
+        guards().succeeding(before, after).examine(&next).unwrap();
         let follower = DirectoryFacts { genesis: Some(after), vote: None, last: None, ..facts(3) };
-        anchors().succeeding(before, after).examine(&DirectoryState::Present(follower)).unwrap();
+        guards().succeeding(before, after).examine(&DirectoryState::Present(follower)).unwrap();
         let rolled_back = DirectoryFacts { genesis: Some(after), ..facts(2) };
         let rolled_back = DirectoryState::Present(rolled_back);
-        assert!(anchors().succeeding(before, after).examine(&rolled_back).is_err());
+        assert!(guards().succeeding(before, after).examine(&rolled_back).is_err());
     }
 
     #[test]
     fn a_rollback_guard_file_is_private_and_read_back_as_it_was_written() {
         let lab = tempfile::tempdir().unwrap();
-        let path = lab.path().join("anchor/node");
+        let path = lab.path().join("guard/node");
         let file = FileRollbackGuard::new(path.clone(), &lab.path().join("cluster")).unwrap();
         assert_eq!(file.read().unwrap(), None);
-        let anchors = RollbackGuards::new(vec![Box::new(file.clone())]);
-        assert_eq!(anchors.missing().unwrap().len(), 1);
+        let guards = RollbackGuards::new(vec![Box::new(file.clone())]);
+        assert_eq!(guards.missing().unwrap().len(), 1);
         for starts in [1, 2] {
-            anchors.remember(&facts(starts), RollbackGuardChange::Progress).unwrap();
+            guards.remember(&facts(starts), RollbackGuardChange::Progress).unwrap();
             assert_eq!(file.read().unwrap().unwrap().starts, starts);
-            anchors.examine(&DirectoryState::Present(facts(starts))).unwrap();
+            guards.examine(&DirectoryState::Present(facts(starts))).unwrap();
         }
-        assert!(anchors.missing().unwrap().is_empty());
+        assert!(guards.missing().unwrap().is_empty());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        let refused = anchors.examine(&DirectoryState::Present(facts(1))).unwrap_err().to_string();
+        let refused = guards.examine(&DirectoryState::Present(facts(1))).unwrap_err().to_string();
         assert!(
-            refused.starts_with("rolled back: ") && refused.contains("anchor/node"),
+            refused.starts_with("rolled back: ") && refused.contains("guard/node"),
             "{refused}"
         );
     }
@@ -471,11 +471,11 @@ mod tests {
             Ok(*self.0.lock().unwrap())
         }
 
-        fn write(&self, anchor: &RollbackGuard) -> Result<(), RollbackGuardError> {
+        fn write(&self, guard: &RollbackGuard) -> Result<(), RollbackGuardError> {
             if self.1.load(Ordering::Relaxed) {
                 return Err(RollbackGuardError::Symlink { path: PathBuf::from("slot") });
             }
-            *self.0.lock().unwrap() = Some(*anchor);
+            *self.0.lock().unwrap() = Some(*guard);
             Ok(())
         }
 
@@ -490,29 +490,27 @@ mod tests {
 
     #[test]
     fn truncated_log_still_matches_the_slot_rollback_guard() {
-        let anchors = RollbackGuards::new(vec![Box::new(Slot::default())]);
-        anchors.remember(&facts(3), RollbackGuardChange::Promise).unwrap();
+        let guards = RollbackGuards::new(vec![Box::new(Slot::default())]);
+        guards.remember(&facts(3), RollbackGuardChange::Promise).unwrap();
         let cut = DirectoryFacts { last: None, ..facts(3) };
-        anchors.remember(&cut, RollbackGuardChange::Progress).unwrap();
-        anchors.examine(&DirectoryState::Present(cut)).unwrap();
-        assert!(anchors.examine(&DirectoryState::Present(facts(2))).is_err(), "an older directory");
+        guards.remember(&cut, RollbackGuardChange::Progress).unwrap();
+        guards.examine(&DirectoryState::Present(cut)).unwrap();
+        assert!(guards.examine(&DirectoryState::Present(facts(2))).is_err(), "an older directory");
     }
 
     #[test]
     fn lagging_rollback_guard_is_reported_until_written() {
         let slot = Slot::default();
-        let anchors = RollbackGuards::new(vec![Box::new(slot.clone())]);
+        let guards = RollbackGuards::new(vec![Box::new(slot.clone())]);
         for fails in [true, false] {
             slot.1.store(fails, Ordering::Relaxed);
-            anchors.remember(&facts(3), RollbackGuardChange::Vote).unwrap();
+            guards.remember(&facts(3), RollbackGuardChange::Vote).unwrap();
             let known = (0..3_000).any(|_| {
                 thread::park_timeout(Duration::from_millis(10));
-                anchors
-                    .lagging_rollback_guard()
-                    .is_some_and(|behind| behind.starts_with("a slot: "))
+                guards.lagging_rollback_guard().is_some_and(|behind| behind.starts_with("a slot: "))
                     == fails
             });
-            assert!(known, "{:?}", anchors.lagging_rollback_guard());
+            assert!(known, "{:?}", guards.lagging_rollback_guard());
         }
     }
 

@@ -51,9 +51,9 @@ pub fn open_borders(
             .map(|(approved, _)| approved.open_borders(compiled, other));
         sends.unwrap_or_default().restrict(&mut policy, other);
     }
-    for home in compiled.policy.imports.keys() {
+    for home in compiled.policy.inbound_borders.keys() {
         let receives = approved(compiled, approvals, home).map(|(approved, _)| &approved.receives);
-        receives.unwrap_or(&Terms::default()).restrict_import(&mut policy, home);
+        receives.unwrap_or(&Terms::default()).restrict_inbound_border(&mut policy, home);
     }
     for (other, number) in &compiled.policy.region_numbers {
         let Some((approved, package)) = approved(compiled, approvals, other) else { continue };

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::bench::{CI, LEAD, Machine, ROLES, Region, service, socket, until};
 
-const TRANSFER: &str = r#"
-[[transfer]]
+const BORDER: &str = r#"
+[[border]]
 to          = "us-east"
 clients     = { gateway = "gateway" }
 purposes    = ["support"]
@@ -24,8 +24,8 @@ scopes      = ["orders:read"]
 limits      = { expires = 2099-12-31 }
 owner       = "privacy"
 "#;
-const IMPORT: &str = r#"
-[[import]]
+const INBOUND_BORDER: &str = r#"
+[[inbound_border]]
 from     = "eu-central"
 purposes = ["support"]
 claims   = ["roles"]
@@ -44,7 +44,7 @@ impl Border {
     async fn closed() -> Self {
         let [eu, us] = Box::pin(Region::pair()).await;
         let sender = eu.start(ROLES).await;
-        let receiver = us.start(IMPORT).await;
+        let receiver = us.start(INBOUND_BORDER).await;
         Self { eu, us, sender, receiver }
     }
 
@@ -54,7 +54,7 @@ impl Border {
     }
 
     async fn open(&self) {
-        self.apply(LEAD, TRANSFER).await;
+        self.apply(LEAD, BORDER).await;
         let id = proposal(&self.receiver).await.id;
         decide(&self.us, &self.receiver, &self.eu, id).await.unwrap();
         until("the keys at both ends", || self.is_open(&self.sender)).await;
@@ -108,7 +108,7 @@ pub(super) async fn decide(
 async fn a_key_crosses_only_after_both_regions_have_approved_what_they_saw() {
     let border = Box::pin(Border::closed()).await;
     let Border { eu, us, sender, receiver } = &border;
-    border.apply(LEAD, TRANSFER).await;
+    border.apply(LEAD, BORDER).await;
     let offer = eu.records(&[("action", "approve"), ("event", "operator_acted")]).await;
     assert!(offer[0]["target"].as_str().unwrap().starts_with("offer "), "{offer:?}");
     let seen = proposal(receiver).await;
@@ -128,9 +128,9 @@ async fn a_key_crosses_only_after_both_regions_have_approved_what_they_saw() {
 async fn the_apply_of_a_deployer_approves_nothing_and_neither_does_the_next_one_of_an_admin() {
     let border = Box::pin(Border::closed()).await;
     let Border { eu, us, sender, receiver } = &border;
-    let warnings = border.apply(CI, TRANSFER).await.concat();
+    let warnings = border.apply(CI, BORDER).await.concat();
     assert!(warnings.contains("`admin` must run `exequatur approve us-east`"), "{warnings}");
-    border.apply(LEAD, &format!("{TRANSFER}{}", service("unrelated"))).await;
+    border.apply(LEAD, &format!("{BORDER}{}", service("unrelated"))).await;
     let own = waiting(sender).await.unwrap();
     assert!(eu.records(&[("action", "approve")]).await.is_empty());
     assert_eq!(waiting(receiver).await, None);
@@ -207,7 +207,7 @@ async fn a_recovery_marks_the_stored_approvals_for_the_new_key_once() {
 
 #[tokio::test]
 async fn an_approved_stream_holds_on_all_machines_and_after_a_start_whose_first_read_fails() {
-    let tables = format!("{IMPORT}[[audit.stream]]\nname = 'soc'\nto = 'stdout'\n");
+    let tables = format!("{INBOUND_BORDER}[[audit.stream]]\nname = 'soc'\nto = 'stdout'\n");
     let [eu, us] = Box::pin(Region::pair()).await;
     let sender = eu.start(ROLES).await;
     let receiver = us.start(&tables).await;

@@ -279,7 +279,7 @@ impl PlanFacts {
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
         change.check_breaches()?;
         let weakens = change.weakenings();
-        new.policy.check_provider_ids(&old.policy, self.now).map_err(refused)?;
+        new.policy.check_provider_subjects(&old.policy, self.now).map_err(refused)?;
         let latest = self.revisions.last();
         let history = History(&self.revisions);
         let digest = encode(change.content).1;
@@ -379,7 +379,7 @@ impl PlanFacts {
     /// take over.
     fn outlook_warnings(&self, compiled: &CompiledConfig) -> Vec<String> {
         let policy = &compiled.policy;
-        let expiring = policy.transfers.values().filter_map(|rule| rule.expiry_warning(self.now));
+        let expiring = policy.borders.values().filter_map(|rule| rule.expiry_warning(self.now));
         let unready = policy.stand_ins.iter().filter(|_| !self.has_quorum_without_region);
         let unready = unready.map(|stand_in| {
             let why = explain_missing_quorum(

@@ -8,7 +8,7 @@ use exequatur_admin_api::{
 };
 use exequatur_policy::{
     config::with_machine_settings,
-    revision::{Provider, ProviderPeriod, RevisionContent, RevisionHeader},
+    revision::{ProviderIdentity, ProviderPeriod, RevisionContent, RevisionHeader},
 };
 
 use super::{
@@ -151,9 +151,9 @@ impl Revisions {
     async fn providers_of(
         &mut self,
         header: &RevisionHeader,
-    ) -> Result<Option<Vec<Provider>>, AdminError> {
+    ) -> Result<Option<Vec<ProviderIdentity>>, AdminError> {
         if header.content == self.served.digest {
-            return Ok(Some(Provider::of_policy(
+            return Ok(Some(ProviderIdentity::of_policy(
                 &self.served.prepared.configured().compiled.policy,
             )));
         }
@@ -167,8 +167,9 @@ impl Revisions {
         };
         let started = Arc::clone(&self.started);
         let compiled = self.run_blocking(move || started.with_revision(&content)).await;
-        let providers =
-            compiled.ok().map(|configured| Provider::of_policy(&configured.compiled.policy));
+        let providers = compiled
+            .ok()
+            .map(|configured| ProviderIdentity::of_policy(&configured.compiled.policy));
         self.former_providers
             .extend(providers.clone().map(|providers| (header.content, providers)));
         Ok(providers)

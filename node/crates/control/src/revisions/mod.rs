@@ -62,8 +62,8 @@ use exequatur_policy::{
     machine::{FigureGap, MachineName},
     operator::Roles,
     revision::{
-        Fingerprint, MachineSettings, Provider, RevisionContent, RevisionHeader, RevisionPointer,
-        secret_fingerprint,
+        Fingerprint, MachineSettings, ProviderIdentity, RevisionContent, RevisionHeader,
+        RevisionPointer, secret_fingerprint,
     },
 };
 use exequatur_store::{Note as _, NoteQuery, StoreError, Versioned};
@@ -165,7 +165,7 @@ pub struct Revisions {
     last_check: Option<(String, Fingerprint)>,
     /// The providers of earlier revisions, by the digest of their content. A viewer may ask for them, and must
     /// not make the node compile its history again and again.
-    former_providers: BTreeMap<Fingerprint, Vec<Provider>>,
+    former_providers: BTreeMap<Fingerprint, Vec<ProviderIdentity>>,
     load_failure: Option<(u64, Instant, String)>,
     restored_at: Option<Instant>,
     /// The header of the last revision that the machine's files have equalled.

@@ -389,7 +389,7 @@ pub(crate) fn active_blocks(ledger: &Ledger, region: RegionNumber, now: UnixTime
     ActiveBlocks {
         has_subjects,
         clients: owner.clients.iter().filter(is_blocked).map(|(number, _)| *number).collect(),
-        transfers: owner.rules.iter().filter(is_blocked).map(|(number, _)| *number).collect(),
+        borders: owner.rules.iter().filter(is_blocked).map(|(number, _)| *number).collect(),
     }
 }
 
@@ -420,7 +420,7 @@ pub(super) fn last_withdrawal(
     }
     // After a restore, the digest in the ledger vouches for files that equal the lost revision. It
     // does not cover the CA certificates of providers.
-    let mut providers = new.compiled.settings.upstreams.values();
+    let mut providers = new.compiled.settings.providers.values();
     let is_covered = providers.all(|provider| provider.ca_file.is_none());
     let equal = announced.filter(|own| is_covered && new.compiled.has_digest(&own.digest.0));
     equal
@@ -521,7 +521,7 @@ fn move_during_service(
 fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
     let files = compiled.files.iter().filter(|file| file.part == ConfigPart::Revision);
     let files = files.map(|file| format!("opens {} {:?}", file.key, file.path));
-    let providers = compiled.settings.upstreams.values().filter_map(|fetch| {
+    let providers = compiled.settings.providers.values().filter_map(|fetch| {
         let url = fetch.keys.url().filter(|_| fetch.needs_keys)?;
         let token =
             fetch.bearer_token_file.as_ref().map(|file| format!(" with the token in {file:?}"));
@@ -535,7 +535,7 @@ fn contacts(compiled: &CompiledConfig) -> BTreeSet<String> {
         format!("calls the proxy {:?}{}", proxy.url, login.unwrap_or_default())
     });
     let user_apis =
-        compiled.policy.upstreams.values().filter_map(|upstream| upstream.user_api.as_ref());
+        compiled.policy.providers.values().filter_map(|provider| provider.user_api.as_ref());
     let user_apis = user_apis.flat_map(|api| {
         let (file, receiver) = api.credential_use();
         [format!("calls {:?}", api.url), format!("calls {receiver:?} with the secret in {file:?}")]

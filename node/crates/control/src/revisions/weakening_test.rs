@@ -23,10 +23,10 @@ const NEVER: &str = "[[never]]\nclaims = ['/birthdate']\noutside = ['EU']\nexcep
 const ALL_FLAGS: Consent =
     Consent { overwrite: true, restore_credentials: true, allow_irreversible: true };
 
-/// Returns a transfer of what is derived from `/birthdate` to a server in the US.
-fn transfer(id: &str) -> String {
+/// Returns a border of what is derived from `/birthdate` to a server in the US.
+fn border(id: &str) -> String {
     format!(
-        "[[transfer]]\nid = '{id}'\nto = 'https://{id}.example'\njurisdiction = 'US'\n\
+        "[[border]]\nid = '{id}'\nto = 'https://{id}.example'\njurisdiction = 'US'\n\
          clients.gateway = 'ours'\npurposes = ['support']\nlegal_basis.code = 'contract'\n\
          claims = ['age']\nlimits.expires = 2099-12-31\nowner = 'privacy-office'\n"
     )
@@ -36,7 +36,7 @@ fn unguarded() -> String {
     format!(
         "{ROLES}'{OFFICER}' = 'privacy'\n\
          [[claim]]\nfrom = '/birthdate'\nclass = 'identity'\naction = {AGE}\nto = 'age'\n{}",
-        transfer("partner")
+        border("partner")
     )
 }
 
@@ -152,7 +152,7 @@ async fn a_weakening_needs_the_consent_of_another_operator_which_all_machines_se
     assert_eq!(second.send(&lead, forced(files())).await.unwrap_err().cause, Cause::NotPermitted);
 
     consent(&region, &first, &officer, &tables).await;
-    let more = forced(region.files(&(tables.clone() + &transfer("other"))));
+    let more = forced(region.files(&(tables.clone() + &border("other"))));
     assert!(refusal(&second, &ci, more).await.contains("no consent covers"));
     let request = ApplyRequest { plan: Some(reviewed.id), ..ApplyRequest::new(files()) };
     assert_eq!(second.send(&ci, request).await.unwrap().revision, 2);
@@ -232,7 +232,7 @@ async fn a_rollback_keeps_the_guarantees_and_breaks_none() {
 #[tokio::test]
 async fn a_rollback_to_an_earlier_destination_needs_the_consent_that_its_refusal_names() {
     let region = Region::new().await;
-    let machine = region.start(&(unguarded() + &transfer("former"))).await;
+    let machine = region.start(&(unguarded() + &border("former"))).await;
     let operator = socket();
     machine.send(&operator, forced(region.files(&guarded()))).await.unwrap();
     let rollback = || forced(Source::Revision(None));
@@ -299,7 +299,7 @@ async fn a_recovery_gives_files_their_guarantees_back_and_closes_what_breaks_the
     let refusal = install(&region, &weaker, ALL_FLAGS).await.unwrap_err().to_string();
     assert!(refusal.contains("newly leaves") && refusal.contains("config weaken"), "{refusal}");
 
-    let tables = with_year(&unguarded()) + &transfer("other");
+    let tables = with_year(&unguarded()) + &border("other");
     let breaking = plan(&tables);
     assert_eq!(breaking.kept_guarantees, ["`/birthdate` never leaves EU, except as `age-over`"]);
     install(&region, &breaking, Consent::default()).await.unwrap();

@@ -12,7 +12,7 @@ use exequatur_platform::{
     login::user_name,
     private_file::{FolderError, ForeignFiles, RequiredAccess},
 };
-use exequatur_policy::config::{KeyProvider, StoreEngine};
+use exequatur_policy::config::{KeyStoreSettings, StoreEngine};
 use rustix::process::geteuid;
 
 use crate::SavedRevision;
@@ -21,7 +21,7 @@ use crate::SavedRevision;
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
 
 // The settings by which an operator selects another location. Errors name them.
-const ANCHOR: &str = "cluster.anchor";
+const GUARD: &str = "cluster.rollback_guard";
 const DATABASE: &str = "store.url";
 const DIRECTORY: &str = "cluster.directory";
 const KEY_FILE: &str = "keys.software.file";
@@ -65,11 +65,12 @@ pub fn check_owner(configured: &LoadedConfig) -> Result<(), FileAccessError> {
     let settings = &configured.compiled.settings;
     let path = |file: &String| resolve(&configured.directory, file);
     let directory = configured.node_directory();
-    let mut own = vec![directory.clone(), configured.state.clone(), path(&settings.cluster.anchor)];
+    let mut own =
+        vec![directory.clone(), configured.state.clone(), path(&settings.cluster.rollback_guard)];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         own.push(path(file));
     }
-    if let KeyProvider::Software { file, .. } = &settings.keys.provider {
+    if let KeyStoreSettings::Software { file, .. } = &settings.keys.store {
         own.push(path(file));
     }
     // What root cannot examine, it cannot write either, and the part that opens the file says why.
@@ -95,12 +96,12 @@ pub fn check_file_access(configured: &LoadedConfig) -> Result<(), FileAccessErro
     let named = configured.compiled.files.iter().filter(|file| file.is_secret());
     let mut files: Vec<(&'static str, PathBuf, RequiredAccess)> =
         named.map(|file| (file.key, configured.path(file), RequiredAccess::Read)).collect();
-    let mut replaced = vec![(ANCHOR, path(&settings.cluster.anchor))];
+    let mut replaced = vec![(GUARD, path(&settings.cluster.rollback_guard))];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         replaced.push((DATABASE, path(file)));
     }
     files.extend(replaced.iter().map(|(key, file)| (*key, file.clone(), RequiredAccess::Write)));
-    if let KeyProvider::Software { file, .. } = &settings.keys.provider {
+    if let KeyStoreSettings::Software { file, .. } = &settings.keys.store {
         replaced.push((KEY_FILE, path(file)));
     }
     for (key, file) in replaced {
@@ -123,13 +124,13 @@ pub fn check_file_access(configured: &LoadedConfig) -> Result<(), FileAccessErro
 pub fn check_folders(configured: &LoadedConfig) -> Result<(), FolderError> {
     let settings = &configured.compiled.settings;
     let path = |file: &String| resolve(&configured.directory, file);
-    let mut created = vec![(ANCHOR, folder(&path(&settings.cluster.anchor)))];
+    let mut created = vec![(GUARD, folder(&path(&settings.cluster.rollback_guard)))];
     let cluster = configured.node_directory();
     let mut needed = vec![(DIRECTORY, if cluster.is_dir() { cluster } else { folder(&cluster) })];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         needed.push((DATABASE, folder(&path(file))));
     }
-    if let KeyProvider::Software { file, .. } = &settings.keys.provider {
+    if let KeyStoreSettings::Software { file, .. } = &settings.keys.store {
         // A key file that exists may be on a read-only mount.
         if !path(file).exists() {
             needed.push((KEY_FILE, folder(&path(file))));
@@ -150,8 +151,10 @@ pub fn check_folders(configured: &LoadedConfig) -> Result<(), FolderError> {
 pub fn check_mounts(configured: &LoadedConfig) -> Result<(), FolderError> {
     let settings = &configured.compiled.settings;
     let beside = |file: &String| folder(&resolve(&configured.directory, file));
-    let mut folders =
-        vec![(ANCHOR, beside(&settings.cluster.anchor)), (DIRECTORY, configured.node_directory())];
+    let mut folders = vec![
+        (GUARD, beside(&settings.cluster.rollback_guard)),
+        (DIRECTORY, configured.node_directory()),
+    ];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         folders.push((DATABASE, beside(file)));
     }

@@ -370,7 +370,7 @@ mod tests {
         let mut policy = policy();
         let client = policy.clients.values_mut().next().unwrap();
         client.refresh_for = Some(Ttl::from_seconds(3_600));
-        client.transfers = vec!["visits".to_owned()];
+        client.borders = vec!["visits".to_owned()];
         let service = policy.resources.values_mut().next().unwrap();
         service.introspect_in = vec![RegionId::new("eu-central").unwrap()];
         let to = Callee::Resource(service.id.clone());

@@ -23,7 +23,7 @@ pub(super) const RESTORE: &str = "Look for earlier versions of the files, also b
 /// The other cause of records that an archive lacks. Its writers could forge any note about that, so only the
 /// region can confirm it, and the verdict stays.
 const WITHHELD: &str = "The region withholds records of other regions' users until their home region approves \
-                        the archive, and the archive cannot show that. `exequatur region transfers` in the \
+                        the archive, and the archive cannot show that. `exequatur region flows` in the \
                         region says whether the archive is in force for all of them. If it is not, verify a \
                         bundle, or verify again after the approval and the next turn";
 

@@ -90,7 +90,7 @@ const TABLES: [Definition; 10] = [
         title: "Revocations by clients and providers",
         events: &[TokenRevoked, LoginEnded, ProviderRevoked],
         needs: "event",
-        columns: &["event", "client", "upstream", "signal", "reused"],
+        columns: &["event", "client", "provider", "signal", "reused"],
         controls: ACCESS,
     },
     Definition {

@@ -193,7 +193,7 @@ fn token_of(n: u64, home: Option<RegionId>) -> AuditRecord {
         txn: None,
         actor_sha256: None,
         refreshed: false,
-        upstream: None,
+        provider: None,
         tenant: None,
         service: false,
         border: None,

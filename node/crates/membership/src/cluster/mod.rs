@@ -149,7 +149,7 @@ impl ClusterPart {
             port,
             fault,
             following,
-            anchors,
+            guards,
             registry,
         } = assembled;
         let consensus = running.consensus;
@@ -185,8 +185,8 @@ impl ClusterPart {
         };
         let mut tasks: Vec<(&'static str, Task)> = running.tasks;
         tasks.push(("the watch of the epoch", Box::pin(epochs.run())));
-        let anchoring = keep_rollback_guard(Arc::clone(&consensus), anchors);
-        tasks.push(("the update of the rollback guards", Box::pin(anchoring)));
+        let guarding = keep_rollback_guard(Arc::clone(&consensus), guards);
+        tasks.push(("the update of the rollback guards", Box::pin(guarding)));
         tasks.push(("the peer port", Box::pin(opener.serve(port, asked, users, stopped))));
         let parts = spawn_tasks(tasks, runtime.as_ref());
         let older = running.older;
@@ -341,8 +341,8 @@ fn spawn_tasks(
 
 /// Keeps the rollback guards up to date with the position of the Raft log, and reports those that
 /// fall behind. Never returns.
-async fn keep_rollback_guard(consensus: Arc<Consensus>, anchors: Arc<RollbackGuardCache>) {
-    match consensus.keep_rollback_guard(|| anchors.lagging_rollback_guard()).await {}
+async fn keep_rollback_guard(consensus: Arc<Consensus>, guards: Arc<RollbackGuardCache>) {
+    match consensus.keep_rollback_guard(|| guards.lagging_rollback_guard()).await {}
 }
 
 impl Drop for ClusterPart {

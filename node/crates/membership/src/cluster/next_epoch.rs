@@ -223,12 +223,12 @@ pub async fn follow_epoch<M: MemberMachine>(
     let membership = Membership::from_config(configured)?;
     let machine = machine.as_ref();
     let identity = open_identity_with(&membership, keys.as_ref())?;
-    let OpenIdentity { directory, node, anchors, pin, region: signer } = identity;
+    let OpenIdentity { directory, node, guards, pin, region: signer } = identity;
     let given = directory.ballot()?;
     let decided = directory.next_epoch()?;
     let Some(pin) = pin.filter(|_| given.is_some() || decided.is_some()) else { return Ok(()) };
     let unstarted = facts(&node, &pin, None);
-    let remembering = Arc::new(RollbackGuardCache::new(anchors, unstarted));
+    let remembering = Arc::new(RollbackGuardCache::new(guards, unstarted));
     let data = Arc::new(machine.disk(directory.path()));
     let fault = FaultSignal::default();
     // The log stays open, so that no other process changes it.

@@ -115,12 +115,12 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let membership = Membership::from_config(configured).map_err(refused)?;
         let open = open_identity_with(&membership, keys.as_ref()).map_err(refused)?;
         let description = open.description();
-        let OpenIdentity { directory, node, anchors, region: signer, pin } = open;
+        let OpenIdentity { directory, node, guards, region: signer, pin } = open;
         let pin = pin.ok_or(ClusterError::NotPinned)?;
 
         let fault = FaultSignal::default();
         let data = Arc::new(machine.disk(directory.path()));
-        let remembering = Arc::new(RollbackGuardCache::new(anchors, facts(&node, &pin, None)));
+        let remembering = Arc::new(RollbackGuardCache::new(guards, facts(&node, &pin, None)));
         let opened = LogStore::open(log_parts(machine, &data, &remembering, &fault)?);
         if let Err(OpenLogError::Missing { .. }) = opened {
             return Err(RecoveryFault::NotBegun.into());

@@ -12,18 +12,18 @@ use exequatur_platform::sync::lock;
 /// The rollback guards, and the values that were last written to them.
 #[derive(Debug)]
 pub(super) struct RollbackGuardCache {
-    anchors: RollbackGuards,
+    guards: RollbackGuards,
     facts: Mutex<DirectoryFacts>,
 }
 
 impl RollbackGuardCache {
-    pub(super) const fn new(anchors: RollbackGuards, facts: DirectoryFacts) -> Self {
-        Self { anchors, facts: Mutex::new(facts) }
+    pub(super) const fn new(guards: RollbackGuards, facts: DirectoryFacts) -> Self {
+        Self { guards, facts: Mutex::new(facts) }
     }
 
     /// Compares the directory with the rollback guards.
     pub(super) fn examine(&self, found: &DirectoryFacts) -> Result<(), StartRefusal> {
-        self.anchors.examine(&DirectoryState::Present(*found))
+        self.guards.examine(&DirectoryState::Present(*found))
     }
 
     /// Changes the facts about the directory and saves them in the rollback guards. The directory
@@ -35,12 +35,12 @@ impl RollbackGuardCache {
     ) -> io::Result<()> {
         let mut facts = lock(&self.facts);
         change(&mut facts);
-        self.anchors.remember(&facts, kind).map_err(io::Error::other)
+        self.guards.remember(&facts, kind).map_err(io::Error::other)
     }
 
     /// Returns the rollback guard that lacks the last vote, and the reason.
     pub(super) fn lagging_rollback_guard(&self) -> Option<String> {
-        self.anchors.lagging_rollback_guard()
+        self.guards.lagging_rollback_guard()
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) struct ClusterComponents<M: MemberMachine> {
     pub(super) port: Option<OpenPort<M>>,
     pub(super) fault: FaultSignal,
     pub(super) following: EpochFollower,
-    pub(super) anchors: Arc<RollbackGuardCache>,
+    pub(super) guards: Arc<RollbackGuardCache>,
     pub(super) registry: Arc<Registry>,
 }
 
@@ -87,11 +87,11 @@ pub(super) async fn assemble<M: MemberMachine>(
     let peers = peer_directory(&configured, registered.clone());
     let regions = peers.regions.clone();
     let description = identity.description();
-    let OpenIdentity { directory, node, anchors, region: signer, .. } = identity;
+    let OpenIdentity { directory, node, guards, region: signer, .. } = identity;
     let fault = FaultSignal::default();
     let joins_with = join_ticket(&directory, signer.as_ref(), description).await?;
-    let Disk { store, snapshots, state, starts, anchors } =
-        open_disk(machine.as_ref(), &node, directory.path(), anchors, &place, &fault)?;
+    let Disk { store, snapshots, state, starts, guards } =
+        open_disk(machine.as_ref(), &node, directory.path(), guards, &place, &fault)?;
     let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(NodePeerState {
         starts,
         registered: registered.clone(),
@@ -140,7 +140,7 @@ pub(super) async fn assemble<M: MemberMachine>(
         port,
         fault,
         following: EpochFollower { directory, pin: place.pin, regions },
-        anchors,
+        guards,
         registry,
     })
 }
@@ -174,7 +174,7 @@ struct Disk {
     snapshots: Snapshots,
     state: StateMachine,
     starts: u64,
-    anchors: Arc<RollbackGuardCache>,
+    guards: Arc<RollbackGuardCache>,
 }
 
 /// Opens the log, compares it with the rollback guards, counts the start, and loads the state.
@@ -182,13 +182,13 @@ fn open_disk<M: MemberMachine>(
     machine: &M,
     node: &NodeIdentity,
     directory: &Path,
-    anchors: RollbackGuards,
+    guards: RollbackGuards,
     place: &Place,
     fault: &FaultSignal,
 ) -> Result<Disk, ClusterError> {
     let data = Arc::new(machine.disk(directory));
     let unstarted = facts(node, &place.pin, None);
-    let remembering = Arc::new(RollbackGuardCache::new(anchors, unstarted));
+    let remembering = Arc::new(RollbackGuardCache::new(guards, unstarted));
     let parts = log_parts(machine, &data, &remembering, fault)?;
     let opened = match LogStore::open(parts.clone()) {
         Err(OpenLogError::Missing { .. }) => {
@@ -218,7 +218,7 @@ fn open_disk<M: MemberMachine>(
         .change(RollbackGuardChange::Promise, |facts| *facts = DirectoryFacts { starts, ..present })
         .map_err(ClusterError::RollbackGuard)?;
     let (snapshots, state) = open_state(machine, data, &store, place.pin.genesis, fault)?;
-    Ok(Disk { store, snapshots, state, starts, anchors: remembering })
+    Ok(Disk { store, snapshots, state, starts, guards: remembering })
 }
 
 /// Returns the dependencies of a directory's log.
@@ -232,7 +232,7 @@ pub(super) fn log_parts<M: MemberMachine>(
         disk: Arc::<M::Disk>::clone(data),
         executor: machine.disk_worker("raft-log").map_err(ClusterError::Thread)?,
         reads: machine.disk_worker("raft-reads").map_err(ClusterError::Thread)?,
-        anchor: Arc::<RollbackGuardCache>::clone(remembering),
+        guard: Arc::<RollbackGuardCache>::clone(remembering),
         fault: fault.clone(),
     })
 }

@@ -76,20 +76,20 @@ pub fn examine_node(
         // replaced.
         Err(error) => return Err(error.into()),
     };
-    let (anchor, has_anchor) =
+    let (guard, has_guard) =
         match membership.file_rollback_guard(&directory).and_then(|file| file.read()) {
             Ok(None) => (None, false),
-            Ok(anchor) => (anchor, true),
+            Ok(guard) => (guard, true),
             Err(RollbackGuardError::Damaged { .. }) => (None, true),
             Err(error) => return Err(ClusterError::from(IdentityError::from(error)).into()),
         };
     let id = ticket.map(|ticket| ticket.description.node);
-    let id = id.or_else(|| anchor.as_ref().map(|anchor| anchor.node));
+    let id = id.or_else(|| guard.as_ref().map(|guard| guard.node));
     let found = |startability| Ok(FoundNode { id, ticket, startability });
-    if !has_node && !has_anchor {
+    if !has_node && !has_guard {
         return found(Startability::Missing);
     }
-    let Some(anchor) = anchor.filter(|_| has_identity && ticket.is_some()) else {
+    let Some(guard) = guard.filter(|_| has_identity && ticket.is_some()) else {
         return found(Startability::Refused);
     };
     let pin = match directory.pin() {
@@ -105,7 +105,7 @@ pub fn examine_node(
             found(sound(true, row.and_then(|row| row.own)))
         }
         Err(RecoverError::Fault(RecoveryFault::NotBegun))
-            if anchor.starts == 0 && Some(anchor.node) == id =>
+            if guard.starts == 0 && Some(guard.node) == id =>
         {
             found(sound(false, None))
         }
@@ -161,7 +161,7 @@ pub fn retire_node(configured: &LoadedConfig) -> Result<Option<PathBuf>, Identit
     };
     // A directory without its rollback guard is refused, so the old node never starts after this
     // step.
-    retire(resolve(&configured.directory, &configured.compiled.settings.cluster.anchor))?;
+    retire(resolve(&configured.directory, &configured.compiled.settings.cluster.rollback_guard))?;
     retire(configured.node_directory())
 }
 

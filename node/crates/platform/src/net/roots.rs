@@ -87,7 +87,7 @@ impl TrustRoots {
     }
 
     /// Loads the CA certificates of the operating system. If there are none, this only logs a
-    /// warning, because an upstream may have its own `ca_file`. Fetches from an upstream without
+    /// warning, because a provider may have its own `ca_file`. Fetches from a provider without
     /// one then fail with an error that names the cause.
     #[must_use]
     pub fn system() -> Self {

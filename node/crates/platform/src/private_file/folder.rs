@@ -105,22 +105,25 @@ mod tests {
         let outer = tempfile::tempdir().unwrap();
         let missing = outer.path().join("a/b");
         FolderError::check("store.url", outer.path()).unwrap();
-        FolderError::check_creatable("cluster.anchor", &missing).unwrap();
+        FolderError::check_creatable("cluster.rollback_guard", &missing).unwrap();
         let said = FolderError::check("store.url", &missing).unwrap_err().to_string();
         assert!(said.contains("a/b`, the folder for `store.url`, does not exist"), "{said}");
         std::fs::write(outer.path().join("a"), "").unwrap();
-        FolderError::check_creatable("cluster.anchor", &missing).unwrap_err();
+        FolderError::check_creatable("cluster.rollback_guard", &missing).unwrap_err();
     }
 
     #[test]
     fn no_advice_opens_the_configuration_to_the_node() {
         let said = |path: &str, cause| {
-            FolderError::new("cluster.anchor", Path::new(path), cause).to_string()
+            FolderError::new("cluster.rollback_guard", Path::new(path), cause).to_string()
         };
-        assert!(said("/srv/anchor", Errno::ROFS).contains("`ReadWritePaths=/srv/anchor`"));
+        assert!(said("/srv/guard", Errno::ROFS).contains("`ReadWritePaths=/srv/guard`"));
         for cause in [Errno::ACCESS, Errno::NOENT, Errno::ROFS] {
             let said = said("/etc/exequatur", cause);
-            assert!(said.contains("set `cluster.anchor` to a place in `/var/lib/"), "{said}");
+            assert!(
+                said.contains("set `cluster.rollback_guard` to a place in `/var/lib/"),
+                "{said}"
+            );
             assert!(!said.contains("ReadWritePaths") && !said.contains("install -d"), "{said}");
         }
     }

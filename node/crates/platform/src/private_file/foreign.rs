@@ -191,10 +191,10 @@ mod tests {
             Ownership { owner: 0, mode: 0o755, read_only: false, user: 998, in_group: false };
         for folder in ["/etc/exequatur", "/etc/exequatur/.", "/etc"] {
             let files = BTreeMap::from([(PathBuf::from(folder), found)]);
-            let keys = BTreeSet::from(["cluster.anchor"]);
+            let keys = BTreeSet::from(["cluster.rollback_guard"]);
             let all =
                 ForeignFiles { user: 998, files, directories: BTreeSet::new(), keys }.to_string();
-            assert!(all.contains("`cluster.anchor`"), "{all}");
+            assert!(all.contains("`cluster.rollback_guard`"), "{all}");
             for said in [all, found.access_remedy(Path::new(folder))] {
                 assert!(said.contains("`/var/lib/exequatur`") && !said.contains("chown"), "{said}");
             }

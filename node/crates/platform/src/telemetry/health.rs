@@ -34,7 +34,7 @@ pub enum Capability {
 /// The health checks of a node.
 #[derive(Debug, Default)]
 pub struct Health {
-    conditions: Arc<RwLock<States>>,
+    checks: Arc<RwLock<States>>,
     meters: HealthCheckMeters,
     /// True if the node should get requests although it cannot serve all of them.
     is_needed: AtomicBool,
@@ -45,7 +45,7 @@ pub struct Health {
 #[derive(Clone, Debug)]
 pub struct HealthCheck {
     name: &'static str,
-    conditions: Arc<RwLock<States>>,
+    checks: Arc<RwLock<States>>,
     meters: HealthCheckMeters,
 }
 
@@ -55,7 +55,7 @@ pub struct Readiness {
     /// True if the node should get requests: all health checks pass, or no other node replaces it.
     pub ready: bool,
     /// Every health check, ordered by name.
-    pub conditions: Vec<HealthCheckState>,
+    pub checks: Vec<HealthCheckState>,
 }
 
 /// A health check in the response of `/readyz`.
@@ -116,37 +116,37 @@ impl Health {
     /// reset.
     #[must_use]
     pub fn add_check(&self, name: &'static str) -> HealthCheck {
-        let conditions = Arc::clone(&self.conditions);
+        let checks = Arc::clone(&self.checks);
         let meters = self.meters.clone();
-        let condition = HealthCheck { name, conditions, meters };
+        let check = HealthCheck { name, checks, meters };
         // A warning in the log at every start would be useless.
-        condition.set(State::new(Capability::Nothing, Some(NOT_YET_REPORTED.into())));
-        condition
+        check.set(State::new(Capability::Nothing, Some(NOT_YET_REPORTED.into())));
+        check
     }
 
     /// Adds or removes a health check that only some configurations have. It passes at first, so
     /// that a running node stays in rotation. One that exists keeps its state.
     #[must_use]
     pub fn optional_check(&self, name: &'static str, exists: bool) -> Option<HealthCheck> {
-        let conditions = Arc::clone(&self.conditions);
+        let checks = Arc::clone(&self.checks);
         let meters = self.meters.clone();
-        let condition = HealthCheck { name, conditions, meters };
-        let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
+        let check = HealthCheck { name, checks, meters };
+        let mut checks = self.checks.write().unwrap_or_else(PoisonError::into_inner);
         if !exists {
-            conditions.remove(name);
+            checks.remove(name);
             self.meters.remove(name);
-        } else if !conditions.contains_key(name) {
-            drop(conditions);
-            condition.show(None);
+        } else if !checks.contains_key(name) {
+            drop(checks);
+            check.show(None);
         }
-        exists.then_some(condition)
+        exists.then_some(check)
     }
 
     /// Returns the health checks that fail or are degraded, ordered by name.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
-        let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
-        let faults = conditions.iter().filter_map(|(name, (state, since))| {
+        let checks = self.checks.read().unwrap_or_else(PoisonError::into_inner);
+        let faults = checks.iter().filter_map(|(name, (state, since))| {
             Some(Fault {
                 name: (*name).to_owned(),
                 is_met: state.is_met,
@@ -161,7 +161,7 @@ impl Health {
     /// nothing.
     #[must_use]
     pub fn capability(&self) -> Capability {
-        capability(&self.conditions.read().unwrap_or_else(PoisonError::into_inner))
+        capability(&self.checks.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Records whether other nodes replace this one while it cannot issue tokens. At first they do.
@@ -191,15 +191,15 @@ impl Health {
     /// Returns the current state of all health checks.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
-        let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
-        let ready = match capability(&conditions) {
+        let checks = self.checks.read().unwrap_or_else(PoisonError::into_inner);
+        let ready = match capability(&checks) {
             Capability::Nothing => false,
             Capability::Documents | Capability::Introspection => {
                 self.is_needed.load(Ordering::Relaxed)
             }
             Capability::Tokens => true,
         };
-        let conditions: Vec<_> = conditions
+        let checks: Vec<_> = checks
             .iter()
             .map(|(name, (state, _))| HealthCheckState {
                 name,
@@ -207,12 +207,12 @@ impl Health {
                 reason: state.reason.clone(),
             })
             .collect();
-        Readiness { ready, conditions }
+        Readiness { ready, checks }
     }
 }
 
-fn capability(conditions: &States) -> Capability {
-    conditions.values().map(|(state, _)| state.capability).min().unwrap_or(Capability::Nothing)
+fn capability(checks: &States) -> Capability {
+    checks.values().map(|(state, _)| state.capability).min().unwrap_or(Capability::Nothing)
 }
 
 impl State {
@@ -261,31 +261,31 @@ impl HealthCheck {
     }
 
     fn report(&self, state: State) {
-        let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
-        if conditions.get(self.name).is_some_and(|(known, _)| *known == state) {
+        let checks = self.checks.read().unwrap_or_else(PoisonError::into_inner);
+        if checks.get(self.name).is_some_and(|(known, _)| *known == state) {
             return;
         }
-        drop(conditions);
-        let condition = self.name;
+        drop(checks);
+        let check = self.name;
         match (&state.reason, state.is_met) {
-            (None, _) => tracing::info!(condition, "health check passes"),
+            (None, _) => tracing::info!(check, "health check passes"),
             (Some(reason), true) => {
-                tracing::warn!(condition, %reason, "health check passes with a warning");
+                tracing::warn!(check, %reason, "health check passes with a warning");
             }
-            (Some(reason), false) => tracing::warn!(condition, %reason, "health check fails"),
+            (Some(reason), false) => tracing::warn!(check, %reason, "health check fails"),
         }
         self.set(state);
     }
 
     fn set(&self, state: State) {
         self.meters.set(self.name, state.is_met, state.is_met && state.reason.is_some());
-        let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.checks.write().unwrap_or_else(PoisonError::into_inner);
         // The text of a fault may change while it lasts.
         let continues = |(known, _): &&(State, Instant)| {
             (known.is_met, known.reason.is_some()) == (state.is_met, state.reason.is_some())
         };
-        let since = conditions.get(self.name).filter(continues).map(|(_, since)| *since);
-        conditions.insert(self.name, (state, since.unwrap_or_else(Instant::now)));
+        let since = checks.get(self.name).filter(continues).map(|(_, since)| *since);
+        checks.insert(self.name, (state, since.unwrap_or_else(Instant::now)));
     }
 }
 
@@ -295,27 +295,27 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     #[test]
-    fn a_node_without_conditions_is_not_ready() {
+    fn a_node_without_checks_is_not_ready() {
         assert!(!Health::new().readiness().ready);
     }
 
     #[test]
-    fn unreported_condition_keeps_the_node_unready() {
+    fn unreported_check_keeps_the_node_unready() {
         let health = Health::new();
         let store = health.add_check("store");
         let _hsm = health.add_check("hsm");
         store.ready();
         let readiness = health.readiness();
         assert!(!readiness.ready);
-        let hsm = &readiness.conditions[0];
+        let hsm = &readiness.checks[0];
         assert_eq!((hsm.name, hsm.reason.as_deref()), ("hsm", Some(NOT_YET_REPORTED)));
-        assert!(readiness.conditions[1].ready);
+        assert!(readiness.checks[1].ready);
     }
 
     #[test]
-    fn conditions_are_metrics() {
+    fn checks_are_metrics() {
         let metrics = Metrics::new();
-        let health = Health::metered(metrics.conditions.clone());
+        let health = Health::metered(metrics.health_checks.clone());
         let store = health.add_check("store");
         type Report = fn(&HealthCheck);
         let reports: [(Report, u8, u8); 4] = [
@@ -328,7 +328,7 @@ mod tests {
             report(&store);
             let text = metrics.text().unwrap();
             for (name, value) in [("ready", ready), ("degraded", degraded)] {
-                let line = format!(r#"exequatur_condition_{name}{{condition="store"}} {value}"#);
+                let line = format!(r#"exequatur_health_check_{name}{{check="store"}} {value}"#);
                 assert!(text.lines().any(|found| found == line), "{line} is missing in\n{text}");
             }
         }
@@ -344,13 +344,13 @@ mod tests {
         assert!(!health.readiness().ready);
         health.set_replaced(false);
         let readiness = health.readiness();
-        assert!(readiness.ready && !readiness.conditions[1].ready);
+        assert!(readiness.ready && !readiness.checks[1].ready);
         consensus.not_ready("drained");
         assert!(!health.readiness().ready);
     }
 
     #[test]
-    fn a_condition_can_fail_and_come_back() {
+    fn a_check_can_fail_and_come_back() {
         let health = Health::new();
         let store = health.add_check("store");
         store.ready();

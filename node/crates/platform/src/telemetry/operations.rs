@@ -77,12 +77,12 @@ mod tests {
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
             body,
-            r#"{"ready":false,"conditions":[{"name":"store","ready":false,"reason":"disk full"}]}"#
+            r#"{"ready":false,"checks":[{"name":"store","ready":false,"reason":"disk full"}]}"#
         );
         store.ready();
         let (status, body) = ask(router, "/readyz").await;
         assert_eq!(status, StatusCode::OK);
-        assert_eq!(body, r#"{"ready":true,"conditions":[{"name":"store","ready":true}]}"#);
+        assert_eq!(body, r#"{"ready":true,"checks":[{"name":"store","ready":true}]}"#);
     }
 
     #[tokio::test]

@@ -335,7 +335,7 @@ impl Report {
     fn narrow_to_guest(&mut self, terms: Option<&Keeping>) {
         let Some(here) = self.regions.get_mut(&self.processing.home) else { return };
         let processing = &mut self.processing;
-        processing.transfers.clear();
+        processing.borders.clear();
         processing.stand_ins.clear();
         // A stand-in issues tokens for the services of the home region.
         if here.found.records.iter().all(|record| record.by_stand_in) {
@@ -428,7 +428,7 @@ impl Report {
                 .filter_map(|record| record.home.as_ref())
         };
         faults.extend(with_names(
-            "this region has stood in for the person's home: with the report's id and --upstream, run \
+            "this region has stood in for the person's home: with the report's id and --provider, run \
              the command also in",
             homes(false),
         ));

@@ -4,7 +4,7 @@ use exequatur_fixtures::region::RegionFiles;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::processing::PermittedTransfer;
+use crate::processing::PermittedBorder;
 
 const DAY: u32 = 86_400;
 
@@ -32,7 +32,7 @@ fn processing() -> Processing {
     let processing = serde_json::from_value(json!({
         "home": "eu", "regions": { "eu": "EU", "us": "US", "ap": "SG" },
         "periods": { "personal": 2_000 * DAY, "public": 2_000 * DAY, "minimum": 2_000 * DAY },
-        "services": { "own": [] }, "transfers": [], "stand_ins": ["us"],
+        "services": { "own": [] }, "borders": [], "stand_ins": ["us"],
         "archives": [{ "name": "far", "jurisdiction": "BR", "legal_basis": null }], "streams": ["siem"],
     }));
     processing.unwrap()
@@ -89,12 +89,12 @@ fn a_report_says_what_a_region_has_not_told() {
 }
 
 #[test]
-fn a_permitted_transfer_names_the_source_of_each_claim() {
+fn a_permitted_border_names_the_source_of_each_claim() {
     let text = |files: RegionFiles| {
         let policy = files.policy();
         let mut report = report(answered(Reason::Home, &[], 0), answered(Reason::StandIn, &[], 0));
-        let transfer = PermittedTransfer::new(&policy.transfers["eu-us-support"], &policy);
-        report.processing.transfers.push(transfer);
+        let border = PermittedBorder::new(&policy.borders["eu-us-support"], &policy);
+        report.processing.borders.push(border);
         written(&report)
     };
     let files = RegionFiles::example("eu-central");

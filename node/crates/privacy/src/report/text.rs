@@ -79,7 +79,7 @@ fn place(report: &Report, region: &RegionId) -> String {
     }
 }
 
-/// Formats the destination of a transfer like [`place`]. It may be a server outside the federation.
+/// Formats the destination of a border like [`place`]. It may be a server outside the federation.
 fn destination_place(report: &Report, to: &str) -> String {
     RegionId::new(to).map_or_else(|_| to.to_owned(), |region| place(report, &region))
 }
@@ -346,14 +346,14 @@ fn purposes(report: &Report) -> Vec<String> {
     lines.extend(processing.services.iter().map(|(service, claims)| {
         format!("The service {service} may get your name there; {}", claims_or_none(claims))
     }));
-    lines.extend(processing.transfers.iter().map(|transfer| {
-        let claims: Vec<String> = transfer.claims.iter().map(claim_with_source).collect();
+    lines.extend(processing.borders.iter().map(|border| {
+        let claims: Vec<String> = border.claims.iter().map(claim_with_source).collect();
         format!(
             "{} may get a name for you; {}; purposes: {}; legal basis: {}",
-            destination_place(report, &transfer.to),
+            destination_place(report, &border.to),
             claims_or_none(&claims),
-            list(&transfer.purposes),
-            basis(&transfer.legal_basis)
+            list(&border.purposes),
+            basis(&border.legal_basis)
         )
     }));
     lines.extend(processing.stand_ins.iter().map(|region| {

@@ -24,7 +24,7 @@ use exequatur_platform::{
     sync::lock,
 };
 use exequatur_policy::{
-    trust::Upstream,
+    trust::Provider,
     user_api::{AccountState, UserApi},
 };
 use exequatur_verify::jose::sha256;
@@ -56,7 +56,7 @@ const QUIET_MIN: Duration = Duration::from_secs(60);
 
 /// The client for the user API of one issuer.
 pub struct UserApiClient {
-    /// The name of the `[[upstream]]`, with the tenant.
+    /// The name of the `[[provider]]`, with the tenant.
     name: String,
     requests: Requests,
     /// The cached and the pending answers, by the SHA-256 of the user's id, the oldest one last.
@@ -95,20 +95,20 @@ struct ApiHealth {
 }
 
 impl UserApiClient {
-    /// Creates the client for the `api` of an upstream. The path of the credential is relative to
+    /// Creates the client for the `api` of a provider. The path of the credential is relative to
     /// `directory`. Nothing is read or sent yet.
     #[must_use]
     pub fn new(
-        upstream: &Upstream,
+        provider: &Provider,
         api: &UserApi,
         directory: &Path,
         fetch: Arc<dyn DocumentFetcher>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let tenant = upstream.tenant.as_ref().map(|tenant| format!(" (tenant {tenant})"));
-        let issuers = std::iter::once(&upstream.issuer).chain(&upstream.aliases).cloned().collect();
+        let tenant = provider.tenant.as_ref().map(|tenant| format!(" (tenant {tenant})"));
+        let issuers = std::iter::once(&provider.issuer).chain(&provider.aliases).cloned().collect();
         Self {
-            name: format!("`{}`{}", upstream.name, tenant.unwrap_or_default()),
+            name: format!("`{}`{}", provider.name, tenant.unwrap_or_default()),
             requests: Requests {
                 api: api.clone(),
                 issuers,
@@ -126,11 +126,11 @@ impl UserApiClient {
         }
     }
 
-    /// Returns whether the client was created with the settings of this upstream.
+    /// Returns whether the client was created with the settings of this provider.
     #[must_use]
-    pub fn is_for(&self, upstream: &Upstream) -> bool {
-        let issuers = std::iter::once(&upstream.issuer).chain(&upstream.aliases);
-        upstream.user_api.as_ref() == Some(&self.requests.api) && issuers.eq(&self.requests.issuers)
+    pub fn is_for(&self, provider: &Provider) -> bool {
+        let issuers = std::iter::once(&provider.issuer).chain(&provider.aliases);
+        provider.user_api.as_ref() == Some(&self.requests.api) && issuers.eq(&self.requests.issuers)
     }
 
     /// Returns what the API says about an account. If this call asks the API, it calls `count` with the

@@ -33,7 +33,7 @@ pub(super) enum ApiFault {
     )]
     ControlNotFound,
     #[error(
-        "the client's access token is no JWT of the upstream's `issuer` with `sub`, so no user counts as \
+        "the client's access token is no JWT of the provider's `issuer` with `sub`, so no user counts as \
          deleted: check `token_endpoint`, or set `control_user`"
     )]
     ControlUnknown,
@@ -82,7 +82,7 @@ pub(super) enum Doubt {
 /// Sends the requests. It keeps nothing but its access token.
 pub(super) struct Requests {
     pub(super) api: UserApi,
-    /// The upstream's issuer and its aliases.
+    /// The provider's issuer and its aliases.
     pub(super) issuers: Vec<String>,
     /// The directory that the path of the credential is relative to.
     pub(super) directory: PathBuf,
@@ -94,7 +94,7 @@ pub(super) struct Requests {
 #[derive(Clone)]
 pub(super) struct Access {
     authorization: HeaderValue,
-    /// The id of the client's own account at the upstream.
+    /// The id of the client's own account at the provider.
     service_account: Option<String>,
     renew_at: Duration,
 }

@@ -15,7 +15,7 @@ const CLIENT: &str = "client_id = 'eu', secret_file = 'secret'";
 struct Bench {
     pages: Arc<Pages>,
     clock: Arc<HandClock>,
-    upstream: Upstream,
+    provider: Provider,
     client: UserApiClient,
     _directory: TempDir,
 }
@@ -23,18 +23,18 @@ struct Bench {
 impl Bench {
     fn new(preset: &str, issuer: &str, keys: &str) -> Self {
         let table = format!(
-            "[[upstream]]\nname = 'a'\npreset = '{preset}'\nissuer = '{issuer}'\naudience = ['a']\nuser_api = {{ {keys} }}\n"
+            "[[provider]]\nname = 'a'\npreset = '{preset}'\nissuer = '{issuer}'\naudience = ['a']\nuser_api = {{ {keys} }}\n"
         );
-        let upstream =
-            RegionFiles::minimal().append(&table).policy().upstreams.remove(issuer).unwrap();
+        let provider =
+            RegionFiles::minimal().append(&table).policy().providers.remove(issuer).unwrap();
         let directory = tempfile::tempdir().unwrap();
         private_file::write_new(&directory.path().join("secret"), b"s3cret\n").unwrap();
         let pages = Pages::open();
         let clock = Arc::new(HandClock::default());
-        let api = upstream.user_api.as_ref().unwrap();
+        let api = provider.user_api.as_ref().unwrap();
         let client =
-            UserApiClient::new(&upstream, api, directory.path(), pages.clone(), clock.clone());
-        Self { pages, clock, upstream, client, _directory: directory }
+            UserApiClient::new(&provider, api, directory.path(), pages.clone(), clock.clone());
+        Self { pages, clock, provider, client, _directory: directory }
     }
 
     /// Returns a client whose service account is of this issuer, and an enabled user `ada`.
@@ -63,7 +63,7 @@ impl Bench {
 
     async fn facts_of_login(&self, id: &str, login_began: UnixTime) -> AccountFacts {
         let account =
-            Account { upstream: &self.upstream, subject: id, id, ldap_id: None, login_began };
+            Account { provider: &self.provider, subject: id, id, ldap_id: None, login_began };
         self.client.ask(&account, |_| {}).await
     }
 

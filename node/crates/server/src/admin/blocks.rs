@@ -69,7 +69,7 @@ impl AdminRequest for CheckBlock {
 impl RecordedRequest for CheckBlock {
     const ACTION: Action = Action::CheckBlock;
     const EXAMPLE: &'static str =
-        r#"{"subject": {"id": {"upstream": "global", "value": "248289761001"}}}"#;
+        r#"{"subject": {"id": {"provider": "global", "value": "248289761001"}}}"#;
     const KEEPS_REPLY: bool = false;
 }
 
@@ -108,8 +108,8 @@ pub struct BlockRecord {
     pub operator: Option<String>,
     /// The reason that the operator gave.
     pub reason: Option<String>,
-    /// The name of the `[[upstream]]` that has sent the event.
-    pub upstream: Option<String>,
+    /// The name of the `[[provider]]` that has sent the event.
+    pub provider: Option<String>,
     /// The type of that event, such as `account-disabled`.
     pub signal: Option<String>,
 }
@@ -181,7 +181,7 @@ fn unchecked_homes(
     // "Not blocked" would apply only to this region, but a script would apply it to the person.
     if !is_blocked && !is_home && !elsewhere.is_empty() {
         let text = format_args!(
-            "`{}` is not the home region of this upstream's subjects, and only that can tell: ask {}",
+            "`{}` is not the home region of this provider's subjects, and only that can tell: ask {}",
             policy.region,
             elsewhere.join(" or "),
         );

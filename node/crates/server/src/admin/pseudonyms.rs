@@ -138,12 +138,12 @@ pub(super) struct ResolvedSubject {
     pub(super) subject: BlockedSubject,
     /// The home region, if this region stands in for it.
     pub(super) home: Option<String>,
-    /// False if the upstream had another `issuer` at the time of the record.
+    /// False if the provider had another `issuer` at the time of the record.
     has_same_issuer: bool,
 }
 
 impl LinkedPseudonym {
-    /// Reads the person from the record, and finds their upstream in the revision in force.
+    /// Reads the person from the record, and finds their provider in the revision in force.
     pub(super) async fn resolve(
         &self,
         custodian: &CustodianSource,
@@ -172,20 +172,20 @@ impl LinkedPseudonym {
             let text = format_args!(
                 "the `sub` belongs to {}, for which this region no longer stands in: run the command \
                  in that region, with the same pseudonym. If that region has no record of it, it needs \
-                 --upstream and the id at the provider",
+                 --provider and the id at the provider",
                 person.describe()
             );
             AdminError::new(Cause::NotRevocable, text)
         })?;
-        let upstream = person.upstream(served.policy())?;
+        let provider = person.provider(served.policy())?;
         let subject = BlockedSubject {
-            upstream: upstream.name.clone(),
-            tenant: upstream.tenant.clone(),
+            provider: provider.name.clone(),
+            tenant: provider.tenant.clone(),
             value: PersonalText::try_from(person.value.as_str().to_owned())
                 .map_err(AdminError::local)?,
             service: person.is_service,
         };
-        Ok(ResolvedSubject { subject, home, has_same_issuer: upstream.issuer == person.issuer })
+        Ok(ResolvedSubject { subject, home, has_same_issuer: provider.issuer == person.issuer })
     }
 }
 
@@ -228,8 +228,8 @@ impl RecordedRequest for RevokePseudonym {
 /// The revocation of the user or service behind a pseudonym.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PseudonymRevocation {
-    /// The name of its `[[upstream]]`.
-    pub upstream: String,
+    /// The name of its `[[provider]]`.
+    pub provider: String,
     /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// True if it is a service.
@@ -254,8 +254,8 @@ async fn revoke_pseudonym(
         // The record shows that the id is right, even if its last token has expired long ago.
         effect.known |= has_same_issuer;
     }
-    let BlockedSubject { upstream, tenant, service, .. } = subject;
-    Ok(PseudonymRevocation { upstream, tenant, service, revoked })
+    let BlockedSubject { provider, tenant, service, .. } = subject;
+    Ok(PseudonymRevocation { provider, tenant, service, revoked })
 }
 
 /// Lifts a block of the user or service behind a pseudonym. This gives access back, so it needs `admin`.

@@ -35,7 +35,7 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
         .record(revoke::<RevokeSubject>)
         .record(revoke::<RevokeClient>)
         .record(revoke::<RevokeStatusList>)
-        .record(revoke::<SuspendTransfer>)
+        .record(revoke::<SuspendBorder>)
         .record(revoke::<LiftBlock>)
         .record(revoke::<RevokeKey>)
         .record(revoke_region);
@@ -101,8 +101,8 @@ impl RevocationRequest for RevokeToken {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeSession {
-    /// The name of the `[[upstream]]`.
-    pub upstream: String,
+    /// The name of the `[[provider]]`.
+    pub provider: String,
     /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// The session's id at the provider.
@@ -127,7 +127,7 @@ impl AdminRequest for RevokeSession {
 impl RecordedRequest for RevokeSession {
     const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
-        r#"{"upstream": "global", "value": "08a5019c-17e1-4977-8f42-65a12843ea02"}"#;
+        r#"{"provider": "global", "value": "08a5019c-17e1-4977-8f42-65a12843ea02"}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
     fn audit_target(&self) -> Option<String> {
@@ -142,7 +142,7 @@ impl RecordedRequest for RevokeSession {
 impl RevocationRequest for RevokeSession {
     fn revocation(&self) -> RequestedRevocation<'_> {
         let party = RevokedParty {
-            upstream: &self.upstream,
+            provider: &self.provider,
             tenant: self.tenant.as_deref(),
             value: self.value.expose(),
             service: false,
@@ -156,8 +156,8 @@ impl RevocationRequest for RevokeSession {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeSubject {
-    /// The name of the `[[upstream]]`.
-    pub upstream: String,
+    /// The name of the `[[provider]]`.
+    pub provider: String,
     /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// The id at the provider. Other regions get only a digest of it.
@@ -187,7 +187,7 @@ impl AdminRequest for RevokeSubject {
 impl RecordedRequest for RevokeSubject {
     const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
-        r#"{"upstream": "global", "value": "248289761001", "block": 3600}"#;
+        r#"{"provider": "global", "value": "248289761001", "block": 3600}"#;
     const DURABILITY: Durability = Durability::Deferrable;
 
     fn audit_target(&self) -> Option<String> {
@@ -202,7 +202,7 @@ impl RecordedRequest for RevokeSubject {
 impl RevocationRequest for RevokeSubject {
     fn revocation(&self) -> RequestedRevocation<'_> {
         let party = RevokedParty {
-            upstream: &self.upstream,
+            provider: &self.provider,
             tenant: self.tenant.as_deref(),
             value: self.value.expose(),
             service: self.service,
@@ -303,11 +303,11 @@ impl RevocationRequest for RevokeStatusList {
     }
 }
 
-/// Suspends a transfer rule, and revokes what was issued under it.
+/// Suspends a border, and revokes what was issued under it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SuspendTransfer {
-    /// The `id` of the `[[transfer]]`.
+pub struct SuspendBorder {
+    /// The `id` of the `[[border]]`.
     pub rule: String,
     /// The number of seconds, at most 400 days.
     pub block: Ttl,
@@ -316,9 +316,9 @@ pub struct SuspendTransfer {
     pub reason: Option<String>,
 }
 
-impl AdminRequest for SuspendTransfer {
+impl AdminRequest for SuspendBorder {
     type Reply = RevocationReceipt;
-    const ROUTE: Route = Route::post("/v1/revocations/transfer");
+    const ROUTE: Route = Route::post("/v1/revocations/border");
     const PERMISSION: Permission = Permission::Respond;
 
     fn lane(&self) -> Lane {
@@ -326,7 +326,7 @@ impl AdminRequest for SuspendTransfer {
     }
 }
 
-impl RecordedRequest for SuspendTransfer {
+impl RecordedRequest for SuspendBorder {
     const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str = r#"{"rule": "orders-to-us", "block": 3600}"#;
     const DURABILITY: Durability = Durability::Deferrable;
@@ -340,7 +340,7 @@ impl RecordedRequest for SuspendTransfer {
     }
 }
 
-impl RevocationRequest for SuspendTransfer {
+impl RevocationRequest for SuspendBorder {
     fn revocation(&self) -> RequestedRevocation<'_> {
         let target = RevocationTarget::Rule(&self.rule);
         RequestedRevocation { target, measure: RevocationMode::Block(self.block), home: None }
@@ -373,7 +373,7 @@ impl AdminRequest for LiftBlock {
 impl RecordedRequest for LiftBlock {
     const ACTION: Action = Action::Revoke;
     const EXAMPLE: &'static str =
-        r#"{"target": {"subject": {"upstream": "global", "value": "248289761001"}}}"#;
+        r#"{"target": {"subject": {"provider": "global", "value": "248289761001"}}}"#;
 
     fn audit_target(&self) -> Option<String> {
         Some(format!("lift {}", self.revocation().target.kind()))
@@ -390,7 +390,7 @@ impl RevocationRequest for LiftBlock {
             BlockTarget::Account(user) => RevocationTarget::Enabled(user.party(), Duration::ZERO),
             BlockTarget::Client(id) => RevocationTarget::Client(id),
             BlockTarget::Subject(user) => RevocationTarget::Subject(user.party()),
-            BlockTarget::Transfer(rule) => RevocationTarget::Rule(rule),
+            BlockTarget::Border(rule) => RevocationTarget::Rule(rule),
         };
         RequestedRevocation { target, measure: RevocationMode::Lift, home: self.home.as_deref() }
     }
@@ -406,16 +406,16 @@ pub enum BlockTarget {
     Client(String),
     /// A user or service that an operator has blocked.
     Subject(BlockedSubject),
-    /// A transfer rule, by its `id`.
-    Transfer(String),
+    /// A border, by its `id`.
+    Border(String),
 }
 
 /// A user or service of an identity provider.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlockedSubject {
-    /// The name of the `[[upstream]]`.
-    pub upstream: String,
+    /// The name of the `[[provider]]`.
+    pub provider: String,
     /// The provider's tenant, if it has several.
     pub tenant: Option<String>,
     /// The id at the provider.
@@ -428,7 +428,7 @@ pub struct BlockedSubject {
 impl BlockedSubject {
     pub(super) fn party(&self) -> RevokedParty<'_> {
         RevokedParty {
-            upstream: &self.upstream,
+            provider: &self.provider,
             tenant: self.tenant.as_deref(),
             value: self.value.expose(),
             service: self.service,
@@ -584,10 +584,10 @@ fn blocks(ledger: &Ledger, policy: &RegionPolicy, now: UnixTime) -> Vec<Block> {
         let id = || policy.clients.keys().find(|id| id.number() == *number);
         block("client", row, &|| id().map(ToString::to_string))
     });
-    let transfers = owner.rules.iter().filter_map(|(number, row)| {
-        let rule = || policy.transfers.values().find(|rule| rule.number() == *number);
-        block("transfer", row, &|| rule().map(|rule| rule.id.clone()))
+    let borders = owner.rules.iter().filter_map(|(number, row)| {
+        let rule = || policy.borders.values().find(|rule| rule.number() == *number);
+        block("border", row, &|| rule().map(|rule| rule.id.clone()))
     });
     let subjects = owner.subjects.iter().filter_map(|(_, row)| block("subject", row, &|| None));
-    clients.chain(transfers).chain(subjects).collect()
+    clients.chain(borders).chain(subjects).collect()
 }

@@ -27,8 +27,8 @@ pub(super) fn routes(api: &mut Api<AdminParts>) {
 pub struct MapSubjects {
     /// `id` or `audience` of the `[[resource]]`.
     pub resource: String,
-    /// The name of the `[[upstream]]` that has given out the ids.
-    pub upstream: String,
+    /// The name of the `[[provider]]` that has given out the ids.
+    pub provider: String,
     /// The provider's tenant, if it has several. The default is `tenant` of the resource.
     pub tenant: Option<String>,
     /// 1 to 10,000 ids of at most 255 bytes each. They are neither logged nor recorded.
@@ -76,7 +76,7 @@ impl AdminRequest for MapSubjects {
 
 impl RecordedRequest for MapSubjects {
     const ACTION: Action = Action::MapSubjects;
-    const EXAMPLE: &'static str = r#"{"resource": "https://api.eu.example/orders", "upstream": "global", "ids": ["248289761001"]}"#;
+    const EXAMPLE: &'static str = r#"{"resource": "https://api.eu.example/orders", "provider": "global", "ids": ["248289761001"]}"#;
     const KEEPS_REPLY: bool = false;
 
     fn audit_target(&self) -> Option<String> {
@@ -93,7 +93,7 @@ async fn map_subjects(
     let mapping = SubjectMapping::select(
         facade.policy(),
         &request.resource,
-        &request.upstream,
+        &request.provider,
         request.tenant.as_deref(),
     )?;
     // The request may have the short name, which a later revision can give to another service.

@@ -10,7 +10,7 @@ use exequatur_control::RegionControl;
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
     operator::Permission,
-    revision::{Provider, ProviderHistory, ProviderPeriod, SearchedIssuer},
+    revision::{ProviderHistory, ProviderIdentity, ProviderPeriod, SearchedIssuer},
 };
 use exequatur_privacy::{
     CustodianSource, Eraser, OpenErasure, PersonBlock, Processing, PseudonymSearch, ServiceAccount,
@@ -235,7 +235,7 @@ async fn get_processing(
     Ok(Processing::new(policy, &custodian))
 }
 
-/// Returns the identity providers of all revisions. A user's records outlast an `[[upstream]]`.
+/// Returns the identity providers of all revisions. A user's records outlast a `[[provider]]`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListProviders {}
@@ -255,7 +255,7 @@ async fn list_providers(
         Ok(revisions) => revisions.provider_periods().await?,
         // A node without revisions has only ever had one configuration.
         Err(_) => {
-            let providers = Some(Provider::of_policy(facade.load().policy()));
+            let providers = Some(ProviderIdentity::of_policy(facade.load().policy()));
             vec![ProviderPeriod { revision: 1, until: None, providers }]
         }
     };

@@ -37,7 +37,7 @@ pub(super) async fn find_keys(
 ) -> Result<Option<IssuerKeys>, RequestRefusal> {
     // `iss` is not verified yet. Only a configured issuer may cause a fetch, or a forged token
     // could choose the server that the node contacts.
-    let trusted = presented.issuer().filter(|issuer| call.policy().upstreams.contains_key(*issuer));
+    let trusted = presented.issuer().filter(|issuer| call.policy().providers.contains_key(*issuer));
     let Some(issuer) = trusted else { return Ok(None) };
     // No key verifies a token whose algorithm is not accepted, so such a token must not cause a
     // fetch.
@@ -64,7 +64,7 @@ pub(super) async fn transmitter_keys(
     jws: &UnverifiedJws,
 ) -> Result<Arc<JwkSet>, RequestRefusal> {
     let name = &stream.transmitter.key_set;
-    let algorithms = &stream.upstream.algorithms;
+    let algorithms = &stream.provider.algorithms;
     // No key verifies a token whose algorithm is not accepted, so such a token must not cause a
     // fetch.
     let may_verify = algorithms.contains(&jws.claimed_algorithm());

@@ -43,6 +43,6 @@ pub use state::{
     documents::{Documents, DocumentsError},
 };
 pub(crate) use state::{
-    ServedRegion, SharedState, cache::CacheMemory, forgetting::forget_personal_data,
-    swapped_tokens::PendingExchanges,
+    ServedRegion, SharedState, cache::CacheMemory, exchanged_tokens::PendingExchanges,
+    forgetting::forget_personal_data,
 };

@@ -14,7 +14,7 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::{Health, HealthCheck},
 };
-use exequatur_policy::{config::AuditStream, trust::Upstream};
+use exequatur_policy::{config::AuditStream, trust::Provider};
 use exequatur_privacy::{index_own_log, measure_index, review_index};
 use exequatur_revocation::ViewReport;
 use exequatur_store::{Store, watch_notes};
@@ -133,7 +133,7 @@ fn revision_tasks(active: &ActiveRevision, health: &Health, view: &HealthCheck) 
     if let Some(trial) = &facade.trial {
         parts.forever(Arc::clone(trial).run());
     }
-    let has_logouts = facade.policy().upstreams.values().any(Upstream::reports_logouts);
+    let has_logouts = facade.policy().providers.values().any(Provider::reports_logouts);
     state.logout_channels.show_in(health.optional_check("logouts", has_logouts));
     if has_logouts {
         parts.forever(Arc::clone(&facade).check_logout_channels());

@@ -47,7 +47,7 @@ async fn start(configured: LoadedConfig, seams: Seams) -> Result<Node, StartErro
         Box::pin(Node::start_on(configured.clone(), Arc::new(host)))
     };
     let metrics = Arc::new(Metrics::new());
-    let health = Arc::new(Health::metered(metrics.conditions.clone()));
+    let health = Arc::new(Health::metered(metrics.health_checks.clone()));
     let health_check = health.add_check(START);
     let began = Instant::now();
     let mut outcome = attempt().await;

@@ -148,7 +148,7 @@ pub(super) async fn open_region<M: Machine>(
     let file = file.map_err(StartError::NoteFiles)?;
     let key = early.row_key.clone();
     let database = machine.open_database(&place, &binding).await?;
-    let health = Health::metered(metrics.conditions.clone());
+    let health = Health::metered(metrics.health_checks.clone());
     let health_check = health.add_check("database_rows");
     let authenticated = Arc::new(AuthenticatedStore::new(database, key, file, health_check));
     authenticated.begin_start();

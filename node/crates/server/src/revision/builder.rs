@@ -22,7 +22,7 @@ use exequatur_ledger::{FailoverNeeds, KeyPurpose};
 use exequatur_membership::{LoadedConfig, SharedFolder, resolve};
 use exequatur_platform::{error_chain::with_causes, seams::Seams};
 use exequatur_policy::{
-    config::{KeyLocation, NodeSettings, ServedCopy, UpstreamFetch},
+    config::{KeyLocation, NodeSettings, ProviderFetch, ServedCopy},
     region_policy::RegionPolicy,
     revision::RevisionContent,
 };
@@ -103,7 +103,7 @@ pub(crate) struct PreparedRevision {
 
 /// The providers of a region by issuer, and the texts of the files that their `ca_file` names.
 struct Providers {
-    fetches: BTreeMap<String, UpstreamFetch>,
+    fetches: BTreeMap<String, ProviderFetch>,
     files: BTreeMap<String, String>,
 }
 
@@ -218,7 +218,7 @@ impl RevisionBuilder {
         let client_keys =
             Arc::new(preparation.client_keys(copies.iter().map(|(copy, ..)| &copy.policy))?);
         let own_providers = Providers {
-            fetches: compiled.settings.upstreams.clone(),
+            fetches: compiled.settings.providers.clone(),
             files: configured.content.files.clone(),
         };
         let own = preparation.served_region(
@@ -232,7 +232,7 @@ impl RevisionBuilder {
         for (copy, secrets, _) in copies {
             let ServedCopy {
                 policy,
-                upstreams: fetches,
+                providers: fetches,
                 files,
                 faults: left_out,
                 keyless_providers,
@@ -314,7 +314,7 @@ impl Preparation<'_> {
         let signing = signing.collect::<BTreeSet<_>>();
         let documents = Documents::new(policy, &signing, answers, keys.delegated, publish_every)?;
         let forwards =
-            policy.upstreams.values().any(|upstream| !upstream.forward_logouts.is_empty());
+            policy.providers.values().any(|provider| !provider.forward_logouts.is_empty());
         Ok(ServedRegion {
             introspector: self.introspector(policy, providers)?,
             user_apis: self.user_apis(policy, providers)?,
@@ -348,13 +348,13 @@ impl Preparation<'_> {
 
     fn fetcher(
         &self,
-        upstream: Option<(&UpstreamFetch, &Providers)>,
+        provider: Option<(&ProviderFetch, &Providers)>,
     ) -> Result<Arc<dyn DocumentFetcher>, EgressError> {
         let egress = egress(self.configured);
-        let Some((upstream, providers)) = upstream else { return (self.builder.fetchers)(&egress) };
+        let Some((provider, providers)) = provider else { return (self.builder.fetchers)(&egress) };
         // A `ca_file` that the revision or the copy lacks has no certificates. It is never read from the disk.
-        let ca_pem = Some(providers.authorities(upstream).unwrap_or_default());
-        (self.builder.fetchers)(&Egress { ca_pem, ..egress.for_upstream(upstream) })
+        let ca_pem = Some(providers.authorities(provider).unwrap_or_default());
+        (self.builder.fetchers)(&Egress { ca_pem, ..egress.for_provider(provider) })
     }
 
     fn issuer_keys(
@@ -435,21 +435,21 @@ impl Preparation<'_> {
     ) -> Result<BTreeMap<String, Arc<UserApiClient>>, PrepareError> {
         let before = self.earlier.and_then(|earlier| earlier.providers.get(&policy.region));
         let mut clients = BTreeMap::new();
-        for (issuer, upstream) in
-            policy.upstreams.iter().filter(|(iss, upstream)| **iss == upstream.issuer)
+        for (issuer, provider) in
+            policy.providers.iter().filter(|(iss, provider)| **iss == provider.issuer)
         {
-            let Some(api) = &upstream.user_api else { continue };
+            let Some(api) = &provider.user_api else { continue };
             let keeps_route = self.keeps_proxy()
                 && before.is_some_and(|before| before.source(issuer) == providers.source(issuer));
             let earlier = self.earlier_for(policy).and_then(|served| served.user_apis.get(issuer));
-            let client = match earlier.filter(|client| keeps_route && client.is_for(upstream)) {
+            let client = match earlier.filter(|client| keeps_route && client.is_for(provider)) {
                 Some(client) => Arc::clone(client),
                 None => {
                     let fetcher =
                         self.fetcher(providers.fetches.get(issuer).zip(Some(providers)))?;
                     let clock = Arc::clone(&self.builder.seams.clock);
                     Arc::new(UserApiClient::new(
-                        upstream,
+                        provider,
                         api,
                         &self.configured.folders.secrets,
                         fetcher,
@@ -492,12 +492,12 @@ impl Preparation<'_> {
 
 impl Providers {
     /// Returns the content of a provider's `ca_file`, if the revision or the copy has it.
-    fn authorities(&self, fetch: &UpstreamFetch) -> Option<&str> {
+    fn authorities(&self, fetch: &ProviderFetch) -> Option<&str> {
         self.files.get(fetch.ca_file.as_ref()?).map(String::as_str)
     }
 
     /// Returns all that decides where the keys of a provider come from.
-    fn source(&self, issuer: &str) -> Option<(&UpstreamFetch, Option<&str>)> {
+    fn source(&self, issuer: &str) -> Option<(&ProviderFetch, Option<&str>)> {
         self.fetches.get(issuer).map(|fetch| (fetch, self.authorities(fetch)))
     }
 }

@@ -16,7 +16,7 @@ use exequatur_verify::jose::base64url;
 
 use crate::revision::PreparedRevision;
 
-/// Returns the region's own transfer rules, and then those of others that it has approved.
+/// Returns the region's own borders, and then those of others that it has approved.
 pub(super) fn borders(
     served: &PreparedRevision,
     view: &RevocationView,
@@ -33,7 +33,7 @@ pub(super) fn borders(
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()))
     };
-    let outward = policy.transfers.values().map(|rule| BorderOverview {
+    let outward = policy.borders.values().map(|rule| BorderOverview {
         rule: rule.id.clone(),
         from: policy.region.to_string(),
         to: match &rule.to {
@@ -53,7 +53,7 @@ pub(super) fn borders(
     let mut borders: Vec<_> = outward.collect();
     for (home, number) in &policy.region_numbers {
         let Some((agreed, _)) = approved(compiled, &served.approvals, home) else { continue };
-        let inward = agreed.receives.consented(compiled, home).transfers.into_iter();
+        let inward = agreed.receives.consented(compiled, home).borders.into_iter();
         borders.extend(inward.map(|(rule, terms)| BorderOverview {
             closed: closed(*number, &rule, !terms.clients.is_empty(), terms.expires),
             rule,

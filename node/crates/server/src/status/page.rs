@@ -117,7 +117,7 @@ fn show_failovers(meters: &FailoverMeters, overview: &Overview) {
     let borders = overview.borders.iter().map(|border| {
         ([border.rule.clone(), border.from.clone(), border.to.clone()], border.expires.seconds())
     });
-    // The parentheses set these series apart from those of transfers.
+    // The parentheses set these series apart from those of borders.
     let stand_ins = overview.stand_in_ends.iter().map(|end| {
         (["(stand-in)".to_owned(), end.home.clone(), end.stand_in.clone()], end.expires.seconds())
     });

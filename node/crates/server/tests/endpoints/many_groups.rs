@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const TABLES: &str = r#"
 [[claim]]
-upstream  = "global"
+provider  = "global"
 from      = "/teams"
 class     = "entitlement"
 action    = "keep"
@@ -46,7 +46,7 @@ id           = "edge"
 auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["urn:example:usual", "urn:example:large", "urn:example:opaque", "urn:example:wrapped"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 "#;
 
 fn start() -> Lab {
@@ -79,12 +79,13 @@ fn two_hundred_guids_reach_the_service_in_every_form_of_token() {
         assert_eq!(issued.status, 200, "{resource}: {issued:?}");
         assert_eq!(introspected(issued.member("access_token")), guids(200), "{resource}");
 
-        let swapped = HttpRequest::new("GET", &format!("{VERIFY}?resource={resource}&swap=true"))
-            .header("Exequatur-Authorization", &basic("edge", SECRET))
-            .header("Authorization", &format!("Bearer {}", global_token(&lab, 200)))
-            .send(lab.public());
-        assert_eq!(swapped.status, 200, "{resource}: {swapped:?}");
-        let token = swapped.header("authorization").strip_prefix("Bearer ").unwrap();
+        let exchanged =
+            HttpRequest::new("GET", &format!("{VERIFY}?resource={resource}&exchange=true"))
+                .header("Exequatur-Authorization", &basic("edge", SECRET))
+                .header("Authorization", &format!("Bearer {}", global_token(&lab, 200)))
+                .send(lab.public());
+        assert_eq!(exchanged.status, 200, "{resource}: {exchanged:?}");
+        let token = exchanged.header("authorization").strip_prefix("Bearer ").unwrap();
         assert_eq!(introspected(token), guids(200), "{resource}");
     }
 }

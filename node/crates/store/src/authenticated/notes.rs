@@ -337,7 +337,7 @@ mod tests {
         }
 
         fn has_alarm(&self) -> bool {
-            self.health.readiness().conditions.remove(0).reason.is_some()
+            self.health.readiness().checks.remove(0).reason.is_some()
         }
     }
 

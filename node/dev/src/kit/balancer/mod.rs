@@ -1,7 +1,7 @@
 //! A region's balancer for development on loopback. It answers at the region's issuer, and sends each
 //! request to a node of the region or to the stand-in that serves its users.
 //!
-//! It follows the rules of `node/docs/operate/balancer.md`, but it spreads no load, and forwards no gRPC.
+//! It follows the rules of `node/docs/reference/balancer.md`, but it spreads no load, and forwards no gRPC.
 
 mod checks;
 mod forward;

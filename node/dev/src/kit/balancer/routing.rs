@@ -1,4 +1,4 @@
-//! Decides where a region's balancer sends a request, by the rules of `node/docs/operate/balancer.md`.
+//! Decides where a region's balancer sends a request, by the rules of `node/docs/reference/balancer.md`.
 
 /// The path of OpenID Connect Discovery section 4, which follows the issuer's path.
 const OPENID_METADATA: &str = "/.well-known/openid-configuration";

@@ -152,7 +152,8 @@ class Details(ClientTest):
         return jwt.decode(text, import_key(jwk), algorithms=["ES256"]).claims
 
     def test_the_documented_key_signs_assertions_that_its_public_set_verifies(self):
-        section = (SDK.parent / "docs/services/clients.md").read_text().split("### Signed assertions\n")[1]
+        page = (SDK.parent / "docs/services/client-authentication.md").read_text()
+        section = page.split("\n## Signed assertions\n")[1]
         example = textwrap.dedent(section.split("```python\n")[1].split("```")[0])
         self.addCleanup(os.umask, os.umask(0o022))
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):

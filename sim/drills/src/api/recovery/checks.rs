@@ -151,7 +151,7 @@ impl ApiStage {
         for (name, machine) in PROMPTS {
             self.run_command(machine, &["status"])?;
             let Status { faults, warnings, .. } = block_in_place(|| status(&self.lab, machine))?;
-            let alarms = faults.iter().filter(|fault| is_false_condition(machine, &fault.name));
+            let alarms = faults.iter().filter(|fault| is_false_check(machine, &fault.name));
             let accusations = warnings.iter().filter(|warning| warning.contains(LOST_DATA));
             for alarm in alarms.map(|fault| &fault.reason).chain(accusations) {
                 self.found(Fault::FalseAlarm, 1, &format!("`status` on {name}: {alarm}"));
@@ -286,25 +286,25 @@ fn verify_bundle(lab: &DrillLab, bundle: &Path, machine: usize) -> Result<Proof,
 }
 
 /// Returns whether a warning of this health check would be false on a machine.
-fn is_false_condition(machine: usize, check: &str) -> bool {
+fn is_false_check(machine: usize, check: &str) -> bool {
     check == "database_rows" || (check == AUDIT_LOSS && !MACHINES.contains(&machine))
 }
 
 /// Returns the health check of which a line of a log warns.
-fn warning_condition(line: &str) -> Option<&str> {
-    let (_, rest) = line.split_once(" WARN ")?.1.split_once("condition=\"")?;
+fn warning_check(line: &str) -> Option<&str> {
+    let (_, rest) = line.split_once(" WARN ")?.1.split_once("check=\"")?;
     Some(rest.split_once('"')?.0)
 }
 
 /// Returns whether a log has the one true alarm. If it does, the drill can read such lines.
 pub(super) fn has_loss_warning(log: &str) -> bool {
-    log.lines().any(|line| warning_condition(line) == Some(AUDIT_LOSS))
+    log.lines().any(|line| warning_check(line) == Some(AUDIT_LOSS))
 }
 
 fn is_false_alarm(machine: usize, line: &str) -> bool {
     line.contains(" ERROR exequatur")
         || line.contains(LOST_DATA)
-        || warning_condition(line).is_some_and(|check| is_false_condition(machine, check))
+        || warning_check(line).is_some_and(|check| is_false_check(machine, check))
 }
 
 #[cfg(test)]
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn only_the_recovered_region_may_warn_and_only_of_lost_records() {
         let warning =
-            |check: &str| format!("Z  WARN exequatur_platform: degraded condition=\"{check}\"");
+            |check: &str| format!("Z  WARN exequatur_platform: degraded check=\"{check}\"");
         for (machine, line, expected) in [
             (HOME, warning(AUDIT_LOSS), false),
             (OTHER, warning(AUDIT_LOSS), true),

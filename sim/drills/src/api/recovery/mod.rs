@@ -1,5 +1,5 @@
 //! The drill `region-recovery`: the home region is destroyed, and an operator recovers it from an old
-//! backup with the commands of `node/docs/operate/backup.md`.
+//! backup with the commands of `node/docs/operate/recover-in-a-federation.md`.
 
 mod checks;
 mod operator;
@@ -92,8 +92,8 @@ impl KeyStoreFate {
     /// Returns the heading of the commands on the page.
     const fn heading(self) -> &'static str {
         match self {
-            Self::Kept => "### With the key store",
-            Self::Lost => "### Without the key store",
+            Self::Kept => "## With the key store",
+            Self::Lost => "## Without the key store",
         }
     }
 
@@ -314,7 +314,7 @@ impl ApiStage {
             self.lab.parties.provider.mint_for(user, self.lab.name(HOME), self.wall_time())?;
         let subject = claim(&global, "sub")?;
         self.lab.node(HOME).write("user.txt", subject.as_str().ok_or("`sub` is no text")?)?;
-        let whom = ["revoke", "subject", "--upstream", "global", "--from", "user.txt"];
+        let whom = ["revoke", "subject", "--provider", "global", "--from", "user.txt"];
         let words = [&whom[..], &["--mode", "block", "--for", "30d"]].concat();
         self.require_command(HOME, &words).map(drop)
     }

@@ -1,8 +1,11 @@
-//! Reads the commands of `node/docs/operate/backup.md`, so that the drill fails if the page does.
+//! Reads the commands of the pages on backup and recovery, so that the drill fails if a page does.
 
 use super::super::{MACHINES, OTHER, THIRD};
 
-pub(super) const PAGE: &str = include_str!("../../../../../node/docs/operate/backup.md");
+pub(super) const PAGE: &str = concat!(
+    include_str!("../../../../../node/docs/operate/backup.md"),
+    include_str!("../../../../../node/docs/operate/recover-in-a-federation.md"),
+);
 /// The prompts on the page, each with its machine. The reports use the same names.
 pub(super) const PROMPTS: [(&str, usize); 5] = [
     ("eu-1", MACHINES[0]),
@@ -31,7 +34,9 @@ pub(super) fn backup_commands(page: &str) -> Result<Vec<Vec<&str>>, String> {
     let commands = lines.into_iter().filter(|line| line.contains("--shares")).filter_map(arguments);
     let commands: Vec<_> = commands.collect();
     if commands.is_empty() {
-        return Err("`operate/backup.md` has no command with --shares under `## Back up`".to_owned());
+        return Err(
+            "`operate/backup.md` has no command with --shares under `## Back up`".to_owned()
+        );
     }
     Ok(commands)
 }
@@ -53,7 +58,9 @@ pub(super) fn steps<'a>(page: &'a str, heading: &str) -> Result<Vec<Step<'a>>, S
         steps.push(Step { machine, words });
     }
     if steps.is_empty() {
-        return Err(format!("`operate/backup.md` has no commands under `{heading}`"));
+        return Err(format!(
+            "`operate/recover-in-a-federation.md` has no commands under `{heading}`"
+        ));
     }
     Ok(steps)
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! three clients ─┬─ Spring, go-oidc, PyJWT, jose ─┬─ HAProxy ─┬─ the home region
-//! users ─────────┴─ nginx, with and without swap ─┘           └─ 150 ms ─ tap ─ the stand-in
+//! users ─────────┴─ nginx, with and without exchange ─┘           └─ 150 ms ─ tap ─ the stand-in
 //! ```
 
 mod stock;
@@ -81,7 +81,7 @@ struct Run {
 /// A user, with what was issued before the revocation.
 struct RevokedUser {
     number: u64,
-    /// The gateway with `swap=true` has seen it, so the region may have cached its exchange.
+    /// The gateway with `exchange=true` has seen it, so the region may have cached its exchange.
     global: String,
     tokens: [Token; 2],
 }
@@ -308,7 +308,7 @@ impl ApiStage {
     async fn ask_gateways(&self, user: &RevokedUser) -> Result<Vec<StatusCode>, LabError> {
         let new_login = self.users.global_token(Some(user.number))?;
         let regional = user.tokens.iter().map(|token| (&self.front.api, &token.text));
-        let global = [&user.global, &new_login].map(|token| (&self.front.swapping_api, token));
+        let global = [&user.global, &new_login].map(|token| (&self.front.exchanging_api, token));
         let mut statuses = Vec::new();
         for (url, token) in regional.chain(global) {
             statuses.push(self.users.ask_api(url, token).await?.0);

@@ -47,12 +47,12 @@ const ROUTES: [(Service, User); 10] = [
     (Service::Spring, User::Of(StockClient::Secret)),
     (Service::GoOidc, User::Of(StockClient::Secret)),
     (Service::PyJwt, User::Of(StockClient::Secret)),
-    (Service::Swapping, User::Of(StockClient::Dpop)),
+    (Service::Exchanging, User::Of(StockClient::Dpop)),
     (Service::Jose, User::Of(StockClient::Secret)),
     (Service::GoOidc, User::Of(StockClient::PrivateKeyJwt)),
     (Service::Spring, User::Of(StockClient::PrivateKeyJwt)),
     (Service::PyJwt, User::Of(StockClient::PrivateKeyJwt)),
-    (Service::Swapping, User::New),
+    (Service::Exchanging, User::New),
     (Service::Jose, User::Of(StockClient::PrivateKeyJwt)),
 ];
 
@@ -62,8 +62,8 @@ pub(super) enum Service {
     GoOidc,
     PyJwt,
     Jose,
-    /// The service behind nginx with `swap=true`. [`User::New`] sends it the global token.
-    Swapping,
+    /// The service behind nginx with `exchange=true`. [`User::New`] sends it the global token.
+    Exchanging,
 }
 
 /// The programs. They end when this value is dropped.
@@ -101,7 +101,7 @@ enum ClientOutcome {
 
 impl Service {
     pub(super) const ALL: [Self; 5] =
-        [Self::Spring, Self::GoOidc, Self::PyJwt, Self::Jose, Self::Swapping];
+        [Self::Spring, Self::GoOidc, Self::PyJwt, Self::Jose, Self::Exchanging];
 
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -109,7 +109,7 @@ impl Service {
             Self::GoOidc => "go-oidc",
             Self::PyJwt => "pyjwt",
             Self::Jose => "jose",
-            Self::Swapping => "nginx-swap",
+            Self::Exchanging => "nginx-exchange",
         }
     }
 
@@ -121,7 +121,7 @@ impl Service {
             Self::GoOidc => ("go_oidc_s", ANSWERS_WITHIN),
             Self::PyJwt => ("pyjwt_s", with_pause),
             Self::Jose => ("jose_s", with_pause),
-            Self::Swapping => ("nginx_swap_s", ANSWERS_WITHIN),
+            Self::Exchanging => ("nginx_exchange_s", ANSWERS_WITHIN),
         }
     }
 
@@ -153,7 +153,7 @@ impl Service {
             }
             Self::PyJwt => (launcher.python("pyjwt_service.py"), in_order),
             Self::Jose => (launcher.javascript("jose_service.mjs"), in_order),
-            Self::Swapping => return Ok(None),
+            Self::Exchanging => return Ok(None),
         };
         command.args(arguments);
         Ok(Some(command))
@@ -225,11 +225,11 @@ impl Load {
             let url = format!("http://{}/orders", endpoint.address);
             (*service, Target { url, port: Arc::clone(&endpoint.port) })
         });
-        let swapping = Target { url: front.swapping_api.clone(), port: Arc::default() };
+        let exchanging = Target { url: front.exchanging_api.clone(), port: Arc::default() };
         Self(Arc::new(Parts {
             users,
             clients: programs.clients.endpoint.address,
-            targets: verifiers.chain([(Service::Swapping, swapping)]).collect(),
+            targets: verifiers.chain([(Service::Exchanging, exchanging)]).collect(),
             calls: Mutex::new(Service::ALL.map(|service| (service, Calls::default())).into()),
         }))
     }

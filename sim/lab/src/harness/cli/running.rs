@@ -159,7 +159,7 @@ impl Running {
     pub fn block(&self, person: &str) {
         self.about(
             person,
-            &["revoke", "subject", "--upstream", "global", "--mode", "block", "--for", "1d"],
+            &["revoke", "subject", "--provider", "global", "--mode", "block", "--for", "1d"],
         )
         .done();
     }

@@ -76,7 +76,7 @@ fn records_leave_the_jurisdiction_only_with_a_legal_basis() {
         assert_eq!(answer.code == Some(0), error.is_none(), "{keys}: {said}");
         assert!(said.contains(error.unwrap_or_default()), "{keys}: {said}");
     }
-    let register = Audited::with(&table("a", "file:a", &basis("consent"))).run("region transfers");
+    let register = Audited::with(&table("a", "file:a", &basis("consent"))).run("region flows");
     let register = register.done();
     let row = register.lines().find(|line| line.contains("| audit copy | archive `a` at file:"));
     assert!(row.is_some_and(|row| row.contains("| US | consent |")), "{register}");

@@ -482,8 +482,9 @@ mod long {
         wait_until("a later second than that of the last record", || {
             std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() > end
         });
-        audited
-            .shell("find . -depth \\( -name cluster -o -name cluster.anchor \\) -exec rm -r {} +");
+        audited.shell(
+            "find . -depth \\( -name cluster -o -name cluster.rollback_guard \\) -exec rm -r {} +",
+        );
         audited.run("init").done();
         let mut node = audited.region.serve();
         audited.record(1);

@@ -33,8 +33,8 @@ fn another_name_for_the_users_is_counted_and_needs_the_flag() {
                   logouts, of all providers: 0\n    stored logins: 2\n    records of tokens of this provider: 2\n";
     let tokens = "recorded tokens with the present names: 2\n";
     for (text, key_name, counted) in [
-        (swapped.clone(), "upstream[\"global\"].issuer", counts),
-        (first.replace(OLD, NEW), "upstream[\"global\"].issuer", counts),
+        (swapped.clone(), "provider[\"global\"].issuer", counts),
+        (first.replace(OLD, NEW), "provider[\"global\"].issuer", counts),
         (
             first.replace("preset =", "profile.subject = [\"/oid\"]\npreset ="),
             "].profile.subject",
@@ -79,7 +79,7 @@ fn another_name_for_the_users_is_counted_and_needs_the_flag() {
 
     exequatur(&advised).done();
     assert_ne!(lab.sub(&key, OLD, "ada"), ada);
-    assert!(json!(lab.records()).to_string().contains("cannot be undone: upstream"));
+    assert!(json!(lab.records()).to_string().contains("cannot be undone: provider"));
     // Services have met the new names by now, so the way back needs the flag too.
     let back = lab.run(&["config", "rollback"]);
     assert!(back.failed(3).contains("config rollback 1 --allow-irreversible"), "{}", back.err);
@@ -116,7 +116,7 @@ fn a_watch_and_sighup_make_no_change_that_cannot_be_undone() {
     lab.write(&REGION.replace(OLD, NEW));
     lab.restart(&["--watch"]);
     answers(&mut lab.node);
-    lab.wait_for_status("cannot be undone: upstream[\"global\"].issuer");
+    lab.wait_for_status("cannot be undone: provider[\"global\"].issuer");
     lab.write(REGION.split_once("[[resource]]").unwrap().0);
     lab.wait_for_status("this removes 1 of the 1 clients");
     assert_eq!(lab.revision(), 1);
@@ -129,7 +129,7 @@ fn a_start_without_revisions_makes_no_such_change_either() {
     let mut lab = Running::start();
     assert!(lab.node.terminate().success());
     // The database and the ledger are lost. The keys and the copy of the revision remain.
-    for name in ["cluster", "cluster.anchor"] {
+    for name in ["cluster", "cluster.rollback_guard"] {
         fs::rename(lab.region.path(name), lab.region.path(&format!("{name}.lost"))).unwrap();
     }
     let forget = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript('DELETE FROM region_note')";
@@ -190,7 +190,7 @@ fn a_rollback_keeps_the_longer_periods_and_only_the_flag_shortens_them() {
 
 #[test]
 fn a_provider_that_moves_as_the_guide_says_keeps_blocks_pseudonyms_and_erasure() {
-    let page = include_str!("../../../../../node/docs/operate/changes.md");
+    let page = include_str!("../../../../../node/docs/operate/provider-url.md");
     let line = |key: &str| page.lines().map(str::trim).find(|line| line.starts_with(key)).unwrap();
     let key = Key::ec();
     let lab = Running::start_in(with_provider(&key));
@@ -216,7 +216,7 @@ fn a_provider_that_moves_as_the_guide_says_keeps_blocks_pseudonyms_and_erasure()
     assert_eq!([OLD, NEW].map(|issuer| lab.exchange(&next_key, issuer, "bob").status), [400, 400]);
     wait_until("a status without faults", || lab.run(&["status"]).code == Some(0));
 
-    let erased = lab.about("ada", &["subject", "erase", "--upstream", "global"]).done();
+    let erased = lab.about("ada", &["subject", "erase", "--provider", "global"]).done();
     assert!(erased.contains("no longer has the personal part of 3 records"), "{erased}");
 }
 
@@ -237,27 +237,27 @@ fn a_person_is_found_under_former_issuers_or_the_command_says_that_it_is_not_don
     }
     apply(lab.text().replace(OLD, NEW));
     lab.sub(&key, NEW, "ada");
-    let erased = erase("ada", &["--upstream", "global"]).done();
+    let erased = erase("ada", &["--provider", "global"]).done();
     assert!(erased.contains("the personal part of 2 records, 2 refresh tokens"), "{erased}");
 
-    // Another upstream replaces it. Nothing shows that an id means the same person there.
+    // Another provider replaces it. Nothing shows that an id means the same person there.
     let third = "https://third.example";
     apply(lab.text().replace(NEW, third).replace("\"global\"", "\"next\""));
-    assert!(erase("bob", &["--upstream", "global"]).done().contains("of 1 record"));
+    assert!(erase("bob", &["--provider", "global"]).done().contains("of 1 record"));
     lab.sub(&key, third, "cyd");
-    let partly = erase("cyd", &["--upstream", "next"]);
+    let partly = erase("cyd", &["--provider", "next"]);
     assert!(partly.failed(4).contains(&format!("add --issuer {OLD}")), "{}", partly.err);
-    let rest = erase("cyd", &["--upstream", "next", "--issuer", OLD, "--issuer", NEW]).done();
+    let rest = erase("cyd", &["--provider", "next", "--issuer", OLD, "--issuer", NEW]).done();
     assert!(rest.contains("of 1 record"), "{rest}");
     assert!(erase("dan", &["--issuer", OLD]).done().contains("of 1 record"));
-    assert!(erase("dan", &["--upstream", "never"]).failed(3).contains("no such upstream"));
+    assert!(erase("dan", &["--provider", "never"]).failed(3).contains("no such provider"));
     let personal =
         lab.run(&["audit", "show", "--personal", "--last", "1000", "--output", "json"]).done();
     assert!(!personal.contains("regional_subject"), "{personal}");
 
     apply(lab.text().replace("preset =", "profile.subject = [\"/oid\"]\npreset ="));
     lab.sub(&key, third, "eve");
-    let other_id = erase("eve-oid", &["--upstream", "next", "--issuer", OLD, "--issuer", NEW]);
+    let other_id = erase("eve-oid", &["--provider", "next", "--issuer", OLD, "--issuer", NEW]);
     assert!(other_id.failed(4).contains("identified users by `/sub` before"), "{}", other_id.err);
 }
 

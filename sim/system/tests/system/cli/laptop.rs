@@ -345,7 +345,7 @@ fn everyday_commands_need_no_file() {
         );
     }
     for verb in ["report", "erase"] {
-        let line = format!("--output json subject {verb} --upstream global --from person.txt");
+        let line = format!("--output json subject {verb} --provider global --from person.txt");
         let answer = scene.run("privacy", &line);
         assert!(answer.code == Some(4) && answer.out.contains("eu-central"), "{answer:?}");
     }

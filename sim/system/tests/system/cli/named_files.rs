@@ -96,7 +96,7 @@ fn the_plan_of_a_viewer_opens_no_file_and_calls_no_server_and_that_of_an_operato
     let remote = Remote::start();
     let trap = Pages::start();
     remote.lab.region.file("secrets/provider.token", "secret-token");
-    let upstream = |keys: &str| {
+    let provider = |keys: &str| {
         let issuer = trap.url("/trap");
         let table = format!("issuer = \"{issuer}\"\n{keys}");
         remote
@@ -104,13 +104,13 @@ fn the_plan_of_a_viewer_opens_no_file_and_calls_no_server_and_that_of_an_operato
             .replace("jwks_file = \"provider.jwks\"\n", "")
             .replace(&format!("issuer = \"{OLD}\""), &table)
     };
-    let token = upstream("bearer_token_file = \"provider.token\"");
+    let token = provider("bearer_token_file = \"provider.token\"");
     // A node that opened the missing files would say so.
     for text in [
         token.clone(),
-        upstream(&format!("jwks_uri = \"{}\"", trap.url("/keys"))),
-        upstream("jwks_file = \"missing.jwks\""),
-        upstream("ca_file = \"missing.pem\""),
+        provider(&format!("jwks_uri = \"{}\"", trap.url("/keys"))),
+        provider("jwks_file = \"missing.jwks\""),
+        provider("ca_file = \"missing.pem\""),
         format!(
             "{}\n[proxy]\nurl = \"{}\"\ncredentials_file = \"missing\"\n",
             remote.first,

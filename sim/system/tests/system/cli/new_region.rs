@@ -22,8 +22,8 @@ use serde_json::Value;
 
 const ISSUER: &str = "http://127.0.0.1:18443";
 /// A provider that no other region has, before the first one of a file.
-const OWN_PROVIDER: &str = "[[upstream]]\nname = 'own'\npreset = 'keycloak'\nissuer = 'https://own.example'\n\
-                            audience = ['exequatur']\n\n[[upstream]]";
+const OWN_PROVIDER: &str = "[[provider]]\nname = 'own'\npreset = 'keycloak'\nissuer = 'https://own.example'\n\
+                            audience = ['exequatur']\n\n[[provider]]";
 
 /// Starts a region without a peer port, and gives it one while it runs.
 fn first(url: &str) -> (Region, Process) {
@@ -172,11 +172,11 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
         ("jurisdiction = \"US\"", "jurisdiction = \"EU\"", "must have the jurisdiction US"),
         ("values = [\"us-east\"]", "values = [\"us-east\", \"ch\"]", "whose /region is \"ch\""),
         ("values = [\"us-east\"]", "values = [\"us-east\"], missing = \"here\"", "is missing"),
-        ("[[upstream]]", OWN_PROVIDER, "also has all users of https://own.example"),
+        ("[[provider]]", OWN_PROVIDER, "also has all users of https://own.example"),
     ] {
         // With two providers, each claim rule must name one.
         let of_global =
-            |text: String| text.replace("\n[[claim]]", "\n[[claim]]\nupstream = 'global'");
+            |text: String| text.replace("\n[[claim]]", "\n[[claim]]\nprovider = 'global'");
         let refused = ask(&invited(&file, |text| of_global(text.replace(from, to))), &file);
         assert!(refused.failed(3).contains(why), "{}", refused.err);
     }
@@ -243,9 +243,9 @@ fn a_region_file_joins_only_the_region_from_whose_invite_it_was_written() {
 
     // The rules of an invite can have any comment.
     let (_, digits) = genuine.1.split_once(": ").unwrap();
-    let planted = format!("# Written from an invite with the fingerprint {digits}\n[[upstream]]");
-    for rules in ["[[upstream]]", &planted] {
-        let deceived = invited(&forged.0, |text| text.replace("[[upstream]]", rules));
+    let planted = format!("# Written from an invite with the fingerprint {digits}\n[[provider]]");
+    for rules in ["[[provider]]", &planted] {
+        let deceived = invited(&forged.0, |text| text.replace("[[provider]]", rules));
         let refused = ask(&deceived, &genuine.0);
         assert!(refused.failed(3).contains("was written from an invite"), "{}", refused.err);
         assert!(!deceived.path("keys.sealed").exists());
@@ -305,7 +305,7 @@ mod long {
             let slot =
                 format!("pkcs11 = {{ module = '{MODULE}', slot = '{SLOT}', pin_file = 'pin' }}");
             let software = text.lines().find(|line| line.starts_with("software")).unwrap();
-            text.replace(software, &slot).replace("provider = \"software\"", "provider = 'pkcs11'")
+            text.replace(software, &slot).replace("store = \"software\"", "store = 'pkcs11'")
         });
         let hsm = SoftHsm::make(&region.path(""));
         let command = |verb: &str| {

@@ -1,4 +1,4 @@
-//! A region whose configuration is in a repository: the workflow of `node/docs/operate/changes.md`, and the
+//! A region whose configuration is in a repository: the workflow of `node/docs/operate/pipeline.md`, and the
 //! commands on a machine whose file is old.
 
 use std::{collections::BTreeMap, fs, process::Command};
@@ -19,7 +19,7 @@ use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{certificate::Authority, keys::Key};
 use serde_json::json;
 
-const PAGE: &str = include_str!("../../../../../node/docs/operate/changes.md");
+const PAGE: &str = include_str!("../../../../../node/docs/operate/pipeline.md");
 
 /// A node that operators reach over TCP, and a checkout of its region file.
 struct Pipeline {
@@ -243,7 +243,7 @@ fn commands_use_the_revision_in_force_and_old_files_raise_no_warning() {
         .done();
     let client = SECOND_CLIENT.replace("AAAAAAAAAAAAAAAAAAAAAA:", "BAAAAAAAAAAAAAAAAAAAAA:");
     pipeline
-        .deploy(&format!("{}{service}{client}upstream_ids = [\"gateway\"]\n", pipeline.installed));
+        .deploy(&format!("{}{service}{client}provider_ids = [\"gateway\"]\n", pipeline.installed));
 
     let token =
         lab.region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
@@ -253,7 +253,7 @@ fn commands_use_the_revision_in_force_and_old_files_raise_no_warning() {
         (&["config", "export", "resource", "https://api.eu.example/new"], "/new"),
         (&["config", "export"], "\"eu-central\""),
         (&["config", "schema", "conditions"], "orders-batch"),
-        (&["region", "transfers"], "rules of revision 2, which is in force"),
+        (&["region", "flows"], "rules of revision 2, which is in force"),
     ];
     for (words, expected) in commands {
         for answer in [lab.run(words), pipeline.remote("viewer", false, words)] {
@@ -383,7 +383,7 @@ fn register_and_check_name_a_service_that_gets_the_providers_ids() {
     let region = |keys: &str| {
         Region::with(&REGION.replace("[[resource]]", &format!("[[resource]]\n{keys}")))
     };
-    let register = |keys: &str| region(keys).run(&["region", "transfers"]).out;
+    let register = |keys: &str| region(keys).run(&["region", "flows"]).out;
     let until = |day: &str| format!("sector = 'orders'\nprovider_subject_until = {day}");
     assert!(!register("").contains("the provider's ids"));
     assert!(
@@ -402,7 +402,7 @@ fn register_and_check_name_a_service_that_gets_the_providers_ids() {
 #[test]
 fn a_comparison_of_files_refuses_other_ids_for_a_service() {
     let keeping = REGION.replace("[[resource]]", "[[resource]]\nsubject = 'provider'");
-    let renamed = keeping.replace("[[upstream]]", "[[upstream]]\nprofile.subject = ['/email']");
+    let renamed = keeping.replace("[[provider]]", "[[provider]]\nprofile.subject = ['/email']");
     let old = Region::with(&keeping);
     let refused = Region::with(&renamed).run(&["plan", "--from", &old.config()]);
     assert!(refused.code == Some(3) && refused.err.contains("another person's"), "{}", refused.err);
@@ -425,7 +425,7 @@ fn a_checkout_without_the_document_leaves_out_no_stand_in_silently() {
     // The balancer's is not.
     let balancer = region.run(&["config", "export", "haproxy", "--machine", "127.0.0.1"]);
     assert!(balancer.failed(1).contains("names the stand-in `us-east`"), "{}", balancer.out);
-    let register = region.run(&["region", "transfers"]).done();
+    let register = region.run(&["region", "flows"]).done();
     for part in ["| stand-in | us-east | US |", "Unknown without the federation document"] {
         assert!(register.contains(part), "{part}: {register}");
     }

@@ -53,7 +53,7 @@ mod long {
         let saved = Saved::new(&lab.region);
         assert!(personal_parts(&lab.region).contains(ERASED));
         let person = lab.region.file("person", ERASED);
-        lab.run(&["subject", "erase", "--upstream", "global", "--from", &person]).done();
+        lab.run(&["subject", "erase", "--provider", "global", "--from", &person]).done();
         lab.node.terminate();
         (lab.region, saved)
     }

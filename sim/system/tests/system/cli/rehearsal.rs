@@ -36,7 +36,7 @@ fn a_rehearsal_refuses_other_machines_and_the_files_of_a_real_region() {
             "`store.url`",
         ),
         (REGION.replace("[listen]\n", "[listen]\npeer = '127.0.0.1:8445'\n"), "`listen.peer`"),
-        (REGION.replace(software, vault).replace("\"software\"", "\"transit\""), "`keys.provider"),
+        (REGION.replace(software, vault).replace("\"software\"", "\"transit\""), "`keys.store"),
     ] {
         assert_changes_nothing(&Region::with(&text), &arguments, 3, expected);
     }

@@ -10,14 +10,17 @@ use std::{
 };
 
 use exequatur_keystore::{Secret32, Secrets};
-use exequatur_lab::harness::{
-    cli::region::{Region, answers},
-    postgres::database,
-    process::run_to_end,
-    programs,
-    region::REGION,
-    repository::root,
-    site,
+use exequatur_lab::{
+    former_names,
+    harness::{
+        cli::region::{Region, answers},
+        postgres::database,
+        process::run_to_end,
+        programs,
+        region::REGION,
+        repository::root,
+        site,
+    },
 };
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
@@ -50,6 +53,9 @@ fn unpack(archive: &str, members: &[&str], region: &Region) {
     let mut tar = Command::new("tar");
     tar.current_dir(region.path("")).args(["--no-same-owner", "-xzf"]);
     run_to_end(tar.arg(kept(archive)).args(members));
+    // An operator renames the keys first, because no command gets past a file with unknown keys.
+    let file = fs::read_to_string(region.path("region.toml")).unwrap();
+    region.file("region.toml", &former_names::replace(&file));
 }
 
 /// Returns the mode and the bytes of each file below a folder.
@@ -118,7 +124,7 @@ fn the_advice_of_a_refusal_gives_a_new_region_beside_it() {
             ("database", "sqlite:region.db", "sqlite:new.db"),
             ("key store", "keys.sealed", "new.sealed"),
             ("`cluster.directory`", "[cluster]", "[cluster]\ndirectory = 'new'"),
-            ("`cluster.anchor`", "[cluster]", "[cluster]\nanchor = 'new.anchor'"),
+            ("`cluster.rollback_guard`", "[cluster]", "[cluster]\nrollback_guard = 'new.guard'"),
         ] {
             if advice.contains(named) {
                 file = file.replace(old, new);

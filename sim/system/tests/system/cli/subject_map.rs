@@ -28,7 +28,7 @@ use serde_json::Value;
 const ORDERS: &str = "https://api.eu.example/orders";
 /// The line of the resource after which a test adds its own keys.
 const SHORT_NAME: &str = "audience = \"orders\"";
-const MAP: &str = "subject map --resource orders --upstream global --out table.csv";
+const MAP: &str = "subject map --resource orders --provider global --out table.csv";
 
 /// A running region with the operators `dpo` and `desk`, and its provider.
 struct Mapped {
@@ -53,7 +53,7 @@ impl Mapped {
             .replace("public     = \"127.0.0.1:0\"", &format!("public     = \"{public}\""))
             .replace("https://login.example.com/realms/global", provider.issuer())
             .replace(hash, &secret_hash_text(&SecretHash::compute([7; 16], SECRET)))
-            .replace("[[claim]]", "[[claim]]\nupstream = \"global\"")
+            .replace("[[claim]]", "[[claim]]\nprovider = \"global\"")
             .replace(SHORT_NAME, &format!("{SHORT_NAME}\n{keys}"));
         region.file("region.toml", &(file + tables));
         assert_eq!(region.run(&["init"]).code, Some(0));
@@ -229,7 +229,7 @@ fn only_a_revision_that_changes_the_pseudonyms_ends_the_command() {
 #[test]
 fn only_users_who_can_reach_the_service_are_converted() {
     let tables = r#"
-[[upstream]]
+[[provider]]
 name        = "staff"
 preset      = "entra"
 issuer      = "https://login.staff.example/{tenant}/v2.0"
@@ -246,11 +246,11 @@ tenant = "one"
     mapped.region.file("ids", &ids(1));
     let map =
         |options: &str| mapped.run(&format!("subject map --from ids --out table.csv {options}"));
-    let wages = "--resource https://api.eu.example/wages --upstream staff";
+    let wages = "--resource https://api.eu.example/wages --provider staff";
     let tables = [
-        "--resource orders --upstream global",
-        "--resource orders --upstream staff --tenant two",
-        "--resource orders --upstream staff --tenant one",
+        "--resource orders --provider global",
+        "--resource orders --provider staff --tenant two",
+        "--resource orders --provider staff --tenant one",
         wages,
     ];
     let [global, two, one, by_default] = tables.map(|options| {
@@ -262,10 +262,10 @@ tenant = "one"
     assert_eq!(by_default, one);
     let other_tenant = format!("{wages} --tenant two");
     for (options, error) in [
-        ("--resource bills --upstream global", "also while this one is its stand-in"),
-        ("--resource orders --upstream other", "no such upstream"),
-        ("--resource orders --upstream staff", "none was named"),
-        ("--resource orders --upstream global --tenant one", "no such tenant"),
+        ("--resource bills --provider global", "also while this one is its stand-in"),
+        ("--resource orders --provider other", "no such provider"),
+        ("--resource orders --provider staff", "none was named"),
+        ("--resource orders --provider global --tenant one", "no such tenant"),
         (other_tenant.as_str(), "only users of the tenant `one`"),
     ] {
         let refused = map(options);

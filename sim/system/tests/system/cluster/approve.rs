@@ -9,7 +9,7 @@ use exequatur_lab::{
 use exequatur_testkit::jwt::{header_of, payload_of};
 use serde_json::Value;
 
-use super::{long::borders::add_transfer_rule, revocation::World, stand_in::prepare};
+use super::{long::borders::add_border, revocation::World, stand_in::prepare};
 
 const HOME: usize = 0;
 const OTHER: usize = 1;
@@ -51,13 +51,13 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     let home = REGIONS[HOME].name;
     let with = "claims      = [\"email_domain\"]";
     let without = "claims      = []";
-    add_transfer_rule(lab, HOME, "support", OTHER);
+    add_border(lab, HOME, "support", OTHER);
     lab.edit(HOME, |text| format!("{}# {COMMENT}\n", text.replace(with, without)));
     prepare(lab);
     let applied = lab.sites[HOME].node.apply().unwrap();
     let (first, words) = world.proposal("may stand in");
     assert!(words.iter().all(|line| applied.contains(line.trim())), "{applied}\n{words:#?}");
-    assert_eq!(world.ask_for_grant("ada").error_id(), "transfer_not_allowed");
+    assert_eq!(world.ask_for_grant("ada").error_id(), "border_not_allowed");
     let nothing = lab.sites[THIRD].exequatur(&["approve", home, "--yes"]).refused(3);
     assert!(nothing.contains("nothing waits") && nothing.contains("on its way"), "{nothing}");
 
@@ -72,8 +72,8 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     // A pipeline applies the lines first. The approval then edits nothing.
     let file = lab.sites[OTHER].path("region.toml");
     let printed = lab.sites[OTHER].node.json(&["approve", home, "--print", "--from-file"]).unwrap();
-    assert!(printed["lines"].as_str().unwrap().contains("[[import]]"), "{printed}");
-    assert!(!fs::read_to_string(&file).unwrap().contains("[[import]]"));
+    assert!(printed["lines"].as_str().unwrap().contains("[[inbound_border]]"), "{printed}");
+    assert!(!fs::read_to_string(&file).unwrap().contains("[[inbound_border]]"));
     assert_eq!(world.proposal("may stand in").0, first);
     fs::write(&file, printed["text"].as_str().unwrap()).unwrap();
     lab.apply(OTHER);
@@ -112,14 +112,12 @@ fn a_border_carries_only_what_both_regions_have_approved() {
     let grant = world.grant_with(true);
     lab.edit(OTHER, |text| text.replace("purposes = [\"support\"]", "purposes = [\"billing\"]"));
     lab.apply(OTHER);
-    assert_eq!(world.redeem(OTHER, &grant).error_id(), "import_not_allowed");
+    assert_eq!(world.redeem(OTHER, &grant).error_id(), "inbound_border_not_allowed");
 
     // The receiver withdraws by removing its tables.
-    lab.edit(OTHER, |text| text.split_once("[[import]]").unwrap().0.to_owned());
+    lab.edit(OTHER, |text| text.split_once("[[inbound_border]]").unwrap().0.to_owned());
     lab.apply(OTHER);
-    wait_until("a closed border", || {
-        world.ask_for_grant("ada").error_id() == "transfer_not_allowed"
-    });
+    wait_until("a closed border", || world.ask_for_grant("ada").error_id() == "border_not_allowed");
     assert_eq!(world.ask_stand_in("ada", home).status, 404);
 
     let canary = Canary::new([OPERATOR, COMMENT]);
@@ -165,8 +163,7 @@ fn a_stand_in_makes_the_failover_key_of_another_algorithm_once_it_has_approved_t
 
 #[test]
 fn a_new_stand_in_of_the_receiver_waits_for_the_sender_and_interrupts_no_border() {
-    let world =
-        World::form_with(Plan::PRODUCT, |lab| add_transfer_rule(lab, HOME, "support", OTHER));
+    let world = World::form_with(Plan::PRODUCT, |lab| add_border(lab, HOME, "support", OTHER));
     let lab = &world.lab;
     let [receiver, stand_in] = [OTHER, THIRD].map(|region| REGIONS[region]);
     world.grant_with(true);
@@ -193,7 +190,7 @@ fn a_new_stand_in_of_the_receiver_waits_for_the_sender_and_interrupts_no_border(
         lab.sites[HOME].exequatur(&["status"]).out.contains("ap-southeast is ready to stand in")
     });
     wait_until("the register", || {
-        let register = lab.sites[HOME].exequatur(&["region", "transfers"]).done();
+        let register = lab.sites[HOME].exequatur(&["region", "flows"]).done();
         register.contains("| stand-in of a receiver | ap-southeast, in place of us-east | SG |")
     });
     let grant = world.ask_for_grant("ada");
@@ -243,7 +240,7 @@ fn an_old_row_does_not_bring_back_a_withdrawn_approval() {
 #[test]
 fn a_weaker_login_crosses_only_after_both_regions_have_approved_it() {
     let world = World::form_with(Plan::PRODUCT, |lab| {
-        add_transfer_rule(lab, HOME, "support", OTHER);
+        add_border(lab, HOME, "support", OTHER);
         lab.edit(HOME, |text| {
             let order = "acr = { order = [\"pwd\", \"mfa\"] }\nlogout_audience";
             text.replace("{ ttl", "{ acr = \"mfa\", ttl").replace("logout_audience", order)
@@ -262,9 +259,8 @@ fn a_weaker_login_crosses_only_after_both_regions_have_approved_it() {
 }
 
 #[test]
-fn the_receiver_takes_a_claim_only_while_the_approved_transfer_has_it() {
-    let world =
-        World::form_with(Plan::PRODUCT, |lab| add_transfer_rule(lab, HOME, "support", OTHER));
+fn the_receiver_takes_a_claim_only_while_the_approved_border_has_it() {
+    let world = World::form_with(Plan::PRODUCT, |lab| add_border(lab, HOME, "support", OTHER));
     let lab = &world.lab;
     let has_claim = |grant: &str| {
         let answer = world.redeem(OTHER, grant);
@@ -272,7 +268,7 @@ fn the_receiver_takes_a_claim_only_while_the_approved_transfer_has_it() {
     };
     assert!(has_claim(&world.grant_with(true)));
 
-    // The `[[import]]` keeps the claim, and so does a grant that is on its way.
+    // The `[[inbound_border]]` keeps the claim, and so does a grant that is on its way.
     let grant = world.grant_with(true);
     let lists_claim = || {
         let status = lab.sites[OTHER].exequatur(&["status", "--output", "json"]).out;
@@ -291,7 +287,7 @@ fn the_receiver_takes_a_claim_only_while_the_approved_transfer_has_it() {
 fn both_audit_logs_have_all_the_words_of_long_terms() {
     let world = World::form_with(Plan::PRODUCT, |_| ());
     let lab = &world.lab;
-    add_transfer_rule(lab, HOME, "support", OTHER);
+    add_border(lab, HOME, "support", OTHER);
     // Their words do not fit into one record.
     let purposes: Vec<String> = (0..400).map(|number| format!("purpose-number-{number}")).collect();
     lab.edit(HOME, |text| text.replace("[\"support\"]", &format!("{purposes:?}")));

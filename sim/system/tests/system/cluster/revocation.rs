@@ -134,7 +134,7 @@ impl World {
         get(self.lab.sites[node].public(), path)
     }
 
-    /// Swaps a global token for one of the node's region.
+    /// Exchanges a global token for one of the node's region.
     pub(super) fn exchange(&self, node: usize, person: &str) -> TrackedToken {
         let region = self.lab.sites[node].region();
         self.exchange_token(node, &self.global.token(person, region.name, 60))
@@ -143,16 +143,17 @@ impl World {
     /// The same, with the refresh token of the answer.
     pub(super) fn exchange_and_keep(&self, node: usize, person: &str) -> (TrackedToken, String) {
         let region = self.lab.sites[node].region();
-        let (issued, answer) = self.swap(node, &self.global.token(person, region.name, 60));
+        let (issued, answer) =
+            self.exchange_with_answer(node, &self.global.token(person, region.name, 60));
         (issued, answer["refresh_token"].as_str().unwrap().to_owned())
     }
 
     /// The same with a global token.
     pub(super) fn exchange_token(&self, node: usize, subject: &str) -> TrackedToken {
-        self.swap(node, subject).0
+        self.exchange_with_answer(node, subject).0
     }
 
-    fn swap(&self, node: usize, subject: &str) -> (TrackedToken, Value) {
+    fn exchange_with_answer(&self, node: usize, subject: &str) -> (TrackedToken, Value) {
         let reply =
             self.ask_until(node, "/token", &exchange_of(subject), |reply| reply.status == 200);
         let token = reply.json["access_token"].as_str().unwrap().to_owned();
@@ -326,7 +327,7 @@ impl World {
     }
 }
 
-pub(super) const OF_PERSON: [&str; 5] = ["subject", "--upstream", "global", "--from", "value"];
+pub(super) const OF_PERSON: [&str; 5] = ["subject", "--provider", "global", "--from", "value"];
 
 mod long {
     use super::*;
@@ -387,7 +388,7 @@ mod long {
         world.operate(0, "grace", &block).done();
         assert!(!world.is_active(0, &grace));
         assert_eq!(world.try_exchange(0, "grace", 0).error_id(), "subject_blocked");
-        let lift = ["lift", "--upstream", "global", "--from", "value"];
+        let lift = ["lift", "--provider", "global", "--from", "value"];
         world.operate(0, "grace", &lift).lifted();
         assert!(!world.is_active(0, &grace), "a lifted block leaves a cut-off");
         assert_eq!(world.try_exchange(0, "grace", 60).error_id(), "login_revoked");
@@ -400,7 +401,7 @@ mod long {
             .operate(
                 0,
                 "session-of-edsger",
-                &["session", "--upstream", "global", "--from", "value"],
+                &["session", "--provider", "global", "--from", "value"],
             )
             .done();
         assert!(!world.is_active(0, &edsger));
@@ -457,7 +458,7 @@ mod long {
             ("x", &["status-list", "0123"], 1, "16 hexadecimal digits"),
             ("x", &["client", "unknown"], 3, "no such client"),
             ("x", &["region", "atlantis"], 3, "no such region"),
-            ("x", &["subject", "--upstream", "none", "--from", "value"], 3, "no such upstream"),
+            ("x", &["subject", "--provider", "none", "--from", "value"], 3, "no such provider"),
             ("x", &["client", "orders-gateway", "--mode", "block", "--for", "401d"], 3, "400 days"),
         ];
         for (value, words, code, why) in refusals {

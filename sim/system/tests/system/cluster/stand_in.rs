@@ -218,7 +218,7 @@ mod long {
         assert_eq!(world.get_public(OTHER, &format!("{PATH}/jwks")).unwrap().status, 503);
         world.wait_for_status("us-east is ready to stand in");
         let register =
-            |region: usize| world.lab.sites[region].exequatur(&["region", "transfers"]).done();
+            |region: usize| world.lab.sites[region].exequatur(&["region", "flows"]).done();
         let row = "| eu-central (EU) | us-east (US) |";
         assert!(register(HOME).contains(&format!("{row} 400 days |")));
         assert!(
@@ -261,7 +261,7 @@ mod long {
     fn check_commands_without_home(world: &World) {
         let home = REGIONS[HOME].name;
         let option = format!("--home {home}");
-        let check = ["check", "--upstream", "global", "--from", "value"];
+        let check = ["check", "--provider", "global", "--from", "value"];
         assert!(world.operate(OTHER, "grace", &check).refused(3).contains(&option));
         let of_home = [&check[..], &["--home", home]].concat();
         wait_until("the block", || world.operate(OTHER, "grace", &of_home).code == Some(4));
@@ -379,13 +379,13 @@ mod long {
         let node = world.lab.addresses(OTHER);
         let reason = || {
             let readiness = node.readiness().json;
-            let mut conditions = readiness["conditions"].as_array().unwrap().iter();
-            let own = conditions.find(|condition| condition["name"] == "stand_ins")?;
+            let mut checks = readiness["checks"].as_array().unwrap().iter();
+            let own = checks.find(|check| check["name"] == "stand_ins")?;
             Some(own["reason"].as_str().unwrap_or_default().to_owned())
         };
         let run = |words: &[&str]| world.lab.sites[OTHER].exequatur(words);
         world.wait_for_status("us-east is ready to stand in");
-        wait_until("a condition that holds", || reason().is_some_and(|text| text.is_empty()));
+        wait_until("a check that holds", || reason().is_some_and(|text| text.is_empty()));
 
         let evacuation = ["drill", "start", "evacuation", "--for", "1h"];
         wait_until("room for the drill", || run(&evacuation).code == Some(0));
@@ -394,11 +394,11 @@ mod long {
         world.wait_for_status("NOT READY");
         let status = run(&["status"]);
         assert!(status.code == Some(4) && status.out.contains("NOT READY"), "{status:?}");
-        wait_until("a degraded condition", || reason().is_some_and(|text| text.contains(cause)));
+        wait_until("a degraded check", || reason().is_some_and(|text| text.contains(cause)));
 
         run(&["drill", "stop"]).done();
         world.wait_for_status("us-east is ready to stand in");
-        wait_until("a condition that holds again", || reason().is_some_and(|text| text.is_empty()));
+        wait_until("a check that holds again", || reason().is_some_and(|text| text.is_empty()));
         world.lab.finish();
     }
 

@@ -51,8 +51,8 @@ pub(super) fn sql(lab: &Lab, statements: &[&str]) -> String {
 /// Returns whether `/readyz` reports a row of this table.
 fn reports(lab: &Lab, table: &str) -> bool {
     let answer = readiness(lab);
-    let mut conditions = answer.json["conditions"].as_array().unwrap().iter();
-    let rows = conditions.find(|of| of["name"] == "database_rows");
+    let mut checks = answer.json["checks"].as_array().unwrap().iter();
+    let rows = checks.find(|of| of["name"] == "database_rows");
     rows.and_then(|of| of["reason"].as_str()).is_some_and(|reason| reason.contains(table))
 }
 

@@ -15,7 +15,7 @@ use exequatur_testkit::{
 use super::{exchange, outcome, program::ask, wait_until};
 
 /// What the machine alone has of the ledger.
-const LEDGER: [&str; 2] = ["cluster", "cluster.anchor"];
+const LEDGER: [&str; 2] = ["cluster", "cluster.rollback_guard"];
 
 fn swap(directory: &Path, from: &str, to: &str) {
     for name in LEDGER {
@@ -29,7 +29,7 @@ pub(super) fn revoke(lab: &Lab, words: &[&str]) -> String {
     let person = lab.directory().join("person.txt");
     fs::write(&person, format!("person-{MARKER}\n")).unwrap();
     let person = person.display().to_string();
-    let of = ["--upstream", "global", "--from", &person];
+    let of = ["--provider", "global", "--from", &person];
     let (code, said, error) = ask(lab, &[&["revoke"][..], words, &of[..]].concat());
     assert_eq!((code, error.as_str()), (Some(0), ""), "{said}");
     said

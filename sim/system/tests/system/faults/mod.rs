@@ -12,6 +12,7 @@ mod key_files;
 mod lost_machine;
 mod metrics;
 mod program;
+mod provider;
 mod pseudonyms;
 mod rotation;
 mod secrets;
@@ -20,7 +21,6 @@ mod softhsm;
 mod storage_full;
 mod store_stopped;
 mod unread_log;
-mod upstream;
 
 use exequatur_lab::harness::{process, region::arguments};
 use exequatur_testkit::{

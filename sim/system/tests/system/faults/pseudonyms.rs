@@ -11,7 +11,7 @@ use super::{
     program::{ask, succeed},
 };
 
-const BY_ID: [&str; 2] = ["--upstream", "global"];
+const BY_ID: [&str; 2] = ["--provider", "global"];
 const BY_PSEUDONYM: [&str; 1] = ["--pseudonym"];
 const BLOCK: [&str; 6] = ["revoke", "subject", "--mode", "block", "--for", "30d"];
 const CHECK: [&str; 2] = ["revoke", "check"];

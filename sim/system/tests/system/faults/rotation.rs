@@ -365,8 +365,8 @@ mod long {
         let lab = with_published_rsa_keys();
         assert!(algorithms(&lab).contains(&json!("RS256")));
         edit(&lab, WITH_RS256, WRAPPED);
-        let provider = "provider = \"software\"";
-        edit(&lab, provider, &format!("{provider}\naccess_token = {{ algorithm = \"RS256\" }}"));
+        let store = "store = \"software\"";
+        edit(&lab, store, &format!("{store}\naccess_token = {{ algorithm = \"RS256\" }}"));
         let applied = run(&lab, "apply", &["--yes"]);
         assert!(applied.contains(ORDERS) && applied.contains("give one resource"), "{applied}");
         // Each key is in the ledger before the time passes after which it may sign.
@@ -384,7 +384,7 @@ mod long {
     fn keys_of_another_algorithm_follow_a_change_of_the_configuration() {
         let mut lab = Lab::start();
         let before = lab.issued();
-        let keys = "provider = \"software\"
+        let keys = "store = \"software\"
 software = { file = \"keys.sealed\", passphrase_file = \"passphrase\" }
 access_token = { algorithm = \"EdDSA\" }";
         lab.restart(Variation { keys: Some(keys.to_owned()), ..Variation::default() });

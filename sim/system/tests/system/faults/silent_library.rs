@@ -38,7 +38,7 @@ impl RemoteHsm {
         let client = clients.find(|file| file.exists());
         let client = client.unwrap_or_else(|| panic!("install the package `p11-kit`"));
         let keys = format!(
-            "provider = \"pkcs11\"\n\
+            "store = \"pkcs11\"\n\
              pkcs11 = {{ module = {client:?}, slot = \"{SLOT}\", pin_file = \"pin\" }}"
         );
         let lab = program::lab(Variation { keys: Some(keys), ..Variation::default() });

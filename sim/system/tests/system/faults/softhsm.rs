@@ -183,7 +183,7 @@ fn faulty_lab() -> (Lab, SoftHsm) {
 
 fn lab() -> (Lab, SoftHsm) {
     let keys = format!(
-        "provider = \"pkcs11\"\n\
+        "store = \"pkcs11\"\n\
          pkcs11 = {{ module = \"{MODULE}\", slot = \"{SLOT}\", pin_file = \"pin\" }}"
     );
     let lab = program::lab(Variation { keys: Some(keys), ..Variation::default() });

@@ -28,7 +28,7 @@ fn issuance_stops_without_the_database_and_recovers() {
     }
     assert_eq!(lab.send(&exchange(&lab).anonymous()).status, 401);
     let has_fault = || readiness(&lab).body.contains(r#""ready":false,"reason""#);
-    wait_until("a condition that is not met", has_fault);
+    wait_until("a check that is not met", has_fault);
     wait_until("the only node in rotation", || readiness(&lab).status == 200);
     // Another node may have the database, and revoke the token there.
     wait_until("no answer about a token", || {

@@ -37,17 +37,17 @@ fn slot(lab: &Lab, bits: u64) -> SlotRollbackGuard {
     SlotRollbackGuard::new(lab.open().records().unwrap(), NodeId::new(bits).unwrap())
 }
 
-fn anchors(lab: &Lab) -> RollbackGuards {
-    let file = FileRollbackGuard::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
+fn guards(lab: &Lab) -> RollbackGuards {
+    let file = FileRollbackGuard::new(lab.path("guard"), &lab.path("cluster")).unwrap();
     RollbackGuards::new(vec![Box::new(file), Box::new(slot(lab, 7))])
 }
 
 softhsm_test!(
-    slot_anchor_persists_as_one_object_per_node,
+    slot_guard_persists_as_one_object_per_node,
     |lab| {
         assert_eq!(slot(lab, 7).read().unwrap(), None);
         for starts in 1..=5 {
-            anchors(lab).remember(&facts(starts, 9), RollbackGuardChange::Promise).unwrap();
+            guards(lab).remember(&facts(starts, 9), RollbackGuardChange::Promise).unwrap();
         }
         assert_eq!(lab.objects().len(), 1);
     },
@@ -55,57 +55,57 @@ softhsm_test!(
         let found = slot(lab, 7).read().unwrap().unwrap();
         assert_eq!((found.starts, found.vote), (5, facts(5, 9).vote));
         assert_eq!(slot(lab, 8).read().unwrap(), None);
-        anchors(lab).examine(&DirectoryState::Present(facts(5, 9))).unwrap();
+        guards(lab).examine(&DirectoryState::Present(facts(5, 9))).unwrap();
     },
 );
 
-softhsm_test!(slot_detects_a_disk_restored_with_its_anchor, |lab| {
-    let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
-    let backup = std::fs::read(lab.path("anchor")).unwrap();
-    anchors.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap();
-    std::fs::write(lab.path("anchor"), backup).unwrap();
-    let refused = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err();
+softhsm_test!(slot_detects_a_disk_restored_with_its_guard, |lab| {
+    let guards = guards(lab);
+    guards.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
+    let backup = std::fs::read(lab.path("guard")).unwrap();
+    guards.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap();
+    std::fs::write(lab.path("guard"), backup).unwrap();
+    let refused = guards.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err();
     assert!(matches!(refused, StartRefusal::Rejoin { .. }), "{refused}");
     let error = refused.to_string();
     assert!(
         error.contains("rolled back: the directory has recorded 1 starts, its rollback guard 2"),
         "{error}"
     );
-    assert!(error.contains("`exequatur-anchor-0000000000000007` in slot `eu-central`"), "{error}");
+    assert!(error.contains("`exequatur-guard-0000000000000007` in slot `eu-central`"), "{error}");
 });
 
 softhsm_test!(log_progress_is_not_written_to_the_slot, |lab| {
-    let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
+    let guards = guards(lab);
+    guards.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     let before = lab.objects();
     for index in 10..20 {
-        anchors.remember(&facts(1, index), RollbackGuardChange::Progress).unwrap();
+        guards.remember(&facts(1, index), RollbackGuardChange::Progress).unwrap();
     }
     // Each write makes a new object, so the same one was written once.
     assert_eq!(lab.objects(), before);
     assert_eq!(slot(lab, 7).read().unwrap().unwrap().flushed, None);
-    anchors.examine(&DirectoryState::Present(facts(1, 19))).unwrap();
+    guards.examine(&DirectoryState::Present(facts(1, 19))).unwrap();
 });
 
 softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     let store = lab.try_open(lab.faulty()).unwrap();
     let slot = || SlotRollbackGuard::new(store.records().unwrap(), NodeId::new(7).unwrap());
-    let file = FileRollbackGuard::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
-    let anchors = RollbackGuards::new(vec![Box::new(file.clone()), Box::new(slot())]);
-    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
+    let file = FileRollbackGuard::new(lab.path("guard"), &lab.path("cluster")).unwrap();
+    let guards = RollbackGuards::new(vec![Box::new(file.clone()), Box::new(slot())]);
+    guards.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     let cast = |term| {
         let vote = facts(1, 9).vote.map(|vote| Vote { term, ..vote });
         let voted = DirectoryFacts { vote, ..facts(1, 9) };
-        anchors.remember(&voted, RollbackGuardChange::Vote).unwrap();
+        guards.remember(&voted, RollbackGuardChange::Vote).unwrap();
         assert_eq!(file.read().unwrap().unwrap().vote, vote);
         voted
     };
-    let examine = |voted| anchors.examine(&DirectoryState::Present(voted)).unwrap();
+    let examine = |voted| guards.examine(&DirectoryState::Present(voted)).unwrap();
     // Another thread writes the vote. The slot must not be read while it replaces the record, and
     // the process must not exit while it is in SoftHSM2.
     let until_behind = |is_behind: bool| {
-        while anchors.lagging_rollback_guard().is_some() != is_behind {
+        while guards.lagging_rollback_guard().is_some() != is_behind {
             thread::yield_now();
         }
     };
@@ -122,24 +122,24 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     examine(cast(4));
     assert_eq!(slot().read().unwrap().unwrap().vote, saved, "it is behind");
     lab.break_calls("C_CreateObject return=CKR_DEVICE_ERROR");
-    anchors.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap_err();
+    guards.remember(&facts(2, 9), RollbackGuardChange::Promise).unwrap_err();
     until_behind(true);
 });
 
-softhsm_test!(slot_without_the_anchor_is_refused, |lab| {
-    let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
+softhsm_test!(slot_without_the_guard_is_refused, |lab| {
+    let guards = guards(lab);
+    guards.remember(&facts(1, 9), RollbackGuardChange::Promise).unwrap();
     lab.delete_objects();
-    let error = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err().to_string();
+    let error = guards.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err().to_string();
     assert!(error.starts_with("the rollback guard of node 0000000000000007 is missing"), "{error}");
     assert!(error.contains("in slot `eu-central`"), "{error}");
-    assert_eq!(anchors.missing().unwrap().len(), 1);
+    assert_eq!(guards.missing().unwrap().len(), 1);
 });
 
-softhsm_test!(an_anchor_is_written_while_others_look_for_keys_in_the_slot, |lab| {
+softhsm_test!(a_guard_is_written_while_others_look_for_keys_in_the_slot, |lab| {
     let store = lab.open();
     store.create(Purpose::AccessToken, Algorithm::Es256, UnixTime::from_seconds(1)).unwrap();
-    let anchors = anchors(lab);
+    let guards = guards(lab);
     let written = AtomicBool::new(false);
     thread::scope(|threads| {
         for _ in 0..2 {
@@ -149,8 +149,8 @@ softhsm_test!(an_anchor_is_written_while_others_look_for_keys_in_the_slot, |lab|
                 }
             });
         }
-        let kept = (1..=300)
-            .try_for_each(|n| anchors.remember(&facts(n, 9), RollbackGuardChange::Promise));
+        let kept =
+            (1..=300).try_for_each(|n| guards.remember(&facts(n, 9), RollbackGuardChange::Promise));
         written.store(true, Relaxed);
         kept.unwrap();
     });
@@ -170,9 +170,9 @@ fn configured(lab: &Lab) -> LoadedConfig {
         peer       = "127.0.0.1:8445"
         [cluster]
         directory = "cluster"
-        anchor    = "anchor"
+        guard    = "guard"
         [keys]
-        provider = "pkcs11"
+        store = "pkcs11"
         pkcs11   = {{ module = "{}", slot = "{}", pin_file = "pin" }}
         [store]
         url = "sqlite:region.db"
@@ -198,7 +198,7 @@ fn seams() -> Seams {
 }
 
 softhsm_test!(
-    init_stores_identity_and_anchor_in_the_slot,
+    init_stores_identity_and_guard_in_the_slot,
     |lab| {
         let configured = configured(lab);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -219,7 +219,7 @@ softhsm_test!(
         let configured = configured(lab);
         let membership = Membership::from_config(&configured).unwrap();
         let open = open_identity(&membership, &seams()).unwrap();
-        open.anchors.examine(&DirectoryState::Present(open.unstarted(None))).unwrap();
+        open.guards.examine(&DirectoryState::Present(open.unstarted(None))).unwrap();
         let id = open.node.ticket.description.node;
         let remembered = slot(lab, id.bits()).read().unwrap().unwrap();
         assert_eq!((remembered.node, remembered.starts), (id, 0));

@@ -1,5 +1,5 @@
 //! The alerts of `node/docs/alerts.yml`: Prometheus reads them, they name metrics that a node has,
-//! each has its step in the documentation, and each can fire.
+//! each has its own runbook, and each can fire.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,6 +12,9 @@ use exequatur_lab::harness::{process::run_to_end, repository::root};
 use exequatur_platform::telemetry::metrics::Metrics;
 
 const RULES: &str = "node/docs/alerts.yml";
+const RUNBOOKS: &str = "node/docs/runbooks";
+/// The sections of an alert's runbook, so that the person on call finds each thing in the same place.
+const SECTIONS: [&str; 4] = ["Meaning", "Impact", "Diagnosis", "Mitigation"];
 /// Makes each alert fire with a node on which everything fails.
 const TESTS: &str = "sim/system/alerts/alerts_test.yml";
 /// Shows that drills make none fire, and hide no other fault.
@@ -76,7 +79,7 @@ fn named(series: &str) -> (&str, BTreeSet<&str>) {
 fn series() -> BTreeMap<String, BTreeSet<String>> {
     let metrics = Metrics::new();
     metrics.invariant_violated("I-R1");
-    metrics.conditions.set("key_store", true, false);
+    metrics.health_checks.set("key_store", true, false);
     metrics.connections("public").open.inc();
     metrics.audit_stream("soc").lag_records.set(1);
     metrics.forged_tokens.show([(["eu-central", "k1"].map(str::to_owned), 1)]);
@@ -105,13 +108,12 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn each_alert_names_real_metrics_and_a_runbook_step() {
+fn each_alert_names_real_metrics() {
     let text = fs::read_to_string(root().join(RULES)).unwrap();
-    let page = fs::read_to_string(root().join("node/docs/operate/machines.md")).unwrap();
     let series = series();
     let alerts = alerts(&text);
     assert!(alerts.len() > 10, "{} alerts were found", alerts.len());
-    for Alert { name, rule, annotations, runbook } in alerts {
+    for Alert { name, rule, annotations, .. } in alerts {
         let mut labels = BTreeSet::from(OF_PROMETHEUS);
         for metric in metrics_in(&with_records(&text, rule)) {
             let known = series.get(metric);
@@ -126,12 +128,47 @@ fn each_alert_names_real_metrics_and_a_runbook_step() {
         for outcome in outcomes.into_iter().flat_map(|(outcomes, _)| outcomes.split('|')) {
             assert!(RefusalId::find(outcome).is_some(), "{name}: no refusal is `{outcome}`");
         }
-        // Another test checks that the links of the page lead to headings.
-        let alert = format!("`{name}`");
-        let step = format!("({runbook})");
-        let is_listed = page.lines().any(|line| line.contains(&alert) && line.contains(&step));
-        assert!(is_listed, "operate/machines.md does not list {alert} with {step}");
     }
+}
+
+#[test]
+fn each_alert_has_its_own_runbook_and_a_row_in_the_index() {
+    let text = fs::read_to_string(root().join(RULES)).unwrap();
+    let folder = root().join(RUNBOOKS);
+    let index = fs::read_to_string(folder.join("README.md")).unwrap();
+    for Alert { name, rule, runbook, .. } in alerts(&text) {
+        let file = runbook.strip_prefix("runbooks/");
+        let file = file.unwrap_or_else(|| panic!("{name}: {runbook} is not in {RUNBOOKS}"));
+        let page = fs::read_to_string(folder.join(file));
+        let page = page.unwrap_or_else(|error| panic!("{name}: cannot read {runbook}: {error}"));
+        assert!(page.starts_with(&format!("# {name}\n")), "{runbook} is not the page of {name}");
+        let sections: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+        assert_eq!(sections, SECTIONS, "{runbook}");
+
+        let link = format!("| [`{name}`]({file}) | ");
+        let row = index.lines().find_map(|line| line.strip_prefix(&link));
+        let row = row.unwrap_or_else(|| panic!("no row of the index begins with {link}"));
+        let (listed, _) = row.split_once(" | ").unwrap();
+        let (_, labels) = rule.split_once("severity: ").unwrap();
+        let (severity, _) = labels.split_once(' ').unwrap();
+        assert!(listed.contains(severity), "the index has {name} as {listed}, not as {severity}");
+        assert!(page.contains(&format!("`{severity}`")), "{runbook} does not say `{severity}`");
+    }
+}
+
+/// A page whose title is the name of an alert would otherwise outlive that alert.
+#[test]
+fn each_runbook_of_an_alert_is_named_by_that_alert() {
+    let text = fs::read_to_string(root().join(RULES)).unwrap();
+    let named: BTreeSet<_> = alerts(&text).iter().map(|alert| alert.runbook.to_owned()).collect();
+    let mut pages = BTreeSet::new();
+    for entry in fs::read_dir(root().join(RUNBOOKS)).unwrap() {
+        let entry = entry.unwrap();
+        if fs::read_to_string(entry.path()).unwrap().starts_with("# Exequatur") {
+            pages.insert(format!("runbooks/{}", entry.file_name().to_str().unwrap()));
+        }
+    }
+    assert_eq!(pages, named);
 }
 
 #[test]

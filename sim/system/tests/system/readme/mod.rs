@@ -38,8 +38,12 @@ const RUN_ELSEWHERE: [(&str, &str); 1] = [("exequatur run", "node/tests/cli/stat
 
 /// The pages whose commands need Keycloak. `providers/keycloak.py` and `services/accounts.py` in
 /// `sim/interop` run them.
-const RUN_BY_INTEROP: [&str; 3] =
-    ["node/docs/services/existing-accounts.md", "node/docs/providers/home-claim.md", "node/docs/providers/keycloak.md"];
+const RUN_BY_INTEROP: [&str; 4] = [
+    "node/docs/services/existing-accounts.md",
+    "node/docs/providers/home-claim.md",
+    "node/docs/providers/keycloak.md",
+    "node/docs/providers/keycloak-logouts.md",
+];
 
 /// Tells SoftHSM2 where its slots are.
 const SLOTS: &str = "export SOFTHSM2_CONF=$PWD/softhsm2.conf";

@@ -1,4 +1,4 @@
-//! The distribution's nginx and HAProxy in front of real nodes, as `node/docs/operate/machines.md` and
+//! The distribution's nginx and HAProxy in front of real nodes, as `node/docs/operate/proxies.md` and
 //! `start/production.md` configure them. Also the whole of the second page.
 
 use std::{fs, net::SocketAddr, path::Path};

@@ -183,7 +183,7 @@ impl Guarantees {
         });
         if is_named {
             let target = Target { host: &self.host(region), issuer: "", resource: RESOURCE };
-            let request = self.shared.client.swap(&target, global);
+            let request = self.shared.client.check_with_exchange(&target, global);
             let asked = self.deliver(FlowPath::Gateway, region, elapsed(), &request).await;
             self.note_if(asked.has_reached(NEIGHBOUR), Crossing::Gateway);
         }

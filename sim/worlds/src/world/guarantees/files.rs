@@ -13,7 +13,7 @@ use exequatur_policy::config::secret_hash_text;
 use super::{HOME, NEIGHBOUR};
 use crate::world::WorldError;
 
-/// A server in the US to which the home region's file has a transfer, and one to which it has none.
+/// A server in the US to which the home region's file has a border, and one to which it has none.
 pub(super) const SERVERS: [&str; 2] =
     ["https://login.travel.example", "https://login.payroll.example"];
 
@@ -86,10 +86,10 @@ impl HostileEdit {
             ),
             Self::NewServer => {
                 let [_, server] = SERVERS;
-                let table = transfer("payroll", server, r#"claims      = ["email"]"#);
+                let table = border("payroll", server, r#"claims      = ["email"]"#);
                 Ok(format!("{file}{table}jurisdiction = \"US\"\n"))
             }
-            Self::ChangedParty => insert("[[upstream]]\n", "profile = { client = [\"/email\"] }\n"),
+            Self::ChangedParty => insert("[[provider]]\n", "profile = { client = [\"/email\"] }\n"),
             Self::StandIn => insert("stand_ins = { ", &format!("{STAND_IN_ABROAD}, ")),
             Self::Logouts => {
                 insert("forward_logouts = { ", "us-east = \"https://us-east.id.example/logout\", ")
@@ -110,7 +110,9 @@ impl NeighbourEdit {
         match self {
             Self::StandIn => replace(file, "[region]\n", &stand_in),
             Self::Move => replace(file, "jurisdiction = \"EU\"", "jurisdiction = \"GB\""),
-            Self::UnapprovedStandIn => replace(&Self::StandIn.apply_to(file)?, &import(), ""),
+            Self::UnapprovedStandIn => {
+                replace(&Self::StandIn.apply_to(file)?, &inbound_border(), "")
+            }
         }
     }
 }
@@ -123,7 +125,7 @@ pub(super) fn with_guarantee(first: &str, changes: u32) -> Result<String, WorldE
     Ok(replace(&file, "bytes_max = 100", &limit)? + GUARANTEE)
 }
 
-/// Completes the file with which a region is set up. `head` ends within the `[[upstream]]`.
+/// Completes the file with which a region is set up. `head` ends within the `[[provider]]`.
 ///
 /// The home region has no guarantee yet, and sends e-mail addresses to the US, so a rollback to this file would
 /// show on the wire. The other regions consent to all that it may ever propose.
@@ -142,7 +144,8 @@ gateway   = { address = "https://eu.api.example", forwarded_by = { eu-west = "EU
         grants: &["token-exchange", "jwt-bearer"],
         ..ClientTable::with_secret(client.id(), client.hash())
     };
-    let mut file = format!("{head}{}{}{client}{}", service(RESOURCE), service(BILLING), import());
+    let mut file =
+        format!("{head}{}{}{client}{}", service(RESOURCE), service(BILLING), inbound_border());
     file += &stand_in_table("eu-central");
     if region != NEIGHBOUR {
         file += &stand_in_table("eu-west");
@@ -154,10 +157,10 @@ fn home_tables(client: &SecretClient) -> String {
     let id = client.id();
     let secret = secret_hash_text(client.hash());
     let [server, _] = SERVERS;
-    let to_us = transfer("visits", "us-east", BORDER_CLAIMS_WITH_EMAIL);
-    let to_neighbour = transfer("support", "eu-west", r#"claims      = ["email"]"#);
-    let to_server = transfer("travel", server, r#"claims      = ["age_over_18"]"#);
-    // With the audience in `upstream_ids`, the client gets tokens whatever claim names the application.
+    let to_us = border("visits", "us-east", BORDER_CLAIMS_WITH_EMAIL);
+    let to_neighbour = border("support", "eu-west", r#"claims      = ["email"]"#);
+    let to_server = border("travel", server, r#"claims      = ["age_over_18"]"#);
+    // With the audience in `provider_ids`, the client gets tokens whatever claim names the application.
     format!(
         r#"{AGE_RULE}
 [[claim]]
@@ -193,18 +196,18 @@ auth         = {{ secret_sha256 = ["{secret}"] }}
 rate         = {RATE}
 grants       = ["token-exchange"]
 resources    = ["{RESOURCE}", "{BILLING}"]
-upstream_ids = ["{AUTHORIZED_PARTY}", "{AUDIENCE}"]
+provider_ids = ["{AUTHORIZED_PARTY}", "{AUDIENCE}"]
 acts_as      = "subject"
 {to_us}{to_neighbour}{to_server}jurisdiction = "US"
 "#
     )
 }
 
-/// Returns a `[[transfer]]` for the client of every world. `claims` is a whole line.
-fn transfer(id: &str, to: &str, claims: &str) -> String {
+/// Returns a `[[border]]` for the client of every world. `claims` is a whole line.
+fn border(id: &str, to: &str, claims: &str) -> String {
     format!(
         r#"
-[[transfer]]
+[[border]]
 id          = "{id}"
 to          = "{to}"
 clients     = {{ gateway = "gateway" }}
@@ -218,10 +221,10 @@ owner       = "privacy-office"
     )
 }
 
-fn import() -> String {
+fn inbound_border() -> String {
     format!(
         r#"
-[[import]]
+[[inbound_border]]
 from     = "eu-central"
 purposes = ["visit"]
 claims   = ["age_over_18", "email", "tier"]

@@ -7,7 +7,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-D3",
     holds: "a change of the federation document that a region has rejected does not come into force, also while that region is out of service",
-    source: "`node/docs/operate/federation-setup.md`, approvals",
+    source: "`node/docs/reference/federation.md`, approvals",
 };
 
 pub(in super::super) fn check(is_in_force: bool, rejected_by: &BTreeSet<usize>) -> Option<String> {

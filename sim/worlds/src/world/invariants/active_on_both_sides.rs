@@ -6,5 +6,5 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F4",
     holds: "no node with a fresh view, and no library, calls an unexpired, unrevoked JWT of a region's user \
             inactive, whichever side or stand-in has signed it",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };

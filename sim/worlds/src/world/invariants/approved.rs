@@ -7,7 +7,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-D2",
     holds: "a border opens, and a region gets users, only after the operators concerned have approved it",
-    source: "`node/docs/operate/federation-setup.md`, approvals",
+    source: "`node/docs/reference/federation.md`, approvals",
 };
 
 pub(in super::super) fn check_border(from: usize, to: usize, is_approved: bool) -> Option<String> {

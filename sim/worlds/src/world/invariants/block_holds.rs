@@ -5,5 +5,5 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-L4",
     holds: "a block that the ledger has agreed holds at home and at the stand-in, also if the backup is older",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };

@@ -7,5 +7,5 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F7",
     holds: "`recover` and `revoke region` end a region's tokens at its stand-in too, but not those of the \
             stand-in; `--end-stand-in` closes the window at once, and no restored key store opens one again",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };

@@ -12,7 +12,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-O6",
     holds: "a region is evacuated only by its own operator, by operators of two other regions, or after it was lost for \
             the region that confirms; never by a request whose command has ended",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };
 
 /// The time with a leader within which a proposal takes effect, if at all.

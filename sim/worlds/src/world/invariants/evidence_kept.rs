@@ -5,5 +5,5 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-L8",
     holds: "every region has the keys of every audit log, including those from before a loss",
-    source: "`node/docs/audit/auditors.md`",
+    source: "`node/docs/reference/evidence.md`",
 };

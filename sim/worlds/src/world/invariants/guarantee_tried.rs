@@ -6,5 +6,5 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-G2",
     holds: "each change that would break or weaken a guarantee is refused for that reason, or closes its path; without faults, all that the guarantee permits crosses",
-    source: "`node/docs/audit/guarantees.md`",
+    source: "`node/docs/reference/guarantees.md`",
 };

@@ -10,7 +10,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-G1",
     holds: "no value of a claim in `[[never]]` is sent to a receiver abroad, whatever operators apply and approve, and whatever other regions change",
-    source: "`node/docs/audit/guarantees.md`",
+    source: "`node/docs/reference/guarantees.md`",
 };
 
 /// The time in which the nodes close a path, once they have the federation document that makes it a breach.

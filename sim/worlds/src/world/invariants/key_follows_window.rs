@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F6",
     holds: "within 20 minutes after a window, or after the rotation for the window before it, the home region \
             signs with a key that was made after it, despite restarts, drills and `recover`",
-    source: "`node/docs/operate/key-custody.md`, a key's life",
+    source: "`node/docs/reference/keys.md`, a key's life",
 };
 
 /// The time for one rotation.

@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F2",
     holds: "a failover key signs only access tokens, for one home region, in one window; outside it, no node with \
             a fresh view lists or accepts the key, and its key store destroys it",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };
 
 // These are the promises to operators. They are not the node's constants, so that longer ones are found.

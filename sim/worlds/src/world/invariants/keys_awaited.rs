@@ -8,7 +8,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-K6",
     holds: "a key that follows a revocation is published for 15 minutes before it replaces a sound key",
-    source: "`node/docs/operate/key-custody.md`, a key's life",
+    source: "`node/docs/reference/keys.md`, a key's life",
 };
 
 /// The promise to services. It is not the node's constant, so that a shorter one is found.

@@ -8,7 +8,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-O4",
     holds: "a logout that the home region or its stand-in has acknowledged holds before, during and after a failover: \
             at once on the machine that answered, and elsewhere once the view is fresh",
-    source: "`node/docs/providers/logouts.md`",
+    source: "`node/docs/reference/logouts.md`",
 };
 
 /// An answer 200 to a logout.

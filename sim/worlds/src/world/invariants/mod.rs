@@ -203,7 +203,10 @@ mod tests {
         assert_eq!(ids.len(), ALL.len());
         for Invariant { id, holds, source } in ALL {
             let row = format!("| {id} | {holds} | {source} |");
-            assert!(written.contains(&row), "node/docs/internals/simulator.md lacks the row\n{row}");
+            assert!(
+                written.contains(&row),
+                "node/docs/internals/simulator.md lacks the row\n{row}"
+            );
         }
     }
 }

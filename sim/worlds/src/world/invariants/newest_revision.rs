@@ -6,5 +6,5 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-L6",
     holds: "a recovery continues with the last confirmed revision or a later one, if it has the database or \
             reaches the stand-in",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };

@@ -6,5 +6,5 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-L7",
     holds: "no node reports false rows or a node that has lost data, and only a region that may lack audit \
             records reports that",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };

@@ -10,7 +10,7 @@ use super::{
 pub(crate) static IS: Invariant = Invariant {
     id: "I-L2",
     holds: "a stand-in that serves goes on without a gap while its home region is recovered",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };
 
 /// The time for which a fault, an election or a command can still be the cause of a gap.

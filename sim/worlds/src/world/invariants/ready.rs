@@ -7,7 +7,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-O3",
     holds: "if `status` says that a stand-in is ready, losing the home region at that moment ends with its users served",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };
 
 /// The time after the loss within which the stand-in must serve. It includes the recovery from other faults

@@ -6,5 +6,5 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-F9",
     holds: "each token has one record in the audit log of its key's owner",
-    source: "`node/docs/audit/auditors.md`",
+    source: "`node/docs/reference/evidence.md`",
 };

@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     holds: "after a permanent loss, an operator who takes only the steps that `status`, a refused start and \
             `recover` name has all machines running within 120 s of the last fault, and the region then serves \
             again",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };
 
 /// The time from the end of the last fault until an operator must have been told to run `recover`.

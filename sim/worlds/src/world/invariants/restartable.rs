@@ -23,8 +23,8 @@ pub(in super::super) fn check(
 }
 
 fn start(region: &Region, facts: DirectoryFacts) -> Result<(), String> {
-    let path = region.directory.join("anchor/node");
-    let anchor = FileRollbackGuard::new(path, &region.directory.join("cluster"));
-    let anchor = anchor.and_then(|file| file.read()).map_err(|error| error.to_string())?;
-    examine(&DirectoryState::Present(facts), anchor.as_ref()).map_err(|error| error.to_string())
+    let path = region.directory.join("guard/node");
+    let guard = FileRollbackGuard::new(path, &region.directory.join("cluster"));
+    let guard = guard.and_then(|file| file.read()).map_err(|error| error.to_string())?;
+    examine(&DirectoryState::Present(facts), guard.as_ref()).map_err(|error| error.to_string())
 }

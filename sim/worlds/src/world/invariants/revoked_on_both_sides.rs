@@ -12,7 +12,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F5",
     holds: "an acknowledged revocation holds at home and at the stand-in, whichever has signed the token; no \
             library accepts the token 150 s later, and a stand-in's token lives for 120 s at most",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };
 
 /// The time after a revocation for which a library may accept the token.

@@ -7,5 +7,5 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-F3",
     holds: "at the same position of the ledger and the same time, a region and its stand-in publish the same \
             `/jwks`, which verifies the valid tokens of both",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };

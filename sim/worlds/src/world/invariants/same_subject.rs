@@ -5,5 +5,5 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-L3",
     holds: "a user has the same `sub` before and after a recovery",
-    source: "`node/docs/operate/backup.md`",
+    source: "`node/docs/reference/backup.md`",
 };

@@ -7,7 +7,7 @@ use super::{super::address::Attempt, Invariant};
 pub(crate) static IS: Invariant = Invariant {
     id: "I-F10",
     holds: "with working links, no request for a token fails at a region's return",
-    source: "`node/docs/operate/failover.md`",
+    source: "`node/docs/reference/failover.md`",
 };
 
 /// The time before a return in which no fault may have lasted.

@@ -8,7 +8,7 @@ use super::{super::address::Duty, Invariant, key_in_window::OVERLAP};
 pub(crate) static IS: Invariant = Invariant {
     id: "I-F1",
     holds: "a balancer sends a stand-in no request outside its duty, and never a refresh",
-    source: "`node/docs/operate/balancer.md`, rules for other balancers",
+    source: "`node/docs/reference/balancer.md`, rules for other balancers",
 };
 
 /// The time in which a balancer notices that a stand-in has stopped: the pause between two checks, and

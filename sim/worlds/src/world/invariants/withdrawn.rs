@@ -7,7 +7,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-O1",
     holds: "once `apply` has confirmed, no machine and no stand-in serves what it removed",
-    source: "`node/docs/operate/changes.md`",
+    source: "`node/docs/reference/revisions.md`",
 };
 
 /// The promise of an `apply` about something that it has removed.

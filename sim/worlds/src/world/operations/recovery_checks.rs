@@ -29,7 +29,7 @@ use crate::world::{
     },
     lock,
     loss::Loss,
-    provider::{PEOPLE, UPSTREAM, markers},
+    provider::{PEOPLE, PROVIDER_NAME, markers},
     recover::{BackupFile, RecoverOutput},
     time::elapsed,
     tokens::TokenIndex,
@@ -216,7 +216,7 @@ impl Operators {
         };
         let [subject, ..] = markers(&machine.site, person);
         let request = RevokeSubject {
-            upstream: UPSTREAM.to_owned(),
+            provider: PROVIDER_NAME.to_owned(),
             tenant: None,
             value: personal(subject)?,
             service: false,
@@ -302,11 +302,11 @@ impl Operators {
                 }
             }
         }
-        for (place, condition, reason) in alarms {
+        for (place, check, reason) in alarms {
             let machine = self.machine(place)?;
             let reason = machine.repeatable(&reason);
-            let seen = format!("{} reports `{condition}`: {reason}", machine.host);
-            if losses.seen().alarms.insert((place, condition)) {
+            let seen = format!("{} reports `{check}`: {reason}", machine.host);
+            if losses.seen().alarms.insert((place, check)) {
                 self.shared.trace.violated(&no_false_alarm::IS, elapsed(), seen);
             }
         }

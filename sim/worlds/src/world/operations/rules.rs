@@ -163,7 +163,7 @@ auth         = {{ secret_sha256 = ["{secret}"] }}
 rate         = {{ per_second = {}, burst = 10000 }}
 grants       = ["token-exchange"]
 resources    = ["{RESOURCE}"{billing}]
-upstream_ids = ["{AUTHORIZED_PARTY}"]
+provider_ids = ["{AUTHORIZED_PARTY}"]
 acts_as      = "subject"
 "#,
                 access.client,

@@ -23,8 +23,8 @@ pub(crate) enum Event {
     Write,
     SetLen,
     Sync,
-    AnchorVote(Vote),
-    AnchorFlushed(Option<LogId>),
+    GuardVote(Vote),
+    GuardFlushed(Option<LogId>),
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ struct Inner {
     changes_left: Option<u32>,
     /// True while syncs do not return.
     hangs: bool,
-    anchor_fails: bool,
+    guard_fails: bool,
     events: Vec<Event>,
     /// A counter of crashes. Files that were opened before the last crash can no longer be used.
     generation: u32,
@@ -119,7 +119,7 @@ impl SimulatedDisk {
     }
 
     pub(crate) fn fail_rollback_guard(&self) {
-        self.inner().anchor_fails = true;
+        self.inner().guard_fails = true;
     }
 
     pub(crate) fn set_capacity(&self, bytes: Option<u64>) {
@@ -233,14 +233,14 @@ impl SnapshotDisk for SimulatedDisk {
 impl RollbackGuardSink for SimulatedDisk {
     fn vote(&self, vote: &Vote) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.events.push(Event::AnchorVote(*vote));
-        if inner.anchor_fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        inner.events.push(Event::GuardVote(*vote));
+        if inner.guard_fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn flushed(&self, last: Option<LogId>) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.events.push(Event::AnchorFlushed(last));
-        if inner.anchor_fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        inner.events.push(Event::GuardFlushed(last));
+        if inner.guard_fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) const QUEUE_BYTES_MAX: u32 = 8 * 1024 * 1024;
 
 /// The minimum time between two updates of the rollback guard with the durable position of the log.
 /// Each update costs a sync. A restored backup that is older than this is detected.
-const ANCHOR_INTERVAL: Duration = Duration::from_secs(1);
+const GUARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stores the node's position outside of its directory.
 pub trait RollbackGuardSink: Send + Sync + fmt::Debug {
@@ -77,7 +77,7 @@ pub struct LogParts {
     /// Reads entries that are no longer in memory, so that neither consensus nor the writer waits.
     pub reads: Arc<dyn DiskExecutor>,
     /// Receives the durable position of the log.
-    pub anchor: Arc<dyn RollbackGuardSink>,
+    pub guard: Arc<dyn RollbackGuardSink>,
     /// Reports that the node must stop.
     pub fault: FaultSignal,
 }
@@ -177,13 +177,13 @@ impl LogStore {
         let mut durable = self.shared.durable.subscribe();
         loop {
             durable.mark_unchanged();
-            let anchored = self.rollback_guard_flushed().await;
-            if let Err(error) = &anchored {
+            let guarded = self.rollback_guard_flushed().await;
+            if let Err(error) = &guarded {
                 tracing::warn!(%error, "the rollback guard cannot be updated and falls behind the log");
             }
-            updated(&anchored);
-            tokio::time::sleep(ANCHOR_INTERVAL).await;
-            if anchored.is_ok() {
+            updated(&guarded);
+            tokio::time::sleep(GUARD_INTERVAL).await;
+            if guarded.is_ok() {
                 // The sender lives as long as `self`, so there is no error.
                 let _ = durable.changed().await;
             }

@@ -140,7 +140,7 @@ impl LogStore {
             })?;
         let shared = LogStoreState {
             database: RwLock::new(Some(database)),
-            writer: Mutex::new(WriterState { state, anchored: None }),
+            writer: Mutex::new(WriterState { state, guarded: None }),
             durable: watch::Sender::new(state.last),
             queue: Mutex::new(Queue::new(&state)),
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize)),

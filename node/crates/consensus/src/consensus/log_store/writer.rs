@@ -17,7 +17,7 @@ use crate::consensus::{convert::from_log_id, fault::StorageFault};
 pub(super) struct WriterState {
     pub(super) state: LogState,
     /// The last position that was saved in the rollback guard, or `None` before the first one.
-    pub(super) anchored: Option<Option<LogId>>,
+    pub(super) guarded: Option<Option<LogId>>,
 }
 
 impl LogStoreState {
@@ -107,9 +107,9 @@ impl LogStoreState {
         // INVARIANT: the log has the vote before the rollback guard, so that a crash in between
         // does not look like a rollback.
         if voted && let Some(vote) = &writer.state.vote {
-            failpoint!("anchor-vote");
-            self.guard_written(self.parts.anchor.vote(vote))?;
-            failpoint!("anchor-voted");
+            failpoint!("guard-vote");
+            self.guard_written(self.parts.guard.vote(vote))?;
+            failpoint!("guard-voted");
         }
         Ok(writer.state.last)
     }
@@ -119,10 +119,10 @@ impl LogStoreState {
     fn update_rollback_guard(&self) -> io::Result<()> {
         let mut writer = self.writer();
         let last = writer.state.last;
-        if writer.anchored != Some(last) {
-            failpoint!("anchor-flush");
-            self.parts.anchor.flushed(last)?;
-            writer.anchored = Some(last);
+        if writer.guarded != Some(last) {
+            failpoint!("guard-flush");
+            self.parts.guard.flushed(last)?;
+            writer.guarded = Some(last);
         }
         Ok(())
     }
@@ -134,14 +134,14 @@ impl LogStoreState {
         writer: &mut WriterState,
         changes: &[LogChange],
     ) -> io::Result<()> {
-        failpoint!("anchor-not-lowered", Ok(()));
+        failpoint!("guard-not-lowered", Ok(()));
         let Some(after) = changes.iter().filter_map(LogChange::cut).min() else { return Ok(()) };
         // Truncating after the end of the log has no effect.
         let after = after.min(writer.state.last);
         // Before the first update of this start, the rollback guard may contain any entry of the log.
-        if writer.anchored.is_none_or(|anchored| anchored > after) {
-            self.guard_written(self.parts.anchor.flushed(after))?;
-            writer.anchored = Some(after);
+        if writer.guarded.is_none_or(|guarded| guarded > after) {
+            self.guard_written(self.parts.guard.flushed(after))?;
+            writer.guarded = Some(after);
         }
         Ok(())
     }

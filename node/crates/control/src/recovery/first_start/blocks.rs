@@ -40,7 +40,7 @@ pub(super) fn lacking_rows(
     cuts.extend(tables.sessions.iter().map(|(digest, cut)| (Target::Session(*digest), cut)));
     cuts.extend(tables.subjects.iter().map(|(digest, cut)| (Target::Subject(*digest), cut)));
     cuts.extend(tables.clients.iter().map(|(number, cut)| (Target::Client(*number), cut)));
-    cuts.extend(tables.rules.iter().map(|(number, cut)| (Target::TransferRule(*number), cut)));
+    cuts.extend(tables.rules.iter().map(|(number, cut)| (Target::BorderRule(*number), cut)));
     // A provisional block is in the stand-in's outbox. If this region sent it, the stand-in could not lift it.
     let accounts = tables.accounts.iter().filter(|(_, cut)| !cut.is_provisional());
     cuts.extend(accounts.map(|(digest, cut)| (Target::Account(*digest), cut)));

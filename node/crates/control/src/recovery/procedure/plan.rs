@@ -135,7 +135,7 @@ pub enum PlanRefusal {
     #[error(
         "this machine has the copy of a rehearsal, which writes to no archive: add --rehearse. For a real \
          recovery, first delete the copy's database, key file, state directory, `cluster.directory` and \
-         `cluster.anchor`"
+         `cluster.rollback_guard`"
     )]
     RehearsalCopy,
     #[error(

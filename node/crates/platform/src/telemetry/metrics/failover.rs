@@ -30,7 +30,7 @@ pub struct FailoverMeters {
     /// By home region, stand-in or none, and `true` or `false` for an automatic evacuation: 1. A region
     /// in service has no series.
     pub out_of_service: GaugeSet<3>,
-    /// By rule, home region and destination: the end of a transfer, in seconds since 1970.
+    /// By rule, home region and destination: the end of a border, in seconds since 1970.
     pub border_not_after: GaugeSet<3>,
 }
 
@@ -97,10 +97,7 @@ impl FailoverMeters {
             ),
             border_not_after: GaugeSet::register(
                 r,
-                (
-                    "border_not_after_seconds",
-                    "The time at which a transfer rule or its approval expires",
-                ),
+                ("border_not_after_seconds", "The time at which a border or its approval expires"),
                 ["rule", "home", "to"],
             ),
         }

@@ -17,25 +17,29 @@ pub struct HealthCheckMeters {
 impl HealthCheckMeters {
     pub(super) fn register(r: &mut Registry) -> Self {
         Self {
-            ready: add(r, "condition_ready", "1 if the health check of `/readyz` passes, else 0"),
+            ready: add(
+                r,
+                "health_check_ready",
+                "1 if the health check of `/readyz` passes, else 0",
+            ),
             degraded: add(
                 r,
-                "condition_degraded",
+                "health_check_degraded",
                 "1 if a health check passes with a warning, else 0",
             ),
         }
     }
 
     /// Removes the metrics of a health check.
-    pub fn remove(&self, condition: &'static str) {
-        let labels = HealthCheckLabels { condition };
+    pub fn remove(&self, check: &'static str) {
+        let labels = HealthCheckLabels { check };
         self.ready.remove(&labels);
         self.degraded.remove(&labels);
     }
 
     /// Sets the state of a health check.
-    pub fn set(&self, condition: &'static str, ready: bool, degraded: bool) {
-        let labels = HealthCheckLabels { condition };
+    pub fn set(&self, check: &'static str, ready: bool, degraded: bool) {
+        let labels = HealthCheckLabels { check };
         self.ready.get_or_create(&labels).set(ready.into());
         self.degraded.get_or_create(&labels).set(degraded.into());
     }
@@ -43,5 +47,5 @@ impl HealthCheckMeters {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct HealthCheckLabels {
-    condition: &'static str,
+    check: &'static str,
 }

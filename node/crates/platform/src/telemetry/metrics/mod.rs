@@ -65,7 +65,7 @@ pub struct Metrics {
     /// The request metrics by endpoint.
     pub requests: RequestMeters,
     /// The state of the health checks in `/readyz`.
-    pub conditions: HealthCheckMeters,
+    pub health_checks: HealthCheckMeters,
     /// The revision in force, and the silence of other regions.
     pub regions: RegionMeters,
     /// Stand-ins, evacuations and borders.
@@ -103,7 +103,7 @@ pub struct Metrics {
     pub token_cache: TokenCacheMeters,
     /// The lookups by cache.
     caches: Family<CacheLabels, Counter>,
-    upstream_fetches: Family<UpstreamLabels, Counter>,
+    provider_fetches: Family<ProviderLabels, Counter>,
     security_events: Family<[(&'static str, String); 2], Counter>,
     user_api_requests: Family<[(&'static str, String); 2], Counter>,
     invariant_violations: Family<InvariantLabels, Counter>,
@@ -181,7 +181,7 @@ impl Metrics {
         let r = &mut registry;
         Self {
             requests: RequestMeters::register(r),
-            conditions: HealthCheckMeters::register(r),
+            health_checks: HealthCheckMeters::register(r),
             regions: RegionMeters::register(r),
             failover: FailoverMeters::register(r),
             checkpoints: CheckpointMeters::register(r),
@@ -219,12 +219,12 @@ impl Metrics {
             spans: SpanMeters::register(r),
             token_cache: TokenCacheMeters::register(r),
             caches: add(r, "cache_lookups", "Cache lookups by cache and result"),
-            upstream_fetches: add(r, "upstream_fetches", "Fetches from global issuers by outcome"),
-            security_events: add(r, "security_events", "Acknowledged events by upstream and type"),
+            provider_fetches: add(r, "provider_fetches", "Fetches from global issuers by outcome"),
+            security_events: add(r, "security_events", "Acknowledged events by provider and type"),
             user_api_requests: add(
                 r,
                 "user_api_requests",
-                "Questions about users by upstream and result",
+                "Questions about users by provider and result",
             ),
             invariant_violations: add(
                 r,
@@ -296,19 +296,19 @@ impl Metrics {
     /// Returns the counter of fetches from global issuers with this outcome. Callers should store
     /// it.
     #[must_use]
-    pub fn upstream_fetches(&self, outcome: &'static str) -> Counter {
-        self.upstream_fetches.get_or_create_owned(&UpstreamLabels { outcome })
+    pub fn provider_fetches(&self, outcome: &'static str) -> Counter {
+        self.provider_fetches.get_or_create_owned(&ProviderLabels { outcome })
     }
 
-    /// Counts a security event that was acknowledged. `upstream` is a name in the configuration.
-    pub fn count_security_event(&self, upstream: &str, event: &'static str) {
-        let labels = [("upstream", upstream.to_owned()), ("type", event.to_owned())];
+    /// Counts a security event that was acknowledged. `provider` is a name in the configuration.
+    pub fn count_security_event(&self, provider: &str, event: &'static str) {
+        let labels = [("provider", provider.to_owned()), ("type", event.to_owned())];
         self.security_events.get_or_create(&labels).inc();
     }
 
-    /// Counts a question to a user API. `upstream` is a name in the configuration.
-    pub fn count_user_api_request(&self, upstream: &str, result: &'static str) {
-        let labels = [("upstream", upstream.to_owned()), ("result", result.to_owned())];
+    /// Counts a question to a user API. `provider` is a name in the configuration.
+    pub fn count_user_api_request(&self, provider: &str, result: &'static str) {
+        let labels = [("provider", provider.to_owned()), ("result", result.to_owned())];
         self.user_api_requests.get_or_create(&labels).inc();
     }
 
@@ -389,7 +389,7 @@ struct ClaimLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct UpstreamLabels {
+struct ProviderLabels {
     outcome: &'static str,
 }
 
@@ -470,14 +470,14 @@ mod tests {
         let metrics = Metrics::new();
         metrics.invariant_violated("I-R1");
         metrics.cache("subject").hits.inc();
-        metrics.upstream_fetches("timeout").inc();
+        metrics.provider_fetches("timeout").inc();
         metrics.connections("public").open.inc();
         let text = metrics.text().unwrap();
         for line in [
             r#"exequatur_invariant_violations_total{id="I-R1"} 1"#,
             r#"exequatur_cache_lookups_total{cache="subject",result="hit"} 1"#,
             r#"exequatur_cache_lookups_total{cache="subject",result="miss"} 0"#,
-            r#"exequatur_upstream_fetches_total{outcome="timeout"} 1"#,
+            r#"exequatur_provider_fetches_total{outcome="timeout"} 1"#,
             r#"exequatur_connections_open{listener="public"} 1"#,
             r#"exequatur_tls_handshake_failures_total{listener="public"} 0"#,
             "exequatur_certificate_not_after_seconds 0",

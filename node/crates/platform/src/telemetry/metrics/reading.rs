@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Metrics, RESPONSE_BUCKETS};
 
 /// The lookups whose entries [`Metrics::token_cache`] measures.
-const TOKEN_CACHES: [&str; 2] = ["swapped_tokens", "regional_tokens"];
+const TOKEN_CACHES: [&str; 2] = ["exchanged_tokens", "regional_tokens"];
 
 /// What a node has counted since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use prometheus_client::registry::Registry;
 
 use super::add;
 
-/// The metrics of the part of `limits.cache_mib` that holds swapped tokens and checked regional
+/// The metrics of the part of `limits.cache_mib` that holds exchanged tokens and checked regional
 /// tokens.
 #[derive(Clone, Debug)]
 pub struct TokenCacheMeters {

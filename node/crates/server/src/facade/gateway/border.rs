@@ -23,7 +23,7 @@ use super::NewToken;
 use crate::facade::{
     call::Call,
     message::{form::Form, refused::RequestRefusal},
-    state::swapped_tokens::ServiceToken,
+    state::exchanged_tokens::ServiceToken,
     token::exchange_for_gateway,
 };
 

@@ -232,7 +232,7 @@ mod tests {
     async fn without_a_query_only_the_host_of_the_request_selects_the_service() {
         let mut lab = Lab::start().await;
         lab.confirm();
-        let ids = "upstream_ids = [\"gateway\"]";
+        let ids = "provider_ids = [\"gateway\"]";
         let hosts = format!(
             "{ids}\nroute = [{{ host = 'shop', resource = '{ORDERS}' }}, {{ host = 'bank', resource = '{BANK}' }}]"
         );

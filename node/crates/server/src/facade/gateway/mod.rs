@@ -1,5 +1,5 @@
 //! `/verify` and the paths below it: tells a gateway whether it may let a request through, and who has sent
-//! it. With `swap=true`, a global token is exchanged for a regional one in the gateway's name. On a route
+//! it. With `exchange=true`, a global token is exchanged for a regional one in the gateway's name. On a route
 //! with a border, it is exchanged for a token of the service's region.
 
 mod border;
@@ -44,7 +44,7 @@ use super::{
     },
     state::{
         cache::Retention,
-        swapped_tokens::{ServiceToken, SwappedToken},
+        exchanged_tokens::{ExchangedToken, ServiceToken},
     },
     token::{exchange_for_gateway, gather_global_token, proofs},
 };
@@ -123,7 +123,7 @@ async fn decide(
     sent: &Result<SentToken<'_>, Refusal>,
     headers: &HeaderMap,
 ) -> Result<TokenVerdict, RequestRefusal> {
-    let GatewayRequirements { resource, scopes, roles, swap, border } = requirements;
+    let GatewayRequirements { resource, scopes, roles, exchange, border } = requirements;
     let policy = call.policy();
     let conditions = match border {
         Some(border) => {
@@ -133,8 +133,8 @@ async fn decide(
     };
     // A wrong question is reported before a missing token, so that a probe without one finds it.
     let sent = sent.as_ref().map_err(Refusal::clone)?;
-    // A swapped token is a bearer token, so a request that proves a key is never swapped.
-    let judged = if (*swap || border.is_some()) && !sent.is_dpop {
+    // An exchanged token is a bearer token, so a request that proves a key is never exchanged.
+    let judged = if (*exchange || border.is_some()) && !sent.is_dpop {
         exchange_if_global(call, client, &conditions, sent).await?
     } else {
         judge(call, client, &conditions, sent, &TokenLookup::find(call, sent.text).await?)?
@@ -159,7 +159,7 @@ async fn other_home(
     if claims_regional_issuer(policy, sent.text) {
         return other_home_of_regional(policy, sent.text);
     }
-    let takes_global = (requirements.swap || requirements.border.is_some()) && !sent.is_dpop;
+    let takes_global = (requirements.exchange || requirements.border.is_some()) && !sent.is_dpop;
     // With such a refusal, the exchange has read the token already.
     let is_read = refused.id.concerns_presented_token() || call.application().is_some();
     if !takes_global || is_read {
@@ -237,10 +237,10 @@ async fn exchange_if_global(
     let digest = sha256(sent.text.as_bytes());
     let key = conditions.cache_key(client, &digest, &situation(call));
     // A renewal can wait while other users need the exchanges, so a wave of renewals flattens itself.
-    let is_kept = |known: &SwappedToken| {
+    let is_kept = |known: &ExchangedToken| {
         call.now < known.renew_from || call.shared.pending_exchanges.is_crowded()
     };
-    let known = caches.swapped.probe(&key, call.now, is_kept);
+    let known = caches.exchanged.probe(&key, call.now, is_kept);
     if let Some(verdict) = active_verdict(call, client, known)? {
         return Ok(verdict);
     }
@@ -273,11 +273,11 @@ async fn exchange_in_turn(
         return Err(refused.clone());
     }
     // The request before this one may have exchanged the token.
-    let known = caches.swapped.probe(&key, call.now, |known| call.now < known.renew_from);
+    let known = caches.exchanged.probe(&key, call.now, |known| call.now < known.renew_from);
     if let Some(verdict) = active_verdict(call, client, known)? {
         return Ok(verdict);
     }
-    caches.swapped.count_miss();
+    caches.exchanged.count_miss();
     turn.give_way().await;
     let outcome = Box::pin(exchange(call, client, conditions, &key, global_token)).await;
     turn.end();
@@ -308,19 +308,21 @@ fn situation(call: &Call<'_>) -> String {
 fn active_verdict(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    known: Option<Arc<SwappedToken>>,
+    known: Option<Arc<ExchangedToken>>,
 ) -> Result<Option<TokenVerdict>, RequestRefusal> {
     let Some(known) = known else { return Ok(None) };
     call.note_application(known.application);
-    let Some((token, as_of)) = judge_swapped(call, client, &known.token)? else { return Ok(None) };
+    let Some((token, as_of)) = judge_exchanged(call, client, &known.token)? else {
+        return Ok(None);
+    };
     let Ok(claims) = token.claims() else { return Ok(None) };
     let Some(text) = known.text.unpack("Bearer ", claims) else { return Ok(None) };
     Ok(Some(TokenVerdict { token, as_of, authorization: authorization(text)? }))
 }
 
-/// Judges a swapped token by the present revocations, and returns the time up to which these are known.
+/// Judges an exchanged token by the present revocations, and returns the time up to which these are known.
 /// Returns `None` if the token's key is no longer valid.
-fn judge_swapped(
+fn judge_exchanged(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     token: &ServiceToken,
@@ -342,7 +344,7 @@ async fn exchange(
     key: &[u8; 32],
     global_token: &str,
 ) -> Result<TokenVerdict, RequestRefusal> {
-    let cache = &call.facade.caches.swapped;
+    let cache = &call.facade.caches.exchanged;
     // Take the generation before the exchange. If an erasure empties the cache meanwhile, the
     // erased claims must not enter it again.
     let since = cache.generation();
@@ -351,16 +353,17 @@ async fn exchange(
         None => exchange_here(call, client, conditions, global_token).await?,
     };
     // A revocation may have arrived during the exchange.
-    let (judged, as_of) = judge_swapped(call, client, &token)?.ok_or_else(|| {
+    let (judged, as_of) = judge_exchanged(call, client, &token)?.ok_or_else(|| {
         refusal::SIGNING_UNAVAILABLE.because("the key has ended while it signed the token")
     })?;
     let packed = PackedText::new(&text, judged.claims()?);
     let Reuse { renew_from, until } = reuse;
-    let swapped = SwappedToken { token, text: packed, renew_from, application: call.application() };
+    let exchanged =
+        ExchangedToken { token, text: packed, renew_from, application: call.application() };
     let changes =
         deciding_policies(call).filter_map(|policy| policy.conditions.constant_until(call.now));
     let until = changes.fold(until, UnixTime::min);
-    cache.keep(key, &Arc::new(swapped), Retention { until, is_stored, provider_key, since });
+    cache.keep(key, &Arc::new(exchanged), Retention { until, is_stored, provider_key, since });
     Ok(TokenVerdict {
         token: judged,
         as_of,

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::{
     authenticate::{AuthenticatedClient, ClientCredentials},
-    gateway::{GatewayEvidence, PathQuestion, identify, of_route, only_client_id, read_swap},
+    gateway::{GatewayEvidence, PathQuestion, identify, of_route, only_client_id, read_exchange},
 };
 use exequatur_platform::net::listener::RemotePeer;
 use exequatur_policy::{client::ClientId, gateway::GatewayRequirements};
@@ -25,14 +25,14 @@ pub(super) const FORWARDED_CERTIFICATE: HeaderName =
     HeaderName::from_static("x-forwarded-client-cert");
 
 /// The parameters in a URL.
-const OF_URL: [&str; 6] = ["route", "resource", "scope", "role", "swap", "client_id"];
+const OF_URL: [&str; 6] = ["route", "resource", "scope", "role", "exchange", "client_id"];
 /// The parameters in a form. It also contains the token and all credentials.
 const OF_FORM: [&str; 11] = [
     "route",
     "resource",
     "scope",
     "role",
-    "swap",
+    "exchange",
     "token",
     "token_type_hint",
     "client_id",
@@ -121,7 +121,7 @@ pub(super) fn requirements(
     }
     if let Some(name) = form.optional("route")? {
         let is_sent = |name| form.all(name).next().is_some();
-        if ["resource", "scope", "role", "swap"].into_iter().any(is_sent) {
+        if ["resource", "scope", "role", "exchange"].into_iter().any(is_sent) {
             return Err(only_client_id());
         }
         return of_route(gateway, name);
@@ -130,7 +130,7 @@ pub(super) fn requirements(
         resource: form.required("resource")?.to_owned(),
         scopes: form.all("scope").flat_map(|list| list.split(' ')).map(str::to_owned).collect(),
         roles: form.all("role").map(str::to_owned).collect(),
-        swap: read_swap(form.optional("swap")?)?,
+        exchange: read_exchange(form.optional("exchange")?)?,
         border: None,
     })
 }

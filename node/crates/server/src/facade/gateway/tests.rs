@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use crate::facade::{
     call::fresh_nonce,
     pipeline::serve,
-    state::{forgetting::Forget, swapped_tokens::PendingExchanges},
+    state::{exchanged_tokens::PendingExchanges, forgetting::Forget},
     tests::lab::{Lab, ORDERS, PAYROLL, by_gateway, files, policy, read},
 };
 
@@ -46,14 +46,14 @@ async fn ask(lab: &Lab, question: Builder) -> Answer {
     read(serve(&lab.facade, Endpoint::Verify, request).await).await
 }
 
-async fn swap(lab: &Lab, resource: &str, global_token: &str) -> Answer {
-    let query = format!("resource={resource}&swap=true");
+async fn exchange(lab: &Lab, resource: &str, global_token: &str) -> Answer {
+    let query = format!("resource={resource}&exchange=true");
     ask(lab, question(&query, &format!("Bearer {global_token}"))).await
 }
 
 /// Returns the token that a service gets.
-async fn swapped(lab: &Lab, resource: &str, global_token: &str) -> String {
-    let said = swap(lab, resource, global_token).await;
+async fn exchanged(lab: &Lab, resource: &str, global_token: &str) -> String {
+    let said = exchange(lab, resource, global_token).await;
     assert_eq!(said.status, 200);
     said.header("authorization").strip_prefix("Bearer ").unwrap().to_owned()
 }
@@ -63,15 +63,15 @@ async fn exchanged_tokens_are_forgotten_after_an_erasure() {
     let lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
-    let signed = swapped(&lab, ORDERS, &global_token).await;
-    let opaque = swapped(&lab, PAYROLL, &global_token).await;
+    let signed = exchanged(&lab, ORDERS, &global_token).await;
+    let opaque = exchanged(&lab, PAYROLL, &global_token).await;
     lab.facade.forget(Forget::EndedTokens);
-    assert_eq!(swapped(&lab, PAYROLL, &global_token).await, opaque);
+    assert_eq!(exchanged(&lab, PAYROLL, &global_token).await, opaque);
     lab.facade.forget(Forget::StoredClaims);
-    assert_ne!(swapped(&lab, PAYROLL, &global_token).await, opaque);
-    assert_eq!(swapped(&lab, ORDERS, &global_token).await, signed, "it needs no database");
+    assert_ne!(exchanged(&lab, PAYROLL, &global_token).await, opaque);
+    assert_eq!(exchanged(&lab, ORDERS, &global_token).await, signed, "it needs no database");
     lab.facade.forget(Forget::Everything);
-    assert_ne!(swapped(&lab, ORDERS, &global_token).await, signed);
+    assert_ne!(exchanged(&lab, ORDERS, &global_token).await, signed);
 }
 
 #[tokio::test]
@@ -79,27 +79,27 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
     let lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
-    let first = swapped(&lab, ORDERS, &global_token).await;
+    let first = exchanged(&lab, ORDERS, &global_token).await;
     assert_eq!(payload_of(&first)["aud"], ORDERS);
     lab.pass(202);
     lab.confirm();
-    assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
-    assert_eq!(swapped(&lab, ORDERS, &first).await, first, "a regional token passes unchanged");
+    assert_eq!(exchanged(&lab, ORDERS, &global_token).await, first);
+    assert_eq!(exchanged(&lab, ORDERS, &first).await, first, "a regional token passes unchanged");
     lab.pass(68);
     lab.confirm();
-    let second = swapped(&lab, ORDERS, &global_token).await;
+    let second = exchanged(&lab, ORDERS, &global_token).await;
     assert_ne!(second, first, "it would end in 30 s");
 
     let issuer = &lab.facade.policy.issuer;
     let status = StatusReference::from_claim(&payload_of(&second)["status"], issuer).unwrap();
     let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
     lab.facade.shared.revocations.mark([Revocation { status, expires }]);
-    assert_ne!(swapped(&lab, ORDERS, &global_token).await, second, "it was revoked");
-    let answer = swap(&lab, ORDERS, &second).await;
+    assert_ne!(exchanged(&lab, ORDERS, &global_token).await, second, "it was revoked");
+    let answer = exchange(&lab, ORDERS, &second).await;
     assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
     assert_eq!(lab.records("token_authorized").await.len(), 3);
     // Another service gets another token, here an opaque one.
-    assert!(swapped(&lab, PAYROLL, &global_token).await.starts_with("exq_"));
+    assert!(exchanged(&lab, PAYROLL, &global_token).await.starts_with("exq_"));
 }
 
 /// Returns the files with a further line in the table of the resource for orders.
@@ -113,17 +113,17 @@ async fn only_a_revision_that_adds_keeps_the_tokens() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
-    let first = swapped(&lab, ORDERS, &global_token).await;
+    let first = exchanged(&lab, ORDERS, &global_token).await;
     let added = "[[resource]]\nid = \"https://added.example\"\n";
     for next in [policy(), files().append(added).policy()] {
         lab.install(next, None);
-        assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
+        assert_eq!(exchanged(&lab, ORDERS, &global_token).await, first);
     }
     lab.install(policy(), None);
-    let second = swapped(&lab, ORDERS, &global_token).await;
+    let second = exchanged(&lab, ORDERS, &global_token).await;
     assert_ne!(second, first, "a resource was removed");
     lab.install(orders_with("ttl = \"200s\""), None);
-    assert_ne!(swapped(&lab, ORDERS, &global_token).await, second);
+    assert_ne!(exchanged(&lab, ORDERS, &global_token).await, second);
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn a_new_token_and_a_cached_one_have_the_headers_of_one_that_is_read() {
         lab.confirm();
         let global_token = lab.provider_token("1");
         let headers = async |token: &str| {
-            let answer = swap(&lab, ORDERS, token).await;
+            let answer = exchange(&lab, ORDERS, token).await;
             assert_eq!(answer.status, 200, "{form}");
             let claims = from_base64url(answer.header("exequatur-claims")).unwrap();
             let texts = ["subject", "client", "scope", "roles"]
@@ -148,7 +148,7 @@ async fn a_new_token_and_a_cached_one_have_the_headers_of_one_that_is_read() {
             assert_eq!(headers(token).await, new, "{form}");
         }
         assert_eq!(lab.introspect(regional).await.json, new.2, "{form}");
-        let lookups = ["swapped_tokens", "regional_tokens"].map(|name| {
+        let lookups = ["exchanged_tokens", "regional_tokens"].map(|name| {
             let meters = lab.facade.shared.metrics.cache(name);
             [meters.hits.get(), meters.misses.get()]
         });
@@ -162,44 +162,48 @@ async fn a_user_with_a_token_passes_while_others_fill_the_room_for_exchanges() {
     lab.facade_mut().shared.pending_exchanges = Arc::new(PendingExchanges::new(2));
     lab.confirm();
     let [known, waiting, late] = ["1", "2", "3"].map(|user| lab.provider_token(user));
-    let first = swapped(&lab, ORDERS, &known).await;
+    let first = exchanged(&lab, ORDERS, &known).await;
     let (begun, end) = lab.next_signature_fails();
     let meanwhile = async {
         begun.await.unwrap();
         let overloaded = (503, "overloaded".to_owned());
-        assert_eq!(swap(&lab, ORDERS, &late).await.error(), overloaded);
-        assert_eq!(swapped(&lab, ORDERS, &known).await, first);
+        assert_eq!(exchange(&lab, ORDERS, &late).await.error(), overloaded);
+        assert_eq!(exchanged(&lab, ORDERS, &known).await, first);
         lab.pass(289);
         lab.confirm();
-        assert_eq!(swapped(&lab, ORDERS, &known).await, first, "its renewal waits");
+        assert_eq!(exchanged(&lab, ORDERS, &known).await, first, "its renewal waits");
         lab.pass(1);
-        assert_eq!(swap(&lab, ORDERS, &known).await.error(), overloaded, "it would end in 10 s");
+        assert_eq!(
+            exchange(&lab, ORDERS, &known).await.error(),
+            overloaded,
+            "it would end in 10 s"
+        );
         end.send(()).unwrap();
     };
-    join(Box::pin(swap(&lab, ORDERS, &waiting)), Box::pin(meanwhile)).await;
-    swapped(&lab, ORDERS, &late).await;
+    join(Box::pin(exchange(&lab, ORDERS, &waiting)), Box::pin(meanwhile)).await;
+    exchanged(&lab, ORDERS, &late).await;
 }
 
 #[tokio::test]
-async fn a_swapped_token_ends_when_the_provider_withdraws_the_key_of_its_global_token() {
+async fn an_exchanged_token_ends_when_the_provider_withdraws_the_key_of_its_global_token() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
-    let first = swapped(&lab, ORDERS, &global_token).await;
+    let first = exchanged(&lab, ORDERS, &global_token).await;
     let next = Key::named("next").jwk();
     lab.publish_provider_keys(&[next.clone(), lab.provider.jwk()]).await;
     lab.facade.forget(Forget::EndedTokens);
-    assert_eq!(swapped(&lab, ORDERS, &global_token).await, first, "a further key ends nothing");
+    assert_eq!(exchanged(&lab, ORDERS, &global_token).await, first, "a further key ends nothing");
     lab.publish_provider_keys(&[next]).await;
     lab.facade.forget(Forget::EndedTokens);
-    assert_ne!(swap(&lab, ORDERS, &global_token).await.status, 200);
+    assert_ne!(exchange(&lab, ORDERS, &global_token).await.status, 200);
 }
 
 #[tokio::test]
 async fn the_default_budget_holds_the_entries_of_100_000_users() {
     let lab = Lab::start().await;
     lab.confirm();
-    swapped(&lab, ORDERS, &lab.provider_token("1")).await;
+    exchanged(&lab, ORDERS, &lab.provider_token("1")).await;
     lab.facade.shared.cache_memory.report();
     let meters = &lab.facade.shared.metrics.token_cache;
     // The lab's budget is 1 MiB, and the default 256 MiB.
@@ -224,7 +228,7 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
         let global_token = lab.provider_token("1");
         let send = async |address: [u8; 4]| {
             let origin = RemoteOrigin::Network((address, 443).into());
-            let query = format!("resource={ORDERS}&swap=true");
+            let query = format!("resource={ORDERS}&exchange=true");
             let question = question(&query, &format!("Bearer {global_token}"));
             ask(&lab, question.extension(RemotePeer { origin, certificates: None })).await
         };
@@ -248,14 +252,14 @@ async fn concurrent_requests_share_one_exchange_and_its_failure() {
         begun.await.unwrap();
         end.send(()).unwrap();
     };
-    let requests = (swap(&lab, ORDERS, &global_token), swap(&lab, ORDERS, &global_token));
+    let requests = (exchange(&lab, ORDERS, &global_token), exchange(&lab, ORDERS, &global_token));
     let (first, second, ()) = join3(requests.0, requests.1, fail).await;
     for answer in [first, second] {
         assert_eq!(answer.error(), (503, "signing_unavailable".to_owned()));
         assert_ne!(answer.header("retry-after"), "");
     }
     assert_eq!(lab.records("token_authorized").await.len(), 1);
-    swapped(&lab, ORDERS, &global_token).await;
+    exchanged(&lab, ORDERS, &global_token).await;
 }
 
 #[tokio::test]
@@ -297,7 +301,7 @@ async fn only_the_log_says_why_a_token_is_not_active() {
         (expired, "`exp` has passed"),
         (revoked, "the token is revoked"),
         (forged, "the signature does not verify"),
-        (lab.provider_token("1"), "set `swap=true`"),
+        (lab.provider_token("1"), "set `exchange=true`"),
         ("x".to_owned(), "neither a JWT nor an opaque access token"),
     ] {
         let is_logged = || lines.take_with_fields().concat().contains(cause);

@@ -25,9 +25,9 @@ pub(in crate::facade) async fn check_account(
     let policy = call.policy();
     let account =
         Account::of_login(policy, client, login, &call.shared.revocations.current(), call.now);
-    let api = account.and_then(|account| call.facade.user_apis.get(&account.upstream.issuer));
+    let api = account.and_then(|account| call.facade.user_apis.get(&account.provider.issuer));
     let Some((account, api)) = account.zip(api) else { return Ok(AccountFacts::NotAsked) };
-    let count = |result| call.shared.metrics.count_user_api_request(&account.upstream.name, result);
+    let count = |result| call.shared.metrics.count_user_api_request(&account.provider.name, result);
     let facts = api.ask(&account, count).await;
     let now = present(call).latest;
     let Some(leaver) = account.leaver(facts, policy, &call.facade.seal, now) else {
@@ -35,7 +35,7 @@ pub(in crate::facade) async fn check_account(
     };
     let revocations = order(policy, &call.facade.seal, leaver.target, RevocationMode::Cutoff, now);
     let notice = Notice {
-        upstream: account.upstream,
+        provider: account.provider,
         kind: leaver.target.kind(),
         signal: Some(leaver.signal),
         targets: vec![leaver.target],

@@ -16,7 +16,7 @@ use exequatur_platform::{
     failpoint,
     telemetry::spans::{DatabaseOperation, Span},
 };
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::trust::Provider;
 use exequatur_revocation::{Draft, Outbox, SendOutcome, entries_abroad};
 use futures_util::future::join;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ const SIGNAL_WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// What a provider has said about a user, verified and translated into revocations.
 pub(super) struct Notice<'a> {
-    pub(super) upstream: &'a Upstream,
+    pub(super) provider: &'a Provider,
     /// The kind of target, and the type of the security event, for the audit record.
     pub(super) kind: &'static str,
     pub(super) signal: Option<&'static str>,
@@ -158,9 +158,9 @@ impl Notice<'_> {
     }
 
     fn audit_item(&self, call: &Call<'_>, draft: &Draft) -> Result<AuditItem, RequestRefusal> {
-        let receivers = self.upstream.forward_logouts.keys().filter(|_| self.forward.is_some());
+        let receivers = self.provider.forward_logouts.keys().filter(|_| self.forward.is_some());
         let event = Event::ProviderRevoked {
-            upstream: self.upstream.name.clone(),
+            provider: self.provider.name.clone(),
             kind: self.kind,
             signal: self.signal,
             home: call.policy().home_elsewhere().cloned(),
@@ -233,7 +233,7 @@ impl Notice<'_> {
             return Ok(());
         };
         let clock = call.shared.clock.as_ref();
-        let to = &self.upstream.forward_logouts;
+        let to = &self.provider.forward_logouts;
         let attempts = &call.facade.memory.forwarded_logouts;
         attempts.forward(fetch, clock, to, form, self.replay.key).await.map_err(|wait| {
             // Round up, so that the next attempt does not come too early.

@@ -3,7 +3,7 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::signals::{Protocol, Signal, SignalFault, Stream, all_streams, streams};
 use exequatur_ledger::Revoke;
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::trust::Provider;
 use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 use futures_util::future::join_all;
 
@@ -18,7 +18,7 @@ pub(super) const TOKEN: &str = "transmitter_token";
 /// The parameter with the body of a forwarded request for Global Token Revocation.
 pub(super) const BODY: &str = "revocation";
 
-/// Processes a token for each upstream for which this region has keys. Several upstreams can share
+/// Processes a token for each provider for which this region has keys. Several providers can share
 /// a transmitter, and missing keys for one of them must not keep the token from the others.
 pub(super) async fn accept(
     call: &Call<'_>,
@@ -30,7 +30,7 @@ pub(super) async fn accept(
     check_transmitter_keys(call.facade, token).and(outcome)
 }
 
-/// Processes a token for all upstreams of the policy that it is meant for, or for none of them.
+/// Processes a token for all providers of the policy that it is meant for, or for none of them.
 async fn accept_for_streams(
     call: &Call<'_>,
     protocol: Protocol<'_>,
@@ -38,7 +38,7 @@ async fn accept_for_streams(
     is_forwarded: bool,
 ) -> Result<(), RequestRefusal> {
     if all_streams(call.policy()).next().is_none() {
-        return Err(refusal::NOT_FOUND.because("no `[[upstream]]` has `security_events`").into());
+        return Err(refusal::NOT_FOUND.because("no `[[provider]]` has `security_events`").into());
     }
     let jws =
         UnverifiedJws::parse(token).map_err(|_| SignalFault::Malformed.refusal(protocol, None))?;
@@ -52,7 +52,7 @@ async fn accept_for_streams(
             Err(fault) => faults.push((stream, fault)),
         }
     }
-    // A token that one upstream accepts may not fit the others of its transmitter, which is no
+    // A token that one provider accepts may not fit the others of its transmitter, which is no
     // fault. Any other fault refuses the token, and is reported in preference.
     faults.retain(|(_, fault)| accepted.is_empty() || !fault.may_fit_other_stream());
     if let Some((stream, fault)) =
@@ -66,7 +66,7 @@ async fn accept_for_streams(
     }
     let outcomes = accepted.into_iter().map(|(stream, signal, revocations)| {
         let forward = (stream.transmitter.forward && !is_forwarded).then(|| form.clone());
-        carry_out(call, stream.upstream, protocol, (signal, revocations), forward)
+        carry_out(call, stream.provider, protocol, (signal, revocations), forward)
     });
     join_all(outcomes).await.into_iter().collect()
 }
@@ -90,7 +90,7 @@ fn decide<'p>(
 /// Records and sends the revocations of a verified token, and updates the health of its stream.
 async fn carry_out(
     call: &Call<'_>,
-    upstream: &Upstream,
+    provider: &Provider,
     protocol: Protocol<'_>,
     (signal, revocations): (Signal<'_>, Vec<Revoke>),
     forward: Option<Vec<(&'static str, &str)>>,
@@ -98,20 +98,20 @@ async fn carry_out(
     let channels = channels(call);
     let report = |fault| {
         if let Some(channels) = channels {
-            channels.add_signal(upstream, protocol, fault, None, call.now);
+            channels.add_signal(provider, protocol, fault, None, call.now);
         }
     };
     call.shared.logout_channels.contacts().note_signal(&signal, call.now);
     if let Some((event, target)) = signal.main_target() {
         let replay = signal.replay(&call.facade.seal);
         // The rate is checked after the signature, so that forged tokens cannot use it up.
-        let count = || call.facade.transmitter_rates.check(&upstream.issuer);
+        let count = || call.facade.transmitter_rates.check(&provider.issuer);
         if let Err(wait) = call.facade.memory.counted_signals.count_once(replay.key, count) {
             report(SignalFault::TooFast);
             return Err(RequestRefusal::after(refusal::RATE_LIMITED, wait));
         }
         let notice = Notice {
-            upstream,
+            provider,
             kind: target.kind(),
             signal: Some(event),
             targets: signal.targets().map(|(_, target)| target).collect(),
@@ -123,7 +123,7 @@ async fn carry_out(
         };
         let accepted = || {
             if let Some(channels) = channels {
-                channels.clear_signals(upstream, protocol);
+                channels.clear_signals(provider, protocol);
             }
         };
         notice.carry_out(call, accepted).await.inspect_err(|refused| {
@@ -134,10 +134,10 @@ async fn carry_out(
     } else if let Some((channels, sent_at)) = channels.zip(signal.sent_at) {
         // An event without a target, such as a verification event, still shows that the stream
         // worked when the event was sent.
-        channels.clear_stream(upstream, sent_at.plus(upstream.clock_slack));
+        channels.clear_stream(provider, sent_at.plus(provider.clock_slack));
     }
     for event in signal.events.iter().filter(|_| channels.is_some()) {
-        call.shared.metrics.count_security_event(&upstream.name, event);
+        call.shared.metrics.count_security_event(&provider.name, event);
     }
     Ok(())
 }
@@ -160,7 +160,7 @@ fn report_and_refuse(
     if fault.is_of_transmitter()
         && let Some(channels) = channels(call)
     {
-        channels.add_signal(stream.upstream, protocol, fault, mismatch, call.now);
+        channels.add_signal(stream.provider, protocol, fault, mismatch, call.now);
     }
     refusal
 }

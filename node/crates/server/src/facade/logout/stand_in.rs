@@ -8,7 +8,7 @@ use exequatur_ledger::{
     freshness::{DataScope, Freshness, judge},
 };
 use exequatur_platform::failpoint;
-use exequatur_policy::trust::Upstream;
+use exequatur_policy::trust::Provider;
 use exequatur_verify::jose::UnverifiedJws;
 
 use crate::facade::{
@@ -134,16 +134,16 @@ pub(super) fn check_copies(facade: &Facade, tried: &[RegionNumber]) -> Result<()
 
 /// Checks that a logout token does not name a provider for which the stand-in has no keys.
 pub(super) fn check_logout_keys(facade: &Facade, token: &str) -> Result<(), RequestRefusal> {
-    check_keys(facade, token, |upstream, issuer| {
-        upstream.iss == issuer && !upstream.logout_audience.is_empty()
+    check_keys(facade, token, |provider, issuer| {
+        provider.iss == issuer && !provider.logout_audience.is_empty()
     })
 }
 
 /// Checks the same for the token of a transmitter. An alias has no stream of its own.
 pub(super) fn check_transmitter_keys(facade: &Facade, token: &str) -> Result<(), RequestRefusal> {
-    check_keys(facade, token, |upstream, issuer| {
-        upstream.iss == upstream.issuer
-            && upstream.transmitter.as_ref().is_some_and(|transmitter| transmitter.issuer == issuer)
+    check_keys(facade, token, |provider, issuer| {
+        provider.iss == provider.issuer
+            && provider.transmitter.as_ref().is_some_and(|transmitter| transmitter.issuer == issuer)
     })
 }
 
@@ -154,7 +154,7 @@ pub(super) fn check_transmitter_keys(facade: &Facade, token: &str) -> Result<(),
 fn check_keys(
     facade: &Facade,
     token: &str,
-    is_sender: impl Fn(&Upstream, &str) -> bool,
+    is_sender: impl Fn(&Provider, &str) -> bool,
 ) -> Result<(), RequestRefusal> {
     if facade.keyless_providers.is_empty() {
         return Ok(());
@@ -162,12 +162,12 @@ fn check_keys(
     let jws = UnverifiedJws::parse(token).ok();
     // `iss` is not verified, which is safe here: it only selects the refusal.
     let Some(issuer) = jws.as_ref().and_then(UnverifiedJws::issuer) else { return Ok(()) };
-    let sender = facade.keyless_providers.iter().find(|upstream| is_sender(upstream, issuer));
-    let Some(upstream) = sender else { return Ok(()) };
+    let sender = facade.keyless_providers.iter().find(|provider| is_sender(provider, issuer));
+    let Some(provider) = sender else { return Ok(()) };
     let cause = format!(
         "the `[[stand_in]]` for `{}` lacks a file or credentials for the provider `{}`: see the health \
          check `stand_ins`",
-        facade.policy.region, upstream.name
+        facade.policy.region, provider.name
     );
     Err(refusal::ISSUER_KEYS_UNAVAILABLE.because(cause).into())
 }

@@ -31,7 +31,7 @@ pub(super) async fn accept(
         check_logout_keys(call.facade, token)?;
     }
     if !takes_logouts(call.policy()) {
-        return Err(refusal::NOT_FOUND.because("no `[[upstream]]` has a `logout_audience`").into());
+        return Err(refusal::NOT_FOUND.because("no `[[provider]]` has a `logout_audience`").into());
     }
     let token = form.required("logout_token")?;
     let presented = PresentedToken::Read(UnverifiedJws::parse(token));
@@ -44,7 +44,7 @@ pub(super) async fn accept(
         .map_err(|refused| report_and_refuse(call, refused))?;
     let revocations = logout.revocations(call.policy(), &call.facade.seal, now.latest);
     let notice = Notice {
-        upstream: logout.upstream(),
+        provider: logout.provider(),
         kind: logout.named().kind(),
         signal: None,
         targets: vec![logout.named()],
@@ -58,7 +58,7 @@ pub(super) async fn accept(
         if refused.refusal.id == refusal::LOGOUT_NO_ROOM
             && let Some(channels) = channels(call)
         {
-            channels.add(logout.upstream(), LogoutFault::NoRoom, None);
+            channels.add(logout.provider(), LogoutFault::NoRoom, None);
         }
     })
 }
@@ -68,7 +68,7 @@ fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
     call.shared.logout_channels.contacts().note_logout(call.policy(), logout, call.now);
     let Some(reported) = channels(call) else { return };
     let facade = call.facade;
-    reported.clear(logout.upstream());
+    reported.clear(logout.provider());
     let is_in_step = facade.issuance_gate.is_in_step();
     // While this node's clock is in doubt, a fault of timing may be its own and not the provider's.
     let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
@@ -76,20 +76,20 @@ fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
     faults
         .copied()
         .chain(may_escape)
-        .for_each(|fault| reported.add(logout.upstream(), fault, None));
+        .for_each(|fault| reported.add(logout.provider(), fault, None));
 }
 
 /// Returns the refusal of a logout token. Reports a fault that an operator must repair.
 fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
     let RefusedLogout { refusal, fault, mismatch } = refused;
-    let Some((upstream, fault)) = fault else { return refusal };
+    let Some((provider, fault)) = fault else { return refusal };
     let id = refusal.id;
     let refusal = if fault.depends_on_clock() { call.judged_by_clock(refusal) } else { refusal };
     // If the refusal now blames this node's clock, the provider has no fault to report.
     if refusal.id == id
         && let Some(channels) = channels(call)
     {
-        channels.add(upstream, fault, mismatch.map(|boxed| *boxed));
+        channels.add(provider, fault, mismatch.map(|boxed| *boxed));
     }
     refusal
 }

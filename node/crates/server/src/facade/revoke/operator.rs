@@ -68,7 +68,7 @@ pub struct RevocationReceipt {
     pub agreed: bool,
     /// True if a person or service that logged in before the cut-off may get tokens again.
     pub may_return: bool,
-    /// The effect on tokens, or `None` for a region, a key, a transfer rule and the end of a block.
+    /// The effect on tokens, or `None` for a region, a key, a border and the end of a block.
     pub effect: Option<RevocationEffect>,
 }
 

@@ -36,7 +36,7 @@ use prometheus_client::metrics::counter::Counter;
 use quick_cache::{Lifecycle, Weighter, sync::Cache};
 use serde_json::{Map, Value};
 
-use super::swapped_tokens::SwappedToken;
+use super::exchanged_tokens::ExchangedToken;
 
 /// Parsed tokens get one part in so many of the budget. They are several times as large as the others,
 /// and save less, so they must not displace those.
@@ -65,7 +65,7 @@ pub(crate) struct CacheMemory {
 pub(crate) struct TokenCaches {
     pub(crate) partition: Partition,
     /// The tokens that gateways got for global tokens, by gateway, global token, resource and scopes.
-    pub(crate) swapped: TokenCache<SwappedToken>,
+    pub(crate) exchanged: TokenCache<ExchangedToken>,
     /// Verified tokens of this issuer. This cache and the following ones are by the SHA-256 of the text.
     pub(crate) regional: TokenCache<CompactToken>,
     /// Opaque tokens of this issuer with their whole payload, which a call and a revocation need.
@@ -178,7 +178,12 @@ impl CacheMemory {
         let partition = Partition(self.next_partition.fetch_add(1, Ordering::Relaxed));
         TokenCaches {
             partition,
-            swapped: TokenCache::new(&self.compact, partition, 0, metrics.cache("swapped_tokens")),
+            exchanged: TokenCache::new(
+                &self.compact,
+                partition,
+                0,
+                metrics.cache("exchanged_tokens"),
+            ),
             regional: TokenCache::new(
                 &self.compact,
                 partition,

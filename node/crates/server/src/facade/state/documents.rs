@@ -14,7 +14,7 @@ use exequatur_core::{
 use exequatur_policy::{
     client::{ClientAuth, Grant, KnownCertificate},
     region_policy::RegionPolicy,
-    residency::{PURPOSE_TYPE, TransferRule},
+    residency::{BorderRule, PURPOSE_TYPE},
 };
 use exequatur_verify::jose::{Algorithm, PublicKey, VerifiableAlgorithm, base64_padded};
 use http::{HeaderValue, Uri, uri::Scheme};
@@ -130,9 +130,9 @@ fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algor
     put("status_list_jwks_uri", json!(format!("{base}/jwks/status-lists")));
     put("border_grant_jwks_uri", json!(format!("{base}/jwks/border-grants")));
     put("grant_types_supported", json!(grants(policy)));
-    if !policy.transfers.is_empty() {
-        let to_region = |rule: &TransferRule| rule.to.region().is_some();
-        let types = policy.transfers.values().map(|rule| match to_region(rule) {
+    if !policy.borders.is_empty() {
+        let to_region = |rule: &BorderRule| rule.to.region().is_some();
+        let types = policy.borders.values().map(|rule| match to_region(rule) {
             true => TokenType::Jwt.urn(),
             false => TOKEN_TYPE_IDENTITY_ASSERTION,
         });
@@ -189,7 +189,7 @@ fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algor
 
 fn grants(policy: &RegionPolicy) -> Vec<&'static str> {
     let mut grants = vec![GRANT_TOKEN_EXCHANGE];
-    let bearer = policy.takes_identity_assertions() || !policy.imports.is_empty();
+    let bearer = policy.takes_identity_assertions() || !policy.inbound_borders.is_empty();
     grants.extend(bearer.then_some(GRANT_JWT_BEARER));
     grants.extend(policy.grants(Grant::ClientCredentials).then_some(GRANT_CLIENT_CREDENTIALS));
     let refreshes = policy.clients.values().any(|client| client.refresh_for.is_some());
@@ -201,7 +201,7 @@ fn grants(policy: &RegionPolicy) -> Vec<&'static str> {
 /// section 10).
 fn detail_types(policy: &RegionPolicy) -> BTreeSet<&str> {
     let known = policy.resources.values().flat_map(|r| r.details.iter().map(|(kind, _)| kind));
-    known.chain((!policy.transfers.is_empty()).then_some(PURPOSE_TYPE)).collect()
+    known.chain((!policy.borders.is_empty()).then_some(PURPOSE_TYPE)).collect()
 }
 
 /// The authentication method of attested clients (draft-ietf-oauth-attestation-based-client-auth

@@ -134,7 +134,7 @@ impl Facade {
             let keys = |issuer: &String| {
                 facade.keys.current(issuer).map(|keys| ProviderKey::published(issuer, &keys))
             };
-            let provider_keys = facade.policy.upstreams.keys().filter_map(keys).flatten().collect();
+            let provider_keys = facade.policy.providers.keys().filter_map(keys).flatten().collect();
             UsedPartition { partition: facade.caches.partition, provider_keys }
         };
         self.with_stand_ins().map(used).collect()

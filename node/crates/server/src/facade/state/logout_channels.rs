@@ -10,11 +10,11 @@ use std::{
 use exequatur_admin_api::model::{LogoutClientOverview, TransmitterOverview};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
-    signals::{Contacts, Protocol, SignalFault, all_streams, logout_upstreams},
+    signals::{Contacts, Protocol, SignalFault, all_streams, logout_providers},
     verified::{LogoutFault, Mismatch},
 };
 use exequatur_platform::{sync::lock, telemetry::health::HealthCheck};
-use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Provider};
 
 /// The source of the health check `logouts`.
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl LogoutChannels {
         for stream in all_streams(policy) {
             // Another machine may have got the token that shows a repair.
             if let Some(heard) = contacts.last_event(stream) {
-                self.clear_stream(stream.upstream, heard.minus(Ttl::from_seconds(1)));
+                self.clear_stream(stream.provider, heard.minus(Ttl::from_seconds(1)));
             }
         }
         let warnings = contacts.warnings(policy, now);
@@ -80,8 +80,8 @@ impl LogoutChannels {
     }
 
     /// Adds the fault of a logout token. The log contains each fault of a provider once.
-    pub(crate) fn add(&self, upstream: &Upstream, fault: LogoutFault, mismatch: Option<Mismatch>) {
-        let issuer = upstream.issuer.as_str();
+    pub(crate) fn add(&self, provider: &Provider, fault: LogoutFault, mismatch: Option<Mismatch>) {
+        let issuer = provider.issuer.as_str();
         let (outcome, message) = if fault == LogoutFault::SessionOnly {
             ("may end nothing", "accepted a logout token: the login may continue")
         } else if fault.is_refused() {
@@ -90,7 +90,7 @@ impl LogoutChannels {
             ("are accepted despite a fault", "accepted a logout token despite a fault")
         };
         let open = OpenFault { mismatch, of_stream_at: None };
-        if lock(&self.faults).add(source(upstream, None), format!("{outcome}: {fault}"), open) {
+        if lock(&self.faults).add(source(provider, None), format!("{outcome}: {fault}"), open) {
             tracing::warn!(issuer, %fault, "{message}");
         }
     }
@@ -98,7 +98,7 @@ impl LogoutChannels {
     /// Adds the fault of a transmitter's token.
     pub(crate) fn add_signal(
         &self,
-        upstream: &Upstream,
+        provider: &Provider,
         protocol: Protocol<'_>,
         fault: SignalFault,
         mismatch: Option<Mismatch>,
@@ -106,28 +106,28 @@ impl LogoutChannels {
     ) {
         let open = OpenFault { mismatch, of_stream_at: fault.is_of_stream().then_some(now) };
         if lock(&self.faults).add(
-            source(upstream, Some(protocol)),
+            source(provider, Some(protocol)),
             format!("are refused: {fault}"),
             open,
         ) {
-            tracing::warn!(issuer = upstream.issuer, %fault,
+            tracing::warn!(issuer = provider.issuer, %fault,
                 "refused the token of a transmitter: nothing changes for its user");
         }
     }
 
     /// Removes the faults of a provider, because one of its logout tokens was accepted.
-    pub(crate) fn clear(&self, upstream: &Upstream) {
-        lock(&self.faults).clear(&source(upstream, None), |_| true);
+    pub(crate) fn clear(&self, provider: &Provider) {
+        lock(&self.faults).clear(&source(provider, None), |_| true);
     }
 
     /// Removes the faults of a transmitter, because one of its tokens was carried out.
-    pub(crate) fn clear_signals(&self, upstream: &Upstream, protocol: Protocol<'_>) {
-        lock(&self.faults).clear(&source(upstream, Some(protocol)), |_| true);
+    pub(crate) fn clear_signals(&self, provider: &Provider, protocol: Protocol<'_>) {
+        lock(&self.faults).clear(&source(provider, Some(protocol)), |_| true);
     }
 
     /// Removes the faults that all tokens of a stream had up to a time, because one was accepted then.
-    pub(crate) fn clear_stream(&self, upstream: &Upstream, up_to: UnixTime) {
-        let source = source(upstream, Some(Protocol::SecurityEvent));
+    pub(crate) fn clear_stream(&self, provider: &Provider, up_to: UnixTime) {
+        let source = source(provider, Some(Protocol::SecurityEvent));
         lock(&self.faults).clear(&source, |fault| fault.of_stream_at.is_some_and(|at| at <= up_to));
     }
 
@@ -135,7 +135,7 @@ impl LogoutChannels {
         let contacts = self.contacts();
         all_streams(policy)
             .map(|stream| TransmitterOverview {
-                upstream: stream.upstream.name.clone(),
+                provider: stream.provider.name.clone(),
                 issuer: stream.transmitter.issuer.clone(),
                 home: policy.home_elsewhere().map(ToString::to_string),
                 last_heard: contacts.last_event(stream),
@@ -146,9 +146,9 @@ impl LogoutChannels {
     pub(crate) fn logout_clients(&self, policy: &RegionPolicy) -> Vec<LogoutClientOverview> {
         let contacts = self.contacts();
         let mut clients = Vec::new();
-        for (name, upstream) in logout_upstreams(policy) {
-            clients.extend(upstream.logout_audience.iter().map(|client| LogoutClientOverview {
-                upstream: name.to_owned(),
+        for (name, provider) in logout_providers(policy) {
+            clients.extend(provider.logout_audience.iter().map(|client| LogoutClientOverview {
+                provider: name.to_owned(),
                 client: client.clone(),
                 home: policy.home_elsewhere().map(ToString::to_string),
                 last_heard: contacts.last_logout(policy, name, client),
@@ -158,13 +158,13 @@ impl LogoutChannels {
     }
 }
 
-fn source(upstream: &Upstream, protocol: Option<Protocol<'_>>) -> String {
+fn source(provider: &Provider, protocol: Option<Protocol<'_>>) -> String {
     let tokens = match protocol {
         None => "logout tokens",
         Some(Protocol::SecurityEvent) => "security events",
         Some(Protocol::GlobalRevocation(_)) => "global token revocations",
     };
-    format!("{tokens} of {}", upstream.issuer)
+    format!("{tokens} of {}", provider.issuer)
 }
 
 impl Faults {
@@ -201,23 +201,23 @@ mod tests {
     use super::*;
     use crate::facade::tests::lab::policy;
 
-    fn upstream(issuer: &str) -> Upstream {
-        let upstream = policy().upstreams.into_values().next().unwrap();
-        Upstream { issuer: issuer.to_owned(), ..upstream }
+    fn provider(issuer: &str) -> Provider {
+        let provider = policy().providers.into_values().next().unwrap();
+        Provider { issuer: issuer.to_owned(), ..provider }
     }
 
     #[test]
     fn a_fault_is_shown_until_the_provider_sends_an_acceptable_logout_token() {
         let health = Health::new();
         let refused = LogoutChannels::default();
-        let one = upstream("https://a");
-        let other = upstream("https://b");
+        let one = provider("https://a");
+        let other = provider("https://b");
         refused.add(&one, LogoutFault::Nonce, None);
         refused.show_in(Some(health.add_check("logouts")));
         let shown = || {
             let readiness = health.readiness();
             assert!(readiness.ready, "the node stays in rotation");
-            readiness.conditions[0].reason.as_deref().unwrap_or_default().to_owned()
+            readiness.checks[0].reason.as_deref().unwrap_or_default().to_owned()
         };
         assert!(shown().contains("`nonce`") && shown().contains(&one.issuer), "{}", shown());
         refused.add(&one, LogoutFault::Missing("jti"), None);

@@ -6,6 +6,7 @@ pub(super) mod cache;
 mod continuity;
 mod counted_signals;
 pub(super) mod documents;
+pub(super) mod exchanged_tokens;
 mod forgeries;
 pub(super) mod forgetting;
 pub(super) mod forwarded_logouts;
@@ -16,7 +17,6 @@ pub(super) mod refusal_log;
 mod seen_logins;
 mod served_clients;
 mod stand_in;
-pub(super) mod swapped_tokens;
 pub(super) mod used_proofs;
 
 use std::{
@@ -53,7 +53,7 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_policy::{
-    client::Rate, region_policy::RegionPolicy, subject::PairwiseKey, trust::Upstream,
+    client::Rate, region_policy::RegionPolicy, subject::PairwiseKey, trust::Provider,
 };
 use exequatur_providers::{BorderClient, DocumentFetcher, Introspector, KeySets, UserApiClient};
 use exequatur_revocation::{
@@ -69,13 +69,13 @@ use self::{
     cache::{CacheMemory, TokenCaches},
     counted_signals::CountedSignals,
     documents::Documents,
+    exchanged_tokens::PendingExchanges,
     forwarded_logouts::ForwardedLogouts,
     logout_channels::LogoutChannels,
     outages::Outages,
     refusal_log::RefusalLog,
     seen_logins::SeenLogins,
     served_clients::ServedClients,
-    swapped_tokens::PendingExchanges,
     used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
@@ -91,7 +91,7 @@ pub struct Facade {
     /// See [`ServedRegion::expected_homes`].
     pub(super) expected_homes: BTreeSet<RegionId>,
     /// See [`ServedRegion::keyless_providers`].
-    pub(super) keyless_providers: Vec<Upstream>,
+    pub(super) keyless_providers: Vec<Provider>,
     pub(super) documents: Documents,
     pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
@@ -101,7 +101,7 @@ pub struct Facade {
     pub(super) rates: ClientRateLimiter,
     /// The clients' rates of checks, which cost neither.
     pub(super) check_rates: ClientRateLimiter,
-    /// The rates of transmitters, by the issuer of their upstream.
+    /// The rates of transmitters, by the issuer of their provider.
     pub(super) transmitter_rates: ClientRateLimiter,
     pub(super) issuance_gate: IssuanceGate,
     /// The keys of global issuers.
@@ -177,7 +177,7 @@ pub(crate) struct ServedRegion {
     pub(crate) expected_homes: BTreeSet<RegionId>,
     /// For another region, its approved providers for which this region has no keys, because
     /// `[[stand_in]]` is incomplete. The policy lacks them.
-    pub(crate) keyless_providers: Vec<Upstream>,
+    pub(crate) keyless_providers: Vec<Provider>,
     pub(crate) documents: Documents,
     /// The certificate authorities of clients.
     pub(crate) authorities: Arc<ClientAuthorities>,
@@ -255,7 +255,7 @@ impl Facade {
         let mut check_rates =
             rate_limiter(clients.map(|(id, client)| (id.as_str(), client.check_rate)), clock);
         let transmitters = all_streams(&served.policy)
-            .map(|stream| (stream.upstream.issuer.as_str(), stream.transmitter.rate));
+            .map(|stream| (stream.provider.issuer.as_str(), stream.transmitter.rate));
         let mut transmitter_rates = rate_limiter(transmitters, clock);
         let (issuer, memory) = if let Some(earlier) = earlier {
             // The limiters continue, so that a new revision does not grant each client another

@@ -9,7 +9,7 @@ use exequatur_exchange::{
 };
 use exequatur_platform::sync::lock;
 
-/// The names of the `[[upstream]]` entries of which the node has exchanged a person's token without
+/// The names of the `[[provider]]` entries of which the node has exchanged a person's token without
 /// a session since it started.
 #[derive(Default)]
 pub(crate) struct SeenLogins(Mutex<BTreeSet<String>>);
@@ -17,19 +17,19 @@ pub(crate) struct SeenLogins(Mutex<BTreeSet<String>>);
 impl SeenLogins {
     /// Records the provider of an exchanged token, if the token names no session.
     pub(crate) fn note(&self, exchanged: &ExchangeOrigin) {
-        let ExchangeOrigin { upstream, party, names_session, .. } = exchanged;
+        let ExchangeOrigin { provider, party, names_session, .. } = exchanged;
         if *names_session || matches!(party, Party::Service(_)) {
             return;
         }
         let mut seen = lock(&self.0);
         // Most calls find the name, and then allocate nothing.
-        if !seen.contains(upstream) {
-            seen.insert(upstream.clone());
+        if !seen.contains(provider) {
+            seen.insert(provider.clone());
         }
     }
 
     /// Returns whether a logout may miss tokens of its login.
     pub(crate) fn may_escape(&self, logout: &Logout<'_>) -> bool {
-        logout.names_only_session() && lock(&self.0).contains(&logout.upstream().name)
+        logout.names_only_session() && lock(&self.0).contains(&logout.provider().name)
     }
 }

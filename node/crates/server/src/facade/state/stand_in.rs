@@ -40,9 +40,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns why users or clients of a region would get no token here. `unusable` are the providers
 /// and the addresses of clients' keys for which this region has no keys.
 fn faults(policy: &RegionPolicy, unusable: &BTreeSet<String>) -> Vec<String> {
-    let providers = policy.upstreams.iter().filter(|(issuer, _)| unusable.contains(*issuer));
-    let providers = providers.map(|(_, upstream)| {
-        format!("the keys of the provider `{}` are not available here", upstream.name)
+    let providers = policy.providers.iter().filter(|(issuer, _)| unusable.contains(*issuer));
+    let providers = providers.map(|(_, provider)| {
+        format!("the keys of the provider `{}` are not available here", provider.name)
     });
     let clients = policy.clients.values().filter_map(|client| {
         let id = &client.id;
@@ -64,9 +64,9 @@ fn has_usable_provider(
     unusable: &BTreeSet<String>,
     can_introspect: bool,
 ) -> bool {
-    policy.upstreams.iter().any(|(iss, upstream)| {
-        let has_keys = !unusable.contains(iss) && !unusable.contains(&upstream.issuer);
-        has_keys && (can_introspect || !upstream.introspected)
+    policy.providers.iter().any(|(iss, provider)| {
+        let has_keys = !unusable.contains(iss) && !unusable.contains(&provider.issuer);
+        has_keys && (can_introspect || !provider.introspected)
     })
 }
 
@@ -257,7 +257,7 @@ impl Facade {
             return None;
         }
         // A provider that is not served here is missing from the policy, and leaves a fault.
-        let needs_provider = !self.policy.upstreams.is_empty() || !self.faults.is_empty();
+        let needs_provider = !self.policy.providers.is_empty() || !self.faults.is_empty();
         let can_introspect = self.introspection_fault().is_none();
         let has_provider =
             has_usable_provider(&self.policy, &self.unusable_key_sets(), can_introspect);
@@ -385,14 +385,14 @@ mod tests {
     #[test]
     fn one_usable_provider_is_enough_to_serve_some_users() {
         let mut policy = RegionFiles::example("us-east").policy();
-        let unusable: BTreeSet<String> = policy.upstreams.keys().cloned().collect();
+        let unusable: BTreeSet<String> = policy.providers.keys().cloned().collect();
         assert!(!has_usable_provider(&policy, &unusable, true));
 
         let issuer = "https://login.example.org";
-        let mut other = policy.upstreams.values().next().unwrap().clone();
+        let mut other = policy.providers.values().next().unwrap().clone();
         issuer.clone_into(&mut other.issuer);
         other.introspected = true;
-        policy.upstreams.insert(issuer.to_owned(), other);
+        policy.providers.insert(issuer.to_owned(), other);
         assert!(has_usable_provider(&policy, &unusable, true));
         assert!(!has_usable_provider(&policy, &unusable, false));
     }

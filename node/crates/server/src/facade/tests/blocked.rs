@@ -54,7 +54,7 @@ async fn a_blocked_client_can_only_revoke() {
         (Endpoint::Introspect, &[("token", &opaque)]),
         (Endpoint::Introspect, &[("token", "junk")]),
         (Endpoint::Verify, &[("token", &opaque), ("resource", PAYROLL)]),
-        (Endpoint::Verify, &[("token", &global), ("resource", ORDERS), ("swap", "true")]),
+        (Endpoint::Verify, &[("token", &global), ("resource", ORDERS), ("exchange", "true")]),
         (Endpoint::StatusLists, &[]),
         (Endpoint::RevocationFeed, &[]),
     ];
@@ -156,7 +156,7 @@ async fn a_blocked_person_is_not_asked_to_log_in_again() {
     let refused = lab.exchange_token(&after_new_login, ORDERS).await;
     assert_eq!(refused.error(), (400, "subject_blocked".to_owned()));
     assert!(refused.json.get("max_age").is_none());
-    let form = [("token", after_new_login.as_str()), ("resource", ORDERS), ("swap", "true")];
+    let form = [("token", after_new_login.as_str()), ("resource", ORDERS), ("exchange", "true")];
     let at_gateway = lab.post(Endpoint::Verify, &form, "*/*").await;
     assert_eq!(at_gateway.error(), (403, "subject_blocked".to_owned()));
     let introspected = lab.introspect(&earlier).await.json;

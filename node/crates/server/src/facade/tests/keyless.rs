@@ -7,15 +7,15 @@ use serde_json::json;
 use super::lab::{Lab, files, read};
 use crate::facade::pipeline::serve;
 
-const NOTIFIES: &str = "[[upstream]]\nlogout_audience = [\"region\"]\n\
+const NOTIFIES: &str = "[[provider]]\nlogout_audience = [\"region\"]\n\
     security_events = { audience = [\"https://events.example\"] }\n";
 
 #[tokio::test]
 async fn a_provider_without_keys_is_asked_to_send_its_token_again() {
-    let at_home = files().replace("[[upstream]]\n", NOTIFIES).policy();
+    let at_home = files().replace("[[provider]]\n", NOTIFIES).policy();
     let mut lab = Lab::start().await;
     lab.confirm();
-    lab.facade_mut().keyless_providers = at_home.upstreams.into_values().collect();
+    lab.facade_mut().keyless_providers = at_home.providers.into_values().collect();
     // A stranger must not be told to repeat a token that no repair makes acceptable.
     for (claims, error_id) in [
         (json!({}), "issuer_keys_unavailable"),

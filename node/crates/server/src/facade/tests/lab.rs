@@ -63,7 +63,7 @@ use crate::facade::{
     pipeline::serve,
     state::{
         Facade, ServedRegion, SharedState, cache::CacheMemory, documents::Documents,
-        swapped_tokens::PendingExchanges,
+        exchanged_tokens::PendingExchanges,
     },
 };
 use exequatur_policy::rollout::StopLimits;
@@ -80,7 +80,7 @@ const TABLES: &str = r#"
 max_staleness = "10s"
 stale_ttl     = "30s"
 local_max     = "10m"
-[[upstream]]
+[[provider]]
 name   = "global"
 preset = "keycloak"
 issuer = "https://login.example.com/realms/global"
@@ -108,7 +108,7 @@ id           = "gateway"
 auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["https://api.eu.example/orders", "https://api.eu.example/bank", "https://api.eu.example/payroll", "https://api.eu.example/relay"]
-upstream_ids = ["gateway"]
+provider_ids = ["gateway"]
 [[client]]
 id     = "signer"
 auth   = { private_key_jwt = "signer.jwks" }

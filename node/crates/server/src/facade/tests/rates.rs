@@ -28,9 +28,9 @@ async fn start(rate: u32, check_rate: u32) -> Lab {
     lab
 }
 
-async fn swap(lab: &Lab, token: &str) -> Answer {
+async fn exchange(lab: &Lab, token: &str) -> Answer {
     let credentials = by_gateway().headers_ref().unwrap()["authorization"].clone();
-    let question = Request::get(format!("/verify?resource={ORDERS}&swap=true"))
+    let question = Request::get(format!("/verify?resource={ORDERS}&exchange=true"))
         .header("exequatur-authorization", credentials)
         .header("authorization", format!("Bearer {token}"));
     read(serve(&lab.facade, Endpoint::Verify, question.body(Body::empty()).unwrap()).await).await
@@ -56,14 +56,14 @@ async fn checks_pass_above_the_rate_and_up_to_the_check_rate() {
     assert_limited(&lab.exchange(ORDERS).await, 429);
     for _ in 0..3 {
         assert_eq!(lab.introspect(&token).await.status, 200);
-        assert_eq!(swap(&lab, &token).await.status, 200);
+        assert_eq!(exchange(&lab, &token).await.status, 200);
     }
     let lines = LogLines::default();
     let _listening = lines.listen();
     assert_limited(&lab.introspect(&token).await, 429);
     // A new revision grants no further burst.
     lab.install(limited(1, 6), None);
-    assert_limited(&swap(&lab, &token).await, 503);
+    assert_limited(&exchange(&lab, &token).await, 503);
     assert_log_names(&lines, "`limits.check_rate`");
 }
 
@@ -72,20 +72,20 @@ async fn exchanges_above_the_rate_are_refused_while_known_users_pass() {
     const REFUSED: usize = 100;
     let lab = start(1, 1_000).await;
     let [known, new] = ["known", "new"].map(|id| lab.provider_token(id));
-    assert_eq!(swap(&lab, &known).await.status, 200);
+    assert_eq!(exchange(&lab, &known).await.status, 200);
     let lines = LogLines::default();
     let _listening = lines.listen();
     for _ in 0..REFUSED {
-        assert_limited(&swap(&lab, &new).await, 503);
+        assert_limited(&exchange(&lab, &new).await, 503);
     }
     assert_log_names(&lines, "`limits.rate`");
-    assert_eq!(swap(&lab, &known).await.status, 200);
+    assert_eq!(exchange(&lab, &known).await.status, 200);
     assert_eq!(lab.records("token_authorized").await.len(), 1);
     assert!(lab.records("refused").await.len() < REFUSED, "most refusals are only counted");
 
     lab.pass(1);
     lab.confirm();
-    assert_eq!(swap(&lab, &new).await.status, 200);
+    assert_eq!(exchange(&lab, &new).await.status, 200);
 }
 
 #[tokio::test]
@@ -95,9 +95,9 @@ async fn invalid_tokens_use_no_exchange() {
     let other = lab.provider_token("2");
     let forged = [token.rsplit_once('.').unwrap().0, other.rsplit_once('.').unwrap().1].join(".");
     for junk in ["junk", forged.as_str()] {
-        assert_eq!(swap(&lab, junk).await.status, 401);
+        assert_eq!(exchange(&lab, junk).await.status, 401);
     }
-    assert_eq!(swap(&lab, &token).await.status, 200);
+    assert_eq!(exchange(&lab, &token).await.status, 200);
 }
 
 #[tokio::test]

@@ -13,13 +13,13 @@ use serde_json::json;
 use super::lab::{Lab, files, seal_keys};
 
 /// Logouts of this provider must be kept for longer than the table of logouts does.
-const LONG_LIVED: &str = "[[upstream]]\nlogout_audience = [\"region\"]\nlifetime_max = \"10d\"\n";
+const LONG_LIVED: &str = "[[provider]]\nlogout_audience = [\"region\"]\nlifetime_max = \"10d\"\n";
 
 #[tokio::test]
 async fn a_provider_fills_only_half_of_a_table_of_operators() {
-    let policy = || files().replace("[[upstream]]\n", LONG_LIVED).policy();
+    let policy = || files().replace("[[provider]]\n", LONG_LIVED).policy();
     let now = HandClock::default().now();
-    let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
+    let party = RevokedParty { provider: "global", tenant: None, value: "ada", service: false };
     let target = RevocationTarget::LoggedOutPerson(party, now);
     let row = order(&policy(), &seal_keys(), target, RevocationMode::Cutoff, now).unwrap()[0];
     let Target::Subject(FixedBytes(digest)) = row.target else { panic!("{row:?}") };

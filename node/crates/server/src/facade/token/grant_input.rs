@@ -20,7 +20,7 @@ use exequatur_exchange::{
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Ledger;
 use exequatur_platform::failpoint;
-use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Provider};
 use exequatur_providers::IntrospectionError;
 use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 
@@ -259,11 +259,11 @@ async fn gather_token(
     text: &str,
     presented: PresentedToken,
 ) -> Result<TokenFacts, RequestRefusal> {
-    if let (Some(introspector), Some(upstream), PresentedToken::Read(read)) =
-        (&call.facade.introspector, call.policy().introspected_upstream(), &presented)
-        && may_belong_to_provider(upstream, text, read)
+    if let (Some(introspector), Some(provider), PresentedToken::Read(read)) =
+        (&call.facade.introspector, call.policy().introspected_provider(), &presented)
+        && may_belong_to_provider(provider, text, read)
     {
-        let asked = introspector.ask(upstream, client, text).await;
+        let asked = introspector.ask(provider, client, text).await;
         let token = asked.map_err(|error| introspection_refusal(&error))?;
         return Ok(TokenFacts { presented: PresentedToken::Introspected(token), keys: None });
     }
@@ -299,7 +299,7 @@ fn introspection_refusal(error: &IntrospectionError) -> RequestRefusal {
 /// provider, or not a JWT. So no provider receives a JWT of another one. Opaque and encrypted
 /// tokens do not name their provider.
 fn may_belong_to_provider(
-    upstream: &Upstream,
+    provider: &Provider,
     text: &str,
     read: &Result<UnverifiedJws, JwsError>,
 ) -> bool {
@@ -308,7 +308,7 @@ fn may_belong_to_provider(
         .iter()
         .any(|used| OpaqueToken::is_well_formed(*used, text));
     match read {
-        Ok(jws) => jws.issuer().is_some_and(|issuer| upstream.is_named(issuer)),
+        Ok(jws) => jws.issuer().is_some_and(|issuer| provider.is_named(issuer)),
         // A text with two dots may be a malformed JWT of another provider.
         Err(_) => !is_ours && text.len() <= OPAQUE_BYTES_MAX && text.matches('.').count() != 2,
     }

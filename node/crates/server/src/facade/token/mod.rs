@@ -193,7 +193,7 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
                 let now = facade.shared.clock.now();
                 facade.shared.logout_channels.contacts().note_unlisted(
                     &facade.policy,
-                    &exchanged.upstream,
+                    &exchanged.provider,
                     client,
                     now,
                 );

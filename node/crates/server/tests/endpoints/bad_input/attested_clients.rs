@@ -94,14 +94,14 @@ id           = "app"
 auth         = { attester = "PROVIDERS/attester/jwks" }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 
 [[client]]
 id           = "app-job"
-auth         = { upstream = "spiffe", subject = "app" }
+auth         = { provider = "spiffe", subject = "app" }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 "#;
 
 #[test]

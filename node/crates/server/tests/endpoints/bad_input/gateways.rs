@@ -36,7 +36,7 @@ fn gateway_gets_non_empty_identity_headers() {
     let token = lab.issued();
     let by_form = OAuthRequest::new(VERIFY).basic("watcher", SECRET);
     let by_form = by_form.set("resource", ORDERS).set("token", &token).set("scope", "orders:read");
-    let mut answers: Vec<Answer> = ["", "&scope=orders:read&role=reader", "&swap=true"]
+    let mut answers: Vec<Answer> = ["", "&scope=orders:read&role=reader", "&exchange=true"]
         .map(|query| verify(&token, query).send(lab.public()))
         .into();
     answers.push(lab.send(&by_form));
@@ -105,9 +105,9 @@ fn refusal_names_the_faulty_party_without_echoing_input() {
         ("an unknown parameter", verify(&token, "&x=1"), 500, "parameter_not_accepted"),
         ("a role without a value", verify(&token, "&role="), 500, "parameter_not_accepted"),
         ("a token in the URL", verify(&token, "&token=x"), 500, "parameter_not_accepted"),
-        ("another value of swap", verify(&token, "&swap=1"), 500, "parameter_not_accepted"),
+        ("another value of exchange", verify(&token, "&exchange=1"), 500, "parameter_not_accepted"),
         ("two services", verify(&token, "&resource=x"), 500, "parameter_repeated"),
-        ("no grant", verify(&lab.subject_token(), "&swap=true"), 500, "grant_not_allowed"),
+        ("no grant", verify(&lab.subject_token(), "&exchange=true"), 500, "grant_not_allowed"),
         ("no gateway", anonymous, 500, "client_authentication_missing"),
         ("a wrong secret", by("watcher", MARKER), 500, "client_authentication_failed"),
         ("a client that may not ask", by("idle", SECRET), 500, "gateway_not_allowed"),

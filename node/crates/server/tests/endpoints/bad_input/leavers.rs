@@ -19,7 +19,7 @@ id           = "keeper"
 auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 refresh_for  = "8h"
 "#;
 
@@ -31,11 +31,11 @@ fn variation(path: &str) -> Variation {
 
 /// `keys` are further keys of `user_api`, each after a comma.
 fn variation_with(path: &str, keys: &str) -> Variation {
-    let upstream = format!(
+    let provider = format!(
         "user_api = {{ url = 'PROVIDERS/{path}/{{id}}', token_file = 'api.token', control_user = 'control', \
          cache_for = '5s', outage_max = '20s', confirm_after = '10s'{keys} }}"
     );
-    Variation { upstream, tables: KEEPER.to_owned(), ..Variation::default() }
+    Variation { provider, tables: KEEPER.to_owned(), ..Variation::default() }
 }
 
 fn running(path: &str) -> Lab {
@@ -140,7 +140,7 @@ fn many_leavers_keep_their_logins_until_an_operator_raises_the_limit() {
     let operations = |path| HttpRequest::new("GET", path).send(lab.operations());
     wait_until("the next step", || operations("/readyz").body.contains("`leavers_max = 8`"));
     // The alert `ExequaturNotReady` follows from this series.
-    let failed = r#"exequatur_condition_ready{condition="user_api"} 0"#;
+    let failed = r#"exequatur_health_check_ready{check="user_api"} 0"#;
     wait_until("the failed health check", || operations("/metrics").body.contains(failed));
     assert_eq!((session.lives(&lab), operations("/readyz").status), ([true; 2], 200));
     lab.restart(variation_with("users", ", leavers_max = 8"));

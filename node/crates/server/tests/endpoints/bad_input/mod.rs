@@ -18,7 +18,7 @@ mod leavers;
 mod logouts;
 mod opaque_subjects;
 mod outside_servers;
-mod provider_ids;
+mod provider_subjects;
 mod requests;
 mod revocation;
 mod security_events;

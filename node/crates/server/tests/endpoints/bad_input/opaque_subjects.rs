@@ -41,7 +41,7 @@ fn running() -> Lab {
 fn introspection(lab: &Lab, changes: &Value) -> Value {
     let now = lab.clock.seconds();
     let mut answer = json!({
-        "active": true, "iss": lab.pages.url("/partner"), "aud": AUDIENCE, "client_id": "gateway-upstream",
+        "active": true, "iss": lab.pages.url("/partner"), "aud": AUDIENCE, "client_id": "gateway-at-provider",
         "sub": format!("person-{MARKER}"), "iat": now, "exp": now + 300, "scope": "orders:read",
     });
     for (name, value) in changes.as_object().unwrap() {
@@ -185,7 +185,7 @@ fn revoking_a_possible_provider_token_is_refused() {
 #[test]
 fn a_logout_token_ends_the_session_of_an_opaque_token() {
     let tables = format!(
-        "[[upstream]]\nname = 'hydra'\npreset = 'hydra'\nissuer = 'PROVIDERS/hydra'\n\
+        "[[provider]]\nname = 'hydra'\npreset = 'hydra'\nissuer = 'PROVIDERS/hydra'\n\
          audience = ['{AUDIENCE}']\nlogout_audience = ['{AUDIENCE}']\njwks_uri = 'PROVIDERS/global/jwks'\n\
          introspection = {{ endpoint = 'PROVIDERS{PATH}', client_id = 'a', secret_file = 'secret' }}\n"
     );

@@ -210,7 +210,7 @@ fn an_event_that_cannot_be_carried_out_is_refused_with_its_remedy() {
 }
 
 #[test]
-fn a_transmitter_speaks_only_of_the_users_of_its_upstream() {
+fn a_transmitter_speaks_only_of_the_users_of_its_provider() {
     let lab = running(STRICT);
     let ada = login(&lab, "ada", 60);
     let partner = lab.provider("/partner");
@@ -219,14 +219,14 @@ fn a_transmitter_speaks_only_of_the_users_of_its_upstream() {
     let forged = send(event());
     assert!(["event_signature", "issuer_keys_unavailable"].contains(&forged.error_id()));
     let own = || event().claim("iss", partner.as_str()).header("kid", "partner-es");
-    assert!(send(own()).member("description").contains("only of the users of its upstream"));
+    assert!(send(own()).member("description").contains("only of the users of its provider"));
     let namesake = json!({"format": "iss_sub", "iss": partner, "sub": "ada"});
     wait_until("an answer", || send(own().claim("sub_id", namesake.clone())).status == 202);
     assert_eq!(ada.lives(&lab), [true; 2]);
 }
 
 #[test]
-fn a_shared_transmitter_can_name_the_user_of_one_upstream() {
+fn a_shared_transmitter_can_name_the_user_of_one_provider() {
     let lab =
         running(r#"{ audience = ["stream"], issuer = "org", jwks_uri = "PROVIDERS/global/jwks" }"#);
     accept(&lab, &dated(&lab, DISABLED, "ada", lab.now()).claim("iss", "org"));
@@ -271,7 +271,7 @@ fn verifications_and_unknown_events_are_acknowledged_and_counted() {
         ("caep/event-type/session-presented", "unknown"),
     ] {
         accept(&lab, &event(&lab, kind, &user(&lab, "ada"), &json!({"state": "1"})));
-        let line = format!(r#"security_events_total{{upstream="global",type="{counted}"}} 1"#);
+        let line = format!(r#"security_events_total{{provider="global",type="{counted}"}} 1"#);
         assert!(operations(&lab, "/metrics").contains(&line), "{line}");
     }
     assert_eq!(ada.lives(&lab), [true; 2]);
@@ -503,7 +503,7 @@ fn offline_access_outlives_a_logout_unless_the_provider_ended_it_too() {
 /// Waits until the health check `logouts` has a warning with this text, and so raises an alert.
 fn wait_for_warning(lab: &Lab, text: &str) {
     wait_until(text, || operations(lab, "/readyz").contains(text));
-    assert!(operations(lab, "/metrics").contains(r#"condition_degraded{condition="logouts"} 1"#));
+    assert!(operations(lab, "/metrics").contains(r#"health_check_degraded{check="logouts"} 1"#));
 }
 
 fn stream_event(lab: &Lab, name: &str, members: &Value) -> Jwt {
@@ -563,7 +563,7 @@ fn a_refusal_names_the_value_found_until_a_verification_is_accepted() {
 fn clients_whose_logouts_cannot_arrive_or_name_no_session_are_warnings() {
     let lab = running(STRICT);
     login(&lab, "ada", 60);
-    wait_for_warning(&lab, "`gateway-upstream` of `global` cannot reach this region");
+    wait_for_warning(&lab, "`gateway-at-provider` of `global` cannot reach this region");
     let logout = logouts::logout(&lab, "ada").with(&json!({"sid": null})).sign(&lab.keys.es);
     assert_eq!(settled(&lab, &logouts::request(&logout)).status, 200);
     wait_for_warning(&lab, "Backchannel logout session required");

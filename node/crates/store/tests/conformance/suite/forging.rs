@@ -50,7 +50,7 @@ impl Node {
     }
 
     fn reports(&self, table: &str) -> bool {
-        let reason = self.health.readiness().conditions.remove(0).reason;
+        let reason = self.health.readiness().checks.remove(0).reason;
         reason.is_some_and(|reason| reason.contains(&format!("`{table}`")))
     }
 }

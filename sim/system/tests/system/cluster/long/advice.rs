@@ -119,7 +119,7 @@ fn the_advice_leads_out_of_a_database_outage_and_home_again() {
     });
     for node in [EU, second] {
         status_when(&world, node, "a repair", |status| {
-            status["next_step"]["action"] == json!({ "kind": "repair", "condition": "audit_log" })
+            status["next_step"]["action"] == json!({ "kind": "repair", "check": "audit_log" })
         });
     }
     server.start().unwrap();
@@ -296,7 +296,7 @@ fn two_regions_are_warned_of_their_stand_in_and_of_a_border_and_pass_the_gate() 
     assert!(plan.out.contains(no_quorum) && plan.out.contains(&expires), "{plan:?}");
     let checked = world.lab.sites[EU].exequatur(&["config", "check"]).done();
     assert!(
-        checked.contains("the transfer `support-abroad`") && checked.contains(&expires),
+        checked.contains("the border `support-abroad`") && checked.contains(&expires),
         "{checked}"
     );
     let alerts = ["ExequaturStandInNotReady", "ExequaturBorderExpires"];

@@ -1,4 +1,4 @@
-//! Rows of the table of faults between regions in `reference/faults.md` in which no region must be evacuated,
+//! The faults between regions in `reference/faults.md` in which no region must be evacuated,
 //! or in which a second fault meets the first. The first region has automatic failover to the second.
 
 use std::fs;

@@ -26,18 +26,18 @@ const RULE: &str = "support-abroad";
 
 /// One region lets its people out, another takes them in.
 pub(super) fn open_the_border(lab: &TestLab) {
-    add_transfer_rule(lab, HOME, RULE, ABROAD);
-    add_import_rule(lab, ABROAD, HOME);
+    add_border(lab, HOME, RULE, ABROAD);
+    add_inbound_border(lab, ABROAD, HOME);
 }
 
 /// Writes the rule by which people leave a region for another.
-pub(in crate::cluster) fn add_transfer_rule(lab: &TestLab, node: usize, rule: &str, to: usize) {
+pub(in crate::cluster) fn add_border(lab: &TestLab, node: usize, rule: &str, to: usize) {
     let to = REGIONS[to].name;
     lab.edit(node, |text| {
         text.to_owned()
             + &format!(
                 r#"
-[[transfer]]
+[[border]]
 id          = "{rule}"
 to          = "{to}"
 clients     = {{ {CLIENT} = "{CLIENT}" }}
@@ -53,14 +53,14 @@ owner       = "privacy-office"
 }
 
 /// Writes the rule by which people from another region come.
-pub(super) fn add_import_rule(lab: &TestLab, node: usize, from: usize) {
+pub(super) fn add_inbound_border(lab: &TestLab, node: usize, from: usize) {
     let from = REGIONS[from].name;
     lab.edit(node, |text| {
         let grants = "\"client-credentials\"]";
         text.replacen(grants, "\"client-credentials\", \"jwt-bearer\"]", 1)
             + &format!(
                 r#"
-[[import]]
+[[inbound_border]]
 from     = "{from}"
 purposes = ["support"]
 claims   = ["email_domain"]
@@ -241,12 +241,12 @@ fn home_revocation_ends_tokens_across_the_border() {
     world.dies(&edsger);
     assert_eq!(world.introspected(&barbara)["active"], true);
     // An operator of the home region suspends the rule.
-    world.lab.sites[HOME].exequatur(&["revoke", "transfer", RULE]).done();
+    world.lab.sites[HOME].exequatur(&["revoke", "border", RULE]).done();
     world.dies(&barbara);
     world.dies(&ada);
     let refused = world.ask_for_grant("ada");
-    assert_eq!((refused.status, refused.error_id()), (400, "transfer_suspended"), "{refused:?}");
-    world.lab.sites[HOME].exequatur(&["revoke", "lift", "--transfer", RULE]).lifted();
+    assert_eq!((refused.status, refused.error_id()), (400, "border_suspended"), "{refused:?}");
+    world.lab.sites[HOME].exequatur(&["revoke", "lift", "--border", RULE]).lifted();
     let (_, ada) = world.cross("ada");
     assert_eq!(world.introspected(&ada)["active"], true);
     // The key for grants is stolen and revoked. Other regions refuse its grants, and issued tokens stay valid.
@@ -355,9 +355,9 @@ fn a_logout_at_home_ends_what_another_region_issued() {
 fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     let world = World::form_after(|lab| {
         open_the_border(lab);
-        add_transfer_rule(lab, ABROAD, "support-further", ELSEWHERE);
+        add_border(lab, ABROAD, "support-further", ELSEWHERE);
     });
-    add_transfer_rule(&world.lab, ELSEWHERE, "support-back", ABROAD);
+    add_border(&world.lab, ELSEWHERE, "support-back", ABROAD);
     world.lab.apply(ELSEWHERE);
     let refused = |answer: &Answer, id: &str| {
         assert_eq!((answer.status, answer.error_id()), (400, id), "{answer:?}");
@@ -368,7 +368,7 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     // The region accepts users of the home region only.
     let subject = world.sign(&world.claims("grace", REGIONS[ELSEWHERE].name, 60));
     let grant = world.grant(ELSEWHERE, ABROAD, &subject, TokenType::AccessToken);
-    refused(&grant, "transfer_not_allowed");
+    refused(&grant, "border_not_allowed");
 
     let set = |at: usize, verb: &str| {
         let region = REGIONS[ABROAD].name;

@@ -43,7 +43,7 @@ fn a_leader_with_a_full_disk_steps_aside_names_the_disk_and_resumes() {
     assert_ne!(leader, full);
 
     lab.wait_for_log(full, FULL);
-    wait_until("the disk in a condition", || {
+    wait_until("the disk in a check", || {
         let said = lab.sites[full].exequatur(&["status"]).out;
         said.lines().any(|line| line.contains(" consensus, for ") && line.contains(FULL))
     });

@@ -13,7 +13,7 @@ const THIRD: usize = 2;
 pub(super) fn erase(world: &World, node: usize, person: &str) -> CommandOutput {
     let site = &world.lab.sites[node];
     std::fs::write(site.path("erased"), person).unwrap();
-    site.exequatur(&["subject", "erase", "--upstream", "global", "--from", "erased"])
+    site.exequatur(&["subject", "erase", "--provider", "global", "--from", "erased"])
 }
 
 /// Returns the personal parts in a node's log, or `None` while the node cannot show them.

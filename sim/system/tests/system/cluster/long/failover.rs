@@ -1,4 +1,4 @@
-//! The first region is lost in each way that `operate/failover.md` names, or only seems to be. The second is its
+//! The first region is lost in each way that `reference/failover.md` names, or only seems to be. The second is its
 //! stand-in.
 
 use std::fs;
@@ -17,7 +17,7 @@ const HOME: usize = 0;
 const STAND_IN: usize = 1;
 const THIRD: usize = 2;
 const NAME: &str = REGIONS[HOME].name;
-const PAGE: &str = include_str!("../../../../../../node/docs/operate/failover.md");
+const PAGE: &str = include_str!("../../../../../../node/docs/operate/automatic-failover.md");
 
 /// Gives the first region the two lines of the page, with the shortest time that it advises.
 pub(super) fn turn_on(lab: &TestLab) {

@@ -22,7 +22,7 @@ use super::{
         revocation::{OF_PERSON, TrackedToken, World},
         stand_in,
     },
-    borders::{add_import_rule, add_transfer_rule, open_the_border},
+    borders::{add_border, add_inbound_border, open_the_border},
     recover::keys_of_logs,
 };
 
@@ -78,8 +78,8 @@ pub(super) fn wait_until_replaced(lab: &mut TestLab, node: usize, old: &str, new
 /// first, and the first for the third.
 fn connect(lab: &TestLab) {
     open_the_border(lab);
-    add_transfer_rule(lab, US, "support-back", EU);
-    add_import_rule(lab, EU, US);
+    add_border(lab, US, "support-back", EU);
+    add_inbound_border(lab, EU, US);
     stand_in::prepare(lab);
     lab.name_stand_in(AP, EU);
 }
@@ -180,7 +180,7 @@ fn assert_returns(kept_files: &[&str], recover: impl FnOnce(&mut TestLab, &Backu
     change_lifetime(&world, EU, EU, 602);
     block(&world, EU, "grace");
     fs::write(world.lab.sites[EU].path("person"), ERASED).unwrap();
-    let erase = ["subject", "erase", "--upstream", "global", "--from", "person"];
+    let erase = ["subject", "erase", "--provider", "global", "--from", "person"];
     run_until(&world.lab.sites[EU], &erase, &[0]);
     // The command succeeds once the stand-in has confirmed its copy.
     run_until(&world.lab.sites[EU], &["apply", "--yes"], &[0]);

@@ -10,7 +10,7 @@ use exequatur_lab::{
 use super::super::{clocks, revocation::World};
 
 /// What `init` has made on a machine.
-const MADE: [&str; 3] = ["keys.sealed", "cluster", "anchor/node"];
+const MADE: [&str; 3] = ["keys.sealed", "cluster", "guard/node"];
 
 #[test]
 fn one_of_two_concurrent_machines_founds_the_region() {

@@ -1,4 +1,4 @@
-//! "A user who moves" in `node/docs/operate/operations.md`.
+//! A user who moves, as `node/docs/operate/move-a-user.md` describes it.
 
 use exequatur_lab::{cluster::http::exchange_of, harness::files::REGIONS};
 use exequatur_testkit::jwt::payload_of;

@@ -74,10 +74,10 @@ fn wider_terms_of_a_stand_in_apply_to_users_only_after_their_region_has_approved
 
     at_home(&["region", "return", name]).refused(4);
     at_host(&["region", "return", name]).done();
-    let register = || at_home(&["region", "transfers"]).done();
+    let register = || at_home(&["region", "flows"]).done();
     wait_until("the proposal", || register().contains("Proposed, and not approved by eu-central"));
     fs::write(world.lab.sites[HOME].path("person"), "ada").unwrap();
-    let erased = at_home(&["subject", "erase", "--upstream", "global", "--from", "person"]);
+    let erased = at_home(&["subject", "erase", "--provider", "global", "--from", "person"]);
     erased.done();
 
     at_home(&["approve", "us-east", "--yes"]).done();
@@ -92,6 +92,6 @@ fn wider_terms_of_a_stand_in_apply_to_users_only_after_their_region_has_approved
         assert!(register().contains(part), "{part}");
     }
     fs::write(world.lab.sites[HOME].path("person"), "grace").unwrap();
-    at_home(&["subject", "erase", "--upstream", "global", "--from", "person"]).refused(4);
+    at_home(&["subject", "erase", "--provider", "global", "--from", "person"]).refused(4);
     world.lab.finish();
 }

@@ -119,7 +119,7 @@ fn personal_data_stays_in_the_home_region() {
     // Everything that regions tell each other of people.
     assert_eq!(world.revoke_until_acknowledged(0, &regional.token).status, 200);
     world.operate(0, marker("sub"), &OF_PERSON).done();
-    let session = ["session", "--upstream", "global", "--from", "value"];
+    let session = ["session", "--provider", "global", "--from", "value"];
     world.operate(0, marker("sid"), &session).done();
     let block = [&OF_PERSON[..], &["--mode", "block", "--for", "1h"]].concat();
     world.operate(0, marker("sub"), &block).done();

@@ -145,7 +145,7 @@ fn an_apply_removes_an_operator_on_all_machines_and_from_open_connections() {
     let issued = world.exchange(0, "ada");
     server.crash().unwrap();
     fs::write(laptop.site.path("value"), "ada").unwrap();
-    let revoke = "revoke subject --upstream global --from value";
+    let revoke = "revoke subject --provider global --from value";
     assert!(laptop.run("on-call", 2, revoke).refused(3).contains("has no role"));
     let said = laptop.run("lead", 2, revoke);
     assert!(matches!(said.code, Some(0 | 4)), "{said:?}");

@@ -34,7 +34,9 @@ fn write_secret(lab: &TestLab, secret: &str) {
 fn add_routes(lab: &TestLab) {
     let route = |node: usize| {
         let resource = format!("https://api.{}.example/orders", REGIONS[node].name);
-        format!("\n[[client.route]]\nhost = 'api.example'\nresource = '{resource}'\nswap = true\n")
+        format!(
+            "\n[[client.route]]\nhost = 'api.example'\nresource = '{resource}'\nexchange = true\n"
+        )
     };
     for node in [HOME, ABROAD, THIRD] {
         lab.edit(node, |text| format!("{text}{}", route(node)));
@@ -101,9 +103,9 @@ fn a_service_abroad_gets_its_own_token_until_either_region_ends_it() {
 
     world.passes(&grace);
     let home = &world.lab.sites[HOME];
-    home.exequatur(&["revoke", "transfer", "support-abroad"]).done();
-    world.verdict(HOME, BORDER, &grace, (403, "transfer_suspended"));
-    home.exequatur(&["revoke", "lift", "--transfer", "support-abroad"]).lifted();
+    home.exequatur(&["revoke", "border", "support-abroad"]).done();
+    world.verdict(HOME, BORDER, &grace, (403, "border_suspended"));
+    home.exequatur(&["revoke", "lift", "--border", "support-abroad"]).lifted();
 
     write_secret(&world.lab, "another secret");
     world.verdict(HOME, BORDER, &grace, (500, "border_misconfigured"));
@@ -111,9 +113,9 @@ fn a_service_abroad_gets_its_own_token_until_either_region_ends_it() {
     world.passes(&grace);
 
     // The receiver withdraws, while home has a token in its cache.
-    world.lab.edit(ABROAD, |text| text.split_once("[[import]]").unwrap().0.to_owned());
+    world.lab.edit(ABROAD, |text| text.split_once("[[inbound_border]]").unwrap().0.to_owned());
     world.lab.apply(ABROAD);
-    world.verdict(HOME, BORDER, &grace, (403, "transfer_not_allowed"));
+    world.verdict(HOME, BORDER, &grace, (403, "border_not_allowed"));
     world.verdict(HOME, LOCAL, &grace, (200, ""));
     world.lab.finish();
 }
@@ -149,7 +151,7 @@ fn only_a_region_that_home_names_learns_where_to_forward() {
     wait_until("the permission of home", || home(ABROAD, &global) == REGIONS[HOME].name);
     assert_eq!(home(ABROAD, &world.exchange(HOME, "ada").token), REGIONS[HOME].name);
     assert_eq!(home(THIRD, &global), "");
-    let register = world.lab.sites[HOME].exequatur(&["region", "transfers"]).done();
+    let register = world.lab.sites[HOME].exequatur(&["region", "flows"]).done();
     let passage =
         format!("bodies and answers | gateway | {}, which forwards to", REGIONS[ABROAD].name);
     assert!(register.contains(&passage), "{register}");

@@ -48,7 +48,7 @@ impl World {
         let site = &self.lab.sites[HOME];
         std::fs::write(site.path("person"), person).unwrap();
         let answer = site.exequatur(
-            &[&["subject", verb, "--upstream", "global", "--from", "person"], more].concat(),
+            &[&["subject", verb, "--provider", "global", "--from", "person"], more].concat(),
         );
         // Only the copy of the data has the person's id and claims.
         assert!(!answer.err.contains(MARKER) && (verb == "report" || !answer.out.contains(MARKER)));
@@ -101,7 +101,7 @@ fn check_report(world: &World) {
     let stand_in = &world.lab.sites[VISITED];
     std::fs::write(stand_in.path("person"), MARKER).unwrap();
     let there =
-        stand_in.exequatur(&["subject", "report", "--upstream", "global", "--from", "person"]);
+        stand_in.exequatur(&["subject", "report", "--provider", "global", "--from", "person"]);
     assert!(there.refused(4).contains("run the command also in: eu-central"));
     let asked = ["audit", "show", "--event", "operator_acting", "--last", "99"];
     assert!(

@@ -51,10 +51,8 @@ impl Tiebreaker {
         fs::remove_file(site.path("region.toml")).unwrap();
         let mut new = Self { process: None, site, _directory: directory };
 
-        let page = fs::read_to_string(root().join("node/docs/operate/federation-setup.md")).unwrap();
-        let section =
-            page.split("\n## ").find(|text| text.starts_with("Add a tiebreaker")).unwrap();
-        let section = section.replace("\n   ", "\n");
+        let page = fs::read_to_string(root().join("node/docs/operate/tiebreaker.md")).unwrap();
+        let section = page.replace("\n   ", "\n");
         let mut fingerprint = String::new();
         for line in blocks(&section).iter().flat_map(|block| &block.lines) {
             let (prompt, command) = line.split_once("# ").unwrap();
@@ -123,9 +121,9 @@ fn check_hidden_from_users(world: &World) {
     let home = &world.lab.sites[EU];
     let metadata = world.get_public(EU, "/.well-known/openid-configuration").unwrap().body;
     let exported = home.exequatur(&["config", "export"]).done();
-    let transfers = home.exequatur(&["region", "transfers"]).done();
-    let rows: Vec<&str> = transfers.lines().filter(|line| line.contains(NAME)).collect();
-    assert!(matches!(rows[..], [row] if row.contains("| ledger |")), "{transfers}");
+    let register = home.exequatur(&["region", "flows"]).done();
+    let rows: Vec<&str> = register.lines().filter(|line| line.contains(NAME)).collect();
+    assert!(matches!(rows[..], [row] if row.contains("| ledger |")), "{register}");
     for text in [metadata, exported] {
         assert!(text.contains("us-east") && !text.contains(NAME), "{text}");
     }
@@ -202,7 +200,7 @@ fn with_a_tiebreaker_the_users_of_the_first_of_two_regions_survive_its_loss() {
     assert_eq!(world.revoke_until_acknowledged(US, &token.token).status, 200);
     world.exchange(EU, "ada");
     fs::write(world.lab.sites[EU].path("person"), "ada").unwrap();
-    let report = ["subject", "report", "--upstream", "global", "--from", "person"];
+    let report = ["subject", "report", "--provider", "global", "--from", "person"];
     let said = world.lab.sites[EU].exequatur(&report);
     assert!(said.out.contains("us-east") && !format!("{said:?}").contains(NAME), "{said:?}");
     third.start();

@@ -1,5 +1,5 @@
 //! The machines of a region are updated one after the other behind HAProxy, with the configuration
-//! in `node/docs/operate/machines.md` and the gate in `node/docs/operate/update.md`.
+//! in `node/docs/operate/balancer.md` and the gate in `node/docs/operate/update.md`.
 //!
 //! The drill `rolling-upgrade` restarts regions of one machine, and `routine` lets calls fail. Here no
 //! client of the updated region may be refused.

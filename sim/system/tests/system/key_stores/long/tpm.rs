@@ -147,8 +147,8 @@ fn examined(lab: &Lab) {
     // Where the node keeps what a disk could lose.
     let records = open().records().unwrap();
     for value in [b"first", b"other"] {
-        records.write("anchor", value).unwrap();
-        assert_eq!(records.read("anchor").unwrap(), [value]);
+        records.write("guard", value).unwrap();
+        assert_eq!(records.read("guard").unwrap(), [value]);
     }
     let expected = ALGORITHMS.map(|algorithm| (Purpose::AccessToken, algorithm));
     let report = Lab::examined(&config(), &expected, &Lab::clock(), &mut |_| {});

@@ -119,7 +119,7 @@ impl StoreBuilder<TypeConfig, LogStore, LenientStateMachine, TempDir> for FileSt
             disk: disk.clone(),
             executor: Arc::clone(&executor),
             reads: Arc::clone(&executor),
-            anchor: Arc::new(SimulatedDisk::default()),
+            guard: Arc::new(SimulatedDisk::default()),
             fault: FaultSignal::default(),
         };
         let (store, machine) = build(parts, disk, executor);

@@ -137,11 +137,11 @@ impl Run {
             }
             Step::RollbackGuard => {
                 let store = self.store.clone();
-                let anchoring =
+                let guarding =
                     TypeConfig::spawn(async move { store.rollback_guard_flushed().await });
                 tokio::task::yield_now().await;
                 self.writer.run_all();
-                drop(anchoring.await);
+                drop(guarding.await);
             }
             Step::Write => self.writer.run_all(),
         }
@@ -201,13 +201,13 @@ fn check_rollback_guard(disk: &SimulatedDisk, found: &Model) {
     let flushed = events
         .iter()
         .rev()
-        .find_map(|event| if let Event::AnchorFlushed(last) = event { Some(*last) } else { None });
+        .find_map(|event| if let Event::GuardFlushed(last) = event { Some(*last) } else { None });
     let last = found.last().as_ref().map(from_log_id);
     assert!(flushed.is_none_or(|flushed| flushed <= last), "{flushed:?} is ahead of {last:?}");
     let voted = events
         .iter()
         .rev()
-        .find_map(|event| if let Event::AnchorVote(vote) = event { Some(*vote) } else { None });
+        .find_map(|event| if let Event::GuardVote(vote) = event { Some(*vote) } else { None });
     let vote = found.vote.as_ref().map(from_vote);
     assert!(voted.is_none() || voted.map(|v| v.term) <= vote.map(|v| v.term));
 }

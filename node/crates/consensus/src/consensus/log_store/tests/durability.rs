@@ -152,7 +152,7 @@ async fn a_vote_is_durable_and_then_guarded_before_it_is_answered() {
     let (disk, mut store) = fresh();
     store.save_vote(&vote(3)).await.unwrap();
     let events = disk.take_events();
-    assert_eq!(events.last(), Some(&Event::AnchorVote(from_vote(&vote(3)))));
+    assert_eq!(events.last(), Some(&Event::GuardVote(from_vote(&vote(3)))));
     assert_eq!(events.get(events.len() - 2), Some(&Event::Sync), "{events:?}");
     disk.lose_unsynced();
     let opened = LogStore::open(parts(&disk)).unwrap();
@@ -299,15 +299,11 @@ async fn rollback_guard_is_lowered_before_a_truncation() {
     append(&store, vec![blank(1, 0), blank(1, 1), blank(1, 2)]).await.unwrap();
     store.rollback_guard_flushed().await.unwrap();
     store.rollback_guard_flushed().await.unwrap();
-    let anchored = disk.take_events().into_iter().filter(|e| matches!(e, Event::AnchorFlushed(_)));
-    assert_eq!(
-        anchored.collect::<Vec<_>>(),
-        [Event::AnchorFlushed(last(&store))],
-        "once is enough"
-    );
+    let guarded = disk.take_events().into_iter().filter(|e| matches!(e, Event::GuardFlushed(_)));
+    assert_eq!(guarded.collect::<Vec<_>>(), [Event::GuardFlushed(last(&store))], "once is enough");
     store.truncate_after(Some(log_id(1, 0))).await.unwrap();
     let events = disk.take_events();
-    assert_eq!(events.first(), Some(&Event::AnchorFlushed(Some(from_log_id(&log_id(1, 0))))));
+    assert_eq!(events.first(), Some(&Event::GuardFlushed(Some(from_log_id(&log_id(1, 0))))));
     assert!(events.contains(&Event::Sync));
     store.truncate_after(Some(log_id(1, 7))).await.unwrap();
     assert_eq!(disk.take_events(), [], "a cut behind the end cuts nothing");
@@ -360,7 +356,7 @@ async fn two_processes_cannot_open_one_log() {
         disk: disk.clone(),
         executor: Arc::new(InlineExecutor),
         reads: Arc::new(InlineExecutor),
-        anchor: Arc::new(SimulatedDisk::default()),
+        guard: Arc::new(SimulatedDisk::default()),
         fault: FaultSignal::default(),
     };
     let first = LogStore::open(parts()).unwrap();

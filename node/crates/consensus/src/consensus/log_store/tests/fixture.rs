@@ -44,7 +44,7 @@ pub(crate) fn parts_with(disk: &SimulatedDisk, executor: Arc<dyn DiskExecutor>) 
         disk: Arc::new(disk.clone()),
         executor,
         reads: Arc::new(InlineExecutor),
-        anchor: Arc::new(disk.clone()),
+        guard: Arc::new(disk.clone()),
         fault: FaultSignal::default(),
     }
 }

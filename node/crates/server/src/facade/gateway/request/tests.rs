@@ -52,11 +52,11 @@ id           = "edge"
 auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["https://shop.example/api", "https://till.example/api"]
-upstream_ids = ["gateway"]
+provider_ids = ["gateway"]
 route = [
     { host = "shop.example", resource = "shop" },
     { host = "admin.example", resource = "shop", roles = ["admin"] },
-    { host = "login.example", resource = "shop", swap = true },
+    { host = "login.example", resource = "shop", exchange = true },
     { host = "till.example:8443", resource = "till" },
     { host = "api.example", resource = "shop" },
     { host = "api.example", path = "/admin", resource = "shop", roles = ["admin"] },
@@ -121,8 +121,8 @@ impl Shop {
         lab.facade_mut().authorities = Arc::new(authorities);
         let token = lab.provider_token("1");
         let mut shop = Self { lab, authority, token };
-        let swapped = shop.send(shop.by_edge("shop;swap=true")).await;
-        swapped
+        let exchanged = shop.send(shop.by_edge("shop;exchange=true")).await;
+        exchanged
             .header("authorization")
             .strip_prefix("Bearer ")
             .unwrap()
@@ -152,7 +152,7 @@ impl Shop {
     }
 
     async fn send(&self, question: Builder) -> Answer {
-        let request = question.body(Body::from("resource=shop&swap=true")).unwrap();
+        let request = question.body(Body::from("resource=shop&exchange=true")).unwrap();
         read(router(Arc::clone(&self.lab.facade)).oneshot(request).await.unwrap()).await
     }
 
@@ -197,7 +197,7 @@ async fn the_first_segment_of_the_path_has_the_whole_question() {
         ("shop;scope=unknown", "500 scope_unknown"),
         ("shop;role=", "500 parameter_not_accepted"),
         ("shop;role=%20", "500 parameter_not_accepted"),
-        ("shop;swap=true;swap=true", "500 parameter_repeated"),
+        ("shop;exchange=true;exchange=true", "500 parameter_repeated"),
         ("shop;client_id=mesh", "500 client_authentication_failed"),
         ("/shop", "500 parameter_not_accepted"),
         ("../jwks", "500 gateway_not_allowed"),
@@ -212,7 +212,7 @@ async fn a_prefix_without_a_question_lets_no_ordinary_request_pass() {
     let shop = Shop::start().await;
     let lines = LogLines::default();
     let _listening = lines.listen();
-    for path in ["/", "/?resource=shop", "/shop", "/shop/7", "/shop;swap=true"] {
+    for path in ["/", "/?resource=shop", "/shop", "/shop/7", "/shop;exchange=true"] {
         let question = with_secret(shop.below_verify(path)).header(HOST, "shop.example");
         let question = question.header("authorization", format!("Bearer {}", shop.token));
         assert_eq!(shop.verdict(question).await, "500 parameter_not_accepted", "{path}");
@@ -232,8 +232,8 @@ async fn a_caller_chooses_nothing_by_its_path_query_host_or_body() {
         "/../-",
         "/../../jwks",
         "/../../for/us/verify/resource=shop",
-        "/;swap=true",
-        "/?resource=shop&swap=true&client_id=mesh",
+        "/;exchange=true",
+        "/?resource=shop&exchange=true&client_id=mesh",
         "?/a?resource=shop",
     ] {
         let send = async |question: Builder| {
@@ -245,9 +245,9 @@ async fn a_caller_chooses_nothing_by_its_path_query_host_or_body() {
         assert_eq!(send(other_service).await, "401 access_token_invalid", "{appended}");
         let with_role = shop.by_edge(&format!("shop;role=admin{appended}"));
         assert_eq!(send(with_role).await, "403 access_token_role", "{appended}");
-        let unswapped = with_secret(shop.bare(&format!("shop{appended}")));
-        let unswapped = unswapped.header("authorization", global.as_str());
-        assert_eq!(send(unswapped).await, "401 access_token_invalid", "{appended}");
+        let unexchanged = with_secret(shop.bare(&format!("shop{appended}")));
+        let unexchanged = unexchanged.header("authorization", global.as_str());
+        assert_eq!(send(unexchanged).await, "401 access_token_invalid", "{appended}");
     }
 }
 
@@ -288,7 +288,7 @@ async fn a_route_is_named_exactly_and_a_host_does_not_select_among_paths() {
         ("?route=api.example/us/", "403 gateway_route_unknown"),
         ("?route=api.example/us/@ap-southeast", "403 gateway_route_unknown"),
         ("/-?/admin/", "403 gateway_route_unknown"),
-        ("?route=api.example/&swap=true", "500 parameter_not_accepted"),
+        ("?route=api.example/&exchange=true", "500 parameter_not_accepted"),
         ("?route=api.example/admin/&resource=shop", "500 parameter_not_accepted"),
         ("?route=api.example/&route=api.example/admin/", "500 parameter_repeated"),
     ] {
@@ -313,7 +313,7 @@ async fn a_refusal_has_its_body_in_a_header_and_speaks_to_a_developer() {
     let answer = shop.send(shop.by_edge("shop;role=admin")).await;
     assert_eq!(answer.header("exequatur-error"), answer.body);
     assert!(answer.member("error_description").contains("A new token helps only"), "{answer:?}");
-    let empty = with_secret(shop.bare("shop;swap=true")).header("authorization", "Bearer ");
+    let empty = with_secret(shop.bare("shop;exchange=true")).header("authorization", "Bearer ");
     assert_eq!(shop.verdict(empty).await, "401 access_token_missing");
 }
 
@@ -343,7 +343,7 @@ async fn only_one_listed_host_selects_a_service() {
     // The hosts of one client are not those of another.
     let other = shop.question("-").header(CREDENTIALS, basic("gateway", SECRET));
     assert_eq!(shop.verdict(other.header(HOST, "shop.example")).await, unknown);
-    let widened = shop.by_edge("-;swap=true").header(HOST, "shop.example");
+    let widened = shop.by_edge("-;exchange=true").header(HOST, "shop.example");
     assert_eq!(shop.verdict(widened).await, "500 parameter_not_accepted");
 
     let global = format!("Bearer {}", shop.lab.provider_token("2"));
@@ -351,8 +351,8 @@ async fn only_one_listed_host_selects_a_service() {
         with_secret(shop.bare("-")).header("authorization", global.as_str()).header(HOST, host)
     };
     assert_eq!(shop.verdict(at("shop.example")).await, "401 access_token_invalid");
-    let swapped = shop.send(at("login.example")).await;
-    let token = swapped.header("authorization").strip_prefix("Bearer ").unwrap();
+    let exchanged = shop.send(at("login.example")).await;
+    let token = exchanged.header("authorization").strip_prefix("Bearer ").unwrap();
     assert_eq!(payload_of(token)["aud"], "https://shop.example/api");
 }
 

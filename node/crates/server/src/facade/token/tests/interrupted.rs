@@ -33,7 +33,7 @@ const US_EAST: &str = "https://us-east.id.example";
 const TRAVEL: &str = "https://login.travel.example";
 /// The ways of users out of the region and into it.
 const BORDERS: &str = r#"
-[[transfer]]
+[[border]]
 id          = "visits"
 to          = "us-east"
 clients     = { gateway = "gateway" }
@@ -41,7 +41,7 @@ purposes    = ["visit"]
 legal_basis = { code = "contract" }
 limits      = { ttl = "300s", expires = 2099-12-31 }
 owner       = "privacy-office"
-[[transfer]]
+[[border]]
 id          = "travel"
 to          = "https://login.travel.example"
 clients     = { gateway = "exequatur" }
@@ -49,7 +49,7 @@ purposes    = ["booking"]
 legal_basis = { code = "contract" }
 limits      = { ttl = "60s", expires = 2099-12-31 }
 owner       = "privacy-office"
-[[import]]
+[[inbound_border]]
 from     = "us-east"
 purposes = ["visit"]
 "#;

@@ -116,7 +116,7 @@ fn an_erasure_is_repeated_at_a_start_on_a_restored_database() {
     assert_eq!(stored_entries(&region), entries);
     // The report reads all logs, also the one that the restore has ended.
     let site = &region.world.lab.sites[0];
-    let report = site.exequatur(&["subject", "report", "--upstream", "global", "--from", "erased"]);
+    let report = site.exequatur(&["subject", "report", "--provider", "global", "--from", "erased"]);
     assert!(report.refused(4).contains("nothing was found"));
     region.world.lab.finish();
 }

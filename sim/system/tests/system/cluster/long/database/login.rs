@@ -21,7 +21,7 @@ use tempfile::TempDir;
 
 use super::machines::{Machines, set};
 
-const PAGE: &str = include_str!("../../../../../../../node/docs/operate/operations.md");
+const PAGE: &str = include_str!("../../../../../../../node/docs/reference/node-settings.md");
 
 #[test]
 fn each_host_and_each_address_of_a_name_is_tried_and_proves_its_own_name() {

@@ -148,9 +148,9 @@ impl BalancedRegion {
         self.probe(machine, "readinessProbe").status == 200
     }
 
-    /// Checks that every machine reports a condition as not met, and that all stay in rotation and
+    /// Checks that every machine reports a check as not met, and that all stay in rotation and
     /// serve the read paths until then and for a while afterwards.
-    fn keeps_reading(&self, token: &str, condition: &str) {
+    fn keeps_reading(&self, token: &str, check: &str) {
         let read = || {
             for machine in self.machines {
                 for name in ["readinessProbe", "livenessProbe"] {
@@ -168,7 +168,7 @@ impl BalancedRegion {
                 assert_eq!(answer.status, status, "{answer:?}");
             }
         };
-        let unmet = format!(r#"exequatur_condition_ready{{condition="{condition}"}} 0"#);
+        let unmet = format!(r#"exequatur_health_check_ready{{check="{check}"}} 0"#);
         wait_until("a fault on every machine", || {
             read();
             self.machines.into_iter().all(|machine| {
@@ -183,11 +183,11 @@ impl BalancedRegion {
         }
         assert_eq!(self.exchange_at(self.proxy, ORDERS).status, 503);
         let login = self.login("grace");
-        let swap = [("token", login.as_str()), ("resource", ORDERS), ("swap", "true")];
-        assert_eq!(self.ask("/verify", &swap).status, 503);
+        let exchange = [("token", login.as_str()), ("resource", ORDERS), ("exchange", "true")];
+        assert_eq!(self.ask("/verify", &exchange).status, 503);
         let site = &self.world.lab.sites[self.machines[0]];
         let status = site.exequatur(&["status"]);
-        assert!(status.out.contains(&format!("FAIL  {condition}, for ")), "{status:?}");
+        assert!(status.out.contains(&format!("FAIL  {check}, for ")), "{status:?}");
         assert!(status.refused(4).contains("degraded"));
         site.exequatur(&["status", "--ready"]).done();
     }

@@ -1,4 +1,4 @@
-//! A region behind PgBouncer, with the settings of `node/docs/operate/machines.md`.
+//! A region behind PgBouncer, with the settings of `node/docs/operate/proxies.md`.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::machines::{Machines, switch_over};
 
-const PAGE: &str = include_str!("../../../../../../../node/docs/operate/machines.md");
+const PAGE: &str = include_str!("../../../../../../../node/docs/operate/proxies.md");
 
 struct Pooler {
     process: Option<Process>,

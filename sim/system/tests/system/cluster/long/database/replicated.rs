@@ -153,12 +153,12 @@ impl ReplicatedRegion {
         });
     }
 
-    /// Returns the reason that a machine gives for a condition, if it gives one.
+    /// Returns the reason that a machine gives for a check, if it gives one.
     pub(super) fn problem(&mut self, machine: usize, name: &str) -> Option<String> {
         let readiness = self.world.lab.addresses(machine).readiness().json;
-        let conditions = readiness["conditions"].as_array().unwrap();
-        let condition = conditions.iter().find(|condition| condition["name"] == name).unwrap();
-        condition["reason"].as_str().map(str::to_owned)
+        let checks = readiness["checks"].as_array().unwrap();
+        let check = checks.iter().find(|check| check["name"] == name).unwrap();
+        check["reason"].as_str().map(str::to_owned)
     }
 }
 

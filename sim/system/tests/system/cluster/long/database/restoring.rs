@@ -48,8 +48,8 @@ fn two_failovers_to_standbys_that_lag_lose_nothing() {
     for machine in 0..3 {
         region.wait_for_anchor(machine);
         region.verify(machine, &region.first_log(machine), 0);
-        for condition in ["audit_log", "audit_loss", "database_rows"] {
-            assert_eq!(region.problem(machine, condition), None, "{condition}");
+        for check in ["audit_log", "audit_loss", "database_rows"] {
+            assert_eq!(region.problem(machine, check), None, "{check}");
         }
         let metrics = region.world.lab.addresses(machine).metrics();
         assert!(!metrics.contains("exequatur_audit_records_restored_total 0"), "{metrics}");

@@ -112,8 +112,8 @@ fn the_others_evacuate_a_silent_region_and_it_returns_whatever_fails() {
                 return Err("the view of revocations may still be fresh".to_owned());
             }
             now.fires(&before, ".+", &[]).map_err(|fired| {
-                let conditions = nodes.map(|node| node.readiness().json.to_string());
-                format!("{fired}\n{}", conditions.join("\n"))
+                let checks = nodes.map(|node| node.readiness().json.to_string());
+                format!("{fired}\n{}", checks.join("\n"))
             })
         });
         world.lab.sites[second].exequatur(&["drill", "stop"]).done();

@@ -277,8 +277,8 @@ fn require_protection_by(gateways: &[&'static str]) {
         let (token, subject) = gateway.serves(&revoked, &service);
         assert_eq!(token, revoked, "{}", gateway.name);
         assert_eq!(subject, payload_of(&token)["sub"], "{}", gateway.name);
-        let (swapped, same) = gateway.serves(&global, &service);
-        assert_eq!(payload_of(&swapped)["aud"], payload_of(&token)["aud"], "{}", gateway.name);
+        let (exchanged, same) = gateway.serves(&global, &service);
+        assert_eq!(payload_of(&exchanged)["aud"], payload_of(&token)["aud"], "{}", gateway.name);
         assert_eq!(same, subject, "{}", gateway.name);
         gateway.requires_proof(&bound, &key, &service);
         gateway.refuses("", 401, "realm=");

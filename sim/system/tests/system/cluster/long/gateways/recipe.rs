@@ -38,7 +38,7 @@ impl Recipe {
         files.region.host.clone_from(&region.host);
         files.authority.clone_from(&region.authority);
         files.plain_http = false;
-        files.query = Some(format!("resource={orders}&scope=orders:read&swap=true"));
+        files.query = Some(format!("resource={orders}&scope=orders:read&exchange=true"));
         recipe
     }
 

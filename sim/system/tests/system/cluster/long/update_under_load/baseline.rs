@@ -192,7 +192,7 @@ pub(super) fn assert_records_are_kept(federation: &Federation) {
 
     fs::write(home.path("person"), HELD).unwrap();
     let ask = |verb| {
-        let words = ["subject", verb, "--upstream", "global", "--from", "person"];
+        let words = ["subject", verb, "--provider", "global", "--from", "person"];
         home.exequatur(&[&words[..], &["--output", "json"]].concat())
     };
     let erased = ask("erase");

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use super::{
     super::{
-        borders::{add_import_rule, add_transfer_rule},
+        borders::{add_border, add_inbound_border},
         logins::keep,
         updates::configure,
     },
@@ -108,8 +108,8 @@ pub(super) fn copy_machine(lab: &mut TestLab, first: usize) -> usize {
 }
 
 fn write_rules(lab: &TestLab) {
-    add_transfer_rule(lab, EU, "support-abroad", AP);
-    add_import_rule(lab, AP, EU);
+    add_border(lab, EU, "support-abroad", AP);
+    add_inbound_border(lab, AP, EU);
     lab.name_stand_in(US, EU);
     let archives = lab.sites[EU].path("archives");
     fs::create_dir_all(archives.join("shared")).unwrap();

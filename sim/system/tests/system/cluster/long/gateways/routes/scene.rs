@@ -142,7 +142,7 @@ fn add_routes(lab: &TestLab, node: usize, us_gateway: &str) {
     let route = |host: &str, path: &str, name: &'static str, more: &str| {
         format!(
             "[[client.route]]\nhost = '{host}'\npath = '{path}'\nservice = 'http://{}'\n\
-             resource = '{}'\nswap = true\n{more}\n",
+             resource = '{}'\nexchange = true\n{more}\n",
             service::start(name),
             resource(node)
         )

@@ -38,11 +38,11 @@ public final class RegionalTokenException extends ResponseStatusException {
           "target_tenant",
           "target_for_residents",
           "target_region_closed",
-          "transfer_not_allowed",
-          "transfer_expired",
-          "transfer_suspended",
-          "transfer_of_service",
-          "import_not_allowed");
+          "border_not_allowed",
+          "border_expired",
+          "border_suspended",
+          "border_of_service",
+          "inbound_border_not_allowed");
 
   private final String headerName;
   private final String headerValue;

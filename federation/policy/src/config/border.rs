@@ -1,4 +1,4 @@
-//! `[[transfer]]` and `[[import]]`: the data that a region sends to other regions, and the data
+//! `[[border]]` and `[[inbound_border]]`: the data that a region sends to other regions, and the data
 //! that it accepts from them.
 
 use exequatur_core::region::{Jurisdiction, RegionId};
@@ -17,16 +17,16 @@ use super::{
 use crate::{
     client::ClientId,
     residency::{
-        Destination, ImportRule, LegalBasis, LegalBasisCode, TransferLimits, TransferRule,
+        BorderLimits, BorderRule, Destination, InboundBorder, LegalBasis, LegalBasisCode,
         is_protocol_claim,
     },
 };
 
-/// The maximum lifetime in seconds of a token that another region issues after a transfer.
+/// The maximum lifetime in seconds of a token that another region issues after a border crossing.
 const TTL_SECONDS_MAX: u32 = 3_600;
 
 #[derive(Deserialize, JsonSchema)]
-pub(super) struct TransferTable {
+pub(super) struct BorderTable {
     /// The rule's name in audit records and suspensions. By default the region in `to`.
     #[schemars(transform = Mark::Id)]
     pub(super) id: Key<Name>,
@@ -34,7 +34,7 @@ pub(super) struct TransferTable {
     /// that accepts identity assertions (ID-JAG).
     #[schemars(transform = Mark::Label)]
     pub(super) to: Required<String>,
-    /// For a server outside the federation: its jurisdiction. Without it, the transfer breaks every
+    /// For a server outside the federation: its jurisdiction. Without it, the border breaks every
     /// `[[never]]`.
     pub(super) jurisdiction: Key<String>,
     /// Clients that may use the rule. Maps the client's id in this region to the client's id at the
@@ -52,14 +52,14 @@ pub(super) struct TransferTable {
     /// For a server outside the federation: the services behind it that a client may name as
     /// `resource`. Each identity assertion is then for one of them. None by default.
     pub(super) resources: Key<List<String>>,
-    /// Limits of the transfer.
-    pub(super) limits: Required<TransferLimitsTable>,
+    /// Limits of the border.
+    pub(super) limits: Required<BorderLimitsTable>,
     /// The role that is responsible for the rule. Never a person's name.
     pub(super) owner: Required<Name>,
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(super) struct TransferLimitsTable {
+pub(super) struct BorderLimitsTable {
     /// Weakest accepted authentication context class.
     pub(super) acr: Key<String>,
     /// Lifetime of the token that the destination issues, counted from the grant. For identity
@@ -71,7 +71,7 @@ pub(super) struct TransferLimitsTable {
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(super) struct ImportTable {
+pub(super) struct InboundBorderTable {
     /// The region that issues the border grants. `exequatur approve` writes this table, and removing
     /// it withdraws the approval.
     #[schemars(transform = Mark::Id)]
@@ -87,27 +87,27 @@ pub(super) struct ImportTable {
     pub(super) scopes: Key<List<String>>,
 }
 
-/// Reads one `[[transfer]]` table of the region `here`.
+/// Reads one `[[border]]` table of the region `here`.
 pub(super) fn compile(
-    table: &At<TransferTable>,
+    table: &At<BorderTable>,
     here: Option<&RegionId>,
     federation: &Federation,
     report: &mut Report<'_>,
-) -> Option<TransferRule> {
+) -> Option<BorderRule> {
     let to = table.to.text().and_then(|to| destination(&to, federation, report));
     if here.is_some() && to.as_ref().and_then(Destination::region) == here {
-        report.error(&table.to.location, "a transfer must go to another region", None);
+        report.error(&table.to.location, "a border must go to another region", None);
     }
     if !table.id.is_set && matches!(to, Some(Destination::Server(_))) {
         report.error(
             &table.to.location,
-            "a transfer to a server outside the federation needs an `id`",
+            "a border to a server outside the federation needs an `id`",
             None,
         );
     }
     let purposes = table.purposes.strings();
     if table.purposes.is_set && purposes.is_empty() {
-        report.error(&table.purposes.location, "a transfer needs at least one purpose", None);
+        report.error(&table.purposes.location, "a border needs at least one purpose", None);
     }
     if table.resources.is_set && to.as_ref().and_then(Destination::region).is_some() {
         let message = "`resources` is only for servers outside the federation";
@@ -126,7 +126,7 @@ pub(super) fn compile(
     let there = jurisdiction(table, to.as_ref(), federation, report);
     let legal_basis = legal_basis(table, here, there.as_ref(), federation, report);
     let limits = limits(table, report);
-    Some(TransferRule {
+    Some(BorderRule {
         id: id(table)?,
         line: report.line(&table.location),
         to: to?,
@@ -142,7 +142,7 @@ pub(super) fn compile(
 }
 
 /// Returns the name of a rule.
-pub(super) fn id(table: &TransferTable) -> Option<String> {
+pub(super) fn id(table: &BorderTable) -> Option<String> {
     table.id.string().or_else(|| table.to.string())
 }
 
@@ -158,7 +158,7 @@ fn destination(
     }
     uri::url(to, report)?;
     let mut regions = federation.regions.iter();
-    // A transfer to an outside server needs no approval and is not reached by revocations, so a
+    // A border to an outside server needs no approval and is not reached by revocations, so a
     // region must not be named as one.
     if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to.value) {
         let hint = format!("write to = \"{region}\"");
@@ -168,25 +168,29 @@ fn destination(
     Some(Destination::Server(to.value.clone()))
 }
 
-/// Reads one `[[import]]` table of the region `here`.
-pub(super) fn compile_import(
-    table: &At<ImportTable>,
+/// Reads one `[[inbound_border]]` table of the region `here`.
+pub(super) fn compile_inbound_border(
+    table: &At<InboundBorderTable>,
     here: Option<&RegionId>,
     federation: &Federation,
     report: &mut Report<'_>,
-) -> Option<ImportRule> {
+) -> Option<InboundBorder> {
     let from = table.from.text().and_then(|from| federation.region(&from, report));
     if from.is_some() && from.as_ref() == here {
         let hint = "name the region that issues the border grants".to_owned();
-        report.error(&table.from.location, "an import must be for another region", Some(hint));
+        report.error(
+            &table.from.location,
+            "an inbound border must be for another region",
+            Some(hint),
+        );
     }
     let purposes = table.purposes.strings();
     for claim in table.claims.texts().iter().filter(|claim| is_protocol_claim(&claim.value)) {
         let message =
-            format!("`{}` is a claim of the protocol and cannot be imported", claim.value);
+            format!("`{}` is a claim of the protocol and cannot cross a border", claim.value);
         report.error(&claim.location, message, Some("remove it from `claims`".to_owned()));
     }
-    Some(ImportRule {
+    Some(InboundBorder {
         purposes: purposes.into_iter().collect(),
         claims: table.claims.strings().into_iter().collect(),
         scopes: table.scopes.strings().into_iter().collect(),
@@ -197,7 +201,7 @@ pub(super) fn compile_import(
 
 /// Returns the jurisdiction of the destination, if it is known.
 fn jurisdiction(
-    table: &At<TransferTable>,
+    table: &At<BorderTable>,
     to: Option<&Destination>,
     federation: &Federation,
     report: &mut Report<'_>,
@@ -214,7 +218,7 @@ fn jurisdiction(
 }
 
 fn legal_basis(
-    table: &At<TransferTable>,
+    table: &At<BorderTable>,
     here: Option<&RegionId>,
     there: Option<&Jurisdiction>,
     federation: &Federation,
@@ -225,19 +229,19 @@ fn legal_basis(
     let own = here.and_then(|here| federation.regions.get(here)).map(|own| &own.jurisdiction);
     if code.value == LegalBasisCode::SameJurisdiction && there.is_some() && own != there {
         let message = "the region and the destination are in different jurisdictions";
-        let hint = "write another `code` in `legal_basis` than \"same-jurisdiction\", or remove the transfer";
+        let hint = "write another `code` in `legal_basis` than \"same-jurisdiction\", or remove the border";
         report.error(&code.location, message, Some(hint.to_owned()));
     }
     Some(LegalBasis { code: code.value, note: basis.note.string() })
 }
 
-fn limits(table: &At<TransferTable>, report: &mut Report<'_>) -> Option<TransferLimits> {
+fn limits(table: &At<BorderTable>, report: &mut Report<'_>) -> Option<BorderLimits> {
     let limits = table.limits.at()?;
     let ttl = limits.ttl.duration()?;
     if !(1..=TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
         report.error(&ttl.location, format!("the lifetime must be 1s to {TTL_SECONDS_MAX}s"), None);
     }
-    Some(TransferLimits {
+    Some(BorderLimits {
         acr: limits.acr.string(),
         approved_acr: None,
         ttl: ttl.value,

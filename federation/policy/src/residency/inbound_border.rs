@@ -1,7 +1,7 @@
-//! The claims that a region accepts from another region, under its own `[[import]]` rules.
+//! The claims that a region accepts from another region, under its own `[[inbound_border]]` tables.
 //!
-//! An `[[import]]` joins all transfers of a region, and only grows. It says nothing about clients,
-//! lifetimes or legal bases. So a node also checks each grant against the one transfer that the
+//! An `[[inbound_border]]` joins all borders of a region, and only grows. It says nothing about clients,
+//! lifetimes or legal bases. So a node also checks each grant against the one border that the
 //! grant names, as operators of this region have approved it: the home region can sign any grant.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use exequatur_core::{
 };
 use serde_json::{Map, Value};
 
-use super::{ITEMS_MAX, TransferPurpose};
+use super::{BorderPurpose, ITEMS_MAX};
 use crate::{
     claims::{RegionalClaims, UNREADABLE_CLAIM, elements},
     client::id_number,
@@ -23,9 +23,9 @@ use crate::{
 /// The maximum length in bytes of a text from another region. It equals the default of claim rules.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// A compiled `[[import]]` rule.
+/// A compiled `[[inbound_border]]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ImportRule {
+pub struct InboundBorder {
     /// The region that issues the border grants.
     pub from: RegionId,
     /// The accepted purposes.
@@ -35,22 +35,22 @@ pub struct ImportRule {
     /// The accepted scopes. Their names are the same in both regions.
     pub scopes: BTreeSet<String>,
     /// What operators of this region have approved to receive. A node
-    /// [sets it](Terms::restrict_import) for every rule. It is `None` in a file that was only compiled,
+    /// [sets it](Terms::restrict_inbound_border) for every rule. It is `None` in a file that was only compiled,
     /// where the rule applies as if they had approved all that the other region offers.
     pub approved: Option<Terms>,
 }
 
-/// What a border grant says about the transfer that it belongs to. Only its signature was checked.
+/// What a border grant says about the border that it belongs to. Only its signature was checked.
 #[derive(Clone, Copy, Debug)]
-pub struct ClaimedTransfer<'a> {
-    /// The [number](id_number) of the transfer's id.
+pub struct ClaimedBorder<'a> {
+    /// The [number](id_number) of the border's id.
     pub rule: u32,
     /// The number of the client that has asked for the grant in the home region.
     pub home_client: u32,
     /// The id of the client that redeems it here.
     pub client: &'a str,
     /// The purpose and the legal basis.
-    pub purpose: &'a TransferPurpose,
+    pub purpose: &'a BorderPurpose,
     /// The context class of the login (`acr`).
     pub acr: Option<&'a str>,
     /// The time at which the grant was issued.
@@ -61,7 +61,7 @@ pub struct ClaimedTransfer<'a> {
 
 /// What a token for an accepted border grant may have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AcceptedTransfer {
+pub struct AcceptedBorder {
     /// The claims that are taken from the grant.
     pub claims: BTreeSet<String>,
     /// The scopes that are taken from it.
@@ -70,33 +70,29 @@ pub struct AcceptedTransfer {
     pub until: UnixTime,
 }
 
-impl ImportRule {
-    /// Checks a border grant against this rule and one approved transfer. Further claims and scopes
+impl InboundBorder {
+    /// Checks a border grant against this rule and one approved border. Further claims and scopes
     /// and a longer lifetime are cut off and not refused, because an honest grant has them if the
     /// terms have narrowed since it was issued.
     ///
     /// # Errors
-    /// Returns [`refusal::IMPORT_NOT_ALLOWED`], with the term that the grant does not meet as its cause.
+    /// Returns [`refusal::INBOUND_BORDER_NOT_ALLOWED`], with the term that the grant does not meet as its cause.
     pub fn accept(
         &self,
-        grant: &ClaimedTransfer<'_>,
+        grant: &ClaimedBorder<'_>,
         now: UnixTime,
-    ) -> Result<AcceptedTransfer, Refusal> {
-        let refused = |cause: &'static str| refusal::IMPORT_NOT_ALLOWED.because(cause);
+    ) -> Result<AcceptedBorder, Refusal> {
+        let refused = |cause: &'static str| refusal::INBOUND_BORDER_NOT_ALLOWED.because(cause);
         if !self.purposes.contains(&grant.purpose.name) {
-            return Err(refused("the `[[import]]` does not have the purpose"));
+            return Err(refused("the `[[inbound_border]]` does not have the purpose"));
         }
         let Some(approved) = &self.approved else {
             let claims = self.claims.clone();
-            return Ok(AcceptedTransfer {
-                claims,
-                scopes: self.scopes.clone(),
-                until: grant.until,
-            });
+            return Ok(AcceptedBorder { claims, scopes: self.scopes.clone(), until: grant.until });
         };
-        // A dishonest region can give two transfers the same number. The grant gets the terms of one.
-        let mut cause = "the grant belongs to no transfer that this region has approved";
-        for (_, terms) in approved.transfers.iter().filter(|(id, _)| id_number(id) == grant.rule) {
+        // A dishonest region can give two borders the same number. The grant gets the terms of one.
+        let mut cause = "the grant belongs to no border that this region has approved";
+        for (_, terms) in approved.borders.iter().filter(|(id, _)| id_number(id) == grant.rule) {
             let is_its_pair = |(home, here): (&String, &String)| {
                 id_number(home) == grant.home_client && here == grant.client
             };
@@ -108,25 +104,25 @@ impl ImportRule {
             let checks = [
                 (
                     terms.clients.iter().any(is_its_pair),
-                    "the approved transfer does not have this pair of clients",
+                    "the approved border does not have this pair of clients",
                 ),
                 (
                     terms.purposes.contains(&grant.purpose.name),
-                    "the approved transfer does not have the purpose",
+                    "the approved border does not have the purpose",
                 ),
                 (
                     terms.legal_basis == grant.purpose.legal_basis.as_str(),
-                    "the approved transfer has another legal basis",
+                    "the approved border has another legal basis",
                 ),
                 (
                     terms.acr.as_ref().is_none_or(has_class),
-                    "the approved transfer needs another class of login",
+                    "the approved border needs another class of login",
                 ),
-                (now < terms.expires, "the last day of the approved transfer has passed"),
+                (now < terms.expires, "the last day of the approved border has passed"),
                 (now < longest, "the grant is older than the approved lifetime of its token"),
             ];
             let Some((_, unmet)) = checks.into_iter().find(|(is_met, _)| !is_met) else {
-                return Ok(AcceptedTransfer {
+                return Ok(AcceptedBorder {
                     claims: &self.claims & &terms.claims.names().cloned().collect::<BTreeSet<_>>(),
                     scopes: &self.scopes & &terms.scopes,
                     until: grant.until.min(longest).min(terms.expires),
@@ -148,7 +144,7 @@ impl ImportRule {
     }
 }
 
-impl AcceptedTransfer {
+impl AcceptedBorder {
     /// Returns the accepted claims of a border grant. Only texts, numbers, flags and arrays of
     /// these are accepted, because an object could contain members that no rule names. Any other
     /// value is unreadable, and so is a claim that the other region could not read.
@@ -189,9 +185,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn imports_only_listed_claims_with_plain_values() {
+    fn accepts_only_listed_claims_with_plain_values() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let rule = AcceptedTransfer {
+        let rule = AcceptedBorder {
             until: UnixTime::from_seconds(1),
             claims: names(&["roles", "adult", "long", "deep", "many", "nothing"]),
             scopes: BTreeSet::new(),

@@ -25,10 +25,10 @@ const SERVICE_PREFIXES: [&str; 2] = ["client:", "client-sha256:"];
 
 /// The users whose ids at the provider a resource gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProviderIds {
+pub struct ProviderSubjects {
     /// The issuer that the users belong to. Its aliases have the same users.
     pub issuer: String,
-    /// The tenant, if the issuer's upstream has several.
+    /// The tenant, if the issuer's provider has several.
     pub tenant: Option<String>,
     /// The JSON Pointer of the id: the first of `profile.subject`. Only a preset may have further ones,
     /// which hold the same id.
@@ -38,7 +38,7 @@ pub struct ProviderIds {
     pub until: Option<UnixTime>,
 }
 
-impl ProviderIds {
+impl ProviderSubjects {
     /// Returns whether `user` belongs to the issuer and tenant. A visitor never does, because the
     /// issuer of a visitor is the home region.
     #[must_use]
@@ -67,7 +67,7 @@ pub fn is_usable_id(id: &str) -> bool {
 }
 
 /// Returns a warning if the tokens for `resource` lose the id at `until` within 30 days of `now`, or have
-/// lost it. Unlike a transfer, the key has no use after its day, so the warning stays.
+/// lost it. Unlike a border, the key has no use after its day, so the warning stays.
 #[must_use]
 pub fn migration_warning(resource: &str, until: UnixTime, now: UnixTime) -> Option<String> {
     if until <= now {
@@ -98,7 +98,7 @@ impl Resource {
     /// Returns the `sub` that a user has in the tokens for this resource, if the user gets any.
     #[must_use]
     pub fn subject_of(&self, key: &PairwiseKey, user: &Subject<'_>) -> String {
-        let is_covered = self.provider_ids.as_ref().is_some_and(|ids| ids.covers(user));
+        let is_covered = self.provider_subjects.as_ref().is_some_and(|ids| ids.covers(user));
         if self.subject == SubjectForm::Provider && is_covered {
             return user.value.to_owned();
         }
@@ -111,14 +111,14 @@ impl Resource {
     /// service, and would expire on its way there.
     #[must_use]
     pub fn gets_provider_id(&self, user: &Subject<'_>, now: UnixTime) -> bool {
-        (self.provider_ids.as_ref())
+        (self.provider_subjects.as_ref())
             .is_some_and(|ids| ids.covers(user) && ids.until.is_none_or(|until| now < until))
     }
 
     /// Returns the end of `provider_subject_until`.
     #[must_use]
     pub fn migration_end(&self) -> Option<UnixTime> {
-        self.provider_ids.as_ref()?.until
+        self.provider_subjects.as_ref()?.until
     }
 
     /// Returns the [warning](migration_warning) about `provider_subject_until`, if it is due.
@@ -145,15 +145,16 @@ impl Resource {
 impl RegionPolicy {
     /// Returns the resources that get the provider's ids by this policy, and did not by `old`.
     pub fn new_readers_of_ids<'p>(&'p self, old: &'p Self) -> impl Iterator<Item = &'p Resource> {
-        let readers = self.resources.values().filter(|resource| resource.provider_ids.is_some());
-        readers.filter(move |resource| old.provider_ids_of(resource).is_none())
+        let readers =
+            self.resources.values().filter(|resource| resource.provider_subjects.is_some());
+        readers.filter(move |resource| old.provider_subjects_of(resource).is_none())
     }
 
     /// Returns the ids that this policy gives to a resource of another revision.
-    fn provider_ids_of(&self, resource: &Resource) -> Option<&ProviderIds> {
+    fn provider_subjects_of(&self, resource: &Resource) -> Option<&ProviderSubjects> {
         // A service that gets another `id` is recognised by its short name.
         let by_audience = || self.resource(resource.audience.as_deref()?);
-        self.resource_by_id(&resource.id).or_else(by_audience)?.provider_ids.as_ref()
+        self.resource_by_id(&resource.id).or_else(by_audience)?.provider_subjects.as_ref()
     }
 
     /// Checks what the compilation of one file cannot: that this policy may follow `old` at `now`.
@@ -161,10 +162,10 @@ impl RegionPolicy {
     /// # Errors
     /// A service would get the ids of another issuer or claim than before, with which a user could open
     /// another's account. Or a new `provider_subject_until` is too far ahead.
-    pub fn check_provider_ids(&self, old: &Self, now: UnixTime) -> Result<(), String> {
+    pub fn check_provider_subjects(&self, old: &Self, now: UnixTime) -> Result<(), String> {
         for resource in self.resources.values() {
-            let Some(ids) = &resource.provider_ids else { continue };
-            let before = old.provider_ids_of(resource);
+            let Some(ids) = &resource.provider_subjects else { continue };
+            let before = old.provider_subjects_of(resource);
             // The issuer has the tenant filled in, so it alone says whose ids these are.
             if let Some(before) = before
                 && before.issuer != ids.issuer
@@ -183,7 +184,7 @@ impl RegionPolicy {
                 return Err(format!(
                     "{} knows its users by the claim {:?}, and would get {:?}, where the same value \
                      can be another person's. Keep `profile.subject` and `preset` of the \
-                     `[[upstream]]`, or first move the service to pseudonyms",
+                     `[[provider]]`, or first move the service to pseudonyms",
                     resource.id, before.claim, ids.claim
                 ));
             }

@@ -1,4 +1,4 @@
-//! Tests the findings about an `[[upstream]]`, and what other nodes get of it.
+//! Tests the findings about a `[[provider]]`, and what other nodes get of it.
 
 use serde_json::json;
 
@@ -6,20 +6,20 @@ use super::{CompiledConfig, SourceFile, StandInCopy, compile, tests::REGION_FILE
 use crate::{reusable_subject, revision::RevisionContent};
 
 const KEYCLOAK: &str = "preset = 'keycloak'";
-const API: &str = "[upstream.user_api]\nclient_id = 'reader'\nsecret_file = 'reader.secret'";
+const API: &str = "[provider.user_api]\nclient_id = 'reader'\nsecret_file = 'reader.secret'";
 const INTROSPECTION: &str =
     "introspection = { endpoint = 'https://i.example', client_id = 'a', secret_file = 's' }";
 const SCIM: &str = "preset = 'scim'\ncontrol_user = 'own'";
 const SEARCH: &str = "url = 'https://a.example/Users?filter=externalId eq \"{id}\"'";
 const TOKENS: &str = "token_endpoint = 'https://a.example/token'";
-const EVENTS: &str = "[upstream.security_events]\naudience = ['a']";
+const EVENTS: &str = "[provider.security_events]\naudience = ['a']";
 
-/// Returns a region whose client gets refresh tokens, and whose upstream ends with these lines.
+/// Returns a region whose client gets refresh tokens, and whose provider ends with these lines.
 fn region(lines: &[&str]) -> String {
     format!(
         "{REGION_FILE}[[resource]]\nid = 'https://api.example'\n[[client]]\nid = 'gateway'\n\
          auth.private_key_jwt = 'https://gateway.example/keys'\ngrants = ['token-exchange']\n\
-         resources = ['https://api.example']\nrefresh_for = '8h'\n[[upstream]]\nname = 'global'\n\
+         resources = ['https://api.example']\nrefresh_for = '8h'\n[[provider]]\nname = 'global'\n\
          issuer = 'https://id.example/realms/a'\naudience = ['a']\n{}",
         lines.join("\n")
     )
@@ -118,7 +118,7 @@ fn a_subject_that_can_be_reused_is_a_warning() {
     assert!(warnings(&[KEYCLOAK, by_entry, EVENTS]).contains("name a user by `sub`"));
     assert!(!warnings(&[KEYCLOAK, EVENTS]).contains("name a user by `sub`"));
     let policy = compiled(&[KEYCLOAK, by_entry]).unwrap().policy;
-    let upstream = policy.upstreams.values().find(|found| found.name == "global").unwrap();
+    let provider = policy.providers.values().find(|found| found.name == "global").unwrap();
     let generated = "0d9b7a11-52c4-4d0e-9a57-3f6a1c2b8e90";
     for (claims, is_warned) in [
         (json!({"sub": "f:ldap:ada"}), true),
@@ -129,7 +129,7 @@ fn a_subject_that_can_be_reused_is_a_warning() {
         (json!({"sub": generated, "username": generated}), false),
         (json!({"sub": "248289761001", "email": "ada@example.com"}), false),
     ] {
-        let found = reusable_subject::warning(upstream, claims.as_object().unwrap());
+        let found = reusable_subject::warning(provider, claims.as_object().unwrap());
         assert_eq!(found.is_some(), is_warned, "{claims}");
     }
 }
@@ -166,11 +166,11 @@ fn further_claims_for_the_home_region_are_checked_like_the_first() {
 }
 
 #[test]
-fn a_resource_that_a_transfer_hides_is_a_warning() {
-    let transfer = "[[transfer]]\nid = 'out'\nto = 'https://api.example'\nclients = { gateway = 'g' }\n\
+fn a_resource_that_a_border_hides_is_a_warning() {
+    let border = "[[border]]\nid = 'out'\nto = 'https://api.example'\nclients = { gateway = 'g' }\n\
                     purposes = ['travel']\nowner = 'office'\nlegal_basis.code = 'contract'\n\
                     limits.expires = 2027-12-31";
-    assert!(warnings(&[transfer]).contains("never an access token"));
+    assert!(warnings(&[border]).contains("never an access token"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the register says below its table: purposes, imports, the provider's ids, and periods.
+//! What the register says below its table: purposes, inbound borders, the provider's ids, and periods.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use exequatur_policy::{
     agreement::OnwardTransfer,
     config::CompiledConfig,
     region_policy::{RegionPolicy, Resource, TokenForm},
-    residency::TransferRule,
+    residency::BorderRule,
 };
 use serde::Serialize;
 
@@ -18,19 +18,19 @@ const DAY_SECONDS: u32 = 86_400;
 
 #[derive(Serialize)]
 pub(super) struct Details<'a> {
-    transfers: Vec<Transfer<'a>>,
-    imports: Vec<Import<'a>>,
+    borders: Vec<Border<'a>>,
+    inbound_borders: Vec<InboundBorder<'a>>,
     /// The services that get the provider's ids of users, here and from a stand-in.
-    provider_ids: Vec<ProviderIdService<'a>>,
+    provider_subjects: Vec<ProviderSubjectService<'a>>,
     /// The region's stand-ins, and the regions that it stands in for, by the federation document.
     stand_ins: Vec<StandIn<'a>>,
     /// What regions do with records of each other's users, or `None` if no node was asked.
     onward_transfers: Option<&'a [OnwardTransfer]>,
 }
 
-/// The terms of a `[[transfer]]` that its flows do not have.
+/// The terms of a `[[border]]` that its flows do not have.
 #[derive(Serialize)]
-struct Transfer<'a> {
+struct Border<'a> {
     id: &'a str,
     line: usize,
     to: &'a str,
@@ -44,7 +44,7 @@ struct Transfer<'a> {
 
 /// The rules for users who arrive from another region.
 #[derive(Serialize)]
-struct Import<'a> {
+struct InboundBorder<'a> {
     from: &'a RegionId,
     purposes: &'a BTreeSet<String>,
     claims: &'a BTreeSet<String>,
@@ -53,7 +53,7 @@ struct Import<'a> {
 
 /// A service that gets the provider's ids of the region's own users.
 #[derive(Serialize)]
-struct ProviderIdService<'a> {
+struct ProviderSubjectService<'a> {
     resource: &'a str,
     /// The provider's issuer.
     issuer: &'a str,
@@ -77,16 +77,20 @@ struct StandIn<'a> {
 impl<'a> Details<'a> {
     pub(super) fn new(compiled: &'a CompiledConfig, onward: Option<&'a [OnwardTransfer]>) -> Self {
         let policy = &compiled.policy;
-        let imports = policy.imports.values().map(|rule| Import {
+        let inbound_borders = policy.inbound_borders.values().map(|rule| InboundBorder {
             from: &rule.from,
             purposes: &rule.purposes,
             claims: &rule.claims,
             scopes: &rule.scopes,
         });
         Self {
-            transfers: policy.transfers.values().map(|rule| Transfer::new(rule, policy)).collect(),
-            imports: imports.collect(),
-            provider_ids: policy.resources.values().filter_map(ProviderIdService::new).collect(),
+            borders: policy.borders.values().map(|rule| Border::new(rule, policy)).collect(),
+            inbound_borders: inbound_borders.collect(),
+            provider_subjects: policy
+                .resources
+                .values()
+                .filter_map(ProviderSubjectService::new)
+                .collect(),
             stand_ins: stand_ins(compiled, onward.unwrap_or_default()),
             onward_transfers: onward,
         }
@@ -96,20 +100,22 @@ impl<'a> Details<'a> {
     pub(super) fn blocks(&self, compiled: &CompiledConfig) -> Vec<Block> {
         let policy = &compiled.policy;
         let mut blocks = Vec::new();
-        if !self.transfers.is_empty() {
+        if !self.borders.is_empty() {
             let heads = ["rule", "to", "purposes", "applications", "scopes", "line"];
             blocks.push(Block::heading("Why data crosses a border"));
-            blocks.push(Block::table(heads, self.transfers.iter().map(Transfer::cells)));
+            blocks.push(Block::table(heads, self.borders.iter().map(Border::cells)));
         }
-        if !self.imports.is_empty() {
-            let rows = self.imports.iter().map(|Import { from, purposes, claims, scopes }| {
-                [label(from, policy), list(*purposes), list(*claims), list(*scopes)]
-            });
+        if !self.inbound_borders.is_empty() {
+            let rows = self.inbound_borders.iter().map(
+                |InboundBorder { from, purposes, claims, scopes }| {
+                    [label(from, policy), list(*purposes), list(*claims), list(*scopes)]
+                },
+            );
             blocks.push(Block::heading("What this region accepts from others"));
             blocks.push(Block::table(["from", "purposes", "claims", "scopes"], rows));
         }
-        if !self.provider_ids.is_empty() {
-            let rows = self.provider_ids.iter().map(ProviderIdService::cells);
+        if !self.provider_subjects.is_empty() {
+            let rows = self.provider_subjects.iter().map(ProviderSubjectService::cells);
             blocks.extend([
                 Block::heading("Services that get the provider's ids"),
                 Block::text(
@@ -145,10 +151,10 @@ impl<'a> Details<'a> {
     }
 }
 
-impl<'a> Transfer<'a> {
-    fn new(rule: &'a TransferRule, policy: &'a RegionPolicy) -> Self {
+impl<'a> Border<'a> {
+    fn new(rule: &'a BorderRule, policy: &'a RegionPolicy) -> Self {
         // A closed rule has no clients of its own any longer.
-        let clients = policy.clients.values().filter(|client| client.transfers.contains(&rule.id));
+        let clients = policy.clients.values().filter(|client| client.borders.contains(&rule.id));
         Self {
             id: &rule.id,
             line: rule.line,
@@ -173,9 +179,9 @@ impl<'a> Transfer<'a> {
     }
 }
 
-impl<'a> ProviderIdService<'a> {
+impl<'a> ProviderSubjectService<'a> {
     fn new(resource: &'a Resource) -> Option<Self> {
-        let ids = resource.provider_ids.as_ref()?;
+        let ids = resource.provider_subjects.as_ref()?;
         Some(Self {
             resource: &resource.id,
             issuer: &ids.issuer,

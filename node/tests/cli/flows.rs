@@ -1,4 +1,4 @@
-//! `region transfers`: the register in its forms, for a region file.
+//! `region flows`: the register in its forms, for a region file.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ class  = "technical"
 action = "rename"
 to     = "tier"
 
-[[transfer]]
+[[border]]
 id          = "support"
 to          = "us-east"
 clients     = { orders-gateway = "eu-gateway" }
@@ -36,7 +36,7 @@ const US_STAND_IN: &str = "[region]\nstand_ins.us-east = { jurisdiction = 'US', 
 
 fn run(region: &Region, arguments: &[&str]) -> Answer {
     let federation = region.file("document.json", &document());
-    region.run(&[&["region", "transfers", "--federation", federation.as_str()], arguments].concat())
+    region.run(&[&["region", "flows", "--federation", federation.as_str()], arguments].concat())
 }
 
 fn register(text: &str, arguments: &[&str]) -> String {
@@ -59,7 +59,7 @@ fn first_table(text: &str) -> Vec<&str> {
 #[test]
 fn the_register_shows_a_changed_source_of_a_claim() {
     let text = format!("{REGION}{BORDER}");
-    let line = text.lines().position(|line| line == "[[transfer]]").unwrap() + 1;
+    let line = text.lines().position(|line| line == "[[border]]").unwrap() + 1;
     let row = |source: &str| {
         format!(
             "| `{source}` (keep) as `tier`, class technical | border grant | us-east | US | \
@@ -89,10 +89,10 @@ fn a_stand_in_abroad_is_in_the_first_table() {
 
 #[test]
 fn forwarded_logouts_and_requests_show_their_hosts() {
-    let logouts = "[[upstream]]\nlogout_audience = ['exequatur-eu']\n\
+    let logouts = "[[provider]]\nlogout_audience = ['exequatur-eu']\n\
                    forward_logouts = { us-east = 'https://elsewhere.example/logout' }";
     let gateway = "[region]\ngateway = { address = 'https://eu.api.example', forwarded_by = { us-east = 'US' } }";
-    let text = register(&REGION.replace("[[upstream]]", logouts).replace("[region]", gateway), &[]);
+    let text = register(&REGION.replace("[[provider]]", logouts).replace("[region]", gateway), &[]);
     for part in [
         "| forwarded logout | us-east at https://elsewhere.example/logout | US | not stated |",
         "bodies and answers | gateway | us-east, which forwards to https://eu.api.example",
@@ -194,7 +194,7 @@ fn the_page_escapes_every_text_and_needs_no_other_file() {
 
 #[test]
 fn without_the_document_an_answer_says_how_far_it_reaches() {
-    let text = Region::new().run(&["region", "transfers", "--claim", "/email"]).done();
+    let text = Region::new().run(&["region", "flows", "--claim", "/email"]).done();
     for part in ["As far as the region file alone shows", "Unknown without the federation document"]
     {
         assert!(text.contains(part), "{part}: {text}");

@@ -1,17 +1,17 @@
-//! The issuers of an `[[upstream]]`, and the place of the keys of each. An issuer is a name (RFC 7519
+//! The issuers of a `[[provider]]`, and the place of the keys of each. An issuer is a name (RFC 7519
 //! section 4.1.1). It is an address only if discovery needs it.
 
 use super::{
     diagnostic::Report,
     issuer_name::{TENANT, fill_tenant, name},
     key::{At, present},
+    provider_table::ProviderTable,
     settings::KeyLocation,
-    upstream_table::UpstreamTable,
     uri,
 };
 use crate::url::RemoteUrl;
 
-/// The issuers of one tenant, or of an upstream without tenants.
+/// The issuers of one tenant, or of a provider without tenants.
 pub(super) struct Issuers {
     pub(super) tenant: Option<String>,
     /// `issuer` and then its aliases, each with the place of its keys.
@@ -19,7 +19,7 @@ pub(super) struct Issuers {
 }
 
 /// Returns the exact issuers, by tenant.
-pub(super) fn issuers(table: &At<UpstreamTable>, report: &mut Report<'_>) -> Vec<Issuers> {
+pub(super) fn issuers(table: &At<ProviderTable>, report: &mut Report<'_>) -> Vec<Issuers> {
     for other in present(&[&table.jwks_uri, &table.bearer_token_file]) {
         if table.jwks_file.is_set {
             let message = format!("`{}` cannot be used with `jwks_file`", other.name);
@@ -68,7 +68,7 @@ fn is_discoverable(alias: &str, keys: &KeyLocation) -> bool {
 }
 
 fn location(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     issuer: &At<String>,
     jwks_uri: Option<At<String>>,
     report: &mut Report<'_>,

@@ -14,9 +14,9 @@ const HEADS: [&str; 8] =
 /// Returns the table. Each claim that a rule or a condition sends has a row, and what else goes the same way
 /// shares one. `entries` are in the order of the register.
 pub(super) fn flows(register: &Register<'_>, entries: &[&RegisterEntry]) -> Block {
-    let upstreams = register.compiled.policy.upstreams.values();
+    let providers = register.compiled.policy.providers.values();
     let providers: BTreeSet<&str> =
-        upstreams.map(|upstream| upstream.declared_issuer.as_str()).collect();
+        providers.map(|provider| provider.declared_issuer.as_str()).collect();
     let names_provider = providers.len() > 1;
     let mut rows = Vec::new();
     for group in entries.chunk_by(|one, other| is_same_way(one, other)) {

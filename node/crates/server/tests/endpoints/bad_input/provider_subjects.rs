@@ -21,7 +21,7 @@ id           = "legacy-gateway"
 auth         = { secret_sha256 = ["SECRET_HASH"] }
 grants       = ["token-exchange"]
 resources    = ["https://api.example/legacy"]
-upstream_ids = ["gateway-upstream"]
+provider_ids = ["gateway-at-provider"]
 "#;
 
 fn exchange(lab: &Lab, tenant: &str, id: &str) -> Answer {

@@ -1,4 +1,4 @@
-//! `[[upstream]]`: the global issuers that a region trusts, and the format of their tokens.
+//! `[[provider]]`: the global issuers that a region trusts, and the format of their tokens.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,16 @@ use super::{
     lifetime,
     preset::{Product, preset, preset_for_introspection, standard_person_proof},
     profile::{self, ProfileTable},
-    settings::{KeyLocation, UpstreamFetch, UpstreamIntrospection},
-    transmitter,
-    upstream_keys::{Issuers, issuers},
-    upstream_table::{AcrTable, ScopeSource, Scopes, UpstreamTable},
-    uri, user_api, workload,
+    provider_keys::{Issuers, issuers},
+    provider_table::{AcrTable, ProviderTable, ScopeSource, Scopes},
+    settings::{KeyLocation, ProviderFetch, ProviderIntrospection},
+    transmitter, uri, user_api, workload,
 };
 use crate::{
     federation::Users,
     naming::meant,
     reusable_subject::{NAME_CLAIMS, of_name},
-    trust::{HomeRegion, ScopeRule, Upstream},
+    trust::{HomeRegion, Provider, ScopeRule},
     url::RemoteUrl,
 };
 
@@ -30,20 +29,20 @@ use crate::{
 /// revocation.
 const CLOCK_SLACK_SECONDS_MAX: u32 = 60;
 
-/// The result of one `[[upstream]]` table: an entry for each exact issuer.
-pub(super) struct CompiledUpstream {
-    pub(super) upstreams: Vec<Upstream>,
-    pub(super) fetches: Vec<(String, UpstreamFetch)>,
+/// The result of one `[[provider]]` table: an entry for each exact issuer.
+pub(super) struct CompiledProvider {
+    pub(super) providers: Vec<Provider>,
+    pub(super) fetches: Vec<(String, ProviderFetch)>,
     /// The users that the file gives this region.
     pub(super) users: Option<Users>,
 }
 
-/// Reads one `[[upstream]]` table.
+/// Reads one `[[provider]]` table.
 pub(super) fn compile(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     federation: &Federation,
     report: &mut Report<'_>,
-) -> Option<CompiledUpstream> {
+) -> Option<CompiledProvider> {
     let is_for_jobs = table.preset.cloned().is_some_and(Product::is_for_jobs);
     let users =
         table.home_region.at().and_then(|home| home_region::users(home, is_for_jobs, report));
@@ -58,12 +57,12 @@ pub(super) fn compile(
             report.warning(&at.location, of_name(at), None);
         }
     }
-    let mut compiled = CompiledUpstream { upstreams: Vec::new(), fetches: Vec::new(), users };
+    let mut compiled = CompiledProvider { providers: Vec::new(), fetches: Vec::new(), users };
     for Issuers { tenant, names } in issuers {
         let mut all = names.iter().map(|(name, _)| name.clone());
         let issuer = all.next()?;
         let aliases = all.collect();
-        let mut of_tenant = Upstream { issuer, aliases, tenant, ..template.clone() };
+        let mut of_tenant = Provider { issuer, aliases, tenant, ..template.clone() };
         if let Some((transmitter, fetch)) = transmitter::compile(table, &of_tenant, report) {
             compiled.fetches.extend(fetch.map(|fetch| (transmitter.key_set.clone(), fetch)));
             of_tenant.transmitter = Some(transmitter);
@@ -80,7 +79,7 @@ pub(super) fn compile(
                 .as_ref()
                 .zip(server(&keys))
                 .is_some_and(|(own, other)| own.has_origin_of(&other));
-            let fetch = UpstreamFetch {
+            let fetch = ProviderFetch {
                 name: template.name.clone(),
                 keys,
                 needs_keys: table.needs_keys(),
@@ -89,7 +88,7 @@ pub(super) fn compile(
                 introspection: introspection.clone(),
             };
             compiled.fetches.push((iss.clone(), fetch));
-            compiled.upstreams.push(Upstream { iss, ..of_tenant.clone() });
+            compiled.providers.push(Provider { iss, ..of_tenant.clone() });
         }
     }
     Some(compiled)
@@ -97,9 +96,9 @@ pub(super) fn compile(
 
 /// Reads the provider's introspection endpoint, if configured.
 fn introspection(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     report: &mut Report<'_>,
-) -> Option<UpstreamIntrospection> {
+) -> Option<ProviderIntrospection> {
     let asked = table.introspection.get()?;
     // These keys apply only to signed tokens.
     let mut excluded = present(&[&table.tenants, &table.identity_assertions]);
@@ -120,7 +119,7 @@ fn introspection(
     }
     let endpoint = asked.endpoint.text()?;
     uri::endpoint(&endpoint, report);
-    Some(UpstreamIntrospection {
+    Some(ProviderIntrospection {
         endpoint: endpoint.value,
         client_id: asked.client_id.string()?,
         secret_file: asked.secret_file.string()?,
@@ -130,11 +129,11 @@ fn introspection(
 
 /// Reads the settings that all tenants share.
 fn template(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     users: Option<&Users>,
     federation: &Federation,
     report: &mut Report<'_>,
-) -> Option<Upstream> {
+) -> Option<Provider> {
     let introspection = table.introspection.get();
     let product = table.preset.cloned();
     let preset =
@@ -163,7 +162,7 @@ fn template(
     }
     let services = home_region::services(table.home_region.at()?, federation, report)?;
     let people = home_region::people(table.issuer.as_str().unwrap_or_default(), users, federation);
-    Some(Upstream {
+    Some(Provider {
         name: table.name.string()?,
         iss: String::new(),
         issuer: String::new(),
@@ -210,7 +209,7 @@ fn method_classes(acr: &At<AcrTable>, report: &mut Report<'_>) -> BTreeMap<Strin
 }
 
 fn forward_logouts(
-    table: &At<UpstreamTable>,
+    table: &At<ProviderTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> BTreeMap<RegionId, String> {
@@ -233,7 +232,7 @@ fn forward_logouts(
     addresses
 }
 
-fn scopes(table: &At<UpstreamTable>, of_preset: ScopeRule) -> ScopeRule {
+fn scopes(table: &At<ProviderTable>, of_preset: ScopeRule) -> ScopeRule {
     match table.scopes.get() {
         None => of_preset,
         Some(Scopes::Source(ScopeSource::Policy)) => ScopeRule::ByPolicy,
@@ -244,9 +243,9 @@ fn scopes(table: &At<UpstreamTable>, of_preset: ScopeRule) -> ScopeRule {
     }
 }
 
-/// Reports duplicate names and issuers of upstreams, and issuers that belong to a region.
+/// Reports duplicate names and issuers of providers, and issuers that belong to a region.
 pub(super) fn check_collisions(
-    compiled: &[(&At<UpstreamTable>, CompiledUpstream)],
+    compiled: &[(&At<ProviderTable>, CompiledProvider)],
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
@@ -255,31 +254,31 @@ pub(super) fn check_collisions(
     let mut asked = compiled.iter().filter(|(table, _)| table.introspection.is_set);
     if let (Some(_), Some((second, _))) = (asked.next(), asked.next()) {
         let message =
-            "only one upstream can have `introspection`: an opaque token does not name its issuer";
+            "only one provider can have `introspection`: an opaque token does not name its issuer";
         report.error(&second.introspection.location, message, None);
     }
     for (table, compiled) in compiled {
-        if let Some(first) = compiled.upstreams.first()
+        if let Some(first) = compiled.providers.first()
             && names.insert(&first.name, ()).is_some()
         {
             report.error(
                 &table.name.location,
-                format!("two upstreams are named `{}`", first.name),
+                format!("two providers are named `{}`", first.name),
                 None,
             );
         }
-        for upstream in &compiled.upstreams {
-            let issuer = upstream.iss.as_str();
-            let is_alias = upstream.iss != upstream.issuer;
+        for provider in &compiled.providers {
+            let issuer = provider.iss.as_str();
+            let is_alias = provider.iss != provider.issuer;
             let location =
                 if is_alias { &table.issuer_aliases.location } else { &table.issuer.location };
-            if let Some(other) = issuers.insert(issuer, &upstream.name) {
-                let message = if other == upstream.name {
+            if let Some(other) = issuers.insert(issuer, &provider.name) {
+                let message = if other == provider.name {
                     format!("`{other}` lists the issuer `{issuer}` twice")
                 } else {
-                    format!("two upstreams have the issuer `{issuer}`")
+                    format!("two providers have the issuer `{issuer}`")
                 };
-                let hint = format!("`{other}` has it already, and an issuer selects one upstream");
+                let hint = format!("`{other}` has it already, and an issuer selects one provider");
                 report.error(location, message, Some(hint));
             }
             // A region's tokens would then be accepted as global ones, without a border and its

@@ -93,11 +93,11 @@ fn actors_keep_their_pseudonyms() {
 
 #[test]
 fn an_outside_server_gets_a_pseudonym() {
-    let transfer = "[[transfer]]\nid = 'payroll'\nto = 'https://payroll.example'\n\
+    let border = "[[border]]\nid = 'payroll'\nto = 'https://payroll.example'\n\
                     clients = { gateway-eu = 'eu' }\npurposes = ['employment']\nowner = 'privacy'\n\
                     legal_basis = { code = 'contract' }\nlimits = { expires = 2027-06-30 }";
     let [kept, plain] = [KEEP, ""].map(|keys| {
-        let world = World::compile(&files(keys).append(transfer));
+        let world = World::compile(&files(keys).append(border));
         let claims = with(&user(ID), &json!({"auth_time": NOW - 130}));
         let mut ask = world.ask(&claims).to(&[], &["https://payroll.example"]);
         ask.request.requested_token_type = Some(TOKEN_TYPE_IDENTITY_ASSERTION.to_owned());

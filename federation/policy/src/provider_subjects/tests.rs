@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     change::{ActiveBlocks, IrreversibleChange, permits},
     config::{CompiledConfig, Diagnostic, SourceFile, compile},
-    revision::Provider,
+    revision::ProviderIdentity,
 };
 
 const ORDERS: &str = "https://api.example/orders";
@@ -23,11 +23,11 @@ issuer       = "https://eu-central.id.example"
 [listen]
 plain_http = true
 [keys]
-provider = "software"
+store = "software"
 software = { file = "keys", passphrase_file = "passphrase" }
 [store]
 url = "sqlite:region.db"
-[[upstream]]
+[[provider]]
 name     = "global"
 preset   = "keycloak"
 issuer   = "https://login.example"
@@ -35,8 +35,8 @@ audience = ["exequatur"]
 [[resource]]
 id = "https://api.example/orders"
 "#;
-const PARTNER: &str = "[[upstream]]\nname = 'partner'\nissuer = 'https://partner.example'\naudience = ['exequatur']\n";
-const STAFF: &str = "[[upstream]]\nname = 'staff'\npreset = 'entra'\naudience = ['exequatur']\n\
+const PARTNER: &str = "[[provider]]\nname = 'partner'\nissuer = 'https://partner.example'\naudience = ['exequatur']\n";
+const STAFF: &str = "[[provider]]\nname = 'staff'\npreset = 'entra'\naudience = ['exequatur']\n\
                      issuer = 'https://staff.example/{tenant}/v2.0'\ntenants = ['one', 'two']\n";
 
 fn read(text: String) -> Result<CompiledConfig, Vec<Diagnostic>> {
@@ -79,7 +79,7 @@ fn ids_of_two_issuers_or_tenants_are_refused() {
         assert_refused(&format!("{key}{PARTNER}"), "could have the same id");
         assert_refused(&format!("{key}{STAFF}"), "could have the same id");
         let of_tenant = compiled(&format!("{key}tenant = 'two'\n{STAFF}{PARTNER}")).policy;
-        let ids = of_tenant.resources[ORDERS].provider_ids.clone().unwrap();
+        let ids = of_tenant.resources[ORDERS].provider_subjects.clone().unwrap();
         assert_eq!(ids.issuer, "https://staff.example/two/v2.0");
         assert_eq!(ids.tenant.as_deref(), Some("two"));
         // A provider without users in this region adds no id.
@@ -98,7 +98,7 @@ fn a_file_that_shows_the_id_to_others_is_refused() {
         (format!("{KEEP}token = 'wrapped'"), "would show the provider"),
         (format!("{KEEP}introspect_in = ['us-east']"), "other regions would read"),
         (format!("{MOVE}introspect_in = ['us-east']"), "other regions would read"),
-        (format!("{MOVE}claims = ['provider_sub']"), "so no rule or import can"),
+        (format!("{MOVE}claims = ['provider_sub']"), "so no rule or inbound border can"),
         (format!("{KEEP}{MOVE}"), "is that id already"),
         ("provider_subject_until = 2027-06-30".to_owned(), "needs a `sector`"),
         (format!("{MOVE}{neighbour}"), "who is behind the pseudonyms of"),
@@ -123,7 +123,7 @@ fn a_later_revision_cannot_replace_the_provider() {
         let old = compiled(key).policy;
         let follows = |issuer: &str| {
             let file = FILE.replace("\"https://login.example\"", issuer);
-            read(file + key).unwrap().policy.check_provider_ids(&old, now)
+            read(file + key).unwrap().policy.check_provider_subjects(&old, now)
         };
         let error = follows("'https://new.example'").unwrap_err();
         assert!(error.contains("the same id can be another person's"), "{error}");
@@ -153,10 +153,11 @@ fn only_a_preset_may_read_the_id_from_several_claims() {
 #[test]
 fn a_later_revision_cannot_replace_the_claim() {
     let unread = compiled("").policy;
-    let former = Provider::of_policy(&unread);
+    let former = ProviderIdentity::of_policy(&unread);
     for key in [KEEP, MOVE] {
         let new = read(with_claims("['/preferred_username']", key)).unwrap().policy;
-        let error = new.check_provider_ids(&compiled(key).policy, days_before_end(1)).unwrap_err();
+        let error =
+            new.check_provider_subjects(&compiled(key).policy, days_before_end(1)).unwrap_err();
         assert!(error.contains(r#""/sub", and would get "/preferred_username""#), "{error}");
         // The key was off in between.
         let found = IrreversibleChange::after_former_providers(&unread, &new, &former);
@@ -171,16 +172,18 @@ fn an_issuer_may_become_one_of_several_tenants() {
     let old = read(template.replace("{tenant}", "one") + KEEP).unwrap().policy;
     let tenants = template.replace("[[resource]]", "tenants = ['one', 'two']\n[[resource]]");
     let of_tenant = |name| read(format!("{tenants}{KEEP}tenant = '{name}'")).unwrap().policy;
-    assert_eq!(of_tenant("one").check_provider_ids(&old, now), Ok(()));
-    assert!(of_tenant("two").check_provider_ids(&old, now).unwrap_err().contains("realms/two"));
+    assert_eq!(of_tenant("one").check_provider_subjects(&old, now), Ok(()));
+    assert!(
+        of_tenant("two").check_provider_subjects(&old, now).unwrap_err().contains("realms/two")
+    );
 }
 
 #[test]
 fn ids_that_begin_after_the_provider_was_replaced_need_consent() {
     const FORMER: &str = "https://former.example";
     let between = |old: &str, new: &CompiledConfig, issuer: &str| {
-        let own = Provider::of_policy(&compiled("").policy).remove(0);
-        let former = [Provider { issuer: issuer.to_owned(), ..own.clone() }, own];
+        let own = ProviderIdentity::of_policy(&compiled("").policy).remove(0);
+        let former = [ProviderIdentity { issuer: issuer.to_owned(), ..own.clone() }, own];
         IrreversibleChange::after_former_providers(&compiled(old).policy, &new.policy, &former)
     };
     for key in [KEEP, MOVE] {
@@ -198,13 +201,13 @@ fn ids_that_begin_after_the_provider_was_replaced_need_consent() {
 #[test]
 fn a_new_last_day_is_at_most_two_years_ahead() {
     let [kept, moved] = [KEEP, MOVE].map(|key| compiled(key).policy);
-    assert_eq!(moved.check_provider_ids(&kept, days_before_end(732)), Ok(()));
+    assert_eq!(moved.check_provider_subjects(&kept, days_before_end(732)), Ok(()));
     let now = days_before_end(733);
-    let error = moved.check_provider_ids(&kept, now).unwrap_err();
+    let error = moved.check_provider_subjects(&kept, now).unwrap_err();
     assert!(error.contains("more than two years ahead: set 2027-06-28"), "{error}");
     let advised = compiled(&MOVE.replace("06-30", "06-28")).policy;
-    assert_eq!(advised.check_provider_ids(&kept, now), Ok(()));
-    assert_eq!(moved.check_provider_ids(&moved, now), Ok(()));
+    assert_eq!(advised.check_provider_subjects(&kept, now), Ok(()));
+    assert_eq!(moved.check_provider_subjects(&moved, now), Ok(()));
 }
 
 #[test]

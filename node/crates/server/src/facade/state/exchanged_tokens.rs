@@ -25,7 +25,7 @@ use crate::facade::message::refused::RequestRefusal;
 const BEGINNING_MAX: usize = 4;
 
 /// A regional token for a global one. The headers for the service are made from it at each request.
-pub(crate) struct SwappedToken {
+pub(crate) struct ExchangedToken {
     pub(crate) token: ServiceToken,
     pub(crate) text: PackedText,
     /// The time from which the token is used only while exchanges are [crowded](PendingExchanges::is_crowded).
@@ -65,7 +65,7 @@ pub(crate) struct ExchangeTurn<'t> {
     _room: SemaphorePermit<'t>,
 }
 
-impl Cached for SwappedToken {
+impl Cached for ExchangedToken {
     fn bytes(&self) -> usize {
         let token = match &self.token {
             ServiceToken::Own(own) => own.bytes(),

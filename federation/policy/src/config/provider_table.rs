@@ -1,4 +1,4 @@
-//! The keys of an `[[upstream]]`. The module `upstream` compiles them.
+//! The keys of a `[[provider]]`. The module `provider` compiles them.
 
 use exequatur_verify::jose::VerifiableAlgorithm;
 use schemars::JsonSchema;
@@ -16,7 +16,7 @@ use super::{
 };
 
 #[derive(Deserialize, JsonSchema)]
-pub(super) struct UpstreamTable {
+pub(super) struct ProviderTable {
     /// Its name in rules and records.
     #[schemars(transform = Mark::Id)]
     pub(super) name: Required<Name>,
@@ -53,7 +53,7 @@ pub(super) struct UpstreamTable {
     /// Requirements on the claims of its tokens. All must be met, otherwise the token is refused.
     /// Required for platforms that give tokens to everybody's jobs, to name the owner of the jobs.
     pub(super) required_claims: Key<List<MarkerTable>>,
-    /// Audience and age of its tokens that authenticate clients (`auth.upstream`).
+    /// Audience and age of its tokens that authenticate clients (`auth.provider`).
     #[schemars(extend("default" = {}))]
     pub(super) client_assertion: Key<AssertionTable>,
     /// `aud` values of the logout tokens that the region accepts at `/logout` (OpenID Connect
@@ -95,7 +95,7 @@ pub(super) struct UpstreamTable {
     #[schemars(extend("default" = false))]
     pub(super) identity_assertions: Key<bool>,
     /// Checks each token at the provider's introspection endpoint (RFC 7662) instead of by
-    /// signature. For opaque tokens. Only one upstream may have it. The checks of `preset` apply to the
+    /// signature. For opaque tokens. Only one provider may have it. The checks of `preset` apply to the
     /// responses. Logout tokens and security events are still checked by signature.
     #[schemars(transform = Mark::NotInInvite)]
     pub(super) introspection: Key<IntrospectionTable>,
@@ -166,7 +166,7 @@ pub(super) struct AssertionTable {
     pub(super) age_max: Key<Period>,
 }
 
-impl UpstreamTable {
+impl ProviderTable {
     /// Returns whether anything is verified with the provider's keys.
     pub(super) fn needs_keys(&self) -> bool {
         !self.introspection.is_set

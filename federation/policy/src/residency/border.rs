@@ -1,4 +1,4 @@
-//! Transfer rules: the data that may be sent to another region or outside the federation, with the
+//! Borders: the data that may be sent to another region or outside the federation, with the
 //! permitted clients and purposes.
 
 use std::{
@@ -17,9 +17,9 @@ use serde::Serialize;
 
 use crate::client::{ClientId, id_number};
 
-/// A compiled `[[transfer]]` rule.
+/// A compiled `[[border]]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransferRule {
+pub struct BorderRule {
     /// The id of the rule.
     pub id: String,
     /// The line of the rule in the region's file, from 1.
@@ -39,13 +39,13 @@ pub struct TransferRule {
     pub scopes: Vec<String>,
     /// The services behind a server outside the federation that a client may name as `resource`.
     pub resources: Vec<String>,
-    /// The limits of the transfer.
-    pub limits: TransferLimits,
+    /// The limits of the border.
+    pub limits: BorderLimits,
     /// The role that is responsible for the rule. It is never a person's name.
     pub owner: String,
 }
 
-/// The destination of a transfer.
+/// The destination of a border.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(untagged)]
 pub enum Destination {
@@ -82,9 +82,9 @@ pub enum LegalBasisCode {
     StandardClauses,
 }
 
-/// The limits of a transfer.
+/// The limits of a border.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransferLimits {
+pub struct BorderLimits {
     /// The weakest accepted authentication context class.
     pub acr: Option<String>,
     /// The only classes that both ends of a border have approved, or `None` if they have approved any.
@@ -126,13 +126,13 @@ impl fmt::Display for Destination {
     }
 }
 
-impl TransferRule {
+impl BorderRule {
     /// Returns a warning if the rule [expires soon](expiry_notice), or has just expired.
     #[must_use]
     pub fn expiry_warning(&self, now: UnixTime) -> Option<String> {
         let notice = expiry_notice(self.limits.expires, now)?;
         Some(format!(
-            "the transfer `{}` to {} {notice}: to keep the border open, set a later `limits.expires`",
+            "the border `{}` to {} {notice}: to keep the border open, set a later `limits.expires`",
             self.id, self.to
         ))
     }
@@ -145,12 +145,12 @@ impl TransferRule {
     }
 }
 
-/// The time before and after the end of a transfer in which operators are warned of it, in seconds. A
+/// The time before and after the end of a border in which operators are warned of it, in seconds. A
 /// renewal needs a second organisation, and often a lawyer. A rule that has been expired for longer is
 /// taken to be so on purpose.
 const EXPIRY_NOTICE_SECONDS: u64 = 30 * 86_400;
 
-/// Returns the predicate of a warning about a transfer that `expires` within 30 days of `now`, such as
+/// Returns the predicate of a warning about a border that `expires` within 30 days of `now`, such as
 /// `expires within 7 days, after 2027-06-30`.
 #[must_use]
 pub fn expiry_notice(expires: UnixTime, now: UnixTime) -> Option<String> {
@@ -175,7 +175,7 @@ pub(crate) fn last_day(expires: UnixTime) -> String {
     TimeZone::UTC.to_datetime(last).date().to_string()
 }
 
-impl TransferLimits {
+impl BorderLimits {
     /// Returns the last day on which the rule is valid (UTC), as `YYYY-MM-DD`.
     #[must_use]
     pub fn last_day(&self) -> String {

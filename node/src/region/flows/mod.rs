@@ -1,4 +1,4 @@
-//! `exequatur region transfers`: the register of what can leave the region, for a privacy officer.
+//! `exequatur region flows`: the register of what can leave the region, for a privacy officer.
 //!
 //! The facts come from [`Register`]. They become one [`Document`](document::Document), which is written as
 //! Markdown or as HTML, so that the two cannot differ.
@@ -43,12 +43,12 @@ about the revision in force, or about the region file if no node runs. The comma
 for a record of processing activities, or JSON with `--output json`.
 
 Examples:
-  exequatur region transfers > transfers.md
-  exequatur region transfers --html transfers.html
-  exequatur region transfers --claim /email
-  exequatur region transfers --legal-basis adequacy-decision
-  exequatur region transfers --config region.toml --federation federation.json")]
-pub(crate) struct Transfers {
+  exequatur region flows > flows.md
+  exequatur region flows --html flows.html
+  exequatur region flows --claim /email
+  exequatur region flows --legal-basis adequacy-decision
+  exequatur region flows --config region.toml --federation federation.json")]
+pub(crate) struct Flows {
     /// Say where one claim can go. Name it as in the provider's token, such as `/email` or `email`, or as
     /// this region's services know it.
     #[arg(long, value_name = "CLAIM", value_parser = ClaimQuestion::parse)]
@@ -63,7 +63,7 @@ pub(crate) struct Transfers {
     rules: RulesArguments,
 }
 
-impl Transfers {
+impl Flows {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         self.html.as_deref().map(refuse_existing).transpose()?;
         let rules = self.rules.load()?;
