@@ -32,8 +32,7 @@ impl Backends {
         let in_service_url = format!("{}{}/in-service", node.origin, self.issuer_path);
         let ready_url = format!("http://{}/readyz", node.operations);
         loop {
-            // In this order, a node that has just returned is not found in service but unready, which
-            // would leave no server for a moment.
+            // In this order, a node that has just returned is not found in service but unready.
             let in_service = self.check(&in_service_url).await;
             let ready = self.check(&ready_url).await;
             if ready == Check::Passed && lock(&self.metadata).is_none() {

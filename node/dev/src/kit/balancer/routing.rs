@@ -102,8 +102,16 @@ pub fn route(kind: RequestKind, checks: &Checks) -> Route {
     // that is pending does not count either: a balancer that has just started knows nothing yet.
     let is_home_out = checks.nodes.iter().all(|node| node.in_service == Check::Failed);
     let serving = checks.stand_ins.iter().position(|check| *check == Check::Passed);
-    let ready = checks.nodes.iter().position(|node| node.ready == Check::Passed);
-    match (serving.filter(|_| is_home_out), ready, kind) {
+    // The nodes learn of a return at different times, and one that is only ready still refuses tokens.
+    // It is the last choice, because it may publish keys and accept revocations.
+    let is_ready = |node: &NodeChecks| node.ready == Check::Passed;
+    let is_in_service = |node: &NodeChecks| node.in_service == Check::Passed;
+    let nodes = || checks.nodes.iter();
+    let home = nodes()
+        .position(|node| is_ready(node) && is_in_service(node))
+        .or_else(|| nodes().position(is_in_service))
+        .or_else(|| nodes().position(is_ready));
+    match (serving.filter(|_| is_home_out), home, kind) {
         (None, Some(node), _) => Route::Home(node),
         (Some(stand_in), _, RequestKind::Other) => Route::StandIn(stand_in),
         (_, _, RequestKind::Metadata) => Route::SavedMetadata,
@@ -158,7 +166,7 @@ mod tests {
             (checks(&[(Passed, Failed)], &[Passed]), Route::StandIn(0)),
             // A stand-in that lies, or one in the seconds after the return.
             (checks(&[lost, (Passed, Passed)], &[Passed]), Route::Home(1)),
-            (checks(&[(Failed, Passed)], &[Passed]), Route::Unavailable),
+            (checks(&[(Failed, Passed)], &[Passed]), Route::Home(0)),
             // Between the loss and the evacuation.
             (checks(&[lost], &[Failed]), Route::Unavailable),
             (checks(&[(Passed, Failed)], &[Failed]), Route::Home(0)),
@@ -169,6 +177,20 @@ mod tests {
         for (checks, expected) in cases {
             assert_eq!(route(Other, &checks), expected, "{checks:?}");
         }
+    }
+
+    #[test]
+    fn a_node_in_service_is_preferred_to_one_that_is_only_ready() {
+        // The first node has not learnt of the return yet, or has not been checked.
+        for late in [(Passed, Failed), (Passed, Pending)] {
+            let checks = checks(&[late, (Failed, Passed), (Passed, Passed)], &[Passed]);
+            for kind in [Metadata, HomeOnly, Other] {
+                assert_eq!(route(kind, &checks), Route::Home(2), "{checks:?}");
+            }
+        }
+        // The balancer has found the node in service, and not yet ready.
+        let checks = checks(&[(Passed, Failed), (Failed, Passed)], &[Passed]);
+        assert_eq!(route(Other, &checks), Route::Home(1));
     }
 
     #[test]
