@@ -39,7 +39,7 @@ mod stream;
 mod subject;
 mod token;
 
-use std::{fmt, io::Write, path::Path, process::ExitCode};
+use std::{fmt, io::Write, path::Path};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 use exequatur_platform::error_chain::with_causes;
@@ -218,7 +218,8 @@ impl<E: std::error::Error + 'static> From<E> for CliError {
 }
 
 /// Runs the command that the arguments name. Results go to `out`, errors to `err`.
-pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
+/// Returns the exit code, after it has flushed the results.
+pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let parsed = Cli::command().try_get_matches();
     let (cli, matches) =
         match parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
@@ -251,10 +252,12 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Recover(command) => command.run(&mut output),
         Command::Region(command) => command.run(&mut output),
         Command::Revoke(command) => command.run(&mut output),
-        Command::Run(command) => command.run(),
+        // A node writes no result. A flush would wait for an audit stream that nobody reads.
+        Command::Run(command) => return finish(command.run(), err),
         Command::Status(command) => command.run(&mut output),
     };
-    finish(result, err)
+    let flushed = out.flush().map_err(|error| CliError::from_output_error(&error));
+    finish(result.and(flushed), err)
 }
 
 /// Returns a better error than the parser's, if there is one.
@@ -269,28 +272,28 @@ fn explain(kind: ErrorKind) -> Option<CliError> {
 }
 
 /// Writes the error of a command, and returns its exit code.
-pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> ExitCode {
+pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> u8 {
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => 0,
         // The reader has what it wanted, so a message would only disturb.
-        Err(CliError { exit: Exit::Unread, .. }) => ExitCode::from(Exit::Unread as u8),
+        Err(CliError { exit: Exit::Unread, .. }) => Exit::Unread as u8,
         Err(error) => {
             let label = if error.is_pending { "pending" } else { "error" };
             // The message may quote a provider or another region.
             let text = output::escape_controls(&error.message);
             // Nothing more can be done if standard error is closed.
             let _ = writeln!(err, "{label}: {text}");
-            ExitCode::from(error.exit as u8)
+            error.exit as u8
         }
     }
 }
 
 /// Writes help and version to standard output. A wrong argument is a local error. Clap's own exit
 /// code for it would mean a remote error.
-pub fn usage<'s>(report: &clap::Error, out: &'s mut dyn Write, err: &'s mut dyn Write) -> ExitCode {
+pub fn usage<'s>(report: &clap::Error, out: &'s mut dyn Write, err: &'s mut dyn Write) -> u8 {
     let is_error = report.use_stderr();
     let stream = if is_error { err } else { out };
     // Nothing more can be done if the stream is closed.
     let _ = write!(stream, "{}", report.render());
-    if is_error { ExitCode::from(Exit::Local as u8) } else { ExitCode::SUCCESS }
+    if is_error { Exit::Local as u8 } else { 0 }
 }

@@ -44,10 +44,10 @@ enum Command {
 
 /// Runs the command that the arguments name. Results go to `out`, errors to `err`.
 pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
-    match Cli::try_parse() {
+    ExitCode::from(match Cli::try_parse() {
         Ok(cli) => exequatur_cli::finish(cli.run(out), err),
         Err(report) => exequatur_cli::usage(&report, out, err),
-    }
+    })
 }
 
 impl Cli {

@@ -14,8 +14,8 @@
 //! one after the other, as in a device that does one thing at once. A wrong result is a signature
 //! that does not verify, a list without slots, a list of mechanisms without AES-GCM, an object that
 //! was made outside the device, or a token whose clock has the format of openCryptoki 3.8.
-//! `C_Sign-length` is a call of `C_Sign` that only requests the length. Without a file, no call
-//! fails.
+//! `C_Sign-length` is a call of `C_Sign` that only requests the length. `exit` is the library's exit
+//! handler, which aborts the process instead of returning a code. Without a file, no call fails.
 
 use std::{env, fs, process, str::FromStr, sync::Mutex, time::Duration};
 

@@ -7,7 +7,8 @@
 pub mod faults;
 
 use std::{
-    ptr, slice,
+    ffi::c_int,
+    process, ptr, slice,
     sync::{Mutex, OnceLock, PoisonError},
     thread,
 };
@@ -59,6 +60,18 @@ fn due(function: &str) -> Result<Option<Fault>, CK_RV> {
             Ok(None)
         }
         own => Ok(own),
+    }
+}
+
+// SAFETY: the declaration is that of the C standard, and the function accepts any handler.
+unsafe extern "C" {
+    safe fn atexit(handler: extern "C" fn()) -> c_int;
+}
+
+/// Stands for the exit handler of a library, which can crash the process or wait for the device.
+extern "C" fn exit_handler() {
+    if due("exit").is_err() {
+        process::abort();
     }
 }
 
@@ -149,7 +162,12 @@ passed_on! {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn C_GetFunctionList(list: *mut *mut CK_FUNCTION_LIST) -> CK_RV {
     static OURS: OnceLock<Option<CK_FUNCTION_LIST>> = OnceLock::new();
-    let Some(ours) = OURS.get_or_init(|| softhsm().map(functions)) else {
+    let load = || {
+        let softhsm = softhsm()?;
+        // A test whose fault never occurs would prove nothing.
+        (atexit(exit_handler) == 0).then(|| functions(softhsm))
+    };
+    let Some(ours) = OURS.get_or_init(load) else {
         return CKR_GENERAL_ERROR;
     };
     // SAFETY: the caller provides memory for one pointer. Callers only read the list, although

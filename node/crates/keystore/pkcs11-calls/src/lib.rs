@@ -1,5 +1,5 @@
 //! PKCS#11 calls that the crate `cryptoki` does not offer: a signature in one call of `C_Sign`, and
-//! the data of a token without its clock.
+//! the data of a token without its clock. The crate also ends a process that may have loaded a library.
 //!
 //! This is the only crate of the node with unsafe code. `cryptoki` does not publish its function
 //! list, so this crate asks the library for another one. In most libraries, both lists share one
@@ -7,7 +7,7 @@
 //! know the sessions of `cryptoki`. With these, every call goes through `cryptoki`, which needs one
 //! more call for each signature.
 
-use std::{path::Path, ptr};
+use std::{ffi::c_int, path::Path, ptr};
 
 use cryptoki::{
     context::{Function, Pkcs11},
@@ -21,6 +21,21 @@ use cryptoki_sys::{
     CK_FUNCTION_LIST, CK_INFO, CK_TOKEN_INFO, CK_ULONG, CKF_TOKEN_INITIALIZED,
     CKF_USER_PIN_FINAL_TRY, CKF_USER_PIN_LOCKED, CKR_OK,
 };
+
+/// Ends the process with this exit code, and runs no exit handler of a library. The caller must have
+/// flushed its output.
+///
+/// Such handlers free the library's state. A thread that is inside the library then crashes the process,
+/// and so can one that has left it and runs the library's thread destructors. Waiting for all threads is
+/// no remedy, because a call to a device may never return, and a handler may wait for the device too.
+/// The system closes the library's files and connections, as it does when a process is killed.
+pub fn exit_without_handlers(code: u8) -> ! {
+    // SAFETY: The declaration is that of POSIX. The function has no preconditions, and reads no memory.
+    unsafe extern "C" {
+        safe fn _exit(status: c_int) -> !;
+    }
+    _exit(code.into())
+}
 
 /// An initialized PKCS#11 library.
 pub struct Library {

@@ -54,6 +54,7 @@ use super::{
     remote::{Input, KeyReference, PoolSettings, RemoteSigner, SignerState},
 };
 
+pub use exequatur_pkcs11_calls::exit_without_handlers;
 pub(super) use inspect::{check_reachable, mechanisms_checked};
 pub use open_error::{PinRefusal, Pkcs11OpenError};
 pub use probe::{ProbeStep, probe};

@@ -79,6 +79,25 @@ fn sigterm_ends_a_start_that_hangs_in_the_hsm() {
     assert!(node.wait().unwrap().success());
 }
 
+/// SoftHSM's handlers free what the threads that sign still use. Such a crash is rare, so the handler of
+/// this library causes one each time.
+#[test]
+fn no_exit_handler_of_the_library_runs_after_a_command_or_a_node() {
+    let (lab, hsm) = faulty_lab();
+    fs::write(hsm.path(FAULTS), "exit return=CKR_GENERAL_ERROR").unwrap();
+    let said = run_to_end(&mut command(&lab, "init"));
+    assert!(said.contains("nothing was missing"), "{said}");
+
+    let mut node = program::run(&lab, command(&lab, "run"));
+    assert_eq!(node.terminate().code(), Some(0), "{}", node.log());
+    assert!(node.log().contains("stopped after a signal"), "{}", node.log());
+
+    hsm.write_pin("another-pin");
+    let refused = command(&lab, "init").output().unwrap();
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("CKR_PIN_INCORRECT"), "{refused:?}");
+}
+
 mod long {
     use super::*;
 
