@@ -26,7 +26,7 @@ use self::{
 };
 pub(super) use self::{
     check::check_on_node,
-    export::write_revision,
+    export::{gateway_errors, write_revision},
     new::{InvitedFile, check_authorities, check_written_from, open_invite},
 };
 use super::{CliError, Exit, Output, in_force::RulesArguments, review::Test};

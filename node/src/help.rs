@@ -6,9 +6,9 @@ use std::{fmt::Write as _, path::PathBuf};
 use clap::{Args, CommandFactory as _, Subcommand as _};
 use clap_complete::Shell;
 use exequatur_core::refusal::RefusalId;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::{Cli, CliError, Command, Exit, Output};
+use super::{Cli, CliError, Command, Exit, Output, config::gateway_errors};
 
 /// The top-level commands by task.
 const GROUPS: [(&str, &[&str]); 5] = [
@@ -100,6 +100,16 @@ pub(super) struct Help {
     man: Option<PathBuf>,
 }
 
+/// What `help` says about an error id.
+#[derive(Serialize)]
+struct ErrorExplanation {
+    error_id: &'static str,
+    status: u16,
+    error: &'static str,
+    description: &'static str,
+    remedy: &'static str,
+}
+
 impl Help {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         if let Some(shell) = self.completions {
@@ -125,8 +135,9 @@ impl Help {
         }
         let topic = self.topic.join(" ");
         // The whole `error_uri` is accepted as well.
-        if let Some(id) = topic.rsplit('/').next().and_then(RefusalId::find) {
-            return explain_error(id, output);
+        let id = topic.rsplit('/').next();
+        if let Some(error) = explanations().find(|error| Some(error.error_id) == id) {
+            return explain_error(&error, output);
         }
         let next = guess(&self.topic).map_or_else(
             || "`exequatur help --errors` lists every id".to_owned(),
@@ -207,33 +218,42 @@ fn paths(command: &clap::Command, path: &str, name: &str) -> Vec<String> {
         .collect()
 }
 
-fn explain_error(id: RefusalId, output: &mut Output<'_>) -> Result<(), CliError> {
-    output.result(&describe_error(id), |out| {
-        writeln!(out, "{id}")?;
-        writeln!(out, "  answer  HTTP {}, error `{}`", id.status(), id.code().as_str())?;
-        writeln!(out, "  means   {}", id.description())?;
-        writeln!(out, "  remedy  {}", id.remedy())
+fn explain_error(explanation: &ErrorExplanation, output: &mut Output<'_>) -> Result<(), CliError> {
+    let ErrorExplanation { error_id, status, error, description, remedy } = explanation;
+    output.result(explanation, |out| {
+        writeln!(out, "{error_id}")?;
+        writeln!(out, "  answer  HTTP {status}, error `{error}`")?;
+        writeln!(out, "  means   {description}")?;
+        writeln!(out, "  remedy  {remedy}")
     })
 }
 
 fn list_errors(output: &mut Output<'_>) -> Result<(), CliError> {
-    let entries: Value = RefusalId::catalogue().map(describe_error).collect();
+    let entries: Vec<ErrorExplanation> = explanations().collect();
     output.result(&entries, |out| {
-        for id in RefusalId::catalogue() {
-            writeln!(out, "{:<34} {}", id.as_str(), id.description())?;
+        for entry in &entries {
+            writeln!(out, "{:<34} {}", entry.error_id, entry.description)?;
         }
         Ok(())
     })
 }
 
-fn describe_error(id: RefusalId) -> Value {
-    json!({
-        "error_id": id.as_str(),
-        "status": id.status(),
-        "error": id.code().as_str(),
-        "description": id.description(),
-        "remedy": id.remedy(),
-    })
+/// Returns the errors of a region, and then those with which an exported gateway answers by itself.
+fn explanations() -> impl Iterator<Item = ErrorExplanation> {
+    let of_region = RefusalId::catalogue().map(|id| ErrorExplanation {
+        error_id: id.as_str(),
+        status: id.status(),
+        error: id.code().as_str(),
+        description: id.description(),
+        remedy: id.remedy(),
+    });
+    of_region.chain(gateway_errors().map(|own| ErrorExplanation {
+        error_id: own.id,
+        status: own.status,
+        error: own.code,
+        description: own.sentence,
+        remedy: own.remedy,
+    }))
 }
 
 #[cfg(test)]

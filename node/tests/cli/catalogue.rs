@@ -1,5 +1,8 @@
 //! `help ERROR_ID`, `config add-client --print`, and what wrong arguments get.
 
+use std::{collections::BTreeSet, fs, path::Path};
+
+use exequatur_core::refusal::RefusalId;
 use exequatur_lab::harness::{
     cli::{exequatur, exequatur_reading, region::Region},
     region::REGION,
@@ -20,6 +23,30 @@ fn an_error_id_is_explained_also_as_a_whole_uri() {
     assert_eq!(exequatur(["help", uri]).done(), text);
     let all = exequatur(["help", "--errors", "--output", "json"]).json();
     assert!(all.as_array().unwrap().iter().any(|e| e["error_id"] == "target_missing"));
+}
+
+/// A unit test keeps these files equal to what `config export` writes.
+#[test]
+fn the_errors_of_the_exported_gateways_are_those_that_help_explains() {
+    let all = exequatur(["help", "--errors", "--output", "json"]).json();
+    let ids = all.as_array().unwrap().iter().map(|error| error["error_id"].as_str().unwrap());
+    let listed: BTreeSet<&str> = ids.filter(|id| id.starts_with("gateway_")).collect();
+    let recipes = Path::new(env!("CARGO_MANIFEST_DIR")).join("../region-configs/gateways");
+    for file in ["nginx/exequatur.conf", "envoy/envoy.yaml"] {
+        let text = fs::read_to_string(recipes.join(file)).unwrap();
+        let is_of_word = |letter: char| letter.is_ascii_lowercase() || letter == '_';
+        let words: Vec<&str> =
+            text.split(|letter| !is_of_word(letter)).filter(|word| !word.is_empty()).collect();
+        let answered = words.windows(2).filter(|pair| pair[0] == "error_id").map(|pair| pair[1]);
+        let mut own = BTreeSet::new();
+        for id in answered {
+            let explained = exequatur(["help", id]).done();
+            assert!(explained.starts_with(id) && explained.contains("  remedy  "), "{explained}");
+            own.extend(RefusalId::find(id).is_none().then_some(id));
+        }
+        let of_gateways = listed.iter().copied().filter(|id| RefusalId::find(id).is_none());
+        assert_eq!(own, of_gateways.collect(), "{file}");
+    }
 }
 
 #[test]

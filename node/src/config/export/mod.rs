@@ -11,7 +11,7 @@ mod service;
 use clap::{Args, Subcommand};
 
 use self::gateway::Proxy;
-pub(crate) use self::revision::write_revision;
+pub(crate) use self::{gateway::errors::gateway_errors, revision::write_revision};
 use crate::{CliError, Exit, Output, in_force::RulesArguments};
 
 const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";

@@ -1,7 +1,7 @@
 //! `exequatur config export nginx` and `envoy`: write a gateway that asks the region about each request,
 //! from the routes of its client.
 
-mod errors;
+pub(super) mod errors;
 mod patterns;
 #[cfg(test)]
 mod tests;
