@@ -1,6 +1,7 @@
 //! Commands on a machine that has only the program and an operator's certificate.
 
 use std::{
+    collections::BTreeSet,
     fs,
     net::SocketAddr,
     path::PathBuf,
@@ -35,6 +36,14 @@ struct Scene {
     admin: SocketAddr,
     provider: GlobalIssuer,
     place: tempfile::TempDir,
+}
+
+/// The records of the tokens that a test has asked for.
+struct RecordedTokens {
+    /// The id of the key that has signed the tokens.
+    kid: String,
+    /// The numbers of the `token_authorized` records.
+    numbers: Vec<u64>,
 }
 
 impl Scene {
@@ -138,8 +147,11 @@ impl Scene {
         records.filter(|record| record["action"] == action).map(members).collect()
     }
 
-    /// Gets tokens for [`PERSON`] from the first region, and returns the id of the key that has signed them.
-    fn issue(&self, tokens: usize) -> String {
+    /// Gets tokens for [`PERSON`] from the first region, and requires exactly one record of each.
+    ///
+    /// A token is recorded before it is signed. If the machine pauses after that, the node withholds the
+    /// token, and the repeated request has another record. So there can be more records than tokens.
+    fn issue(&self, tokens: usize) -> RecordedTokens {
         let mut request = HttpRequest::new("POST", "/token")
             .header("Authorization", &basic(CLIENT, SECRET))
             .header("Content-Type", FORM);
@@ -156,14 +168,27 @@ impl Scene {
             token.unwrap()
         );
         request.body = form.into_bytes();
+        let (mut granted, mut refused) = (BTreeSet::new(), BTreeSet::new());
         for _ in 0..tokens {
             retry("a token", || {
                 let answer = request.send(file.public);
+                let requests = if answer.status == 200 { &mut granted } else { &mut refused };
+                assert!(requests.insert(answer.header("x-request-id").to_owned()), "{answer:?}");
                 if answer.status == 200 { Ok(()) } else { Err(answer.error()) }
             });
         }
-        let shown = self.local_json("audit show --event token_authorized --last 1");
-        shown["records"][0]["record"]["kid"].as_str().unwrap().to_owned()
+        let shown = self.local_json("audit show --event token_authorized --last 2000");
+        let records = shown["records"].as_array().unwrap();
+        for shown in records {
+            let request = shown["record"]["request_id"].as_str().unwrap();
+            let is_first = granted.remove(request) || refused.remove(request);
+            assert!(is_first, "a second record of a request, or a record of none: {shown}");
+        }
+        assert!(granted.is_empty(), "tokens without a record: {granted:?}");
+        RecordedTokens {
+            kid: records[0]["record"]["kid"].as_str().unwrap().to_owned(),
+            numbers: records.iter().map(|shown| shown["seq"].as_u64().unwrap()).collect(),
+        }
     }
 
     /// Stops the first node, runs a statement on its database, and starts the node again.
@@ -196,41 +221,43 @@ fn output(command: &mut Command) -> CommandOutput {
 fn an_auditor_reads_exports_and_verifies_the_log() {
     let scene = Scene::start(1);
     // More than one page, and more than two tiles.
-    let kid = scene.issue(600);
+    let RecordedTokens { kid, numbers } = scene.issue(600);
+    let tokens = u64::try_from(numbers.len()).unwrap();
+    let last = *numbers.iter().max().unwrap();
     let range = "audit show --from 3 --count 590";
     assert_eq!(scene.json("auditor", range), scene.local_json(range));
     let search = format!("audit show --client {CLIENT} --event token_authorized --last 1000");
-    assert_eq!(scene.json("auditor", &search)["records"].as_array().unwrap().len(), 600);
+    assert_eq!(scene.json("auditor", &search)["records"].as_array().unwrap().len(), numbers.len());
     assert_eq!(scene.json("auditor", "audit show --logs")["logs"][0]["own"], true);
     let unknown = scene.run("auditor", "audit show --log 0000000000000001").refused(1);
     assert!(unknown.contains("has no audit log 0000000000000001"), "{unknown}");
 
     let note = wait_for("a checkpoint of all tokens", || {
-        let answer = scene.run("auditor", "audit export checkpoint --record 600");
+        let answer = scene.run("auditor", &format!("audit export checkpoint --record {last}"));
         (answer.code == Some(0)).then_some(answer.out)
     });
     fs::write(scene.path("checkpoint"), note).unwrap();
     for line in ["audit verify", "audit verify --checkpoint checkpoint"] {
         let verified = scene.json("auditor", line);
-        assert!(verified["anchored"].as_u64().unwrap() > 600, "{verified}");
+        assert!(verified["anchored"].as_u64().unwrap() > last, "{verified}");
         assert_eq!(verified["personal_checked_by"], "node");
         let count = |name: &str| verified[name].as_u64().unwrap();
-        assert_eq!(count("records") - count("without_personal"), 600, "{verified}");
+        assert_eq!(count("records") - count("without_personal"), tokens, "{verified}");
     }
 
     scene.run("auditor", "audit export --out logs.tar").done();
     fs::write(scene.path("keys.json"), scene.json("auditor", "audit export keys").to_string())
         .unwrap();
     let verdict = scene.json("auditor", "audit verify logs.tar --keys keys.json");
-    assert!(verdict["logs"][0]["size"].as_u64().unwrap() > 600, "{verdict}");
+    assert!(verdict["logs"][0]["size"].as_u64().unwrap() > last, "{verdict}");
     scene.run("auditor", "audit evidence logs.tar --keys keys.json --out evidence.html").done();
 
     let incident = scene.json("auditor", &format!("audit incident --write incident.jwt -- {kid}"));
-    assert_eq!(incident["tokens"], 600);
+    assert_eq!(incident["tokens"], tokens);
     let signed = scene.json("viewer", "audit verify incident.jwt");
     assert_eq!(
         (&signed["region"], &signed["statement"]["tokens"]),
-        (&json!("eu-central"), &json!(600))
+        (&json!("eu-central"), &json!(tokens))
     );
 
     for line in [
@@ -250,7 +277,7 @@ fn an_auditor_reads_exports_and_verifies_the_log() {
 #[test]
 fn only_an_admin_gets_personal_parts_and_the_node_records_it() {
     let scene = Scene::start(1);
-    scene.issue(2);
+    let numbers = scene.issue(2).numbers;
     let line = "audit show --event token_authorized --personal";
     scene.require_refusal("auditor", line, "admin");
     let shown = scene.json("admin", line);
@@ -260,7 +287,8 @@ fn only_an_admin_gets_personal_parts_and_the_node_records_it() {
         "{shown}"
     );
     let log = records[0]["log"].as_str().unwrap();
-    let target = format!("2 records of log {log}, {} to {}", records[0]["seq"], records[1]["seq"]);
+    let [first, .., last] = numbers[..] else { panic!("{numbers:?}") };
+    let target = format!("{} records of log {log}, {first} to {last}", numbers.len());
     let expected = [("refused", "auditor"), ("acting", "admin"), ("acted", "admin")]
         .map(|(event, role)| [format!("operator_{event}"), uri(role), target.clone()]);
     assert_eq!(scene.records_of("read_personal_data"), expected);
