@@ -40,6 +40,8 @@ pub enum AccountFacts {
     Absent(Absence),
     /// The API gives no answer, since this time as far as the node knows.
     Unanswered(UnixTime),
+    /// The node has more refreshes than it can ask the API about in time.
+    Overloaded,
 }
 
 /// An account about which a user API must be asked. It has no `Debug`, because it names a user.
@@ -160,6 +162,13 @@ impl AccountFacts {
             // A candidate that adds the API is tried with the facts of the revision in force.
             Self::NotAsked => now,
             Self::Unanswered(since) => since,
+            // `outage_max` is for a provider that is down. Otherwise anybody who causes enough load could
+            // keep the login of a user who has left.
+            Self::Overloaded => {
+                let cause =
+                    format!("too many refreshes wait for the user API of `{}`", provider.name);
+                return Err(refusal::OVERLOADED.because(cause));
+            }
         };
         // The node's own time begins anew at a restart, so the earlier of the two counts.
         let since = since.min(login.unconfirmed_since.unwrap_or(now));

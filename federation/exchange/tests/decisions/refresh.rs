@@ -116,6 +116,18 @@ fn refusal(result: Result<Authorization, Refusal>) -> &'static str {
 }
 
 #[test]
+fn a_refresh_continues_in_an_outage_of_the_user_api_but_not_in_an_overload() {
+    let api = "[[provider]]\nuser_api = { client_id = 'eu', secret_file = 'secret' }\n";
+    let world = world_of(&REGION.replacen("[[provider]]\n", api, 1));
+    let refresh = |account| {
+        let login = Some(Box::new(kept(&world)));
+        refusal(asked(&world, "keeper").decide_by(GrantInput::Login { login, used: None, account }))
+    };
+    assert_eq!(refresh(AccountFacts::Unanswered(world.now)), "");
+    assert_eq!(refresh(AccountFacts::Overloaded), "overloaded");
+}
+
+#[test]
 fn refresh_works_after_the_global_token_expires() {
     let world = world();
     let later = later();

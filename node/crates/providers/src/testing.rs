@@ -8,6 +8,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use axum::body::Body;
@@ -50,6 +51,7 @@ pub(super) struct Pages {
     pages: Mutex<BTreeMap<String, Result<String, FetchError>>>,
     asked: Mutex<Vec<(String, FetchRequest)>>,
     gate: Semaphore,
+    delay: Mutex<Option<Duration>>,
 }
 
 impl Pages {
@@ -66,11 +68,16 @@ impl Pages {
     fn with_permits(permits: usize) -> Arc<Self> {
         let pages = Mutex::default();
         let asked = Mutex::default();
-        Arc::new(Self { pages, asked, gate: Semaphore::new(permits) })
+        Arc::new(Self { pages, asked, gate: Semaphore::new(permits), delay: Mutex::default() })
     }
 
     pub(super) fn allow_fetches(&self, fetches: usize) {
         self.gate.add_permits(fetches);
+    }
+
+    /// Lets each further fetch take this time.
+    pub(super) fn delay(&self, time: Duration) {
+        *self.delay.lock().unwrap() = Some(time);
     }
 
     pub(super) fn put(&self, url: &str, page: impl Into<String>) {
@@ -115,6 +122,10 @@ impl DocumentFetcher for Pages {
         Box::pin(async move {
             self.asked.lock().unwrap().push((url.to_string(), request));
             self.gate.acquire().await.unwrap().forget();
+            let delay = *self.delay.lock().unwrap();
+            if let Some(time) = delay {
+                tokio::time::sleep(time).await;
+            }
             let found = self.pages.lock().unwrap().get(url.as_str()).cloned();
             found.unwrap_or(Err(FetchError::status(404))).map(Bytes::from)
         })

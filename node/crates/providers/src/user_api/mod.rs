@@ -4,6 +4,9 @@
 //! background, and tells an outage from the fault of one request. During an outage no refresh waits for
 //! the API, and the API gets no load. An account that is disabled or missing is compared with the control
 //! account, and [`Absences`] decides whether its user has left.
+//!
+//! Refreshes continue during an outage, so the node's own overload must not count as one. A refresh for
+//! which the node has no room or no time left is refused.
 
 mod requests;
 #[cfg(test)]
@@ -13,7 +16,10 @@ use std::{
     convert::Infallible,
     num::NonZeroUsize,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -68,6 +74,8 @@ pub struct UserApiClient {
     suspect: Notify,
     questions: Semaphore,
     waiting: Semaphore,
+    /// The number of questions to which the API has responded. It shows whether the queue moves.
+    responses: AtomicU64,
 }
 
 #[derive(Clone, Copy)]
@@ -123,6 +131,7 @@ impl UserApiClient {
             suspect: Notify::new(),
             questions: Semaphore::new(QUESTIONS_MAX),
             waiting: Semaphore::new(WAITING_MAX),
+            responses: AtomicU64::new(0),
         }
     }
 
@@ -141,20 +150,27 @@ impl UserApiClient {
         count: impl FnOnce(&'static str),
     ) -> AccountFacts {
         let question = self.question(account);
+        let mut is_overloaded = false;
         if !question.initialized() && !self.is_down() {
             if let Ok(_place) = self.waiting.try_acquire() {
                 // Most refreshes find an answer, and their futures need no room for the request.
                 question.get_or_init(|| Box::pin(self.answer(account, count))).await;
             } else {
                 self.note_failure(ApiFault::Busy);
+                is_overloaded = true;
             }
         }
-        if let Some(Answer { facts: Some(facts), .. }) = question.get() {
-            return *facts;
+        match question.get().and_then(|answer| answer.facts) {
+            Some(AccountFacts::Overloaded) => is_overloaded = true,
+            Some(facts) => return facts,
+            None => {}
         }
         let Requests { api, clock, .. } = &self.requests;
         if let Some(absence) = lock(&self.absences).note_silence(api, &key(account), clock.now()) {
             return AccountFacts::Absent(absence);
+        }
+        if is_overloaded {
+            return AccountFacts::Overloaded;
         }
         // The caller tolerates an outage only for a limited time, which counts from the outage's
         // beginning.
@@ -257,6 +273,12 @@ impl UserApiClient {
             .filter(|(at, _)| clock.monotonic().saturating_sub(*at) < self.quiet_time());
         let (extent, fault) = match (&health.outage, recent) {
             (Some((_, fault)), _) => ("fails", fault),
+            (None, Some((_, fault @ ApiFault::Busy))) => {
+                return Some(format!(
+                    "the user API of {} is not asked about some users: {fault}. Their refreshes get 503",
+                    self.name
+                ));
+            }
             (None, Some((_, fault))) => ("has failed for some users", fault),
             (None, None) => return None,
         };
@@ -322,7 +344,9 @@ impl UserApiClient {
         let Requests { api, clock, .. } = &self.requests;
         let asked = clock.monotonic();
         let recoveries = lock(&self.health).recoveries;
-        let found = self.find(account).await.map_err(|fault| self.note_failure(fault)).ok();
+        let found = self.find_or_refuse(account).await;
+        let is_overload = found == Err(ApiFault::Busy);
+        let found = found.map_err(|fault| self.note_failure(fault)).ok();
         count(match found.map(|(state, _)| state) {
             Some(AccountState::Active) => "active",
             Some(AccountState::Disabled) => "disabled",
@@ -331,6 +355,10 @@ impl UserApiClient {
             Some(AccountState::Unmatched) => "unmatched",
             None => "failed",
         });
+        if is_overload {
+            // Only the refreshes that already wait get this answer. The next one asks again.
+            return Answer { facts: Some(AccountFacts::Overloaded), until: asked, recoveries };
+        }
         let facts = found.map(|(state, is_credible)| {
             lock(&self.absences).note(api, key(account), state, is_credible, clock.now())
         });
@@ -346,12 +374,33 @@ impl UserApiClient {
         Answer { facts, until: asked + kept, recoveries }
     }
 
+    /// Calls [`Self::find`], and tells a lack of time in the queue from the API's silence.
+    async fn find_or_refuse(
+        &self,
+        account: &Account<'_>,
+    ) -> Result<(AccountState, bool), ApiFault> {
+        let is_queued = self.questions.available_permits() == 0;
+        let responses = self.responses.load(Ordering::Relaxed);
+        match self.find(account).await {
+            // The queue has used a part of the time, and the API has responded meanwhile. So it works, but
+            // is too slow for the load. If it hangs, the queue does not move.
+            Err(ApiFault::Fetch(FetchError::Deadline { .. }))
+                if is_queued && self.responses.load(Ordering::Relaxed) != responses =>
+            {
+                Err(ApiFault::Busy)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Returns the state of an account, and whether the control account makes an absence credible.
     async fn find(&self, account: &Account<'_>) -> Result<(AccountState, bool), ApiFault> {
         let began = Instant::now();
         let (_turn, report) = in_time(WAIT_MAX, async {
             let turn = self.questions.acquire().await;
-            Ok((turn, self.requests.account(account.id, account.ldap_id).await?))
+            let report = self.requests.account(account.id, account.ldap_id).await;
+            self.responses.fetch_add(1, Ordering::Relaxed);
+            Ok((turn, report?))
         })
         .await?;
         if matches!(report.state, AccountState::Active | AccountState::Locked) {

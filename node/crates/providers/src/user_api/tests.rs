@@ -71,7 +71,7 @@ impl Bench {
         match self.facts(id).await {
             AccountFacts::Active => Some(Active),
             AccountFacts::Absent(absence) => Some(absence.state),
-            AccountFacts::NotAsked | AccountFacts::Unanswered(_) => None,
+            AccountFacts::NotAsked | AccountFacts::Unanswered(_) | AccountFacts::Overloaded => None,
         }
     }
 
@@ -394,11 +394,46 @@ async fn a_user_for_whose_answer_there_was_no_room_is_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refresh_that_cannot_wait_has_no_answer_and_operators_learn_why() {
+async fn a_refresh_that_cannot_wait_is_refused_and_operators_learn_why() {
     let bench = Bench::keycloak(ISSUER);
     let others = bench.client.waiting.try_acquire_many(WAITING_MAX.try_into().unwrap()).unwrap();
-    assert!(matches!(bench.facts("ada").await, AccountFacts::Unanswered(_)));
-    bench.require_fault("too many refreshes wait for it");
+    assert_eq!(bench.facts("ada").await, AccountFacts::Overloaded);
+    bench.require_fault(
+        "too many refreshes wait for it: raise `cache_for`. Their refreshes get 503",
+    );
     drop(others);
     assert_eq!(bench.state("ada").await, Some(Active));
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_refreshes_than_a_working_api_can_answer_are_no_outage() {
+    // The first number fills only the time in the queue, and the second also its places.
+    for users in [WAITING_MAX, 2 * WAITING_MAX] {
+        // A missing user needs a second request, for the control account.
+        for (is_found, state) in [(true, Active), (false, Deleted)] {
+            let bench = Bench::keycloak(ISSUER);
+            let ids: Vec<String> = (0..users).map(|user| format!("user-{user}")).collect();
+            ids.iter().filter(|_| is_found).for_each(|id| bench.set(id, true));
+            bench.client.check().await;
+            bench.pages.delay(Duration::from_millis(400));
+            let all = join_all(ids.iter().map(|id| bench.facts(id))).await;
+            let unanswered =
+                all.iter().filter(|facts| matches!(facts, AccountFacts::Unanswered(_)));
+            assert_eq!(unanswered.count(), 0, "of {users} users");
+            let refused = all.iter().position(|facts| *facts == AccountFacts::Overloaded).unwrap();
+            bench.require_fault("too many refreshes wait for it");
+            // The refusal is not kept, so the client's next attempt asks the API.
+            assert_eq!(bench.state(&ids[refused]).await, Some(state));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_in_front_of_an_api_that_hangs_is_an_outage() {
+    let bench = Bench::keycloak(ISSUER);
+    bench.client.check().await;
+    bench.pages.delay(10 * WAIT_MAX);
+    let ids: Vec<String> = (0..4 * QUESTIONS_MAX).map(|user| format!("user-{user}")).collect();
+    let all = join_all(ids.iter().map(|id| bench.facts(id))).await;
+    assert_eq!(all, vec![AccountFacts::Unanswered(bench.clock.now()); ids.len()]);
 }
