@@ -129,7 +129,7 @@ impl Init {
         let file = invite
             .as_ref()
             .filter(|_| is_missing)
-            .map(|invite| InvitedFile::write(invite, &files.config, false))
+            .map(|invite| InvitedFile::write(invite, &files.config))
             .transpose()?;
         // The secret in it is lost if a later step fails.
         if output.format() == Format::Text {

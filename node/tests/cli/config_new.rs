@@ -323,6 +323,33 @@ fn the_next_commands_find_the_files_in_the_current_directory() {
 }
 
 #[test]
+fn the_issuer_and_the_federation_need_no_edit() {
+    for (issuer, public) in
+        [("https://eu.id.example", "127.0.0.1:8443"), ("http://127.0.0.1:8510", "127.0.0.1:8510")]
+    {
+        let desk = Desk::new(&example("keycloak", "access_person"), &json!({}));
+        let route = "api.example=http://127.0.0.1:8081";
+        desk.generate_in_shape(&["--issuer", issuer, "--federation", "shop", "--route", route])
+            .done();
+        let config = desk.path("eu/region.toml");
+        let checked = exequatur(["config", "check", "--config", &config]).done();
+        assert!(
+            checked.contains("federation `shop`") && !checked.contains("placeholder"),
+            "{checked}"
+        );
+        assert_eq!(desk.tried("access_token")["claims"]["iss"], issuer);
+        assert!(
+            fs::read_to_string(config).unwrap().contains(&format!("public     = \"{public}\""))
+        );
+    }
+    for option in ["--issuer", "--federation"] {
+        let desk = Desk::new(&example("keycloak", "access_person"), &json!({}));
+        let answer = desk.generate_in_shape(&[option, "a\"\n[x"]);
+        assert!(answer.failed(1).contains("no file was written"), "{}", answer.err);
+    }
+}
+
+#[test]
 fn existing_files_are_not_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().to_str().unwrap();

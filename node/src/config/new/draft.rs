@@ -1,7 +1,10 @@
 //! Creates the text of the file. Untrusted text occurs only in quoted values, which are
 //! validated with the finished file, and as claim names of plain characters, in comments.
 
-use std::path::Path;
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::Path,
+};
 
 use exequatur_core::{
     region::{Jurisdiction, RegionId},
@@ -26,7 +29,9 @@ const CLAIMS_SHOWN_MAX: usize = 40;
 /// The maximum length of a claim's name in a comment.
 const CLAIM_BYTES_MAX: usize = 64;
 /// The default issuer of the new region.
-const ISSUER: &str = "http://127.0.0.1:8443";
+pub(super) const ISSUER: &str = "http://127.0.0.1:8443";
+/// The public address of a region on loopback, if its issuer names no address.
+const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8443);
 /// The default of `lifetime_max` in hours, and that of the preset for Entra.
 const LIFETIME_HOURS: [u64; 2] = [24, 29];
 const HOUR: u64 = 3_600;
@@ -40,6 +45,9 @@ pub(super) const TOKEN_NAME: &str = "provider.token";
 pub(super) struct Draft<'a> {
     pub(super) region: &'a RegionId,
     pub(super) jurisdiction: &'a Jurisdiction,
+    /// The region's own issuer.
+    pub(super) issuer: &'a str,
+    pub(super) federation: Option<&'a str>,
     pub(super) provider: &'a Provider,
     pub(super) ca_file: Option<&'a Path>,
     pub(super) bearer_token_file: Option<&'a Path>,
@@ -112,6 +120,15 @@ impl Draft<'_> {
             commented(&line, "as the provider signs") + "\n"
         });
         let algorithm = algorithm.unwrap_or_default();
+        let issuer = toml_text(self.issuer);
+        let federation = self.federation.map_or_else(
+            || commented("federation   = \"example\"", "CHANGE: it stays after `exequatur init`"),
+            |name| format!("federation   = {}", toml_text(name)),
+        );
+        let public = commented(
+            &format!("public     = \"{}\"", plain_address(self.issuer)),
+            "tls = { certificate = \"…\", private_key = \"…\" }",
+        );
         format!(
             r#"# The region {region}, for development on one machine. `exequatur config explain KEY` explains a key,
 # and `exequatur config check` finds mistakes. Paths are relative to this file's directory.
@@ -119,11 +136,11 @@ impl Draft<'_> {
 [region]
 name         = "{region}"
 jurisdiction = "{jurisdiction}"
-issuer       = "{ISSUER}"
-federation   = "example"                         # CHANGE: it stays after `exequatur init`
+issuer       = {issuer}
+{federation}
 
 [listen]                                         # beyond this machine: an https issuer, and
-public     = "127.0.0.1:8443"                    # tls = {{ certificate = "…", private_key = "…" }}
+{public}
 plain_http = true                                # in place of plain_http
 
 [keys]                                           # in production: store = "pkcs11"
@@ -247,7 +264,7 @@ url = "sqlite:{state}region.db"
         let of_pod = |audience: &str| {
             audience == sample.issuer || audience.contains("kubernetes.default.svc")
         };
-        sample.audience().filter(|audience| *audience != ISSUER && !of_pod(audience))
+        sample.audience().filter(|audience| *audience != self.issuer && !of_pod(audience))
     }
 
     /// Returns the lines about the owner, the audience and the age of jobs' tokens.
@@ -462,6 +479,12 @@ scopes    = []                                   # those of the service that the
         let harmless = |name: &&str| name.len() <= CLAIM_BYTES_MAX && name.bytes().all(plain);
         names.filter(harmless).take(CLAIMS_SHOWN_MAX).collect()
     }
+}
+
+/// Returns the address at which a node serves plain HTTP for this issuer.
+pub(super) fn plain_address(issuer: &str) -> SocketAddr {
+    let authority = issuer.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+    authority.and_then(|authority| authority.parse().ok()).unwrap_or(LOOPBACK)
 }
 
 /// Returns an example of a service and of a client with a secret.

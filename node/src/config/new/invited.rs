@@ -21,9 +21,10 @@ use exequatur_providers::TrustRoots;
 use serde::Serialize;
 
 use super::{
-    New, SYSTEM_STATE,
-    draft::{gateway_part, toml_text},
-    write_new,
+    GATEWAY_SECRET, New, SYSTEM_STATE,
+    draft::{gateway_part, plain_address, toml_text},
+    like::Services,
+    write_new, write_secret,
 };
 use crate::{
     CliError, Exit, Output,
@@ -32,9 +33,6 @@ use crate::{
     joining::printable,
     run::system_seams,
 };
-
-/// The public address of a region on loopback, if its issuer names no address.
-const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8443);
 
 /// Begins the line of a region file with the fingerprint of the invite that it was written from. It is a
 /// comment, because it describes the file and is no part of the region's configuration.
@@ -48,7 +46,7 @@ pub(crate) struct InvitedFile {
     authorities: Vec<PathBuf>,
     /// A tiebreaker has no client.
     #[serde(flatten)]
-    client: Option<ExampleClient>,
+    client: Option<FirstClient>,
     /// The region that has written the invite, and its fingerprint.
     host: String,
     host_fingerprint: String,
@@ -56,16 +54,19 @@ pub(crate) struct InvitedFile {
 
 /// The client that the file of a region with users begins with.
 #[derive(Serialize)]
-struct ExampleClient {
-    client: String,
-    client_secret: String,
+#[serde(untagged)]
+enum FirstClient {
+    Example { client: String, client_secret: String },
+    Gateway { client: String, client_secret_file: PathBuf, routes: Vec<String> },
 }
 
 impl New {
     /// Writes the file of an invited region.
     pub(super) fn join(&self, invite: &Path, output: &mut Output<'_>) -> Result<(), CliError> {
-        let written =
-            InvitedFile::write(&open_invite(invite)?, &self.directory().join(HERE), self.system)?;
+        let like =
+            self.like.as_deref().map(|file| Services::read(file, &self.route)).transpose()?;
+        let path = self.directory().join(HERE);
+        let written = InvitedFile::write_with(&open_invite(invite)?, &path, self.system, like)?;
         output.result(&written, |out| {
             written.write_text(out)?;
             let InvitedFile { host, host_fingerprint, .. } = &written;
@@ -73,7 +74,7 @@ impl New {
             writeln!(out, "compare it with an operator of {host}: the invite decides whose tokens this region accepts")?;
             writeln!(
                 out,
-                "next: edit the file, and run `exequatur init --invite {}` with it",
+                "next: check the file, and run `exequatur init --invite {}` with it",
                 invite.display()
             )
         })
@@ -81,11 +82,17 @@ impl New {
 }
 
 impl InvitedFile {
-    /// Writes a region file that does not exist. `system` is true for the installed service.
-    pub(crate) fn write(
+    /// Writes a region file that does not exist, with an example of a service and of a client.
+    pub(crate) fn write(invite: &RegionInvite, path: &Path) -> Result<Self, CliError> {
+        Self::write_with(invite, path, false, None)
+    }
+
+    /// `system` is true for the installed service. `like` replaces the examples.
+    fn write_with(
         invite: &RegionInvite,
         path: &Path,
         system: bool,
+        like: Option<Services>,
     ) -> Result<Self, CliError> {
         let seams = system_seams();
         let invitation = &invite.invitation;
@@ -99,16 +106,30 @@ impl InvitedFile {
         let state = if system { SYSTEM_STATE } else { "" };
         let InvitedRules { text: rules, authorities } =
             invited_rules(&invitation.rules, &invitation.provider_files);
+        let secret = new_secret(seams.entropy.as_ref())?;
         let (text, client) = if invitation.region.is_tiebreaker() {
+            if like.is_some() {
+                let text = "no file was written, because the invite is for a tiebreaker, which has no \
+                            services: leave out --like";
+                return Err(CliError::new(Exit::Local, text));
+            }
             let listen = tiebreaker_listen_part(own_address(invitation))
                 .map_err(|error| CliError::unwritten(path, error))?;
             (tiebreaker_text(invitation, &document, state, &listen), None)
         } else {
-            let secret = new_secret(seams.entropy.as_ref())?;
             let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
             let client = gateway_id(&invitation.region.name);
-            let client = ExampleClient { client, client_secret: secret.to_string() };
-            (region_text(invitation, &rules, state, &hash), Some(client))
+            let algorithm = like.as_ref().and_then(|like| like.algorithm.as_deref());
+            let start = region_text(invitation, &rules, state, algorithm);
+            if let Some(mut like) = like {
+                let routes = like.routes();
+                let client_secret_file = parent(path).join(GATEWAY_SECRET);
+                let text = start + &like.into_text(&client, &hash);
+                (text, Some(FirstClient::Gateway { client, client_secret_file, routes }))
+            } else {
+                let text = start + &gateway_part(&client, &hash, None);
+                (text, Some(FirstClient::Example { client, client_secret: secret.to_string() }))
+            }
         };
         let region = SourceFile { name: path.display().to_string(), text: text.clone() };
         compile(Files::new(path.to_owned()).sources(region, None)).map_err(|error| {
@@ -121,6 +142,9 @@ impl InvitedFile {
         fs::create_dir_all(parent(path)).map_err(unwritten)?;
         // The region file comes last: once it exists, no command writes the others.
         let authorities = write_authorities(&authorities, &parent(path), system)?;
+        if let Some(FirstClient::Gateway { client_secret_file: file, .. }) = &client {
+            write_secret(file, &secret).map_err(|error| CliError::unwritten(file, error))?;
+        }
         write_new(path, text.as_bytes(), system).map_err(unwritten)?;
         Ok(Self {
             path: path.to_owned(),
@@ -136,9 +160,26 @@ impl InvitedFile {
         for file in &self.authorities {
             writeln!(out, "wrote {}, the CA certificates of a provider", file.display())?;
         }
-        let Some(ExampleClient { client, client_secret }) = &self.client else { return Ok(()) };
-        writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
-        writeln!(out, "  {client_secret}")
+        match &self.client {
+            None => Ok(()),
+            Some(FirstClient::Example { client, client_secret }) => {
+                writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
+                writeln!(out, "  {client_secret}")
+            }
+            Some(FirstClient::Gateway { client, client_secret_file, routes }) => {
+                let file = client_secret_file.display();
+                writeln!(out, "wrote {file}, the secret of the client `{client}`")?;
+                writeln!(
+                    out,
+                    "routes, whose services must be in this region: {}",
+                    routes.join(", ")
+                )?;
+                writeln!(
+                    out,
+                    "not copied: other clients, teams, conditions, guarantees and borders"
+                )
+            }
+        }
     }
 }
 
@@ -210,19 +251,21 @@ pub(crate) fn open_invite(path: &Path) -> Result<RegionInvite, CliError> {
     })
 }
 
-/// Returns the text of `region.toml`. The invite comes from another machine, so its texts are
-/// quoted. `rules` are those of [`invited_rules`].
+/// Returns the text of `region.toml` without its services. The invite comes from another machine, so
+/// its texts are quoted. `rules` are those of [`invited_rules`].
 fn region_text(
     invitation: &RegionInvitation,
     rules: &str,
     state: &'static str,
-    secret: &SecretHash,
+    algorithm: Option<&str>,
 ) -> String {
     let NewRegion { name, jurisdiction, issuer, .. } = &invitation.region;
     let listen = listen_part(issuer);
     let [name, jurisdiction, issuer] = [name, jurisdiction, issuer].map(|text| toml_text(text));
     let host_fingerprint = fingerprint(&invitation.identity);
-    let gateway = gateway_part(&gateway_id(&invitation.region.name), secret, None);
+    let algorithm =
+        algorithm.map(|name| format!("access_token = {{ algorithm = {} }}\n", toml_text(name)));
+    let algorithm = algorithm.unwrap_or_default();
     format!(
         r#"# A region that joins a federation. `exequatur config explain KEY` explains a key, and
 # `exequatur config check` finds mistakes. Paths are relative to this file's directory.
@@ -236,13 +279,13 @@ issuer       = {issuer}
 [keys]                                           # in production: store = "pkcs11"
 store = "software"
 software = {{ file = "{state}keys.sealed", passphrase_file = "{state}passphrase" }}
-
+{algorithm}
 [store]                                          # several machines: postgres://…
 url = "sqlite:{state}region.db"
 
 # The global identity providers and the claim rules of the region that has written the invite.
 
-{rules}{gateway}"#
+{rules}"#
     )
 }
 
@@ -327,7 +370,7 @@ address = "{address}" # {mark}where other regions reach this machine
     ))
 }
 
-/// Returns the id of the example client. It differs from those of other regions.
+/// Returns the id of the first client. It differs from those of other regions.
 fn gateway_id(region: &str) -> String {
     format!("{region}-gateway")
 }
@@ -337,7 +380,7 @@ fn listen_part(issuer: &str) -> String {
     let (scheme, rest) = issuer.split_once("://").unwrap_or(("https", issuer));
     let authority = rest.split('/').next().unwrap_or_default();
     if scheme == "http" {
-        let public = authority.parse().unwrap_or(LOOPBACK);
+        let public = plain_address(issuer);
         let [operations, peer] =
             [1, 2].map(|offset| SocketAddr::new(public.ip(), public.port().saturating_add(offset)));
         return format!(

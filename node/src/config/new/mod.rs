@@ -4,6 +4,7 @@
 
 mod draft;
 mod invited;
+mod like;
 mod product;
 mod provider;
 mod sample;
@@ -18,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use exequatur_core::{
     refusal::{self, Refusal},
     region::{Jurisdiction, RegionId},
@@ -34,7 +35,7 @@ use exequatur_providers::{DocumentFetcher, Egress, RemoteUrl};
 use serde::Serialize;
 
 use self::{
-    draft::{Draft, JWKS_NAME, TOKEN_NAME},
+    draft::{Draft, ISSUER, JWKS_NAME, TOKEN_NAME},
     provider::Provider,
     sample::Sample,
     shape::{RouteArgument, Shape},
@@ -67,7 +68,7 @@ const UNVERIFIABLE: &str = "the issuer lists no signature algorithm that a regio
                             provider.algorithms` lists";
 
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(group = ArgGroup::new("gateway").args(["keep_shape", "like"]), after_help = "\
 Writes region.toml for development on this machine: software keys, SQLite, plain HTTP on loopback.
 An existing file is never overwritten. Commands find the file in the current directory.
 
@@ -83,11 +84,12 @@ tokens, and the gateway's secret is written to gateway.secret. Use the token of 
 With --invite, the file has the providers and claim rules of the other region, and the certificates of
 their `ca_file` are written next to it. Use this to choose an HSM or a database before `exequatur init
 --invite`, which otherwise writes the same files. Compare the fingerprint that it prints with that of
-`exequatur region invite`.
+`exequatur region invite`. For a region that runs the same services as another one, add --like.
 
 Examples:
   exequatur config new --token token.txt --name eu-central
-  exequatur config new --token token.txt --keep-shape --route api.example/orders/=http://127.0.0.1:8080")]
+  exequatur config new --token token.txt --keep-shape --route api.example/orders/=http://127.0.0.1:8080
+  exequatur config new --invite us-east.invite --like eu-central.toml")]
 pub(crate) struct New {
     /// The identity provider's issuer, exactly as in `iss` of its tokens. With --token, the URL below
     /// which the provider publishes its metadata, if that is not the issuer.
@@ -97,9 +99,13 @@ pub(crate) struct New {
     #[arg(
         long,
         value_name = "FILE",
-        conflicts_with_all = ["from", "token", "name", "jurisdiction", "ca_file", "jwks_uri", "jwks_file", "bearer_token_file"]
+        conflicts_with_all = ["from", "token", "name", "jurisdiction", "issuer", "federation", "ca_file", "jwks_uri", "jwks_file", "bearer_token_file"]
     )]
     invite: Option<PathBuf>,
+    /// With --invite: another region's file, whose resources, gateway and signature algorithm this region
+    /// takes. The gateway gets an id of its own, and a secret in gateway.secret.
+    #[arg(long, value_name = "FILE", requires = "invite", conflicts_with_all = ["from", "token"])]
+    like: Option<PathBuf>,
     /// File that contains an access token, an ID token or a job's token; `-` for standard input. The
     /// files then have its preset, issuer, audience and client.
     #[arg(long, value_name = "FILE")]
@@ -108,8 +114,8 @@ pub(crate) struct New {
     #[arg(long, requires = "token", conflicts_with = "invite")]
     keep_shape: bool,
     /// A host, optionally with a path, and the service to which the gateway passes its requests. Can
-    /// be repeated.
-    #[arg(long, value_name = "HOST[/PATH]=URL", requires = "keep_shape", value_parser = RouteArgument::parse)]
+    /// be repeated. With --like, it replaces the service of a route.
+    #[arg(long, value_name = "HOST[/PATH]=URL", requires = "gateway", value_parser = RouteArgument::parse)]
     route: Vec<RouteArgument>,
     /// Configure the installed service: write to /etc/exequatur, and put keys and database into
     /// /var/lib/exequatur.
@@ -124,6 +130,13 @@ pub(crate) struct New {
     /// Jurisdiction of the region.
     #[arg(long, value_name = "NAME", default_value = "local", value_parser = Jurisdiction::new)]
     jurisdiction: Jurisdiction,
+    /// `iss` of the tokens that the region will issue. With https, a balancer in front of the node must
+    /// end TLS.
+    #[arg(long, value_name = "URL", default_value = ISSUER)]
+    issuer: String,
+    /// Name of the federation that the region founds. It cannot change after `exequatur init`.
+    #[arg(long, value_name = "NAME")]
+    federation: Option<String>,
     /// PEM file of certificate authorities for the issuer's host in addition to those of the system,
     /// or of its own certificate.
     #[arg(long, value_name = "FILE")]
@@ -196,6 +209,8 @@ impl New {
         let mut draft = Draft {
             region: &self.name,
             jurisdiction: &self.jurisdiction,
+            issuer: &self.issuer,
+            federation: self.federation.as_deref(),
             provider: &provider,
             ca_file: authorities
                 .as_ref()

@@ -38,9 +38,9 @@ const KEYCLOAK_ACCOUNT: &str = "account";
 /// A value of `--route`. The check of the finished file validates its parts.
 #[derive(Clone, Debug)]
 pub(super) struct RouteArgument {
-    host: String,
-    path: String,
-    service: String,
+    pub(super) host: String,
+    pub(super) path: String,
+    pub(super) service: String,
 }
 
 impl RouteArgument {

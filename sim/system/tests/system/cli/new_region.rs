@@ -102,6 +102,37 @@ fn an_invite_passes_through_standard_output() {
 }
 
 #[test]
+fn a_region_like_another_one_exports_its_gateway_without_an_edit() {
+    let (host, _node) = first("sqlite:region.db");
+    invite(&host, "us-east", ISSUER, &[]).done();
+    host.file(
+        "other.toml",
+        "keys.access_token.algorithm = 'RS256'\n\
+         [[resource]]\nid = 'shop'\nintrospect_as = ['edge']\n\
+         [[client]]\nid = 'edge'\ngrants = ['token-exchange']\nresources = ['shop']\n\
+         [[client.route]]\nhost = 'api.example'\nservice = 'http://127.0.0.1:1'\nresource = 'shop'\n",
+    );
+    let path = |name: &str| host.path(name).display().to_string();
+    let [file, other, to] = ["us-east.invite", "other.toml", "us"].map(path);
+    let new = ["config", "new", "--invite", &file, "--to", &to];
+    let route = ["--route", "api.example=http://127.0.0.1:8102"];
+    // Without --like, the route would be ignored.
+    assert!(exequatur([&new[..], &route].concat()).failed(1).contains("--like"));
+    let said = exequatur([&new[..], &route, &["--like", &other]].concat()).done();
+
+    let [config, secret, gateway] =
+        ["us/region.toml", "us/gateway.secret", "us/gateway.conf"].map(path);
+    assert!(!said.contains(&fs::read_to_string(&secret).unwrap()), "{said}");
+    assert!(fs::read_to_string(&config).unwrap().contains("{ algorithm = \"RS256\" }"));
+    let export = ["config", "export", "nginx", "--secret-file", &secret, "--write", &gateway];
+    // No node runs yet, so the command warns that it knows no other region.
+    let answer = exequatur([&export[..], &["--config", &config]].concat());
+    assert_eq!(answer.code, Some(0), "{}", answer.err);
+    assert!(answer.out.contains("the secret of `us-east-gateway`"), "{}", answer.out);
+    assert!(fs::read_to_string(gateway).unwrap().contains("server 127.0.0.1:8102;"));
+}
+
+#[test]
 fn the_fingerprint_selects_one_of_the_regions_that_have_an_invite() {
     let (host, node) = first("sqlite:region.db");
     invite(&host, "us-east", ISSUER, &["--users", "us"]).done();
