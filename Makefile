@@ -12,7 +12,7 @@ include .ci/verify/steps.mk
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
 
-demo: ## three regions on loopback: what each sees of a user, a revocation, a failover within the EU
+demo: ## three regions on loopback: an unchanged service, a guarantee, a border, a revocation, a failover
 	cargo build --profile demo -p exequatur -p exequatur-dev
 	target/demo/exequatur-dev demo $(ARGS)
 
@@ -157,6 +157,6 @@ bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder
 bench-build: ## from a clean clone: the time and size of a release build, `cargo test` and `make demo`; over two hours with BASE
 	.ci/bench-build.py --base "$(BASE)" $(ARGS)
 
-bench-setup: ## the tutorial: commands, files and lines from one region to a drill, and the outage of a service behind nginx
+bench-setup: ## operate/three-regions.md: commands, files and lines from one region to a drill, and the outage of a service behind nginx
 	EXEQUATUR_FIGURES=$(CURDIR)/target/bench-setup.json .ci/test.sh --long gateways::setup
 	@cat target/bench-setup.json

@@ -210,7 +210,7 @@ run_system() {
         tail -n 20 "$work/boot"
         return 1
     fi
-    say "$(<"$test/seconds") s from the downloaded package to the first token; the limit is 60 s"
+    say "$(<"$test/seconds") s from the package to the first token; the limit is 60 s"
 }
 
 .ci/install.sh release release-tests

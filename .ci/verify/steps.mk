@@ -12,7 +12,7 @@ BENCH_STEPS = $(addprefix bench/,exchange gateway traces keycloak verifiers audi
 
 # What each release's commit needs. The steps that find most faults for their time come first. The first world also
 # builds the libraries of the profile `sim`, for which the 90 minutes of `test-long` have no room.
-COMMIT_TRIALS = $(addprefix interop/,keycloak gateway_recipes nginx haproxy envoy tinyproxy)
+COMMIT_TRIALS = $(addprefix interop/,tutorial keycloak gateway_recipes nginx haproxy envoy tinyproxy)
 COMMIT_STEPS = advisories check book test $(WORLD_STEPS) test-long test-interop $(COMMIT_TRIALS) test-release
 # What runs once in a series.
 SERIES_STEPS = $(filter-out $(COMMIT_TRIALS),$(TRIAL_STEPS)) sim-mutants $(DRILL_STEPS) $(BENCH_STEPS) test-reproducible

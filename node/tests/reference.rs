@@ -42,10 +42,10 @@ const GUIDES: [(&str, &str); 27] = [
     ("exequatur config export kafka", "../services/java.md#settings-from-the-region"),
     ("exequatur revoke", "../operate/revoke.md#revoke-or-block"),
     ("exequatur revoke check", "../reference/blocks.md#ask-whether-a-person-is-blocked"),
-    ("exequatur run", "../operate/one-region.md#one-region"),
+    ("exequatur run", "../reference/single-machine.md#a-region-on-one-machine"),
     ("exequatur region evacuate", "../operate/failover.md#evacuate-a-region"),
     ("exequatur region return", "../operate/failover.md#bring-a-region-back"),
-    ("exequatur node copy-store", "../operate/one-region.md#grow"),
+    ("exequatur node copy-store", "../operate/grow.md#grow-from-one-machine-to-several"),
     ("exequatur-dev test-issuer", "../services/test-issuer.md#test-a-service-with-a-test-issuer"),
     ("exequatur region flows", "../audit/flows.md#find-out-what-can-leave-a-region"),
 ];

@@ -1,4 +1,4 @@
-//! `exequatur-dev balancer`: a region's balancer on loopback, for the tutorial.
+//! `exequatur-dev balancer`: a region's balancer on loopback, for trials.
 
 use std::net::SocketAddr;
 

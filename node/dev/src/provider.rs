@@ -1,4 +1,4 @@
-//! `exequatur-dev provider`: a global identity provider on loopback, for the tutorial.
+//! `exequatur-dev provider`: a global identity provider on loopback, for trials.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
 -- /etc/haproxy/exequatur.lua: the action `lua.verify`, which asks the region about a request.
--- Needs nodes of 0.3 or later. Steps and reasons: node/docs/services/other-proxies.md.
+-- Steps and reasons: node/docs/services/other-proxies.md.
 
 local issuer = assert(os.getenv("EXEQUATUR_ISSUER"), "EXEQUATUR_ISSUER is not set")
 local credentials = assert(os.getenv("GATEWAY_CREDENTIALS"), "GATEWAY_CREDENTIALS is not set")

@@ -1,6 +1,6 @@
 # /etc/traefik/dynamic.yaml: Traefik asks the region about each request.
 # The environment variable GATEWAY_CREDENTIALS has the gateway's `ID:SECRET` in base64.
-# Needs nodes of 0.3 or later. Steps and reasons: node/docs/services/other-proxies.md.
+# Steps and reasons: node/docs/services/other-proxies.md.
 
 http:
   routers:

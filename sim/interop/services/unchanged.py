@@ -1,4 +1,4 @@
-"""A small company gets Exequatur by node/docs/services/unchanged.md and services/move-a-service.md, and changes no source file.
+"""A small company gets Exequatur by node/docs/services/unchanged.md and the pages after it, and changes no source file.
 
 The trials build on each other, in the order of the pages.
 """
@@ -20,7 +20,8 @@ from providers.keycloak import INSTALL
 from small_company import ANU, EVA, JOB, KEYCLOAK, KEYCLOAK_JAVA, LEAVER, ORIGIN, PEOPLE, PORTS, PROVIDER, SOURCES, URI
 from small_company import VISITOR, Company, call, readable, start_keycloak
 
-PAGE, MOVE = "services/unchanged.md", "services/move-a-service.md"
+FIRST, MOVE = "services/unchanged.md", "services/move-a-service.md"
+MORE, BORDER, FAILOVER = (f"services/unchanged-{name}.md" for name in ("regions", "border", "failover"))
 COMMANDS_MAX, LINES_MAX = 6, 30
 # In the order of their moves: `orders` calls `invoices`.
 SERVICES = ["invoices", "accounts", "orders"]
@@ -162,9 +163,9 @@ class Unchanged(Component):
         # The number of each user's account, and the `sub` that each region's services have seen.
         self.accounts, self.pseudonyms = {}, {}
 
-    def follow(self, *headings, words=None):
+    def follow(self, page, *headings, words=None):
         for heading in headings:
-            self.reader.follow(PAGE, heading, words)
+            self.reader.follow(page, heading, words)
 
     def move(self, heading, service):
         port = PORTS[service]
@@ -224,7 +225,7 @@ class Unchanged(Component):
         self.machines["eu"].path("token.txt").write_text(EVA.token())
         self.reader.follow(MOVE, "Prepare nginx")
         with Load(self.accounts) as load:
-            self.follow("1.", "2.")
+            self.follow(FIRST, "1.", "2.")
             self.move("1.", "invoices")
             for service in SERVICES:
                 self.machines["eu"].path("token.txt").write_text(EVA.token())
@@ -232,7 +233,7 @@ class Unchanged(Component):
                 load.go_on(service, KEYCLOAK)
                 self.move("3.", service)
                 load.go_on(service, issuer("eu"))
-            self.follow("An application behind oauth2-proxy")
+            self.follow(FIRST, "An application behind oauth2-proxy")
         load.require_no_failure()
         self.require_answer(EVA, "portal", self.company.open_portal(), "eu")
         commands, lines = self.reader.effort["commands"], self.reader.effort["lines"]
@@ -265,26 +266,26 @@ class Unchanged(Component):
         self.require_applications(EVA, "eu")
 
     def join(self, region, jurisdiction, approvers):
-        self.follow("Join a region", words={"us": region, "US": jurisdiction})
+        self.follow(MORE, "2. Join a region", words={"us": region, "US": jurisdiction})
         for approver in approvers:
-            self.follow("Approve a later region", words={"us": approver, "ap": region})
+            self.follow(MORE, "3. Approve a later region", words={"us": approver, "ap": region})
 
     def export_gateways(self):
         for region in REGIONS:
-            self.follow("Export the gateways again", words={"eu": region})
+            self.follow(MORE, "6. Export the gateways again", words={"eu": region})
 
     def try_three_regions(self):
         """Users of three regions reach their own region's services at each of three gateways, also from the browser."""
-        self.follow("Prepare the first region")
+        self.follow(MORE, "1. Prepare the first region")
         for region, approvers in [("us", []), ("ap", ["us"])]:
             self.join(region, REGIONS[region], approvers)
             shutil.copy(self.machines["eu"].path("accounts.db"), self.machines[region].directory)
-            self.follow("Start its services", words={"us": region})
+            self.follow(MORE, "4. Start its services", words={"us": region})
         eventually(lambda: self.require_services(URI, "us", "us"))
         # No region has permitted forwarding yet.
         require_refusal(call(EVA, "invoices", "us"), 403, "home_region_elsewhere")
         for region in REGIONS:
-            self.follow("Permit forwarding", words=in_place_of("eu", region))
+            self.follow(MORE, "5. Permit forwarding", words=in_place_of("eu", region))
         self.export_gateways()
         for user, edge in itertools.product(USERS, REGIONS):
             eventually(lambda: self.require_services(user, user.region, edge))
@@ -292,11 +293,11 @@ class Unchanged(Component):
 
     def try_border(self):
         """Through a border, a service in one region answers the users of all three at each gateway."""
-        self.follow("Offer the service")
-        self.follow("Open the border")
-        self.follow("Open the border", words={"eu": "ap", "gateway": "ap-gateway"})
+        self.follow(BORDER, "1. Offer the service")
+        self.follow(BORDER, "2. Open the border")
+        self.follow(BORDER, "2. Open the border", words={"eu": "ap", "gateway": "ap-gateway"})
         self.export_gateways()
-        self.follow("Pass the path on")
+        self.follow(BORDER, "3. Pass the path on")
         for user, edge in itertools.product(USERS, REGIONS):
             eventually(lambda: self.require_reports(user, edge))
         answer = call(VISITOR, "reports")
@@ -306,7 +307,7 @@ class Unchanged(Component):
         """In a failover to a fourth region, users reach their own region's services with the same `sub`. The lost
         region's border answers 503 until its return."""
         self.join("west", "EU", ["us", "ap"])
-        self.follow("7.", "Lose the region")
+        self.follow(FAILOVER, "1. Name the stand-in", "2. Lose the region")
         try:
             for user, edge in [(JOB, "eu"), *itertools.product(USERS, REGIONS)]:
                 eventually(lambda: self.require_services(user, user.region, edge))
@@ -315,7 +316,7 @@ class Unchanged(Component):
                 require_refusal(call(EVA, "reports", edge), 503, "home_region_needed")
             self.require_reports(ANU, "ap")
         finally:
-            self.follow("Bring it back")
+            self.follow(FAILOVER, "3. Bring it back")
         eventually(lambda: self.require_reports(EVA, "eu"))
         self.require_services(EVA, "eu")
 
@@ -324,7 +325,7 @@ class Unchanged(Component):
         self.require_services(LEAVER, "eu")
         self.require_reports(LEAVER, "eu")
         self.machines["eu"].path("user.id").write_text(LEAVER.id)
-        self.follow("Block a user")
+        self.follow(FIRST, "Block a user")
         for service, edge in itertools.product([*SERVICES, "reports"], REGIONS):
             require_refusal(call(LEAVER, service, edge), 403, "subject_blocked")
         for answer in self.company.log_in(LEAVER).values():
@@ -337,11 +338,11 @@ class Unchanged(Component):
         """A border that either side withdraws ends access through it, and nothing else."""
         for user in (EVA, ANU):
             self.require_reports(user, user.region)
-        self.follow("Withdraw a border")
+        self.follow(BORDER, "Withdraw a border")
         for edge in REGIONS:
             require_refusal(call(EVA, "reports", edge), 403, "border_suspended")
         self.require_reports(ANU, "ap")
-        self.follow("Withdraw an approval")
+        self.follow(BORDER, "Withdraw an approval")
         for edge in REGIONS:
             eventually(lambda: require_refusal(call(ANU, "reports", edge), 403, "border_not_allowed"))
         self.require_reports(URI, "eu")

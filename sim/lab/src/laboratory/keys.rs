@@ -1,4 +1,4 @@
-//! The key file that the machines of a region share, as in `node/docs/operate/one-region.md`.
+//! The key file that the machines of a region share, as in `node/docs/operate/grow.md`.
 
 use std::fs;
 

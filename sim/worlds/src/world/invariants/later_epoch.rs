@@ -7,7 +7,7 @@ use super::Invariant;
 pub(crate) static IS: Invariant = Invariant {
     id: "I-C13",
     holds: "a ledger that is founded again has a later epoch than the earlier one",
-    source: "`node/docs/operate/one-region.md`, files",
+    source: "`node/docs/reference/single-machine.md`, files",
 };
 
 pub(in super::super) fn check(earlier: u32, next: u32) -> Option<String> {

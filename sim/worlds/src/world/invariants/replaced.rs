@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-C12",
     holds: "after another machine has continued its region, a node confirms no view, and it ends when it \
             reaches the database",
-    source: "`node/docs/operate/one-region.md`, files",
+    source: "`node/docs/reference/single-machine.md`, files",
 };
 
 /// `known_until` is the latest time that the former node has stated. `runs` is `true` if the node
