@@ -120,7 +120,7 @@ fn shared_options(programs: &[Command]) -> Vec<ArgumentRow> {
     counts.retain(|_, count| *count >= SHARED_FROM);
     let shared: Vec<ArgumentRow> = counts.into_keys().collect();
     // A command lists a shared option by its name alone.
-    let is_ambiguous = shared.windows(2).any(|pair| pair[0][0] == pair[1][0]);
+    let is_ambiguous = shared.array_windows().any(|[[first, ..], [second, ..]]| first == second);
     assert!(!is_ambiguous, "give two shared options different names, or one meaning: {shared:?}");
     shared
 }
@@ -162,10 +162,10 @@ fn describe(command: &Command, shared: &[ArgumentRow], page: &mut String) {
     page.push_str(&table(ARGUMENT_COLUMNS, &own_rows));
     // A group of commands has only the options that its commands list again.
     if !shared_rows.is_empty() && !command.is_subcommand_required_set() {
-        let names = shared_rows
+        let names: Vec<String> = shared_rows
             .iter()
-            .map(|[typed, ..]| format!("`{}`", typed.trim_matches('`').split(' ').next().unwrap()));
-        let names: Vec<String> = names.collect();
+            .map(|[typed, ..]| format!("`{}`", typed.trim_matches('`').split(' ').next().unwrap()))
+            .collect();
         page.push_str(&format!("\n[Shared options](#shared-options): {}.\n", names.join(", ")));
     }
 

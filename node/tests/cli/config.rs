@@ -43,7 +43,7 @@ fn every_error_is_shown_with_its_place_and_a_hint() {
     for part in [
         "--> DIR/region.toml:10:1 (listen.plain_htpt)",
         "= hint: did you mean `plain_http`?",
-        "--> DIR/region.toml:13:12 (keys.store)",
+        "--> DIR/region.toml:13:9 (keys.store)",
         "= hint: did you mean `software`?",
         "(client[0].grants)",
     ] {

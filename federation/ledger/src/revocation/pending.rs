@@ -241,7 +241,7 @@ impl PendingRevocations {
                     news.add_login(digest);
                 }
                 Target::Client(_) | Target::BorderRule(_) | Target::List(_) | Target::Status(_) => {
-                    news.everything = true
+                    news.everything = true;
                 }
             }
         }

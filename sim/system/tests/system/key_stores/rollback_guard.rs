@@ -170,7 +170,7 @@ fn configured(lab: &Lab) -> LoadedConfig {
         peer       = "127.0.0.1:8445"
         [cluster]
         directory = "cluster"
-        guard    = "guard"
+        rollback_guard = "guard"
         [keys]
         store = "pkcs11"
         pkcs11   = {{ module = "{}", slot = "{}", pin_file = "pin" }}
