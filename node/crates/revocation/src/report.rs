@@ -15,7 +15,7 @@ use exequatur_platform::{
 
 use super::ViewAge;
 
-/// The interval of reports.
+/// The longest interval between two reports.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Reports the state of the view periodically. Decisions do not depend on it.
@@ -38,7 +38,13 @@ impl ViewReport {
         let started = self.age.now().boottime;
         let mut due = every(EVERY);
         loop {
-            due.tick().await;
+            tokio::select! {
+                biased;
+                _ = due.tick() => {}
+                // A probe often returns just after a tick. For the whole next interval, the health check
+                // would then deny a confirmation that the node has.
+                () = self.age.renewed() => {}
+            }
             // After a pause, the report waits as requests do, so that it shows no outage that they
             // do not see.
             self.age.catch_up().await;
@@ -135,6 +141,36 @@ mod tests {
             let reason = stale_text(&age.facts(), has_database_server);
             assert_eq!(reason.contains("PostgreSQL"), has_database_server, "{reason}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_ends_the_alarm_before_the_next_interval() {
+        let clock = Arc::new(HandClock::default());
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
+        let health = Health::new();
+        let report = ViewReport {
+            age: Arc::clone(&age),
+            bounds: Bounds { max_staleness: Ttl::from_seconds(10), on_stale: OnStale::Refuse },
+            has_database_server: false,
+            health_check: health.add_check("revocation_view"),
+            meters: Metrics::new().view,
+        };
+        let mut running = tokio::task::JoinSet::new();
+        running.spawn(report.run());
+        // The paused time passes only when the report has nothing left to do.
+        let reasons = async || {
+            tokio::time::sleep(EVERY / 10).await;
+            health.faults().into_iter().map(|fault| fault.reason).collect::<String>()
+        };
+        assert!(reasons().await.contains("since the node started"));
+        age.confirmed(clock.moment());
+        assert_eq!(reasons().await, "");
+
+        age.withhold();
+        tokio::time::sleep(EVERY).await;
+        assert!(reasons().await.contains("`recovery`"));
+        assert!(age.release());
+        assert_eq!(reasons().await, "");
     }
 
     #[test]

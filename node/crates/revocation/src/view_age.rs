@@ -65,6 +65,8 @@ pub struct ViewAge {
     view_dated: Notify,
     /// Wakes the publisher when the age of the marks becomes known.
     marks_dated: Notify,
+    /// Wakes the report when the view may have become usable.
+    renewed: Notify,
     clock: Arc<dyn Clock>,
     /// True if the view is complete because the node holds its database.
     holds: AtomicBool,
@@ -108,6 +110,7 @@ impl ViewAge {
             marked,
             view_dated: Notify::new(),
             marks_dated: Notify::new(),
+            renewed: Notify::new(),
             clock,
             holds: AtomicBool::new(holds),
             is_withheld: AtomicBool::new(false),
@@ -134,6 +137,7 @@ impl ViewAge {
         if is_confirmed {
             self.is_withheld.store(false, Ordering::SeqCst);
             self.view_dated.notify_one();
+            self.renewed.notify_one();
         }
         is_confirmed
     }
@@ -358,6 +362,11 @@ impl ViewAge {
         self.view_dated.notified().await;
     }
 
+    /// Resolves when the view was confirmed or released. Only one task may wait.
+    pub(crate) async fn renewed(&self) {
+        self.renewed.notified().await;
+    }
+
     /// Resolves when the age of the marks becomes known. Only one task may wait.
     pub(crate) async fn marks_dated(&self) {
         self.marks_dated.notified().await;
@@ -411,6 +420,7 @@ impl ViewAge {
             self.confirmed_since.store(Some(Arc::new(now)));
         }
         self.pauses.note_read(Source::Ledger, sent);
+        self.renewed.notify_one();
         if !is_dated(*before) {
             self.view_dated.notify_one();
         }
