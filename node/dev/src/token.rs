@@ -83,12 +83,7 @@ impl Token {
 }
 
 /// Verifies a region's access token with its keys alone. The error says why the token is not valid.
-pub(crate) fn check(
-    token: &UnverifiedJws,
-    keys: &JwkSet,
-    issuer: &str,
-    audience: &str,
-) -> Result<(), String> {
+fn check(token: &UnverifiedJws, keys: &JwkSet, issuer: &str, audience: &str) -> Result<(), String> {
     if token.typ().is_none_or(|typ| !TYPS_ACCESS_TOKEN.contains(&typ)) {
         let why = "`typ` is neither `at+jwt` nor `JWT`, so this is not a region's access token";
         return Err(why.to_owned());

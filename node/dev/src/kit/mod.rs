@@ -11,17 +11,19 @@ mod balancer;
 mod certificate;
 mod error;
 mod federation;
+mod gateway;
 mod http;
 mod issuer;
 pub mod key;
 mod node;
 mod process;
 mod region_file;
+mod relay;
 mod server;
+mod service;
 mod softhsm;
 mod wait;
 
-pub(crate) use self::server::ServerThread;
 pub use self::{
     balancer::{Balancer, BalancerOptions, HomeNode, routing},
     certificate::{Authority, CertifiedKey},
@@ -34,4 +36,8 @@ pub use self::{
     region_file::{EU_WEST, REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},
     wait::{PATIENCE, wait_for},
+};
+pub(crate) use self::{
+    gateway::{Gateway, GatewayOptions, GatewayRoute},
+    service::{Service, ServiceOptions},
 };

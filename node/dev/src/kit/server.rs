@@ -4,15 +4,24 @@ use std::{
     future::pending,
     io,
     net::{SocketAddr, TcpListener},
+    sync::Arc,
     thread::{self, JoinHandle},
 };
 
 use axum::Router;
 use exequatur_platform::{
-    net::{limits::Limits, serve::Server, tls::Tls},
+    net::{
+        limits::Limits,
+        serve::Server,
+        tls::{Tls, provider},
+    },
     telemetry::metrics::Metrics,
 };
+use rustls::ServerConfig;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use tokio::{runtime::Handle, sync::oneshot};
+
+use super::{CertifiedKey, KitError};
 
 /// A running server. Dropping the value closes the listener and all connections.
 pub(crate) struct ServerThread {
@@ -65,4 +74,18 @@ impl Drop for ServerThread {
             thread.join().ok();
         }
     }
+}
+
+/// Returns the TLS of a listener with this certificate, or plain HTTP without one.
+pub(super) fn listener_tls(certified: Option<&CertifiedKey>) -> Result<Tls, KitError> {
+    let Some(certified) = certified else { return Ok(Tls::Plain) };
+    let configure = || -> Result<ServerConfig, Box<dyn std::error::Error>> {
+        let chain = CertificateDer::pem_slice_iter(certified.certificate.as_bytes());
+        let key = PrivateKeyDer::from_pem_slice(certified.key.as_bytes())?;
+        let builder = ServerConfig::builder_with_provider(provider());
+        let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
+        Ok(builder.with_single_cert(chain.collect::<Result<_, _>>()?, key)?)
+    };
+    let config = configure().map_err(|error| KitError::ServerCertificate(error.to_string()))?;
+    Ok(Tls::Terminate(Arc::new(config)))
 }

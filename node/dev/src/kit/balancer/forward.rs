@@ -9,25 +9,19 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use bytes::Bytes;
-use exequatur_platform::{error_chain::with_causes, net::limits::Limits, sync::lock};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts, uri::PathAndQuery};
+use exequatur_platform::{net::limits::Limits, sync::lock};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use serde_json::json;
 
 use super::{
     Backends,
     routing::{RequestKind, Route, route},
 };
+use crate::kit::relay::{Answer, relay, remove, target};
 
-/// The headers of one connection (RFC 9110 section 7.6.1). Without `Host`, the HTTP client names the
-/// server that it connects to, which is the name in that server's certificate.
-const OF_ONE_CONNECTION: [&str; 7] =
-    ["connection", "host", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
 /// The headers with which a stand-in could keep clients, or its key, after the home region's return.
 const LASTING: [&str; 5] =
     ["alt-svc", "expires", "location", "set-cookie", "strict-transport-security"];
-
-/// A complete response of a node or a stand-in.
-type Answer = (StatusCode, HeaderMap, Bytes);
 
 pub(super) async fn answer(State(backends): State<Arc<Backends>>, request: Request) -> Response {
     let (request, body) = request.into_parts();
@@ -132,29 +126,6 @@ impl Backends {
     }
 
     async fn send(&self, url: &str, request: Parts, body: Bytes) -> Result<Answer, Refusal> {
-        // The URL can have a token in its query.
-        let silent = |error: reqwest::Error| Refusal::NoAnswer(with_causes(&error.without_url()));
-        let Parts { method, mut headers, .. } = request;
-        remove(&mut headers, &OF_ONE_CONNECTION);
-        // A node may believe this header of a proxy, and take the client for a gateway.
-        headers.remove("x-forwarded-client-cert");
-        let request = self.client.request(method, url).headers(headers).body(body);
-        let response = request.send().await.map_err(silent)?;
-        let (status, mut headers) = (response.status(), response.headers().clone());
-        remove(&mut headers, &OF_ONE_CONNECTION);
-        Ok((status, headers, response.bytes().await.map_err(silent)?))
-    }
-}
-
-/// Returns the path of a request, with its query.
-fn target(request: &Parts) -> &str {
-    // Anything else, such as `*`, would become a part of the server's name.
-    let target = request.uri.path_and_query().map(PathAndQuery::as_str);
-    target.filter(|target| target.starts_with('/')).unwrap_or("/")
-}
-
-fn remove(headers: &mut HeaderMap, names: &[&str]) {
-    for name in names {
-        headers.remove(*name);
+        relay(&self.client, url, request, body).await.map_err(Refusal::NoAnswer)
     }
 }

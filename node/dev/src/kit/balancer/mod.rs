@@ -20,16 +20,15 @@ use std::{
 use axum::Router;
 use bytes::Bytes;
 use exequatur_core::issuer::STAND_IN_PATH;
-use exequatur_platform::{
-    net::tls::{Tls, provider},
-    sync::lock,
-};
+use exequatur_platform::sync::lock;
 use reqwest::Client;
-use rustls::ServerConfig;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
 use self::routing::{Check, Checks, NodeChecks, RequestKind, Route, route};
-use super::{CertifiedKey, KitError, RegionFile, http_client, server::ServerThread, wait_for};
+use super::{
+    CertifiedKey, KitError, RegionFile, http_client,
+    server::{ServerThread, listener_tls},
+    wait_for,
+};
 
 /// What a balancer serves, and where it finds the servers.
 pub struct BalancerOptions {
@@ -112,7 +111,7 @@ impl Balancer {
     pub fn start(options: BalancerOptions) -> Result<Self, KitError> {
         let BalancerOptions { listen, issuer, nodes, stand_ins, certificate, authority_pem } =
             options;
-        let tls = certificate.as_ref().map_or(Ok(Tls::Plain), terminate)?;
+        let tls = listener_tls(certificate.as_ref())?;
         let backends = Arc::new(Backends {
             client: http_client(authority_pem.as_deref())?,
             issuer_path: path_of(&issuer).to_owned(),
@@ -181,16 +180,4 @@ impl Balancer {
 fn path_of(issuer: &str) -> &str {
     let rest = issuer.split_once("://").map_or(issuer, |(_, rest)| rest);
     rest.find('/').and_then(|slash| rest.get(slash..)).unwrap_or_default().trim_end_matches('/')
-}
-
-fn terminate(certified: &CertifiedKey) -> Result<Tls, KitError> {
-    let configure = || -> Result<ServerConfig, Box<dyn std::error::Error>> {
-        let chain = CertificateDer::pem_slice_iter(certified.certificate.as_bytes());
-        let key = PrivateKeyDer::from_pem_slice(certified.key.as_bytes())?;
-        let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
-        Ok(builder.with_single_cert(chain.collect::<Result<_, _>>()?, key)?)
-    };
-    let config = configure().map_err(|error| KitError::ServerCertificate(error.to_string()))?;
-    Ok(Tls::Terminate(Arc::new(config)))
 }

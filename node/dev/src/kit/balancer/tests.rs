@@ -6,7 +6,7 @@ use axum::{
     extract::{Request, State},
     response::{IntoResponse as _, Redirect, Response},
 };
-use exequatur_platform::net::loopback::free_port;
+use exequatur_platform::net::{loopback::free_port, tls::Tls};
 use http::{StatusCode, header};
 use reqwest::blocking;
 
@@ -95,7 +95,7 @@ impl Site {
         let authority = Authority::new("an authority").unwrap();
         let (home, home_server) = Fake::start("home", true, Tls::Plain);
         // The stand-in's certificate is not valid for the balancer's name.
-        let tls = terminate(&authority.issue(&["127.0.0.1"]).unwrap()).unwrap();
+        let tls = listener_tls(Some(&authority.issue(&["127.0.0.1"]).unwrap())).unwrap();
         let (stand_in, stand_in_server) = Fake::start("stand-in", false, tls);
         let listen = free_port().unwrap();
         let origin = format!("http://{}", home.address);
