@@ -64,19 +64,6 @@ impl JourneyContext<'_> {
         })
     }
 
-    /// Asks for a border grant that no rule allows, and returns the id of the error.
-    pub(super) async fn refused_grant(
-        &self,
-        at: &Endpoints,
-        global_token: &str,
-        issuer: &str,
-    ) -> Result<String, JourneyError> {
-        let form = grant_request(global_token, issuer);
-        let answer = self.http.post(&at.token, Some(&self.clients.gateway), &form).await?;
-        let answer = answer.require(StatusCode::BAD_REQUEST)?;
-        Ok(member(&answer, &answer.object()?, "error_id")?)
-    }
-
     /// Repeats a token request while the response is 503, because the other regions learn of a new
     /// key for grants a moment later.
     async fn token_once_ready(

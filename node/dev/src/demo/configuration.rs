@@ -1,4 +1,5 @@
-//! The claim rules, services and clients in the demo's region files, with comments for new users.
+//! The claim rules, services and clients in the region files of the stories other than the tour, with
+//! comments for new users.
 
 use std::path::Path;
 
@@ -156,16 +157,6 @@ introspect_as = ["{INTROSPECTOR}"]
         }
         visits
     }
-}
-
-/// Returns the table with which [`STAND_IN`] can serve the users of [`REGION`].
-pub(crate) fn stand_in_table() -> String {
-    format!(
-        r#"
-[[stand_in]]                                        # serves that region's users while it is lost
-region = "{REGION}"
-"#
-    )
 }
 
 /// The parts of a region's file that allow border grants.

@@ -5,21 +5,16 @@
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use zeroize::Zeroizing;
 
-use super::{
-    bound::KeyClient,
-    configuration::{REGION, SITES, STAND_IN, Tables, stand_in_table},
-    http::Credentials,
-};
+use super::{bound::KeyClient, configuration::Tables, http::Credentials};
 use crate::{
     directory::{DemoDirectory, FilesError},
     kit::{
-        AUDIENCE, Authority, Balancer, BalancerOptions, KitError, Node, REGION_FILE, Region,
-        RegionFile, Slot, key::Es256Key,
+        AUDIENCE, Authority, CertifiedKey, KitError, Node, REGION_FILE, Region, RegionFile, Slot,
+        key::Es256Key,
     },
 };
 
@@ -28,9 +23,6 @@ pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 
 /// The names in the certificates of all endpoints.
 const HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
-
-/// The time after which the stand-in takes over: the shortest that `plan` accepts without a warning.
-pub(crate) const FAILOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// The paths and the issuer of one region.
 #[derive(Debug)]
@@ -54,8 +46,13 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) authority: Option<&'a Authority>,
     /// True if the keys are in SoftHSM.
     pub(crate) hsm: bool,
-    /// The listener of the first region's balancer, or `None` if that region has no stand-in.
-    pub(crate) balancer: Option<SocketAddr>,
+}
+
+impl Surroundings<'_> {
+    /// Returns a certificate for a listener on loopback, or `None` for plain HTTP.
+    pub(crate) fn certify(&self) -> Result<Option<CertifiedKey>, KitError> {
+        self.authority.map(|authority| authority.issue(&HOSTS)).transpose()
+    }
 }
 
 impl Layout {
@@ -69,48 +66,52 @@ impl Layout {
     }
 }
 
-/// Writes the directory of a region below that of the shared files.
-pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
-    let name = tables.site.name;
-    let mut file = RegionFile::new(tables.site, around.provider)?;
-    let directory = tables.shared.join(name);
+/// Returns the file of a region, without claim rules, services and clients. `shared` is the directory of
+/// the shared files.
+pub(crate) fn region_file(
+    site: Region,
+    shared: &Path,
+    around: Surroundings<'_>,
+) -> Result<RegionFile, KitError> {
+    let name = site.name;
+    let mut file = RegionFile::new(site, around.provider)?;
     "demo".clone_into(&mut file.federation);
     // All regions are on one host, whose name would not tell them apart.
     file.name = Some(format!("{name}-1"));
     file.tls = around.authority.is_some();
-    let address = around.balancer.filter(|_| name == REGION).unwrap_or(file.public);
-    file.issuer = match file.tls {
+    file.issuer = issuer(&file, file.public);
+    file.slot = around.hsm.then(|| Slot::create(&shared.join(name), name)).transpose()?;
+    Ok(file)
+}
+
+/// Returns the issuer of a region that clients reach at `address`.
+pub(crate) fn issuer(file: &RegionFile, address: SocketAddr) -> String {
+    let name = file.region.name;
+    match file.tls {
         true => format!("https://localhost:{}/{name}", address.port()),
         false => format!("http://{address}/{name}"),
-    };
-    file.slot = around.hsm.then(|| Slot::create(&directory, name)).transpose()?;
-    file.logout_audience = Some(AUDIENCE.to_owned());
-    file.tables = tables.to_toml();
-    if around.balancer.is_some() && name == REGION {
-        file.stand_ins = vec![SITES[2]];
-        file.failover_after = Some(FAILOVER_AFTER);
-    } else if around.balancer.is_some() && name == STAND_IN {
-        file.tables += &stand_in_table();
     }
-    let node = Node::new(directory, around.program, file)?;
-    if let Some(authority) = around.authority {
-        authority.issue(&HOSTS)?.write(&node.directory, "tls")?;
+}
+
+/// Writes the directory of a region below that of the shared files.
+pub(crate) fn write(
+    file: RegionFile,
+    shared: &Path,
+    around: Surroundings<'_>,
+) -> Result<Node, KitError> {
+    let node = Node::new(shared.join(file.region.name), around.program, file)?;
+    if let Some(certified) = around.certify()? {
+        certified.write(&node.directory, "tls")?;
     }
     Ok(node)
 }
 
-/// Starts the balancer of the first region, if that region has a stand-in.
-pub(crate) fn start_balancer(
-    nodes: &[Node],
-    around: Surroundings<'_>,
-) -> Result<Option<Balancer>, KitError> {
-    let (Some(listen), [home, _, stand_in]) = (around.balancer, nodes) else { return Ok(None) };
-    let options = BalancerOptions {
-        certificate: around.authority.map(|authority| authority.issue(&HOSTS)).transpose()?,
-        authority_pem: around.authority.map(|authority| authority.pem.clone()),
-        ..BalancerOptions::for_region(listen, &home.file, &[&stand_in.file])
-    };
-    Balancer::start(options).map(Some)
+/// Writes the directory of a region for the stories other than the tour.
+pub(crate) fn write_tables(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
+    let mut file = region_file(tables.site, tables.shared, around)?;
+    file.logout_audience = Some(AUDIENCE.to_owned());
+    file.tables = tables.to_toml();
+    write(file, tables.shared, around)
 }
 
 /// Writes a client's credentials to a file for `curl -K`, so that no command contains a secret.

@@ -65,6 +65,11 @@ impl HttpClient {
         send(url, self.client.get(url)).await
     }
 
+    /// Does the same as [`Self::get`], with a bearer token.
+    pub(crate) async fn get_as(&self, url: &str, token: &str) -> Result<Answer, HttpError> {
+        send(url, self.client.get(url).bearer_auth(token)).await
+    }
+
     /// Sends a form in a `POST` request.
     ///
     /// # Errors

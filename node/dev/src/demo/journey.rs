@@ -185,17 +185,10 @@ impl JourneyContext<'_> {
     }
 
     /// Logs out a user who has a token, like an operator.
-    pub(super) async fn log_out(&self, endpoints: &Endpoints) -> Result<Spread, JourneyError> {
+    async fn log_out(&self, endpoints: &Endpoints) -> Result<Spread, JourneyError> {
         let global_token = self.mint(&[("sub", LEAVER)]).await?;
         let token = self.catalogue_token(endpoints, &global_token).await?;
         self.wait_until_taken(&token).await?;
-        self.spread(&token, self.end_logins(LEAVER)).await
-    }
-
-    /// Ends all logins of a user.
-    async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
-        self.program.0.write("user", user).map_err(ProgramError::from)?;
-        self.program.run(&["revoke", "subject", "--provider", "global", "--from", "user"]).await?;
-        Ok(())
+        self.spread(&token, async { Ok(self.program.end_logins(LEAVER).await?) }).await
     }
 }

@@ -38,7 +38,7 @@ use clap::ValueEnum;
 use exequatur_platform::seams::Seams;
 
 pub(crate) use self::arguments::Arguments;
-use self::{journey::JourneyError, program::ProgramError, stage::Stage};
+use self::{http::HttpError, journey::JourneyError, program::ProgramError, stage::Stage};
 use crate::{
     directory::FilesError,
     kit::{GlobalIssuer, KitError, find_program},
@@ -54,7 +54,7 @@ enum Story {
     Keys,
     /// Follows one token step by step, and prints `curl` commands to copy.
     Token,
-    /// Shows what each region sees of a user, a revocation, and the loss of a region.
+    /// Shows an unchanged service behind a gateway, a guarantee, a border, a revocation and a failover.
     #[default]
     Tour,
 }
@@ -91,6 +91,8 @@ struct Streams<'o> {
 enum DemoError {
     #[error(transparent)]
     Files(#[from] FilesError),
+    #[error(transparent)]
+    Http(#[from] HttpError),
     #[error("interrupted")]
     Interrupted,
     #[error(transparent)]
@@ -107,6 +109,8 @@ enum DemoError {
     Program(#[from] ProgramError),
     #[error(transparent)]
     Kit(#[from] KitError),
+    #[error("the demo expected {expected}, and found {found}")]
+    Unexpected { expected: &'static str, found: String },
 }
 
 /// Runs the demo. With `once`, the demo ends after the story, otherwise on SIGINT, SIGTERM or

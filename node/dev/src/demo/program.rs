@@ -1,9 +1,12 @@
 //! Runs an operator's commands in a region, while requests continue.
 
+use std::{path::Path, process::Command};
+
 use serde_json::{Map, Value};
 use tokio::task::{JoinError, spawn_blocking};
 
-use crate::kit::{KitError, Node};
+use super::http::Credentials;
+use crate::kit::{self, KitError, Node};
 
 /// The commands of one region.
 #[derive(Debug)]
@@ -40,6 +43,25 @@ impl Program {
         let output = self.run(&[arguments, &["--output", "json"]].concat()).await?;
         Report::parse(arguments, &output)
     }
+
+    /// Ends all logins of a user.
+    pub(crate) async fn end_logins(&self, user: &str) -> Result<(), ProgramError> {
+        self.0.write("user", user)?;
+        self.run(&["revoke", "subject", "--provider", "global", "--from", "user"]).await.map(drop)
+    }
+}
+
+/// Creates a client's credentials and the hash of its secret, with `exequatur config add-client`.
+pub(crate) fn new_client(
+    program: &Path,
+    id: &'static str,
+) -> Result<(Credentials, String), ProgramError> {
+    // Without --config, the command would check the client against a region that this machine has.
+    const SECRET: [&str; 8] =
+        ["config", "add-client", "gateway", "--print", "--config", "/dev/null", "--output", "json"];
+    let report = Report::parse(&SECRET, &kit::run(Command::new(program).args(SECRET))?)?;
+    let secret = zeroize::Zeroizing::new(report.text("client_secret")?.to_owned());
+    Ok((Credentials { id, secret }, report.text("secret_sha256")?.to_owned()))
 }
 
 impl Report {

@@ -2,12 +2,12 @@
 //! everything in order.
 
 use std::{
+    future::pending,
     io::{self, Write},
-    path::{Path, PathBuf},
-    process::Command,
+    path::PathBuf,
 };
 
-use exequatur_platform::{net::loopback::free_port, seams::Seams};
+use exequatur_platform::seams::Seams;
 use serde_json::Value;
 use tokio::task::block_in_place;
 
@@ -19,18 +19,18 @@ use super::{
     custody::Custody,
     federation::{AgreedState, Failover, LogoutEntry, Regions},
     files::{self, Layout, Surroundings},
-    http::{Credentials, HttpClient},
+    http::HttpClient,
     journey::{Clients, Journey, JourneyContext},
     page::Page,
-    program::{Program, ProgramError, Report},
+    program::{Program, new_client},
     propagation::RemoteRegion,
     report::report,
     story,
-    tour::Tour,
+    tour::{Application, Scene, Tour},
 };
 use crate::{
     directory::DemoDirectory,
-    kit::{self, Authority, Balancer, GlobalIssuer, KitError, Node},
+    kit::{self, Authority, GlobalIssuer, Node},
     signals::Signals,
 };
 
@@ -43,14 +43,20 @@ pub(super) struct Stage<'a> {
     pub(super) issuer: &'a GlobalIssuer,
 }
 
-/// The regions of a federation that is formed, and the clients' credentials.
+/// The regions of a federation that is formed, and what uses them.
 struct PreparedStage {
     nodes: Vec<Node>,
     layouts: Vec<Layout>,
-    /// Only the tour has a stand-in, and therefore needs a balancer.
-    balancer: Option<Balancer>,
-    clients: Clients,
+    cast: Cast,
     http: HttpClient,
+}
+
+/// What uses the regions.
+enum Cast {
+    /// In the tour, a gateway and the services behind it.
+    Gateway(Box<Scene>),
+    /// In the other stories, clients that ask for their tokens themselves.
+    Clients(Box<Clients>),
 }
 
 /// The results of the selected story.
@@ -58,7 +64,8 @@ enum StoryOutcome {
     Chain(Chain),
     Keys(Custody),
     Token(Box<StoryResult>),
-    Tour(Box<Tour>),
+    /// The tour takes long, so it has printed each step already. These are its results as JSON.
+    Tour(Value),
 }
 
 /// The results of the story `token`: the journey of one token, and the federation.
@@ -88,9 +95,12 @@ impl Stage<'_> {
             () = tokio::task::yield_now() => prepared?,
         };
         let mut regions = Regions::start(&prepared.nodes)?;
+        let mut unprinted = io::sink();
+        let steps: &mut dyn Write = if self.options.output_json { &mut unprinted } else { out };
+        let mut steps = Page::new(steps, self.options.colour);
         let travelled = tokio::select! {
             () = signals.any() => Err(DemoError::Interrupted),
-            tale = Box::pin(self.travel(&prepared, &mut regions, &mut progress)) => tale,
+            tale = Box::pin(self.travel(&prepared, &mut regions, &mut progress, &mut steps)) => tale,
         };
         let printed = travelled.and_then(|tale| match (self.options.output_json, &tale) {
             (true, StoryOutcome::Token(results)) => {
@@ -102,16 +112,13 @@ impl Stage<'_> {
             (false, StoryOutcome::Token(results)) => {
                 self.story(results, &prepared, &directory, out)
             }
-            (true, StoryOutcome::Tour(tour)) => write(&tour.report(), out),
-            (false, StoryOutcome::Tour(tour)) => {
-                let mut page = Page::new(out, self.options.colour);
-                Ok(tour.print(&mut page, !self.options.once)?)
-            }
+            (true, StoryOutcome::Tour(results)) => write(results, out),
+            (false, StoryOutcome::Tour(_)) => Ok(()),
             (false, StoryOutcome::Chain(chain)) => self.print(out, |page| chain.print(page)),
             (false, StoryOutcome::Keys(custody)) => self.print(out, |page| custody.print(page)),
         });
         let result = match printed {
-            Ok(()) if !self.options.once => stay_up(&mut regions, signals).await,
+            Ok(()) if !self.options.once => self.stay_up(&prepared, &mut regions, signals).await,
             ended => ended,
         };
         // On every path, stop the regions and wait for their end. The first error is the cause.
@@ -134,27 +141,20 @@ impl Stage<'_> {
         let provider = self.issuer.issuer();
         let hsm = self.options.hsm;
         story::print_title(page)?;
-        story::up(page, "global issuer", provider, None)?;
-        let (gateway, gateway_hash) = new_client(program, GATEWAY)?;
-        let (introspector, hash) = new_client(program, INTROSPECTOR)?;
-        let secret_hashes = SecretHashes { gateway: &gateway_hash, introspector: &hash };
-        for credentials in [&gateway, &introspector] {
-            files::write_credentials(above, credentials)?;
-        }
-        let orders = files::new_key_client(above, ORDERS_API)?;
-        let billing = files::new_key_client(above, BILLING_API)?;
+        story::up(page, "provider", provider, None)?;
         let authority = || Authority::new("Exequatur demo authority");
         let authority = (!self.options.plain_http).then(authority).transpose()?;
         if let Some(authority) = &authority {
             above.write(files::AUTHORITY_FILE, &authority.pem)?;
         }
-        let balancer = (self.options.story == Story::Tour).then(free_port);
-        let balancer = balancer.transpose().map_err(KitError::Listen)?;
-        let around =
-            Surroundings { program, provider, authority: authority.as_ref(), hsm, balancer };
-        let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
-        let nodes = tables.into_iter().map(|tables| files::write(tables, around));
-        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        let around = Surroundings { program, provider, authority: authority.as_ref(), hsm };
+        let (cast, nodes) = if self.options.story == Story::Tour {
+            let (scene, nodes) = Scene::start(above.path(), around, self.issuer)?;
+            (Cast::Gateway(Box::new(scene)), nodes)
+        } else {
+            let (clients, nodes) = write_with_clients(above, around)?;
+            (Cast::Clients(Box::new(clients)), nodes)
+        };
         story::up(page, "files", &above.path().display().to_string(), None)?;
 
         let started = self.seams.clock.monotonic();
@@ -165,9 +165,8 @@ impl Stage<'_> {
         story::up(page, "federation", &formed, Some(took))?;
         Ok(PreparedStage {
             layouts: nodes.iter().map(Layout::new).collect(),
-            balancer: files::start_balancer(&nodes, around)?,
             nodes,
-            clients: Clients { gateway, introspector, orders, billing },
+            cast,
             http: HttpClient::new(authority.map(|authority| authority.pem).as_deref())?,
         })
     }
@@ -177,8 +176,9 @@ impl Stage<'_> {
         prepared: &PreparedStage,
         regions: &mut Regions<'_>,
         page: &mut Page<'_>,
+        steps: &mut Page<'_>,
     ) -> Result<StoryOutcome, DemoError> {
-        let PreparedStage { nodes, layouts, balancer, clients, http } = prepared;
+        let PreparedStage { nodes, layouts, cast, http } = prepared;
         let started = self.seams.clock.monotonic();
         let agreed = block_in_place(|| regions.wait_until_agreed())?;
         let took = self.seams.clock.monotonic().saturating_sub(started);
@@ -187,13 +187,26 @@ impl Stage<'_> {
         }
         let said = format!("{} leads, {} nodes vote", agreed.leader, agreed.voters);
         story::up(page, "leader", &said, Some(took))?;
+        let mint_url = &self.issuer.mint_url();
+        let clients = match cast {
+            Cast::Clients(clients) => clients,
+            Cast::Gateway(scene) => {
+                let tour = Tour {
+                    application: Application { http, mint_url, scene },
+                    nodes: nodes.as_slice().try_into().map_err(|_| DemoError::NoRegion)?,
+                    seams: self.seams,
+                    keeps_running: !self.options.once,
+                };
+                return Ok(StoryOutcome::Tour(tour.run(regions, steps).await?));
+            }
+        };
         let (home, layout) = nodes.first().zip(layouts.first()).ok_or(DemoError::NoRegion)?;
         let abroad: Vec<RemoteRegion> = layouts.iter().skip(1).map(RemoteRegion::new).collect();
         let traveller = JourneyContext {
             http,
             program: &Program(home.clone()),
             layout,
-            mint_url: &self.issuer.mint_url(),
+            mint_url,
             clients,
             abroad: &abroad,
             seams: self.seams,
@@ -201,18 +214,32 @@ impl Stage<'_> {
         match self.options.story {
             Story::Chain => return Ok(StoryOutcome::Chain(traveller.call().await?)),
             Story::Keys => return Ok(StoryOutcome::Keys(traveller.keep_keys().await?)),
-            Story::Tour => {
-                let balancer = balancer.as_ref().ok_or(DemoError::NoRegion)?;
-                let tour = traveller.tour(nodes, balancer, regions).await?;
-                return Ok(StoryOutcome::Tour(Box::new(tour)));
-            }
-            Story::Token => {}
+            Story::Token | Story::Tour => {}
         }
         let journey = traveller.travel().await?;
         let clock = self.seams.clock.as_ref();
         let entry = regions.last_logout(clock).await?;
         let failover = block_in_place(|| regions.lose_leader(&agreed.leader, clock))?;
         Ok(StoryOutcome::Token(Box::new(StoryResult { journey, agreed, entry, failover })))
+    }
+
+    /// Waits for a signal, or for a region to fail.
+    async fn stay_up(
+        &self,
+        prepared: &PreparedStage,
+        regions: &mut Regions<'_>,
+        signals: &mut Signals,
+    ) -> Result<(), DemoError> {
+        let requests = async {
+            let Cast::Gateway(scene) = &prepared.cast else { return pending().await };
+            let mint_url = &self.issuer.mint_url();
+            Application { http: &prepared.http, mint_url, scene }.keep_calling().await
+        };
+        tokio::select! {
+            () = signals.any() => Ok(()),
+            error = regions.ended() => Err(error.into()),
+            never = requests => match never {},
+        }
     }
 
     /// Prints a story that has no commands to type.
@@ -266,20 +293,20 @@ fn write(report: &Value, out: &mut dyn Write) -> Result<(), DemoError> {
     Ok(())
 }
 
-/// Waits for a signal, or for a region to fail.
-async fn stay_up(regions: &mut Regions<'_>, signals: &mut Signals) -> Result<(), DemoError> {
-    tokio::select! {
-        () = signals.any() => Ok(()),
-        error = regions.ended() => Err(error.into()),
+/// Writes the clients' credentials and the regions, for the stories other than the tour.
+fn write_with_clients(
+    above: &DemoDirectory,
+    around: Surroundings<'_>,
+) -> Result<(Clients, Vec<Node>), DemoError> {
+    let (gateway, gateway_hash) = new_client(around.program, GATEWAY)?;
+    let (introspector, hash) = new_client(around.program, INTROSPECTOR)?;
+    let secret_hashes = SecretHashes { gateway: &gateway_hash, introspector: &hash };
+    for credentials in [&gateway, &introspector] {
+        files::write_credentials(above, credentials)?;
     }
-}
-
-/// Creates a client's credentials and the hash of its secret, with `exequatur config add-client`.
-fn new_client(program: &Path, id: &'static str) -> Result<(Credentials, String), ProgramError> {
-    // Without --config, the command would check the client against a region that this machine has.
-    const SECRET: [&str; 8] =
-        ["config", "add-client", "gateway", "--print", "--config", "/dev/null", "--output", "json"];
-    let report = Report::parse(&SECRET, &kit::run(Command::new(program).args(SECRET))?)?;
-    let secret = zeroize::Zeroizing::new(report.text("client_secret")?.to_owned());
-    Ok((Credentials { id, secret }, report.text("secret_sha256")?.to_owned()))
+    let orders = files::new_key_client(above, ORDERS_API)?;
+    let billing = files::new_key_client(above, BILLING_API)?;
+    let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
+    let nodes = tables.into_iter().map(|tables| files::write_tables(tables, around));
+    Ok((Clients { gateway, introspector, orders, billing }, nodes.collect::<Result<_, _>>()?))
 }

@@ -22,6 +22,9 @@ use crate::directory::DemoDirectory;
 
 /// The last line of a demo that keeps running.
 pub(crate) const RUNNING: &str = "The demo runs until you press Ctrl-C.";
+/// The way from the demo into the book.
+pub(crate) const TUTORIAL: &str =
+    "To do this with a service of your own, follow node/docs/start/tutorial.md.";
 /// Width of the names of claims and facts. `signing_input_sha256` fits.
 const NAME: usize = 20;
 /// Width of a value.
@@ -129,7 +132,7 @@ pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Resul
 pub(crate) fn print_last_line(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
     let files = if directory.is_kept() { "is kept" } else { "is removed" };
     page.heading(&format!("Stopped. {} {files}.", directory.path().display()))?;
-    page.note("To build such a federation yourself, follow node/docs/operate/three-regions.md.")?;
+    page.note(TUTORIAL)?;
     page.flush()
 }
 

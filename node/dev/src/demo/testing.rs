@@ -37,9 +37,9 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     let authority = (!plain_http).then(|| Authority::new("an authority").unwrap());
     let program = Path::new("/usr/bin/exequatur");
     let authority = authority.as_ref();
-    let around = Surroundings { program, provider, authority, hsm: false, balancer: None };
+    let around = Surroundings { program, provider, authority, hsm: false };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
-    let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
+    let nodes = SITES.map(|site| files::write_tables(tables(site), around).unwrap());
     nodes.iter().map(Layout::new).collect()
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use exequatur_lab::harness::{process::Demo, programs::exequatur_dev};
+use exequatur_testkit::{http::HttpRequest, wait::wait_until};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
@@ -231,6 +232,48 @@ mod long {
         assert!(status.success(), "{status}");
         assert!(std::net::TcpStream::connect(region).is_err(), "the region outlived the demo");
         assert_eq!(std::fs::read_dir(outer.path()).unwrap().count(), 0, "files were left");
+    }
+
+    /// The page opens at once, and stays open while the reader follows the story.
+    #[test]
+    fn the_status_page_of_the_tour_raises_no_false_alarm() {
+        let outer = tempfile::tempdir().unwrap();
+        let directory = outer.path().join("demo");
+        let mut command = demo(&directory, &["--output", "json", "--plain-http"]);
+        let mut running = Demo(command.stderr(Stdio::inherit()).spawn().unwrap());
+        let line = BufReader::new(running.0.stdout.take().unwrap()).lines().next();
+        let report: Value = serde_json::from_str(&line.unwrap().unwrap()).unwrap();
+        let next = report["next"].as_str().unwrap();
+        let (program, advice) = next.split_once(" --").unwrap().0.split_once(" region ").unwrap();
+        let url = report["status_page"].as_str().unwrap();
+        let address = url.trim_start_matches("http://").trim_end_matches('/');
+        let require_calm_page = || {
+            let page = HttpRequest::new("GET", "/").send(address).body;
+            let body = page.split_once("<body>").unwrap().1.to_owned();
+            for alarm in ["bad\"", "fails", "does not answer", "NO REQUESTS"] {
+                assert!(!body.contains(alarm), "`{alarm}` in\n{body}");
+            }
+            assert!(
+                body.contains(&format!("Next: <code>exequatur region {advice}</code>")),
+                "{body}"
+            );
+            body
+        };
+        let observed_at = |body: &str| body.split_once("</header>").unwrap().0.to_owned();
+        let first = observed_at(&require_calm_page());
+        wait_until("a later observation", || observed_at(&require_calm_page()) != first);
+
+        // Without requests, the page would suspect the balancer after two minutes.
+        let requests = || {
+            let mut status = Command::new(program);
+            status.args(["status", "--operator", "test", "--output", "json", "--config"]);
+            let output = status.arg(directory.join("us-east/region.toml")).output().unwrap();
+            let text = String::from_utf8(require_success(output).stdout).unwrap();
+            let status: Value = serde_json::from_str(&text).unwrap();
+            status["failover"]["eu-central"]["arrivals"]["requests"].as_u64().unwrap()
+        };
+        let before = requests();
+        wait_until("further requests at the stand-in", || requests() > before);
     }
 
     #[test]
