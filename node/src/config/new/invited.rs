@@ -176,7 +176,7 @@ impl InvitedFile {
                 )?;
                 writeln!(
                     out,
-                    "not copied: other clients, teams, conditions, guarantees and borders"
+                    "not copied: other clients, teams and their routes, conditions, guarantees and borders"
                 )
             }
         }

@@ -41,6 +41,9 @@ impl Services {
             .get("keys")
             .and_then(|keys| keys.get("access_token")?.get("algorithm")?.as_str());
         let algorithm = algorithm.map(str::to_owned);
+        if tables.contains_key("teams") {
+            remove_references_to_teams(&mut tables);
+        }
         tables.retain(|key, _| ["resource", "client"].contains(&key));
         tables.set_trailing("");
         if let Some(clients) = tables.get_mut("client").and_then(Item::as_array_of_tables_mut) {
@@ -86,6 +89,22 @@ impl Services {
             }
         }
         self.tables.to_string()
+    }
+}
+
+/// Removes from the clients each resource that the file does not have itself, and the routes to it.
+fn remove_references_to_teams(tables: &mut Table) {
+    let names =
+        |resource: &mut Table| ["id", "audience"].map(|key| text_at(resource, key).to_owned());
+    let own: Vec<String> = tables_at(tables, "resource").flat_map(names).collect();
+    let is_own = |name: &str| own.iter().any(|own| own == name);
+    for client in tables_at(tables, "client") {
+        if let Some(resources) = client.get_mut("resources").and_then(Item::as_array_mut) {
+            resources.retain(|name| name.as_str().is_some_and(is_own));
+        }
+        if let Some(routes) = client.get_mut("route").and_then(Item::as_array_of_tables_mut) {
+            routes.retain(|route| is_own(text_at(route, "resource")));
+        }
     }
 }
 
@@ -191,6 +210,18 @@ service = "http://127.0.0.1:2"
             secret_hash_text(&secret)
         );
         assert_eq!(services.into_text("us-gateway", &secret), expected);
+    }
+
+    #[test]
+    fn the_resources_of_teams_stay_behind_with_their_routes() {
+        let file = "[teams]\n[[resource]]\nid = 'urn:shop'\naudience = 'shop'\n\
+                    [[client]]\nresources = ['urn:shop', 'payments']\n\
+                    [[client.route]]\nhost = 'a'\nresource = 'shop'\n\
+                    [[client.route]]\nhost = 'b'\nresource = 'payments'\n";
+        let mut services = parse(file, "a=http://127.0.0.1:2").unwrap();
+        assert_eq!(services.routes(), ["a=http://127.0.0.1:2"]);
+        let text = services.into_text("us-gateway", &SecretHash::compute([0; 16], "a secret"));
+        assert!(text.contains("resources = ['urn:shop']") && !text.contains("payments"), "{text}");
     }
 
     #[test]
