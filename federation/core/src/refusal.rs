@@ -268,7 +268,7 @@ catalogue! {
         "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[border]]` lists them. `openid` and `offline_access` are left out, so a request needs another scope beside them.";
     SCOPE_NOT_ALLOWED = "scope_not_allowed", 400 InvalidScope,
         "The target has the requested scope, but the subject token or the client's policy does not allow it.",
-        "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. If the provider's tokens have other scopes, set `scopes` of its `[[provider]]`. Over a border, `scopes` of the `[[border]]` there and of the `[[inbound_border]]` here must list them too. The node's log names the scope.";
+        "Ask for scopes that the subject token carries: in Keycloak, each is a client scope that is assigned to the client. Behind a gateway, add one of the token's scopes to `scopes` of the `[[resource]]`. If the provider's tokens have other scopes, set `scopes` of its `[[provider]]`. Over a border, `scopes` of the `[[border]]` there and of the `[[inbound_border]]` here must list them too. The node's log names the scope.";
     AUTHENTICATION_INSUFFICIENT = "authentication_insufficient", 400 InsufficientUserAuthentication,
         "The user's authentication is too weak or too old for the target.",
         "Have the user authenticate again with `acr_values` and `max_age` of this answer. A border grant names only `limits.acr` of its `[[border]]`: where that is weaker, no login helps.";

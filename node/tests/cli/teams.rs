@@ -7,7 +7,6 @@ use exequatur_lab::harness::{
         region::{Region, answers},
         running::Running,
     },
-    markdown::{blocks, matches},
     region::REGION,
 };
 use exequatur_policy::{
@@ -42,37 +41,40 @@ fn status(lab: &Running, client: &str, secret: &str, resource: &str) -> u16 {
     lab.post(request.set("resource", resource), client, secret).status
 }
 
-/// Writes the files of the page, and runs its commands. Returns their number.
-fn follow_guide(lab: &Running) -> usize {
-    let mut commands = 0;
-    for block in blocks(include_str!("../../docs/services/teams.md")) {
-        let text = block.lines.join("\n") + "\n";
-        match block.lines[0].strip_prefix("# ") {
-            Some("region.toml") => lab.write(&format!("{REGION}\n{text}")),
-            Some(file) => drop(lab.region.file(file, &text)),
-            None => {}
-        }
-        for shown in text.split("eu# exequatur ").skip(1) {
-            let (command, expected) = shown.split_once('\n').unwrap();
-            let words = command.split(' ').chain((command == "apply").then_some("--yes"));
-            let answer = lab.run(&words.collect::<Vec<_>>());
-            let said =
-                lab.region.without_directory(&(answer.out + &answer.err)).replace("DIR/", "");
-            assert_eq!(answer.code, Some(i32::from(expected.starts_with("error:"))), "{said}");
-            for pattern in expected.lines() {
-                assert!(said.lines().any(|line| matches(pattern, line)), "{pattern}\n{said}");
-            }
-            commands += 1;
-        }
-    }
-    commands
-}
+const PAYMENTS_FILE: &str = r#"
+[[resource]]
+id      = "https://payments.{region}.example"
+scopes  = ["read", "pay"]
+clients = ["orders-gateway", "reports-{region}"]
+"#;
+
+const REPORTS_FILE: &str = r#"
+[[client]]
+id        = "reports-{region}"
+auth      = { secret_hash_file = "reports.{region}.hash" }
+grants    = ["client-credentials"]
+resources = ["https://payments.{region}.example"]
+scopes    = ["read"]
+"#;
 
 #[test]
-fn the_guide_for_teams_works_and_a_rollback_undoes_it() {
+fn a_team_needs_the_consent_of_another_and_a_rollback_undoes_it() {
     let lab = Running::start();
+    let without_consent = PAYMENTS_FILE.replace(", \"reports-{region}\"", "");
+    lab.write(&with_teams("teams"));
+    lab.region.file("teams/payments.toml", &without_consent);
+    lab.run(&["apply", "--yes"]).done();
+
+    lab.region.file("teams/reports.toml", REPORTS_FILE);
     lab.region.file("teams/reports.eu-central.hash", &hash());
-    assert_eq!(follow_guide(&lab), 5);
+    let refused = lab.run(&["config", "check"]);
+    assert_eq!(refused.code, Some(1), "{}", refused.out);
+    for place in ["teams/payments.toml, line 3", "teams/reports.toml:6:14"] {
+        assert!(refused.out.contains(place), "{}", refused.out);
+    }
+    lab.region.file("teams/payments.toml", PAYMENTS_FILE);
+    lab.run(&["apply", "--yes"]).done();
+    assert!(lab.run(&["config", "show", "--team", "payments"]).done().contains("reports-{region}"));
     let job = "reports-eu-central";
     assert_eq!(status(&lab, job, SECRET, PAYMENTS), 200);
     assert!(lab.run(&["config", "show"]).done().ends_with("teams: payments, reports\n"));
@@ -84,8 +86,7 @@ fn the_guide_for_teams_works_and_a_rollback_undoes_it() {
     assert_eq!(copy["tables"]["client"][1]["id"], job);
 
     // Without the listing, the revision in force stays.
-    let listing = fs::read_to_string(lab.region.path("teams/payments.toml")).unwrap();
-    lab.region.file("teams/payments.toml", &listing.replace(", \"reports-{region}\"", ""));
+    lab.region.file("teams/payments.toml", &without_consent);
     assert!(lab.run(&["apply", "--yes"]).failed(1).contains("does not list `reports-eu-central`"));
     assert_eq!(lab.revision(), 3);
 

@@ -21,7 +21,7 @@ USER = "reader"
 HOME = PACKAGES / USER
 FOLDER = HOME / "exequatur-tutorial"
 # The sandbox has no network, and the program is built already. So `install` and `start` do the work of these blocks.
-APT = "sudo apt install curl haproxy jq maven nginx python3-venv\n"
+APT = "sudo apt update && sudo apt install curl haproxy jq maven nginx openssl python3-venv\n"
 BUILD = "cargo build --profile demo -p exequatur -p exequatur-dev\n"
 VERSION = r"\d+\.\d+\.\d+"
 
@@ -40,7 +40,7 @@ def steps(section):
 
 class Tutorial(Component):
     title = "The tutorial"
-    debian = [*APT.split()[3:], "procps"]
+    debian = [*APT.partition("install")[2].split(), "procps"]
 
     def install(self):
         super().install()
@@ -128,9 +128,15 @@ class Tutorial(Component):
 
     def try_failover(self):
         """[The service answers](../start/failover.md) with the same `iss` and `sub` after the loss of its region, and after
-        the return. All servers listen on loopback, and end with the last command."""
+        the return."""
         found = subjects(self.follow("failover.md", 1, 2, 3, 4))
         require(found == self.subjects * 3, "`sub` is the same before, during and after the failover", found)
+
+    def try_teams(self):
+        """[A team's service](../services/teams.md) gets its tokens through the gateway, and another team's job needs its
+        consent. All servers listen on loopback, and end with the last command."""
+        self.shell.run("cd eu")
+        self.follow("../services/teams.md", 1, 2, 3, 4)
         addresses = [line.split()[3] for line in run("ss", "--listening", "--tcp", "--numeric", "--no-header").splitlines()]
         require(addresses and all("127.0.0.1" in at for at in addresses), "all servers listen on loopback", addresses)
         self.follow("failover.md", 5)

@@ -10,6 +10,7 @@ import sys
 
 import jwt
 
+AUDIENCE = os.environ.get("AUDIENCE", "shop-api")
 ISSUER = os.environ["ISSUER"]
 KEYS = jwt.PyJWKClient(os.environ["JWKS_URL"])
 
@@ -19,7 +20,7 @@ class Orders(http.server.BaseHTTPRequestHandler):
         token = self.headers.get("Authorization", "").removeprefix("Bearer ")
         try:
             key = KEYS.get_signing_key_from_jwt(token)
-            claims = jwt.decode(token, key.key, ["RS256"], audience="shop-api", issuer=ISSUER)
+            claims = jwt.decode(token, key.key, ["RS256"], audience=AUDIENCE, issuer=ISSUER)
         except jwt.PyJWTError as error:
             return self.answer(401, {"error": str(error)})
         if "reader" not in claims.get("realm_access", {}).get("roles", []):
