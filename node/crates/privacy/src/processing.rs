@@ -28,6 +28,8 @@ pub struct Processing {
     pub borders: Vec<PermittedBorder>,
     /// The regions that may stand in for it.
     pub stand_ins: BTreeSet<RegionId>,
+    /// The regions whose gateways may forward its users' requests to it, and so see the provider's tokens.
+    pub forwarded_by: BTreeSet<RegionId>,
     /// Its archives that get the public parts of records.
     pub archives: Vec<RecordArchive>,
     /// The names of its audit streams.
@@ -106,6 +108,7 @@ impl Processing {
             jurisdiction: archive.jurisdiction.clone(),
             legal_basis: archive.legal_basis.map(|code| code.as_str().to_owned()),
         });
+        let forwarded_by = policy.gateway.iter().flat_map(|gateway| gateway.forwarded_by.keys());
         Self {
             home: policy.region.clone(),
             regions: regions.collect(),
@@ -113,6 +116,7 @@ impl Processing {
             services: services.collect(),
             borders: borders.collect(),
             stand_ins: policy.stand_ins.clone(),
+            forwarded_by: forwarded_by.cloned().collect(),
             archives: archives.collect(),
             streams: custodian.settings.streams.iter().map(|stream| stream.name.clone()).collect(),
         }

@@ -337,6 +337,7 @@ impl Report {
         let processing = &mut self.processing;
         processing.borders.clear();
         processing.stand_ins.clear();
+        processing.forwarded_by.clear();
         // A stand-in issues tokens for the services of the home region.
         if here.found.records.iter().all(|record| record.by_stand_in) {
             processing.services.clear();

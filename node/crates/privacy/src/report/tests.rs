@@ -32,7 +32,7 @@ fn processing() -> Processing {
     let processing = serde_json::from_value(json!({
         "home": "eu", "regions": { "eu": "EU", "us": "US", "ap": "SG" },
         "periods": { "personal": 2_000 * DAY, "public": 2_000 * DAY, "minimum": 2_000 * DAY },
-        "services": { "own": [] }, "borders": [], "stand_ins": ["us"],
+        "services": { "own": [] }, "borders": [], "stand_ins": ["us"], "forwarded_by": ["ap"],
         "archives": [{ "name": "far", "jurisdiction": "BR", "legal_basis": null }], "streams": ["siem"],
     }));
     processing.unwrap()
@@ -81,6 +81,7 @@ fn a_report_says_what_a_region_has_not_told() {
         "has not told the values of the stored claims of 1 token",
         "sent to a wrong region: that region could read it, but it leaves no trace in this copy.",
         "These regions were not searched: ap",
+        "ap (SG) may forward your requests to your home region",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -208,7 +209,9 @@ fn a_guest_is_told_only_the_terms_that_their_home_has_approved() {
     {
         assert!(basic.contains(part), "{part}: {basic}");
     }
-    assert!(!basic.contains("may stand in") && !basic.contains("None is in force"), "{basic}");
+    for part in ["may stand in", "may forward", "None is in force"] {
+        assert!(!basic.contains(part), "{part}: {basic}");
+    }
 }
 
 #[test]

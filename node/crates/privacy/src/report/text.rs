@@ -359,6 +359,12 @@ fn purposes(report: &Report) -> Vec<String> {
     lines.extend(processing.stand_ins.iter().map(|region| {
         format!("{} may stand in while your home region is out of service.", place(report, region))
     }));
+    lines.extend(processing.forwarded_by.iter().map(|region| {
+        format!(
+            "{} may forward your requests to your home region, and then sees your provider's whole token.",
+            place(report, region)
+        )
+    }));
     lines.extend(processing.archives.iter().map(|archive| {
         let legal =
             archive.legal_basis.iter().map(|code| format!("; legal basis: {}", basis(code)));
