@@ -56,8 +56,16 @@ pub(crate) struct InvitedFile {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum FirstClient {
-    Example { client: String, client_secret: String },
-    Gateway { client: String, client_secret_file: PathBuf, routes: Vec<String> },
+    Example {
+        client: String,
+        client_secret: String,
+    },
+    Gateway {
+        client: String,
+        client_secret_file: PathBuf,
+        routes: Vec<String>,
+        resources_with_provider_subjects: Vec<String>,
+    },
 }
 
 impl New {
@@ -122,10 +130,13 @@ impl InvitedFile {
             let algorithm = like.as_ref().and_then(|like| like.algorithm.as_deref());
             let start = region_text(invitation, &rules, state, algorithm);
             if let Some(mut like) = like {
-                let routes = like.routes();
-                let client_secret_file = parent(path).join(GATEWAY_SECRET);
-                let text = start + &like.into_text(&client, &hash);
-                (text, Some(FirstClient::Gateway { client, client_secret_file, routes }))
+                let gateway = FirstClient::Gateway {
+                    client: client.clone(),
+                    client_secret_file: parent(path).join(GATEWAY_SECRET),
+                    routes: like.routes(),
+                    resources_with_provider_subjects: like.resources_with_provider_subjects(),
+                };
+                (start + &like.into_text(&client, &hash), Some(gateway))
             } else {
                 let text = start + &gateway_part(&client, &hash, None);
                 (text, Some(FirstClient::Example { client, client_secret: secret.to_string() }))
@@ -166,7 +177,12 @@ impl InvitedFile {
                 writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
                 writeln!(out, "  {client_secret}")
             }
-            Some(FirstClient::Gateway { client, client_secret_file, routes }) => {
+            Some(FirstClient::Gateway {
+                client,
+                client_secret_file,
+                routes,
+                resources_with_provider_subjects,
+            }) => {
                 let file = client_secret_file.display();
                 writeln!(out, "wrote {file}, the secret of the client `{client}`")?;
                 writeln!(
@@ -174,6 +190,12 @@ impl InvitedFile {
                     "routes, whose services must be in this region: {}",
                     routes.join(", ")
                 )?;
+                for resource in resources_with_provider_subjects {
+                    writeln!(
+                        out,
+                        "note: `{resource}` gets the provider's ids here too; for pseudonyms, remove its `subject = \"provider\"`"
+                    )?;
+                }
                 writeln!(
                     out,
                     "not copied: other clients, teams and their routes, conditions, guarantees and borders"

@@ -70,6 +70,15 @@ impl Services {
         tables_at(&mut self.tables, "client").flat_map(routes_of).collect()
     }
 
+    /// Returns the resources that get the provider's id of each user instead of a pseudonym. The operator
+    /// must learn of them, because that decision was made for another region, under another law.
+    pub(super) fn resources_with_provider_subjects(&mut self) -> Vec<String> {
+        tables_at(&mut self.tables, "resource")
+            .filter(|resource| text_at(resource, "subject") == "provider")
+            .map(|resource| sanitise(text_at(resource, "id")))
+            .collect()
+    }
+
     /// Returns the tables, in which the gateway has this id and this secret. No two regions may have a
     /// client with the same id.
     pub(super) fn into_text(mut self, id: &str, secret: &SecretHash) -> String {
@@ -222,6 +231,13 @@ service = "http://127.0.0.1:2"
         assert_eq!(services.routes(), ["a=http://127.0.0.1:2"]);
         let text = services.into_text("us-gateway", &SecretHash::compute([0; 16], "a secret"));
         assert!(text.contains("resources = ['urn:shop']") && !text.contains("payments"), "{text}");
+    }
+
+    #[test]
+    fn a_resource_without_pseudonyms_is_named() {
+        let file = format!("{FILE}[[resource]]\nid = 'accounts'\nsubject = 'provider'\n");
+        let mut services = Services::parse(&file, &[]).unwrap();
+        assert_eq!(services.resources_with_provider_subjects(), ["accounts"]);
     }
 
     #[test]
