@@ -31,7 +31,8 @@ impl AcknowledgeLostRecords {
         let acknowledged = self.change.send(&request)?.reply;
         output.result(&acknowledged, |out| {
             if acknowledged.lost_records.is_empty() {
-                writeln!(out, "the region reports no lost audit records, so nothing has changed")?;
+                writeln!(out, "the region has detected no loss of audit records that is still unacknowledged, so nothing has changed")?;
+                writeln!(out, "it cannot detect a loss if its nodes and its database were lost together, and no other region has witnessed the records")?;
             }
             for (log, records) in &acknowledged.lost_records {
                 match records {
