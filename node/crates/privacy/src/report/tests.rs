@@ -76,8 +76,8 @@ fn a_report_says_what_a_region_has_not_told() {
         "orders: at-orders (1 token on record)",
         "billing: at-billing (no token on record); it gets your id",
         "To us (US), 1 time at 1970-01-01T00:01:00Z:\n    purpose: support; legal basis: standard contractual",
-        "your name there: at-us\n    claims: roles",
-        "This region has not told your name at orders.",
+        "your identifier there: at-us\n    claims: roles",
+        "This region has not told your identifier at orders.",
         "has not told the values of the stored claims of 1 token",
         "sent to a wrong region: that region could read it, but it leaves no trace in this copy.",
         "These regions were not searched: ap",
@@ -128,7 +128,7 @@ fn a_report_has_the_names_at_the_services_of_a_visited_region() {
     let abroad = [record("support", Some("at-support"), &Value::Null)];
     let report = report(answered(Reason::Home, &[], 0), answered(Reason::Visited, &abroad, 0));
     let text = written(&report);
-    assert!(text.contains("Your name at support: at-support"), "{text}");
+    assert!(text.contains("Your identifier at support: at-support"), "{text}");
 }
 
 #[test]

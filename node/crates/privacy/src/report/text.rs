@@ -42,7 +42,7 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
         lines.extend([String::new(), title.to_owned()]);
         lines.extend(body.iter().map(|line| format!("  {line}")));
     };
-    section("The names by which services know you", services(report));
+    section("The identifiers by which services know you", services(report));
     section("Blocks of your account", blocks(report));
     if !report.open_erasures.is_empty() {
         section("The erasure of your data", erasures(report));
@@ -214,8 +214,8 @@ fn names_abroad(records: &[SubjectRecord]) -> Vec<String> {
     let names: BTreeSet<_> =
         own.map(|record| (&record.resource, &record.regional_subject)).collect();
     let lines = names.into_iter().map(|(service, sub)| match sub {
-        Some(sub) => format!("Your name at {service}: {sub}"),
-        None => format!("This region has not told your name at {service}."),
+        Some(sub) => format!("Your identifier at {service}: {sub}"),
+        None => format!("This region has not told your identifier at {service}."),
     });
     lines.collect()
 }
@@ -261,7 +261,7 @@ fn abroad(report: &Report) -> Vec<String> {
     for ((to, (purpose, legal_basis), sub, claims), times) in tally(crossings) {
         lines.push(format!("To {}, {}:", destination_place(report, to), times.how_often()));
         lines.push(format!("  purpose: {purpose}; legal basis: {}", basis(legal_basis)));
-        lines.extend(sub.iter().map(|sub| format!("  your name there: {sub}")));
+        lines.extend(sub.iter().map(|sub| format!("  your identifier there: {sub}")));
         lines.push(format!("  {}", claims_or_none(claims)));
     }
     for (name, region) in &report.regions {
@@ -344,12 +344,12 @@ fn purposes(report: &Report) -> Vec<String> {
         report.guest_homes(),
     ));
     lines.extend(processing.services.iter().map(|(service, claims)| {
-        format!("The service {service} may get your name there; {}", claims_or_none(claims))
+        format!("The service {service} may get an identifier for you; {}", claims_or_none(claims))
     }));
     lines.extend(processing.borders.iter().map(|border| {
         let claims: Vec<String> = border.claims.iter().map(claim_with_source).collect();
         format!(
-            "{} may get a name for you; {}; purposes: {}; legal basis: {}",
+            "{} may get an identifier for you; {}; purposes: {}; legal basis: {}",
             destination_place(report, &border.to),
             claims_or_none(&claims),
             list(&border.purposes),
@@ -392,7 +392,7 @@ fn limits(report: &Report) -> Vec<String> {
     if report.processing.regions.len() > 1 {
         lines.push("What another region has from a time when it was your home region.".to_owned());
         lines.push(
-            "Blocks in other regions, and your names at their services for which no record is left."
+            "Blocks in other regions, and your identifiers at their services for which no record is left."
                 .to_owned(),
         );
         lines.push(

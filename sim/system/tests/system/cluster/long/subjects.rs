@@ -90,7 +90,7 @@ fn check_report(world: &World) {
         "purpose: support; legal basis: standard contractual clauses",
         "It has 2 records, 0 refresh tokens, the stored claims of 1 token",
         "Stored to keep you logged in",
-        "Your name at ",
+        "Your identifier at ",
         ") stood in for your home region, 1 time",
         "Nothing was found of you as a guest in: ap-southeast",
     ] {
