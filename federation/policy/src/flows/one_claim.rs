@@ -26,7 +26,7 @@ pub struct ClaimAnswer<'r> {
     /// Where it can go and where not, and what holds that. It begins in lower case, so that the caller can
     /// say first how far the answer reaches.
     pub sentence: String,
-    /// How the question was read, in whole sentences.
+    /// How the question was read, and which of the region's services get the claim, in whole sentences.
     pub notes: Vec<String>,
     /// The flows that can contain the claim or a value that is derived from it, also those that have ended.
     pub entries: Vec<&'r RegisterEntry>,
@@ -88,6 +88,7 @@ impl Register<'_> {
         if !is_only_regional {
             locations.insert(pointer);
         }
+        notes.extend(self.describe_services(question));
         let is_meant = |entry: &&RegisterEntry| {
             let data = &entry.flow.data;
             data.has_claim(pointer)
@@ -106,6 +107,45 @@ impl Register<'_> {
         let mut data = self.entries.iter().map(|entry| &entry.flow.data);
         ruled.any(|claim| overlap(claim, pointer))
             || data.any(|data| matches!(data, Data::Claim(source) if source.reads(pointer)))
+    }
+
+    /// Names the services to which the rules release the claim, with the addresses of their routes. They are
+    /// no flows, because no file says where a service runs. So the reader must check that.
+    fn describe_services(&self, question: &ClaimQuestion) -> Option<String> {
+        let policy = &self.compiled.policy;
+        let is_meant = |name: &String| {
+            let mut sources =
+                policy.claim_sources.get(name).into_iter().flat_map(|claim| &claim.sources);
+            *name == question.name || sources.any(|source| source.reads(&question.pointer))
+        };
+        let mut addresses: BTreeMap<&str, BTreeSet<&str>> = policy
+            .resources
+            .values()
+            .filter(|resource| resource.claims.iter().any(is_meant))
+            .map(|resource| (resource.id.as_str(), BTreeSet::new()))
+            .collect();
+        if addresses.is_empty() {
+            return None;
+        }
+        let routes = policy.clients.values().flat_map(|client| &client.routes);
+        for route in routes.filter(|route| route.requirements.border.is_none()) {
+            let resource = policy.resource(&route.requirements.resource);
+            if let Some(own) = resource.and_then(|resource| addresses.get_mut(resource.id.as_str()))
+            {
+                own.extend(route.service.as_deref());
+            }
+        }
+        let services = addresses.into_iter().map(|(id, own)| {
+            if own.is_empty() {
+                format!("`{id}`")
+            } else {
+                format!("`{id}` (at {})", Vec::from_iter(own).join(" and "))
+            }
+        });
+        Some(format!(
+            "The rules release it to these services: {}. No guarantee covers where they run, so check that yourself.",
+            services.collect::<Vec<_>>().join(", ")
+        ))
     }
 
     fn describe_reach(&self, entries: &[&RegisterEntry]) -> String {

@@ -164,6 +164,28 @@ fn the_answer_for_a_claim_names_an_exception_and_no_closed_path() {
 }
 
 #[test]
+fn the_answer_for_a_claim_names_the_services_that_get_it() {
+    assert!(!answer(REGION, "/plan").1.contains("these services"));
+    let released =
+        REGION.replace("exchange_as =", "audience = 'orders'\nclaims = ['tier']\nexchange_as =");
+    let (_, notes) = answer(&released, "/plan");
+    assert!(notes.contains("The rules release it to these services: `urn:a:orders`. "), "{notes}");
+
+    let route = "[[client.route]]\nhost = 'api.example'\nresource = 'orders'\n\
+                 service = 'https://orders.us.example'\n";
+    let routed =
+        released.replace("exchange_as =", "introspect_as = ['edge']\nexchange_as =") + route;
+    for claim in ["/plan", "tier"] {
+        let (_, notes) = answer(&routed, claim);
+        assert!(
+            notes.contains("`urn:a:orders` (at https://orders.us.example). No guarantee"),
+            "{notes}"
+        );
+    }
+    assert!(!answer(&routed, "/birthdate").1.contains("these services"));
+}
+
+#[test]
 fn a_name_also_means_the_regional_claim() {
     let (sentence, notes) = answer(REGION, "tier");
     assert!(
