@@ -164,7 +164,9 @@ fn describe(command: &Command, shared: &[ArgumentRow], page: &mut String) {
     if !shared_rows.is_empty() && !command.is_subcommand_required_set() {
         let names: Vec<String> = shared_rows
             .iter()
-            .map(|[typed, ..]| format!("`{}`", typed.trim_matches('`').split(' ').next().unwrap()))
+            .map(|[typed, ..]| {
+                format!("`{}`", typed.trim_matches('`').split(' ').next().unwrap_or_default())
+            })
             .collect();
         page.push_str(&format!("\n[Shared options](#shared-options): {}.\n", names.join(", ")));
     }
