@@ -109,6 +109,7 @@ need_test_packages() {
     need_program curl curl
     need_program jq jq
     need_program pgrep procps
+    need_program mount mount
     need_program ip iproute2
     need_program pgbouncer pgbouncer
     need_program promtool prometheus

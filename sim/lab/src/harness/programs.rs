@@ -145,11 +145,17 @@ pub fn javascript(program: &str) -> Command {
     command
 }
 
-/// Node.js with the Web Cryptography API as a global.
+/// Node.js, set up by [`with_nodejs_options`].
 pub fn nodejs() -> Command {
-    let mut command = Command::new("node");
-    command.env_remove("NODE_OPTIONS").env_remove("NODE_TLS_REJECT_UNAUTHORIZED");
-    command.arg("--import").arg(program_path("js", "webcrypto.mjs"));
+    with_nodejs_options(Command::new("node"))
+}
+
+/// Lets every Node.js that the command starts behave like a current one, also Debian 12's version 18. That one
+/// has no global Web Cryptography API, and tries only the first address of `localhost`, which may be `::1`.
+pub fn with_nodejs_options(mut command: Command) -> Command {
+    let crypto = program_path("js", "webcrypto.mjs");
+    let options = format!("--dns-result-order=ipv4first --import=\"{}\"", crypto.display());
+    command.env("NODE_OPTIONS", options).env_remove("NODE_TLS_REJECT_UNAUTHORIZED");
     command
 }
 

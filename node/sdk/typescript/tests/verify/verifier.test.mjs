@@ -107,7 +107,10 @@ async function balanced(context) {
     response.writeHead(status).end(body);
   });
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
-  context.after(() => server.close().closeAllConnections());
+  context.after(() => {
+    server.closeAllConnections();
+    server.close();
+  });
   const issuer = `http://127.0.0.1:${server.address().port}`;
   const [home, standIn] = [new TestRegion({ issuer }), new TestRegion({ issuer, seed: 1 })];
   const sets = await Promise.all([home, standIn].map(async (side) => (await side.fetch(`${issuer}/jwks`)).json()));
