@@ -102,6 +102,9 @@ class Case:
     setting: str
     launch: Callable[[], Orders]
     resource: str = RESOURCE
+    # The period of a short timer that runs from the service's start. A run can meet any phase of it, so a time below
+    # the period is luck, and not the worst case.
+    timer_seconds: int = 0
     service: Orders = None
     accepted: str = ""
     kept: str = ""
@@ -116,6 +119,7 @@ class Case:
     def note(self, event, seconds):
         """Prints the exact time, and returns the step that contains it."""
         print(f"{self.software.title} with {self.setting}: {event} after {seconds:.0f} s", flush=True)
+        seconds = max(seconds, self.timer_seconds)
         return next((words for step, words in STEPS.items() if seconds <= step), f"{seconds / 60:.0f} minutes")
 
     def result(self):
@@ -154,12 +158,14 @@ class FailoverKey(GoPrograms, JavaExamples):
         self.observe_keeping()
 
     def list_cases(self):
-        def of_go(library, setting, *flags):
+        def of_go(library, setting, *flags, timer_seconds=0):
             software = Software(library.title, library(self.directory, self.program).version())
-            return Case(software, setting, functools.partial(self.launch, library.example, "-issuer", ISSUER, *flags))
+            launch = functools.partial(self.launch, library.example, "-issuer", ISSUER, *flags)
+            return Case(software, setting, launch, timer_seconds=timer_seconds)
 
-        def of_envoy(setting, members):
-            return Case(Software("Envoy", ENVOY), f"`jwt_authn` and {setting}", lambda: self.launch_envoy(members))
+        def of_envoy(setting, members, timer_seconds=0):
+            launch = functools.partial(self.launch_envoy, members)
+            return Case(Software("Envoy", ENVOY), f"`jwt_authn` and {setting}", launch, timer_seconds=timer_seconds)
 
         for name in ("jose_service.mjs", "webcrypto.mjs"):
             shutil.copy(THIRD_PARTY / "js" / name, PACKAGES)
@@ -171,11 +177,11 @@ class FailoverKey(GoPrograms, JavaExamples):
             Case(Software("jose", JOSE), "its defaults", lambda: self.launch_script(node)),
             of_go(GoOidc, "its defaults"),
             of_go(Keyfunc, "its defaults"),
-            of_go(Keyfunc, "a `RefreshInterval` of 30 s", "-refresh-interval", "30s"),
+            of_go(Keyfunc, "a `RefreshInterval` of 30 s", "-refresh-interval", "30s", timer_seconds=30),
             of_go(Jwx, "its defaults"),
             of_go(Jwx, "`WithMinInterval(time.Minute)`", "-min-interval", "1m"),
             of_envoy("its defaults", ""),
-            of_envoy("`cache_duration: 30s` with `async_fetch`", "cache_duration: 30s, async_fetch: {}"),
+            of_envoy("`cache_duration: 30s` with `async_fetch`", "cache_duration: 30s, async_fetch: {}", timer_seconds=30),
         ]
 
     def launch_spring(self):
