@@ -9,6 +9,7 @@ use super::{
 use crate::{
     claims::{Pointer, PointerError},
     guarantee::Guarantee,
+    region_policy::Resource,
 };
 
 /// The claim that a reader asks about.
@@ -105,7 +106,9 @@ impl Register<'_> {
     fn reads(&self, pointer: &Pointer) -> bool {
         let mut ruled = self.compiled.policy.rules.iter().flat_map(|rule| &rule.from);
         let mut data = self.entries.iter().map(|entry| &entry.flow.data);
+        let mut resources = self.compiled.policy.resources.values();
         ruled.any(|claim| overlap(claim, pointer))
+            || resources.any(|resource| gets_as_id(resource, pointer))
             || data.any(|data| matches!(data, Data::Claim(source) if source.reads(pointer)))
     }
 
@@ -121,7 +124,9 @@ impl Register<'_> {
         let mut addresses: BTreeMap<&str, BTreeSet<&str>> = policy
             .resources
             .values()
-            .filter(|resource| resource.claims.iter().any(is_meant))
+            .filter(|resource| {
+                resource.claims.iter().any(is_meant) || gets_as_id(resource, &question.pointer)
+            })
             .map(|resource| (resource.id.as_str(), BTreeSet::new()))
             .collect();
         if addresses.is_empty() {
@@ -202,6 +207,12 @@ fn describe_hold(guarantees: &[Guarantee], claims: &BTreeSet<&Pointer>) -> Strin
     let is_partly_covered = covered.any(|own| claims.iter().any(|claim| overlap(own, claim)));
     let part = if is_partly_covered { "all of it" } else { "it" };
     format!("only today's files hold that, because no guarantee covers {part}")
+}
+
+/// Returns whether a service gets the claim as the provider's id of a user, which needs no claim rule.
+fn gets_as_id(resource: &Resource, pointer: &Pointer) -> bool {
+    let id = resource.provider_subjects.as_ref().and_then(|ids| Pointer::new(&ids.claim).ok());
+    id.is_some_and(|id| overlap(&id, pointer))
 }
 
 fn overlap(one: &Pointer, other: &Pointer) -> bool {

@@ -186,6 +186,21 @@ fn the_answer_for_a_claim_names_the_services_that_get_it() {
 }
 
 #[test]
+fn the_answer_for_a_claim_names_the_services_that_get_it_as_the_providers_id() {
+    let by_email = REGION.replace("home_region =", "profile.subject = ['/email']\nhome_region =");
+    let (_, notes) = answer(&by_email, "/email");
+    assert!(!notes.contains("these services"), "a pseudonym does not reveal the id: {notes}");
+
+    for keys in ["subject = 'provider'", "sector = 'orders'\nprovider_subject_until = 2027-06-30"] {
+        let text = by_email.replace("exchange_as =", &format!("{keys}\nexchange_as ="));
+        let (_, notes) = answer(&text, "/email");
+        assert!(notes.contains("to these services: `urn:a:orders`. "), "{keys}: {notes}");
+        assert!(!notes.contains("only a whole token"), "{keys}: {notes}");
+        assert!(!answer(&text, "/birthdate").1.contains("these services"), "{keys}");
+    }
+}
+
+#[test]
 fn a_name_also_means_the_regional_claim() {
     let (sentence, notes) = answer(REGION, "tier");
     assert!(
