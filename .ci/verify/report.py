@@ -76,7 +76,9 @@ class Quoter:
         if not commits:
             return f"The [verification]({link}) has no figures for this yet."
         outcome = "" if all(step["result"] == "pass" for step in quoted) else " **Not all of these steps have passed.**"
-        return f"From the [verification]({link}) of commit {' and '.join(commits)}.{outcome}"
+        *others, last = commits
+        names = f"commits {', '.join(others)} and {last}" if others else f"commit {last}"
+        return f"From the [verification]({link}) of {names}.{outcome}"
 
     def quote(self, head, rows):
         return f"{table(head, rows)}\n\n{self.source()}"
