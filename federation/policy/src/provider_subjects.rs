@@ -7,6 +7,7 @@
 use exequatur_core::time::{Ttl, UnixTime};
 
 use crate::{
+    claims::Pointer,
     region_policy::{RegionPolicy, Resource},
     residency::{expiry_notice, last_day},
     subject::{PairwiseKey, Subject, SubjectForm},
@@ -30,9 +31,10 @@ pub struct ProviderSubjects {
     pub issuer: String,
     /// The tenant, if the issuer's provider has several.
     pub tenant: Option<String>,
-    /// The JSON Pointer of the id: the first of `profile.subject`. Only a preset may have further ones,
-    /// which hold the same id.
-    pub claim: String,
+    /// The location of the id: the first of `profile.subject`.
+    pub claim: Pointer,
+    /// The others of `profile.subject`. Only a preset may have them, and they hold the same id.
+    pub further_claims: Vec<Pointer>,
     /// The first second at which new tokens lack the id, if they have it in addition to the
     /// pseudonym. `None` if the id is `sub`.
     pub until: Option<UnixTime>,
@@ -44,6 +46,12 @@ impl ProviderSubjects {
     #[must_use]
     pub fn covers(&self, user: &Subject<'_>) -> bool {
         self.issuer == user.issuer && self.tenant.as_deref() == user.tenant
+    }
+
+    /// Returns whether tokens that are issued at `now` still get the ids.
+    #[must_use]
+    pub fn are_released(&self, now: UnixTime) -> bool {
+        self.until.is_none_or(|until| now < until)
     }
 
     /// Returns the last day on which tokens get the id in addition to the pseudonym (UTC), as
@@ -112,7 +120,7 @@ impl Resource {
     #[must_use]
     pub fn gets_provider_id(&self, user: &Subject<'_>, now: UnixTime) -> bool {
         (self.provider_subjects.as_ref())
-            .is_some_and(|ids| ids.covers(user) && ids.until.is_none_or(|until| now < until))
+            .is_some_and(|ids| ids.covers(user) && ids.are_released(now))
     }
 
     /// Returns the end of `provider_subject_until`.
@@ -185,7 +193,9 @@ impl RegionPolicy {
                     "{} knows its users by the claim {:?}, and would get {:?}, where the same value \
                      can be another person's. Keep `profile.subject` and `preset` of the \
                      `[[provider]]`, or first move the service to pseudonyms",
-                    resource.id, before.claim, ids.claim
+                    resource.id,
+                    before.claim.as_str(),
+                    ids.claim.as_str()
                 ));
             }
             // A day that is in force already must not hold up an urgent change of something else.

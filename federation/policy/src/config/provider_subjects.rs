@@ -12,6 +12,7 @@ use super::{
     tables::Tables,
 };
 use crate::{
+    claims::Pointer,
     provider_subjects::{PROVIDER_SUBJECT_CLAIM, ProviderSubjects},
     region_policy::{Resource, TokenForm},
     subject::SubjectForm,
@@ -28,9 +29,9 @@ pub(super) fn compile(tables: &mut Tables<'_>, report: &mut Report<'_>) {
             check_readers(table, resource, report);
             check_migration(table, resource, tables, report);
             let (issuer, tenant) = only_source(resource, tables, location, report)?;
-            let claim = only_claim(&issuer, tables, location, report)?;
+            let (claim, further_claims) = id_claims(&issuer, tables, location, report)?;
             let until = table.provider_subject_until.get().map(Day::end);
-            Some(ProviderSubjects { issuer, tenant, claim, until })
+            Some(ProviderSubjects { issuer, tenant, claim, further_claims, until })
         }));
     }
     for ((_, resource), ids) in tables.resources.iter_mut().zip(found) {
@@ -83,16 +84,16 @@ fn only_source(
     sources.pop_first()
 }
 
-/// Returns the claim that has the ids of an issuer's users.
+/// Returns the claim that has the ids of an issuer's users, and the further ones of its preset.
 ///
 /// With several claims, one user's first could equal another's second. The lists of presets are exempt:
 /// Okta and Azure AD B2C put one id into different claims, depending on the kind of token.
-fn only_claim(
+fn id_claims(
     issuer: &str,
     tables: &Tables<'_>,
     location: &Location,
     report: &mut Report<'_>,
-) -> Option<String> {
+) -> Option<(Pointer, Vec<Pointer>)> {
     let (table, provider) = tables.providers.iter().find_map(|(table, compiled)| {
         Some((table, compiled.providers.iter().find(|provider| provider.issuer == issuer)?))
     })?;
@@ -109,7 +110,7 @@ fn only_claim(
         report.error(location, message, Some(hint.to_owned()));
         return None;
     }
-    claims.first().map(|claim| claim.as_str().to_owned())
+    claims.split_first().map(|(first, further)| (first.clone(), further.to_vec()))
 }
 
 /// Checks that the id reaches only the service, and that nothing else can pose as the id.

@@ -1,6 +1,9 @@
 //! Where one claim can go.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
 
 use super::{
     flow::Data,
@@ -9,6 +12,7 @@ use super::{
 use crate::{
     claims::{Pointer, PointerError},
     guarantee::Guarantee,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::Resource,
 };
 
@@ -63,8 +67,13 @@ impl Register<'_> {
         let regional = self.compiled.policy.claim_sources.get(name);
         let sources = regional.iter().flat_map(|claim| &claim.sources);
         let mut locations: BTreeSet<&Pointer> = sources.flat_map(|source| &source.claim).collect();
+        if name == PROVIDER_SUBJECT_CLAIM {
+            let resources = self.compiled.policy.resources.values();
+            locations.extend(resources.flat_map(|resource| self.id_claims(resource)));
+        }
+        let is_regional = regional.is_some() || !locations.is_empty();
         let mut notes = Vec::new();
-        if regional.is_some() {
+        if is_regional {
             let from: Vec<String> = locations.iter().map(|claim| format!("`{claim}`")).collect();
             let from = if from.is_empty() { "a constant".to_owned() } else { from.join(" and ") };
             notes.push(format!(
@@ -72,13 +81,13 @@ impl Register<'_> {
             ));
         }
         let is_read = self.reads(pointer);
-        if regional.is_none() && !is_read {
+        if !is_regional && !is_read {
             notes.push(format!(
                 "No claim rule of this region reads `{pointer}`, so only a whole token can carry it. The answer \
                  is the same for a misspelt name."
             ));
         }
-        let is_only_regional = regional.is_some() && !is_read;
+        let is_only_regional = is_regional && !is_read;
         let subject = if is_only_regional {
             format!("this region's claim `{name}`")
         } else if locations.iter().any(|claim| *claim != pointer) {
@@ -106,10 +115,17 @@ impl Register<'_> {
     fn reads(&self, pointer: &Pointer) -> bool {
         let mut ruled = self.compiled.policy.rules.iter().flat_map(|rule| &rule.from);
         let mut data = self.entries.iter().map(|entry| &entry.flow.data);
-        let mut resources = self.compiled.policy.resources.values();
+        let resources = self.compiled.policy.resources.values();
+        let mut ids = resources.flat_map(|resource| self.id_claims(resource));
         ruled.any(|claim| overlap(claim, pointer))
-            || resources.any(|resource| gets_as_id(resource, pointer))
+            || ids.any(|claim| overlap(claim, pointer))
             || data.any(|data| matches!(data, Data::Claim(source) if source.reads(pointer)))
+    }
+
+    /// Returns the claims that a service gets as the provider's id of a user, which needs no claim rule.
+    fn id_claims<'r>(&self, resource: &'r Resource) -> impl Iterator<Item = &'r Pointer> + use<'r> {
+        let ids = resource.provider_subjects.as_ref().filter(|ids| ids.are_released(self.now));
+        ids.into_iter().flat_map(|ids| iter::once(&ids.claim).chain(&ids.further_claims))
     }
 
     /// Names the services to which the rules release the claim, with the addresses of their routes. They are
@@ -121,11 +137,14 @@ impl Register<'_> {
                 policy.claim_sources.get(name).into_iter().flat_map(|claim| &claim.sources);
             *name == question.name || sources.any(|source| source.reads(&question.pointer))
         };
+        let is_meant_id = |claim: &Pointer| {
+            question.name == PROVIDER_SUBJECT_CLAIM || overlap(claim, &question.pointer)
+        };
         let mut addresses: BTreeMap<&str, BTreeSet<&str>> = policy
             .resources
             .values()
             .filter(|resource| {
-                resource.claims.iter().any(is_meant) || gets_as_id(resource, &question.pointer)
+                resource.claims.iter().any(is_meant) || self.id_claims(resource).any(is_meant_id)
             })
             .map(|resource| (resource.id.as_str(), BTreeSet::new()))
             .collect();
@@ -207,12 +226,6 @@ fn describe_hold(guarantees: &[Guarantee], claims: &BTreeSet<&Pointer>) -> Strin
     let is_partly_covered = covered.any(|own| claims.iter().any(|claim| overlap(own, claim)));
     let part = if is_partly_covered { "all of it" } else { "it" };
     format!("only today's files hold that, because no guarantee covers {part}")
-}
-
-/// Returns whether a service gets the claim as the provider's id of a user, which needs no claim rule.
-fn gets_as_id(resource: &Resource, pointer: &Pointer) -> bool {
-    let id = resource.provider_subjects.as_ref().and_then(|ids| Pointer::new(&ids.claim).ok());
-    id.is_some_and(|id| overlap(&id, pointer))
 }
 
 fn overlap(one: &Pointer, other: &Pointer) -> bool {

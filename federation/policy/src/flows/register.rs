@@ -16,6 +16,8 @@ pub struct Register<'c> {
     pub entries: Vec<RegisterEntry>,
     /// The reasons why flows are [closed](FlowState::Closed).
     pub breaches: Vec<&'c Breach>,
+    /// The time for which the states hold.
+    pub now: UnixTime,
 }
 
 /// A flow with its state.
@@ -89,7 +91,7 @@ impl<'c> Register<'c> {
             RegisterEntry { flow, state }
         };
         let entries = flows.into_iter().map(with_state).collect();
-        Self { compiled, entries, breaches }
+        Self { compiled, entries, breaches, now }
     }
 
     /// Returns whether the receiver of a flow is not known to be in the region's jurisdiction.

@@ -201,6 +201,44 @@ fn the_answer_for_a_claim_names_the_services_that_get_it_as_the_providers_id() {
 }
 
 #[test]
+fn each_claim_in_which_a_preset_finds_the_id_reaches_the_service() {
+    let text = REGION
+        .replace("\"keycloak\"", "'okta'")
+        .replace("exchange_as =", "subject = 'provider'\nexchange_as =");
+    for claim in ["/uid", "/sub"] {
+        let (_, notes) = answer(&text, claim);
+        assert!(notes.contains("to these services: `urn:a:orders`. "), "{claim}: {notes}");
+    }
+}
+
+/// Returns a region whose service gets the address as `provider_sub` until `last_day`.
+fn migrating_until(last_day: &str) -> String {
+    let keys = format!("sector = 'orders'\nprovider_subject_until = {last_day}\nexchange_as =");
+    REGION
+        .replace("home_region =", "profile.subject = ['/email']\nhome_region =")
+        .replace("exchange_as =", &keys)
+}
+
+#[test]
+fn the_providers_id_is_known_by_the_name_that_services_have_for_it() {
+    let (sentence, notes) = answer(&migrating_until("2027-06-30"), "provider_sub");
+    assert!(sentence.starts_with("this region's claim `provider_sub` "), "{sentence}");
+    assert!(notes.contains("that this region makes from `/email`"), "{notes}");
+    assert!(notes.contains("to these services: `urn:a:orders`. "), "{notes}");
+
+    assert!(answer(REGION, "provider_sub").1.contains("the same for a misspelt name"));
+}
+
+#[test]
+fn a_service_is_not_named_after_its_last_day_with_the_providers_id() {
+    for claim in ["/email", "provider_sub"] {
+        let names_it = |day| answer(&migrating_until(day), claim).1.contains("`urn:a:orders`");
+        assert!(names_it("2027-01-01"), "{claim}");
+        assert!(!names_it("2026-12-31"), "{claim}");
+    }
+}
+
+#[test]
 fn a_name_also_means_the_regional_claim() {
     let (sentence, notes) = answer(REGION, "tier");
     assert!(
