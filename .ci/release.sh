@@ -3,9 +3,8 @@
 #
 # DIRECTORY (target/packages) then contains a tarball, a Debian package, a Helm chart, a bill of materials (CycloneDX),
 # the release notes, a tarball with `exequatur-dev`, one with the symbols of `exequatur`, the SDK and SHA256SUMS.
-# The same sources give the same bytes, in any folder:
-# times are that of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the
-# `exequatur-dev` beside it, for tests.
+# The same sources give the same bytes, in any folder: each file has the time of the last commit, or SOURCE_DATE_EPOCH.
+# `--program` packages a program that is already built, and the `exequatur-dev` beside it, for tests.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -23,6 +22,9 @@ build() {
     done
     # These variables would replace the flags of .cargo/config.toml. Those of `--config` are added to them.
     unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
+    # The C compiler takes its clock from this variable, and cargo builds the C libraries again when it changes. With a
+    # constant, a commit that changes no code gives the same programs, and needs no new build.
+    local -x SOURCE_DATE_EPOCH=0
     # One package at a time, so that the node gets no feature that only `exequatur-dev` needs.
     for package in exequatur exequatur-dev; do
         CFLAGS="${c[*]}" CXXFLAGS="${c[*]}" cargo --config "build.rustflags=[$(IFS=,; printf %s "${rust[*]}")]" \
