@@ -349,6 +349,17 @@ class Pages(unittest.TestCase):
         for step in ["worlds/apply-while-evacuated", "drills/leader-loss", "interop/helm", *benchmarks]:
             self.assertIn(f" {step} make ", commands)
 
+    def test_a_block_names_each_commit_that_it_quotes(self):
+        def source(*commits):
+            passed = {"version": "1.2.3", "result": "pass"}
+            steps = {f"step{number}": passed | {"commit": commit} for number, commit in enumerate(commits)}
+            blocks = report.Quoter(steps, {}, "page.md")
+            blocks.quoted.update(steps)
+            return blocks.source()
+
+        self.assertIn(" of commit a (1.2.3).", source("a", "a"))
+        self.assertIn(" of commits a (1.2.3), b (1.2.3) and c (1.2.3).", source("a", "b", "c"))
+
     def test_a_wrong_block_is_refused(self):
         good = "<!-- report: speed -->\n<!-- /report -->\n"
         for text in (good.replace("speed", "other"), f"<!-- report: speed -->\ntext\n{good}"):
