@@ -7,7 +7,6 @@
 use exequatur_core::time::{Ttl, UnixTime};
 
 use crate::{
-    claims::Pointer,
     region_policy::{RegionPolicy, Resource},
     residency::{expiry_notice, last_day},
     subject::{PairwiseKey, Subject, SubjectForm},
@@ -31,10 +30,9 @@ pub struct ProviderSubjects {
     pub issuer: String,
     /// The tenant, if the issuer's provider has several.
     pub tenant: Option<String>,
-    /// The location of the id: the first of `profile.subject`.
-    pub claim: Pointer,
-    /// The others of `profile.subject`. Only a preset may have them, and they hold the same id.
-    pub further_claims: Vec<Pointer>,
+    /// The JSON Pointer of the id: the first of `profile.subject`. Only a preset may have further ones,
+    /// which hold the same id.
+    pub claim: String,
     /// The first second at which new tokens lack the id, if they have it in addition to the
     /// pseudonym. `None` if the id is `sub`.
     pub until: Option<UnixTime>,
@@ -193,9 +191,7 @@ impl RegionPolicy {
                     "{} knows its users by the claim {:?}, and would get {:?}, where the same value \
                      can be another person's. Keep `profile.subject` and `preset` of the \
                      `[[provider]]`, or first move the service to pseudonyms",
-                    resource.id,
-                    before.claim.as_str(),
-                    ids.claim.as_str()
+                    resource.id, before.claim, ids.claim
                 ));
             }
             // A day that is in force already must not hold up an urgent change of something else.

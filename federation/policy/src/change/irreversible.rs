@@ -177,7 +177,7 @@ impl IrreversibleChange {
                 let is_in_use = |claim: &&String| {
                     current.profile.subject.iter().any(|at| at.as_str() == claim.as_str())
                 };
-                let first = provider.subject.first().filter(|claim| *claim != ids.claim.as_str());
+                let first = provider.subject.first().filter(|claim| **claim != ids.claim);
                 let claim = first.or_else(|| provider.subject.iter().find(|at| !is_in_use(at)))?;
                 (current.issuer == ids.issuer).then(|| format!("{issuer:?} by the claim {claim:?}"))
             });

@@ -12,7 +12,6 @@ use super::{
     tables::Tables,
 };
 use crate::{
-    claims::Pointer,
     provider_subjects::{PROVIDER_SUBJECT_CLAIM, ProviderSubjects},
     region_policy::{Resource, TokenForm},
     subject::SubjectForm,
@@ -29,9 +28,9 @@ pub(super) fn compile(tables: &mut Tables<'_>, report: &mut Report<'_>) {
             check_readers(table, resource, report);
             check_migration(table, resource, tables, report);
             let (issuer, tenant) = only_source(resource, tables, location, report)?;
-            let (claim, further_claims) = id_claims(&issuer, tables, location, report)?;
+            let claim = only_claim(&issuer, tables, location, report)?;
             let until = table.provider_subject_until.get().map(Day::end);
-            Some(ProviderSubjects { issuer, tenant, claim, further_claims, until })
+            Some(ProviderSubjects { issuer, tenant, claim, until })
         }));
     }
     for ((_, resource), ids) in tables.resources.iter_mut().zip(found) {
@@ -84,16 +83,16 @@ fn only_source(
     sources.pop_first()
 }
 
-/// Returns the claim that has the ids of an issuer's users, and the further ones of its preset.
+/// Returns the claim that has the ids of an issuer's users.
 ///
 /// With several claims, one user's first could equal another's second. The lists of presets are exempt:
 /// Okta and Azure AD B2C put one id into different claims, depending on the kind of token.
-fn id_claims(
+fn only_claim(
     issuer: &str,
     tables: &Tables<'_>,
     location: &Location,
     report: &mut Report<'_>,
-) -> Option<(Pointer, Vec<Pointer>)> {
+) -> Option<String> {
     let (table, provider) = tables.providers.iter().find_map(|(table, compiled)| {
         Some((table, compiled.providers.iter().find(|provider| provider.issuer == issuer)?))
     })?;
@@ -110,7 +109,7 @@ fn id_claims(
         report.error(location, message, Some(hint.to_owned()));
         return None;
     }
-    claims.split_first().map(|(first, further)| (first.clone(), further.to_vec()))
+    claims.first().map(|claim| claim.as_str().to_owned())
 }
 
 /// Checks that the id reaches only the service, and that nothing else can pose as the id.

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_core::region::{Jurisdiction, RegionId};
+use exequatur_core::{
+    region::{Jurisdiction, RegionId},
+    time::UnixTime,
+};
 use serde_json::json;
 
 use super::{
@@ -16,8 +19,10 @@ use crate::{
     claims::Pointer,
     config::{ArchiveContent, ArchiveTarget, CompiledConfig, StreamTarget},
     content::Fingerprint,
+    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::{Resource, TokenForm},
     residency::{BorderRule, Destination, LegalBasis},
+    subject::SubjectForm,
     trust::{Provider, ScopeRule, ServicesHome},
 };
 
@@ -204,6 +209,11 @@ impl<'c> Region<'c> {
     /// Returns what the holder of a token for a resource can read.
     fn token(&self, resource: &Resource) -> Vec<Data> {
         let claims = if resource.form == TokenForm::Jwt { resource.claims.as_slice() } else { &[] };
+        self.with_pseudonym(self.released(claims).chain(self.fields(resource)))
+    }
+
+    /// Returns the sources of the protocol's fields in a token for a resource.
+    fn fields(&self, resource: &Resource) -> Vec<Source> {
         let fields = Fields {
             scope: !resource.scopes.is_empty(),
             acr: resource.acr.is_some(),
@@ -218,9 +228,21 @@ impl<'c> Region<'c> {
             }
             sources
         };
-        self.with_pseudonym(
-            self.released(claims).chain(self.providers.iter().flat_map(of_provider)),
-        )
+        self.providers.iter().flat_map(of_provider).collect()
+    }
+
+    /// Returns the sources of the provider's id of a user in a token that a resource gets at `now`.
+    fn provider_ids(&self, resource: &Resource, now: UnixTime) -> Vec<Source> {
+        let ids = resource.provider_subjects.as_ref().filter(|ids| ids.are_released(now));
+        let Some(provider) = ids.and_then(|ids| self.compiled.policy.providers.get(&ids.issuer))
+        else {
+            return Vec::new();
+        };
+        let mut sources = kept(PROVIDER_SUBJECT_CLAIM, provider, &provider.profile.subject);
+        if resource.subject == SubjectForm::Provider {
+            sources.extend(kept("sub", provider, &provider.profile.subject));
+        }
+        sources
     }
 
     fn released(&self, names: &[String]) -> impl Iterator<Item = Source> {
@@ -261,6 +283,23 @@ impl<'c> Region<'c> {
         let jurisdiction = stream.jurisdiction.as_ref().unwrap_or(&policy.jurisdiction);
         Some(records(format!("stream `{name}`"), address, jurisdiction, None))
     }
+}
+
+/// Returns the region's own services, each with the sources of all that it gets at `now`, in its tokens or
+/// by introspection.
+pub(super) fn service_sources(
+    compiled: &CompiledConfig,
+    now: UnixTime,
+) -> Vec<(&Resource, Vec<Source>)> {
+    let region = Region::new(compiled);
+    let sources = |resource: &Resource| {
+        (region.released(&resource.claims))
+            .chain(region.fields(resource))
+            .chain(region.provider_ids(resource, now))
+            .chain(region.tested.iter().cloned())
+            .collect()
+    };
+    compiled.policy.resources.values().map(|resource| (resource, sources(resource))).collect()
 }
 
 fn records(name: String, address: String, place: &Jurisdiction, basis: Option<Basis>) -> Delivery {

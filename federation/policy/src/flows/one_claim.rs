@@ -1,18 +1,16 @@
 //! Where one claim can go.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
+    derive::service_sources,
     flow::Data,
     register::{FlowState, Register, RegisterEntry},
+    source::Source,
 };
 use crate::{
     claims::{Pointer, PointerError},
     guarantee::Guarantee,
-    provider_subjects::PROVIDER_SUBJECT_CLAIM,
     region_policy::Resource,
 };
 
@@ -64,23 +62,36 @@ impl Register<'_> {
     #[must_use]
     pub fn for_claim(&self, question: &ClaimQuestion) -> ClaimAnswer<'_> {
         let ClaimQuestion { name, pointer } = question;
-        let regional = self.compiled.policy.claim_sources.get(name);
-        let sources = regional.iter().flat_map(|claim| &claim.sources);
-        let mut locations: BTreeSet<&Pointer> = sources.flat_map(|source| &source.claim).collect();
-        if name == PROVIDER_SUBJECT_CLAIM {
-            let resources = self.compiled.policy.resources.values();
-            locations.extend(resources.flat_map(|resource| self.id_claims(resource)));
-        }
-        let is_regional = regional.is_some() || !locations.is_empty();
+        let policy = &self.compiled.policy;
+        let services = service_sources(self.compiled, self.now);
+        let leaving = self.entries.iter().filter_map(|entry| {
+            if let Data::Claim(source) = &entry.flow.data { Some(source) } else { None }
+        });
+        let sources: Vec<&Source> = (policy.claim_sources.values())
+            .flat_map(|claim| &claim.sources)
+            .chain(services.iter().flat_map(|(_, sources)| sources))
+            .chain(leaving)
+            .collect();
+        let named = || sources.iter().filter(|source| source.name == *name);
+        let mut locations: BTreeSet<&Pointer> = named().flat_map(|source| &source.claim).collect();
+        let from: Vec<String> = locations.iter().map(|claim| format!("`{claim}`")).collect();
+        let from = if from.is_empty() { "a constant".to_owned() } else { from.join(" and ") };
+        // In most tokens `sub` is a pseudonym, which no guarantee stops. So no one answer holds for it.
+        let is_regional = named().next().is_some() && name != "sub";
         let mut notes = Vec::new();
         if is_regional {
-            let from: Vec<String> = locations.iter().map(|claim| format!("`{claim}`")).collect();
-            let from = if from.is_empty() { "a constant".to_owned() } else { from.join(" and ") };
             notes.push(format!(
                 "`{name}` is the name of a claim that this region makes from {from}. The answer includes it."
             ));
+        } else if !locations.is_empty() {
+            notes.push(format!(
+                "This region's `sub` is a pseudonym, except for services that get the provider's id from \
+                 {from}. Ask about that location to see where the id can go."
+            ));
+            locations.clear();
         }
-        let is_read = self.reads(pointer);
+        let is_read = sources.iter().any(|source| source.reads(pointer))
+            || policy.rules.iter().flat_map(|rule| &rule.from).any(|claim| overlap(claim, pointer));
         if !is_regional && !is_read {
             notes.push(format!(
                 "No claim rule of this region reads `{pointer}`, so only a whole token can carry it. The answer \
@@ -98,12 +109,11 @@ impl Register<'_> {
         if !is_only_regional {
             locations.insert(pointer);
         }
-        notes.extend(self.describe_services(question));
+        notes.extend(self.describe_services(question, &services));
         let is_meant = |entry: &&RegisterEntry| {
             let data = &entry.flow.data;
             data.has_claim(pointer)
-                || (regional.is_some()
-                    && matches!(data, Data::Claim(source) if source.name == *name))
+                || (is_regional && matches!(data, Data::Claim(source) if source.name == *name))
         };
         let entries: Vec<&RegisterEntry> = self.entries.iter().filter(is_meant).collect();
         let reach = self.describe_reach(&entries);
@@ -111,65 +121,36 @@ impl Register<'_> {
         ClaimAnswer { sentence: format!("{subject} {reach}; {hold}."), notes, entries }
     }
 
-    /// Returns whether a rule or a field of the protocol reads the claim, or a part of it.
-    fn reads(&self, pointer: &Pointer) -> bool {
-        let mut ruled = self.compiled.policy.rules.iter().flat_map(|rule| &rule.from);
-        let mut data = self.entries.iter().map(|entry| &entry.flow.data);
-        let resources = self.compiled.policy.resources.values();
-        let mut ids = resources.flat_map(|resource| self.id_claims(resource));
-        ruled.any(|claim| overlap(claim, pointer))
-            || ids.any(|claim| overlap(claim, pointer))
-            || data.any(|data| matches!(data, Data::Claim(source) if source.reads(pointer)))
-    }
-
-    /// Returns the claims that a service gets as the provider's id of a user, which needs no claim rule.
-    fn id_claims<'r>(&self, resource: &'r Resource) -> impl Iterator<Item = &'r Pointer> + use<'r> {
-        let ids = resource.provider_subjects.as_ref().filter(|ids| ids.are_released(self.now));
-        ids.into_iter().flat_map(|ids| iter::once(&ids.claim).chain(&ids.further_claims))
-    }
-
     /// Names the services to which the rules release the claim, with the addresses of their routes. They are
     /// no flows, because no file says where a service runs. So the reader must check that.
-    fn describe_services(&self, question: &ClaimQuestion) -> Option<String> {
+    fn describe_services(
+        &self,
+        question: &ClaimQuestion,
+        services: &[(&Resource, Vec<Source>)],
+    ) -> Option<String> {
         let policy = &self.compiled.policy;
-        let is_meant = |name: &String| {
-            let mut sources =
-                policy.claim_sources.get(name).into_iter().flat_map(|claim| &claim.sources);
-            *name == question.name || sources.any(|source| source.reads(&question.pointer))
-        };
-        let is_meant_id = |claim: &Pointer| {
-            question.name == PROVIDER_SUBJECT_CLAIM || overlap(claim, &question.pointer)
-        };
-        let mut addresses: BTreeMap<&str, BTreeSet<&str>> = policy
-            .resources
-            .values()
-            .filter(|resource| {
-                resource.claims.iter().any(is_meant) || self.id_claims(resource).any(is_meant_id)
-            })
-            .map(|resource| (resource.id.as_str(), BTreeSet::new()))
-            .collect();
-        if addresses.is_empty() {
-            return None;
-        }
+        let mut addresses = BTreeMap::<&str, BTreeSet<&str>>::new();
         let routes = policy.clients.values().flat_map(|client| &client.routes);
         for route in routes.filter(|route| route.requirements.border.is_none()) {
-            let resource = policy.resource(&route.requirements.resource);
-            if let Some(own) = resource.and_then(|resource| addresses.get_mut(resource.id.as_str()))
-            {
-                own.extend(route.service.as_deref());
+            if let Some(resource) = policy.resource(&route.requirements.resource) {
+                addresses.entry(&resource.id).or_default().extend(route.service.as_deref());
             }
         }
-        let services = addresses.into_iter().map(|(id, own)| {
-            if own.is_empty() {
-                format!("`{id}`")
-            } else {
-                format!("`{id}` (at {})", Vec::from_iter(own).join(" and "))
-            }
+        let described = services.iter().filter_map(|(resource, sources)| {
+            let id = resource.id.as_str();
+            let forms = describe_forms(question, resource, sources)?;
+            let own = Vec::from_iter(addresses.get(id).into_iter().flatten().copied());
+            let at =
+                if own.is_empty() { String::new() } else { format!(", at {}", own.join(" and ")) };
+            Some(format!("`{id}` (as {forms}{at})"))
         });
-        Some(format!(
-            "The rules release it to these services: {}. No guarantee covers where they run, so check that yourself.",
-            services.collect::<Vec<_>>().join(", ")
-        ))
+        let described: Vec<String> = described.collect();
+        (!described.is_empty()).then(|| {
+            format!(
+                "The rules release it to these services: {}. No guarantee covers where they run, so check that yourself.",
+                described.join(", ")
+            )
+        })
     }
 
     fn describe_reach(&self, entries: &[&RegisterEntry]) -> String {
@@ -198,6 +179,30 @@ impl Register<'_> {
         });
         format!("can go to {}, and {limit}", names.collect::<Vec<_>>().join(" and "))
     }
+}
+
+/// Returns the names under which a service gets the claim, or `None` if it does not get it.
+fn describe_forms(
+    question: &ClaimQuestion,
+    resource: &Resource,
+    sources: &[Source],
+) -> Option<String> {
+    // For each name: whether all that it has of the claim is derived.
+    let mut forms = BTreeMap::new();
+    for source in sources {
+        if source.reads(&question.pointer) {
+            *forms.entry(&source.name).or_insert(true) &= source.derivation.is_some();
+        }
+    }
+    // A claim that only an inbound border brings has no source here.
+    let mut names = sources.iter().map(|source| &source.name).chain(&resource.claims);
+    if let Some(name) = names.find(|name| **name == question.name) {
+        forms.entry(name).or_insert(false);
+    }
+    let forms = forms.into_iter().map(|(name, is_derived)| {
+        if is_derived { format!("the derived `{name}`") } else { format!("`{name}`") }
+    });
+    Some(forms.collect::<Vec<_>>().join(" and ")).filter(|forms| !forms.is_empty())
 }
 
 /// Says which guarantees cover the whole of each of these claims.

@@ -169,7 +169,10 @@ fn the_answer_for_a_claim_names_the_services_that_get_it() {
     let released =
         REGION.replace("exchange_as =", "audience = 'orders'\nclaims = ['tier']\nexchange_as =");
     let (_, notes) = answer(&released, "/plan");
-    assert!(notes.contains("The rules release it to these services: `urn:a:orders`. "), "{notes}");
+    assert!(
+        notes.contains("The rules release it to these services: `urn:a:orders` (as `tier`). "),
+        "{notes}"
+    );
 
     let route = "[[client.route]]\nhost = 'api.example'\nresource = 'orders'\n\
                  service = 'https://orders.us.example'\n";
@@ -178,7 +181,8 @@ fn the_answer_for_a_claim_names_the_services_that_get_it() {
     for claim in ["/plan", "tier"] {
         let (_, notes) = answer(&routed, claim);
         assert!(
-            notes.contains("`urn:a:orders` (at https://orders.us.example). No guarantee"),
+            notes
+                .contains("`urn:a:orders` (as `tier`, at https://orders.us.example). No guarantee"),
             "{notes}"
         );
     }
@@ -194,7 +198,10 @@ fn the_answer_for_a_claim_names_the_services_that_get_it_as_the_providers_id() {
     for keys in ["subject = 'provider'", "sector = 'orders'\nprovider_subject_until = 2027-06-30"] {
         let text = by_email.replace("exchange_as =", &format!("{keys}\nexchange_as ="));
         let (_, notes) = answer(&text, "/email");
-        assert!(notes.contains("to these services: `urn:a:orders`. "), "{keys}: {notes}");
+        assert!(
+            notes.contains("to these services: `urn:a:orders` (as `provider_sub`"),
+            "{keys}: {notes}"
+        );
         assert!(!notes.contains("only a whole token"), "{keys}: {notes}");
         assert!(!answer(&text, "/birthdate").1.contains("these services"), "{keys}");
     }
@@ -207,7 +214,10 @@ fn each_claim_in_which_a_preset_finds_the_id_reaches_the_service() {
         .replace("exchange_as =", "subject = 'provider'\nexchange_as =");
     for claim in ["/uid", "/sub"] {
         let (_, notes) = answer(&text, claim);
-        assert!(notes.contains("to these services: `urn:a:orders`. "), "{claim}: {notes}");
+        assert!(
+            notes.contains("to these services: `urn:a:orders` (as `provider_sub`"),
+            "{claim}: {notes}"
+        );
     }
 }
 
@@ -224,7 +234,7 @@ fn the_providers_id_is_known_by_the_name_that_services_have_for_it() {
     let (sentence, notes) = answer(&migrating_until("2027-06-30"), "provider_sub");
     assert!(sentence.starts_with("this region's claim `provider_sub` "), "{sentence}");
     assert!(notes.contains("that this region makes from `/email`"), "{notes}");
-    assert!(notes.contains("to these services: `urn:a:orders`. "), "{notes}");
+    assert!(notes.contains("to these services: `urn:a:orders` (as `provider_sub`"), "{notes}");
 
     assert!(answer(REGION, "provider_sub").1.contains("the same for a misspelt name"));
 }
@@ -236,6 +246,32 @@ fn a_service_is_not_named_after_its_last_day_with_the_providers_id() {
         assert!(names_it("2027-01-01"), "{claim}");
         assert!(!names_it("2026-12-31"), "{claim}");
     }
+}
+
+#[test]
+fn a_field_of_the_protocol_releases_a_claim_to_a_service_like_a_rule() {
+    let profile = "profile = { client = ['/upn'], acr = ['/level'] }\n\
+                   acr = { order = ['low'] }\nhome_region =";
+    let text = REGION.replace("home_region =", profile).replace("\"here\"", "'refuse'");
+    assert!(!answer(&text, "/upn").1.contains("these services"));
+
+    let text = text.replace("exchange_as =", "azp = true\nacr = 'low'\nexchange_as =");
+    for (claim, form) in [("/upn", "`azp`"), ("azp", "`azp`"), ("/level", "the derived `acr`")] {
+        let (_, notes) = answer(&text, claim);
+        assert!(notes.contains(&format!("`urn:a:orders` (as {form})")), "{claim}: {notes}");
+        assert!(!notes.contains("only a whole token"), "{claim}: {notes}");
+    }
+}
+
+#[test]
+fn the_answer_for_sub_points_to_the_claim_with_the_providers_id() {
+    let text = REGION
+        .replace("home_region =", "profile.subject = ['/email']\nhome_region =")
+        .replace("exchange_as =", "subject = 'provider'\nexchange_as =");
+    let (sentence, notes) = answer(&text, "sub");
+    assert!(sentence.starts_with("`/sub` "), "the pseudonym crosses the border: {sentence}");
+    assert!(notes.contains("get the provider's id from `/email`"), "{notes}");
+    assert!(notes.contains("`urn:a:orders` (as `sub`)"), "{notes}");
 }
 
 #[test]
