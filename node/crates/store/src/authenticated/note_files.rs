@@ -167,6 +167,15 @@ impl NoteFile {
         let written = self.file.write(&self.directory, &encode(note));
         match &written {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
+            // A command is saving the note that it has just changed: see `NoteFiles::save`. That may be
+            // another revision, so the file counts as written only after the node's next attempt.
+            Err(PrivateFileError::Busy { path }) => {
+                tracing::info!(
+                    file = %path.display(),
+                    "a command is writing the copy of a note of the database: the node writes it later"
+                );
+                return;
+            }
             Err(error) if !*has_failed => tracing::error!(
                 error = with_causes(error),
                 "cannot keep the copy of a note of the database on this machine: the node tries again"

@@ -7,6 +7,7 @@
 )]
 
 mod locations;
+mod note_files;
 mod suite;
 
 use std::future::{Ready, ready};
