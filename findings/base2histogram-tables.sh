@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The first histogram of base2histogram, which openraft creates in each node, takes 25 MiB of memory.
+# The first histogram of base2histogram, which openraft 0.10.0-alpha.37 creates in each node, takes 25 MiB of memory.
 #
 # Version:  base2histogram 0.2.3 (crates.io), on which openraft 0.10.0-alpha.37 depends.
 # Expected: a histogram with the default width of 3 bits has 252 buckets, so a few KiB.

@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn debug_output_holds_neither_person_nor_salt() {
-        let text = format!("{:?} {:?}", sealed(), &salts(7));
+        let text = format!("{:?} {:?}", sealed(), salts(7));
         assert!(!text.contains("alice") && !text.contains("issued") && !text.contains("7, 7"));
     }
 }

@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn fixed_bytes_are_written_without_a_length() {
-        let bytes = postcard::to_stdvec(&FixedBytes([1_u8, 2, 3])).unwrap();
+        let bytes = postcard::to_vec(&FixedBytes([1_u8, 2, 3])).unwrap();
         assert_eq!(bytes, [1, 2, 3]);
         assert_eq!(postcard::from_bytes::<FixedBytes<3>>(&bytes).unwrap(), FixedBytes([1, 2, 3]));
         assert!(postcard::from_bytes::<FixedBytes<4>>(&bytes).is_err());
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn list_refuses_more_items_than_its_capacity() {
-        let three = postcard::to_stdvec(&vec![1_u8, 2, 3]).unwrap();
+        let three = postcard::to_vec(&vec![1_u8, 2, 3]).unwrap();
         assert_eq!(postcard::from_bytes::<List<u8, 3>>(&three).unwrap().items(), [1, 2, 3]);
         assert!(postcard::from_bytes::<List<u8, 2>>(&three).is_err());
         assert_eq!(List::<u8, 1>::new(vec![1, 2]), Err(CapacityError { got: 2, max: 1 }));

@@ -161,7 +161,7 @@ impl Revoke {
 pub(crate) fn write<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     // Serialisation into memory fails only for types that postcard does not support. None is used
     // here.
-    if let Ok(bytes) = postcard::to_stdvec(value) {
+    if let Ok(bytes) = postcard::to_vec(value) {
         out.extend_from_slice(&bytes);
     }
 }

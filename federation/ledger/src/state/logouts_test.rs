@@ -53,7 +53,7 @@ fn logout_entry_takes_six_bytes() {
     let logouts = logouts((0..40_000).map(|number| (number, number / 100)));
     let parts: Vec<_> = logouts.digests.iter().map(|(_, part)| part).collect();
     assert!(parts.iter().all(|part| part.0.capacity() == part.0.len()));
-    let bytes = postcard::to_stdvec(&logouts).unwrap().len();
+    let bytes = postcard::to_vec(&logouts).unwrap().len();
     assert!(bytes < 40_000 * 7, "{bytes}");
     assert_eq!(logouts.len(), 40_000);
 }
@@ -118,7 +118,7 @@ proptest! {
             prop_assert!(ended.cutoff >= expected.cutoff, "{number}");
             prop_assert!(ended.ended_at >= expected.ended_at, "{number}");
         }
-        let bytes = postcard::to_stdvec(&table).unwrap();
+        let bytes = postcard::to_vec(&table).unwrap();
         let read: Logouts = postcard::from_bytes(&bytes).unwrap();
         prop_assert_eq!(read, table);
     }
@@ -128,7 +128,7 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 0..40),
     ) {
         if let Ok(part) = postcard::from_bytes::<Part>(&bytes) {
-            let again = postcard::to_stdvec(&part).unwrap();
+            let again = postcard::to_vec(&part).unwrap();
             prop_assert_eq!(bytes.get(..again.len()), Some(again.as_slice()));
         }
     }

@@ -420,7 +420,7 @@ proptest! {
         let rules = [rule("/birthdate", ClaimAction::Coarsen(Coarsening::AgeOver { years }), "over")];
         let at = |day| {
             let date = jiff::civil::date(year, month, day).at(12, 0, 0, 0);
-            let seconds = date.to_zoned(jiff::tz::TimeZone::UTC).unwrap().timestamp().as_second();
+            let seconds = jiff::tz::Offset::UTC.to_timestamp(date).unwrap().as_second();
             let now = UnixTime::from_seconds(seconds.try_into().unwrap());
             run_at(&rules, json!({"birthdate": birthdate.clone()}), now).unwrap().claims
         };

@@ -24,20 +24,19 @@ pub struct AppendRequest {
     #[prost(message, optional, tag = "4")]
     pub committed: ::core::option::Option<LogId>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendResponse {
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_response::Result>,
 }
 /// Nested message and enum types in `AppendResponse`.
 pub mod append_response {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         #[prost(message, tag = "1")]
         Accepted(super::Accepted),
-        /// The entry that the receiver does not have.
         #[prost(message, tag = "2")]
-        Conflict(super::LogId),
+        Conflict(super::Conflict),
         /// A framed Vote: a higher one that the receiver has seen.
         #[prost(bytes, tag = "3")]
         HigherVote(::prost::bytes::Bytes),
@@ -48,10 +47,22 @@ pub struct Accepted {
     /// The last entry that is durable at the receiver and the same as the leader's.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
-    /// The last entry that the receiver had applied before this call of `AppendStream`. Every later leader has it too.
-    /// Absent in the answer to `Append`.
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Conflict {
+    /// The entry that the receiver does not have.
+    #[prost(message, optional, tag = "1")]
+    pub missing: ::core::option::Option<LogId>,
+    /// Absent if the receiver says nothing about its log.
     #[prost(message, optional, tag = "2")]
-    pub applied: ::core::option::Option<LogId>,
+    pub hint: ::core::option::Option<LogSample>,
+}
+/// Tells a leader where to try next. It acknowledges nothing, because the entries may not be durable.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogSample {
+    /// Some entries of the log in their order, and last its end. Empty for an empty log.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<LogId>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteRequest {
@@ -61,9 +72,9 @@ pub struct VoteRequest {
     /// The candidate's last entry.
     #[prost(message, optional, tag = "2")]
     pub last: ::core::option::Option<LogId>,
-    /// Whether a leader asked for this campaign.
-    #[prost(bool, tag = "3")]
-    pub leadership_transfer: bool,
+    /// A framed Vote: that of the leader that asked for this campaign, if one did.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub leadership_transfer_from: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {

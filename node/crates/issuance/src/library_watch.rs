@@ -62,7 +62,6 @@ enum ProbeOutcome {
 /// resolves if that lasts. `probe` tries the key store in a new process, and writes each [`ProbeStep`] as
 /// a line to standard output. After a probe could not log in, the next one waits for a change of
 /// `retries`.
-#[must_use]
 pub fn watch_library(
     keys: Arc<dyn KeyStore>,
     health: Arc<Health>,

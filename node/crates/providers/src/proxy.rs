@@ -79,17 +79,19 @@ impl Proxy {
         if no_proxy.split(',').any(|entry| entry.trim() == "*") {
             return Ok(None);
         }
-        // The library ignores a URL that it cannot parse, and would then connect directly. So a
-        // test URL shows whether it has understood this one.
-        let all = Matcher::builder().https(url).build();
-        let found = all.intercept(&Uri::from_static("https://example.com/"));
+        let matcher = |exceptions: &str| {
+            let builder = Matcher::builder().https(url).no(exceptions);
+            builder.build_strict().map_err(|_| ProxyError::Address(origin))
+        };
+        // The library names the proxy's address and credentials only for a URL that it intercepts.
+        let found = matcher("")?.intercept(&Uri::from_static("https://example.com/"));
         let found =
             found.filter(|found| is_http(found.uri())).ok_or(ProxyError::Address(origin))?;
         Ok(Some(Self {
             address: found.uri().clone(),
             authorization: found.basic_auth().cloned(),
             userinfo: None,
-            matcher: Arc::new(Matcher::builder().https(url).no(no_proxy).build()),
+            matcher: Arc::new(matcher(no_proxy)?),
         }))
     }
 

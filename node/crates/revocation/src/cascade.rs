@@ -213,7 +213,7 @@ impl Cascade {
                 };
                 match timeout_at(next_tick(LATE / RENEWALS), changed).await {
                     // The view was dropped, so the node is stopping.
-                    Ok(true) => return std::future::pending().await,
+                    Ok(true) => std::future::pending().await,
                     Ok(false) => {
                         sleep(SOON).await;
                         break;

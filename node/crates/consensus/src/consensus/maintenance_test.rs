@@ -137,11 +137,11 @@ async fn a_node_with_a_full_disk_starts_no_election_until_it_has_space() {
     let is_full = || consensus.problems().iter().any(|problem| problem.contains("is full"));
     until("the full disk is reported", is_full).await;
 
-    // Another leader deposes the only voter, which may campaign again at the next tick.
+    // Another leader deposes the only voter, which may campaign again after its election timeout.
     let vote = Vote::new_committed(9, RaftId(node_id(2)));
     let heartbeat =
         AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    consensus.raft.append_entries(heartbeat).await.unwrap();
+    consensus.raft.append_entries(heartbeat).await.unwrap().unwrap();
     let mut server = consensus.raft.server_metrics();
     until("the node is deposed", || server.borrow_watched().vote.leader_id.term >= 9).await;
     let campaign = async {

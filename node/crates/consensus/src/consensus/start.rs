@@ -16,7 +16,10 @@ use exequatur_ledger::{
 };
 use exequatur_platform::clock::Clock;
 use futures_util::future::BoxFuture;
-use openraft::{Config, ConfigError, SnapshotPolicy, errors::Fatal};
+use openraft::{
+    Config, ConfigError, SnapshotPolicy,
+    errors::{Fatal, RaftError},
+};
 use tokio::sync::watch;
 
 use super::{
@@ -226,7 +229,6 @@ impl RemoteNodes for (Forwarder, Duration) {
 /// Starts consensus. All its tasks end with the current runtime.
 ///
 /// The future is boxed, because an `async fn` is compiled in the crate that awaits it, and Raft with it.
-#[must_use]
 pub fn start(
     parts: ConsensusParts,
 ) -> BoxFuture<'static, Result<RunningConsensus, StartRaftError>> {
@@ -245,7 +247,11 @@ async fn assemble(parts: ConsensusParts) -> Result<RunningConsensus, StartRaftEr
     let own = RaftId(parts.own.node);
     let log = parts.log.clone();
     let network = parts.network;
-    let raft = Raft::new(own, config, network, log, parts.machine).await?;
+    let raft = match Raft::new(own, config, network, log, parts.machine).await {
+        Ok(raft) => raft,
+        Err(RaftError::APIError(config)) => return Err(config.into()),
+        Err(RaftError::Fatal(fatal)) => return Err(fatal.into()),
+    };
     if let Some(founders) = parts.founders {
         begin(&raft, founders).await?;
     }

@@ -159,7 +159,7 @@ enum ArchiveError {
 #[error("cannot tell what the archive `{name}` has")]
 pub struct UnreadArchive {
     name: String,
-    source: ArchiveError,
+    source: Box<ArchiveError>,
 }
 
 /// Makes the files of a log from its records.
@@ -243,7 +243,8 @@ impl Archiver {
     pub async fn archived(&self, log: LogId) -> Result<u64, UnreadArchive> {
         let mut least = u64::MAX;
         for archive in &self.archives {
-            let unread = |source| UnreadArchive { name: archive.name.clone(), source };
+            let unread =
+                |source| UnreadArchive { name: archive.name.clone(), source: Box::new(source) };
             least = least.min(self.archived_in(archive, log).await.map_err(unread)?);
         }
         Ok(least)

@@ -22,7 +22,7 @@ impl Moment {
     /// # Errors
     /// The text is neither. The error shows both forms.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let day = || text.parse::<Date>().and_then(|day| day.to_zoned(TimeZone::UTC)).ok();
+        let day = || text.parse::<Date>().and_then(|day| day.to_zoned_datetime(TimeZone::UTC)).ok();
         let read = match text.len() {
             10 => day().map(|day| (day.timestamp(), DAY_SECONDS)),
             _ => text.parse::<Timestamp>().ok().map(|time| (time, 1)),

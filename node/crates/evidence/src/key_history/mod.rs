@@ -221,7 +221,6 @@ impl KeyHistoryKeeper {
     }
 
     /// Returns the source of the keys that archives carry.
-    #[must_use]
     pub fn into_key_source(self) -> KeySource {
         Box::new(move || {
             let keeper = self.clone();

@@ -159,7 +159,6 @@ impl Node {
     /// Returns a future that resolves if only a restart repairs the PKCS#11 library: see
     /// [`watch_library`]. `probe` runs
     /// [`probe_key_store`](exequatur_control::setup::probe_key_store) in a new process.
-    #[must_use]
     pub fn watch_library(
         &self,
         probe: Command,
@@ -171,7 +170,6 @@ impl Node {
 
     /// Returns a future that lets the key store try a refused credential at each change of `retries`.
     /// It resolves when their sender is gone.
-    #[must_use]
     pub fn retry_logins(&self, mut retries: watch::Receiver<()>) -> BoxFuture<'static, ()> {
         let keys = Arc::clone(&self.key_rotator.store);
         Box::pin(async move {

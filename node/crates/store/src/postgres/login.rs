@@ -122,7 +122,7 @@ impl Host {
             // The driver reads a URL with a single host, and some parameters only from a URL.
             let mut query = form_urlencoded::Serializer::new(String::new());
             query.append_pair("application_name", "exequatur").extend_pairs(&url.parameters);
-            query.extend_pairs(Some(("host", &place.name)).filter(|_| !place.name.is_empty()));
+            query.extend_pairs((!place.name.is_empty()).then_some(("host", &place.name)));
             query.extend_pairs(place.port.map(|port| ("port", port.to_string())));
             let mut options =
                 PgConnectOptions::from_str(&format!("postgres://?{}", query.finish()))

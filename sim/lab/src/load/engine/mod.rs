@@ -87,7 +87,7 @@ where
 {
     let mut in_progress = Tasks::default();
     let mut due = Instant::now();
-    for number in 0_usize.. {
+    for number in 0..=usize::MAX {
         due += period;
         sleep_until(due).await;
         in_progress.discard_ended();

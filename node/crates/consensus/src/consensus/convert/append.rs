@@ -5,7 +5,7 @@ use exequatur_ledger::LogEntry;
 use openraft::{
     alias::LogIdOf,
     entry::RaftEntry as _,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint},
 };
 
 use super::{
@@ -73,26 +73,17 @@ pub(crate) fn read_append(
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-/// Returns the last entry that a receiver has after it has accepted the whole append.
-pub(crate) fn last_appended(
-    request: &AppendEntriesRequest<TypeConfig>,
-) -> Option<LogIdOf<TypeConfig>> {
-    request.entries.last().map(|entry| entry.log_id()).or(request.prev_log_id)
-}
-
-/// Encodes the response to one append of a stream. `applied` is the last entry that this node had
-/// applied before the stream began.
-pub(crate) fn wire_append_result(
-    result: &StreamAppendResult<TypeConfig>,
-    applied: Option<&LogIdOf<TypeConfig>>,
-) -> proto::AppendResponse {
+/// Encodes the response to an append.
+pub(crate) fn wire_append_result(result: &AppendResult<TypeConfig>) -> proto::AppendResponse {
     let answer = match result {
-        Ok(last) => Answer::Accepted(proto::Accepted {
-            last: last.as_ref().map(wire_log_id),
-            applied: applied.map(wire_log_id),
+        Ok(last) => Answer::Accepted(proto::Accepted { last: last.as_ref().map(wire_log_id) }),
+        Err(AppendError::Conflict { log_id, hint }) => Answer::Conflict(proto::Conflict {
+            missing: Some(wire_log_id(log_id)),
+            hint: hint.as_ref().map(|hint| proto::LogSample {
+                entries: hint.log_ids.iter().map(wire_log_id).collect(),
+            }),
         }),
-        Err(StreamAppendError::Conflict(at)) => Answer::Conflict(wire_log_id(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(wire_vote(vote)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(wire_vote(vote)),
     };
     proto::AppendResponse { result: Some(answer) }
 }
@@ -103,63 +94,30 @@ pub(crate) fn wire_append_result(
 /// The message is invalid.
 pub(crate) fn read_append_result(
     message: proto::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, WireError> {
+) -> Result<AppendResult<TypeConfig>, WireError> {
     Ok(match required("the result of an append", message.result)? {
         Answer::Accepted(accepted) => Ok(read_log_id("the accepted entry", accepted.last)?),
-        Answer::Conflict(at) => {
+        Answer::Conflict(conflict) => {
             let what = "the conflicting entry";
-            Err(StreamAppendError::Conflict(required(what, read_log_id(what, Some(at))?)?))
+            let log_id = required(what, read_log_id(what, conflict.missing)?)?;
+            let hint = conflict.hint.and_then(|sample| read_hint(&sample, &log_id));
+            Err(AppendError::Conflict { log_id, hint })
         }
         Answer::HigherVote(vote) => {
-            Err(StreamAppendError::HigherVote(read_vote("the higher vote", &vote)?))
+            Err(AppendError::HigherVote(read_vote("the higher vote", &vote)?))
         }
     })
 }
 
-/// Decodes the response to the only append of a stream. An acceptance then reaches at least to the
-/// last entry that the follower has applied.
-///
-/// A new leader searches for the end of each follower's log by halving, with a stream for each
-/// step. That takes a round trip for each doubling of the log, and nothing is committed meanwhile.
-/// An applied entry ends the search: it is durable at the follower, and every leader that the
-/// follower accepts afterwards has it too (Leader Completeness, section 5.4 of the Raft paper).
-///
-/// # Errors
-/// The message is invalid.
-pub(crate) fn read_probe_result(
-    message: proto::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, WireError> {
-    let applied = match &message.result {
-        Some(Answer::Accepted(accepted)) => read_log_id("the applied entry", accepted.applied)?,
-        Some(Answer::Conflict(_) | Answer::HigherVote(_)) | None => None,
-    };
-    Ok(read_append_result(message)?.map(|last| last.max(applied)))
-}
-
-/// Converts the response to a single append into the response to an append of a stream.
-pub(crate) fn to_stream_result(
-    answer: &AppendEntriesResponse<TypeConfig>,
-    previous: Option<LogIdOf<TypeConfig>>,
-    last: Option<LogIdOf<TypeConfig>>,
-) -> Option<StreamAppendResult<TypeConfig>> {
-    Some(match answer {
-        AppendEntriesResponse::Success => Ok(last),
-        AppendEntriesResponse::PartialSuccess(accepted) => Ok(*accepted),
-        // The first entry of a log cannot conflict, so there is always a previous entry.
-        AppendEntriesResponse::Conflict => Err(StreamAppendError::Conflict(previous?)),
-        AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(*vote)),
-    })
-}
-
-/// Converts the response to an append of a stream into the response to a single append.
-pub(crate) fn to_single_answer(
-    result: &StreamAppendResult<TypeConfig>,
-    last: Option<&LogIdOf<TypeConfig>>,
-) -> AppendEntriesResponse<TypeConfig> {
-    match result {
-        Ok(accepted) if accepted.as_ref() == last => AppendEntriesResponse::Success,
-        Ok(accepted) => AppendEntriesResponse::PartialSuccess(*accepted),
-        Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-        Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(*vote),
-    }
+/// Returns `None` unless the entries could be those of a log that ends before `missing`. Such a hint
+/// does not make the response invalid, because the leader also finds the end of the log without it.
+fn read_hint(
+    sample: &proto::LogSample,
+    missing: &LogIdOf<TypeConfig>,
+) -> Option<ConflictHint<TypeConfig>> {
+    let read = |id: &proto::LogId| read_log_id("an entry of the hint", Some(*id)).ok().flatten();
+    let ids: Vec<_> = sample.entries.iter().map(read).collect::<Option<_>>()?;
+    let is_log = ids.is_sorted_by(|earlier, later| earlier.index < later.index && earlier < later);
+    let ends_before = ids.last().is_none_or(|last| last.index < missing.index);
+    (is_log && ends_before).then(|| ConflictHint::new(ids))
 }

@@ -13,7 +13,7 @@ pub(crate) fn wire_ballot(request: &VoteRequest<TypeConfig>) -> proto::VoteReque
     proto::VoteRequest {
         vote: wire_vote(&request.vote),
         last: request.last_log_id.as_ref().map(wire_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer_from.as_ref().map(wire_vote),
     }
 }
 
@@ -26,7 +26,9 @@ pub(crate) fn read_ballot(
 ) -> Result<VoteRequest<TypeConfig>, WireError> {
     let vote = read_vote("the candidate's vote", &message.vote)?;
     let mut request = VoteRequest::new(vote, read_log_id("the last entry", message.last)?);
-    request.leadership_transfer = message.leadership_transfer;
+    let from = message.leadership_transfer_from.as_ref();
+    request.leadership_transfer_from =
+        from.map(|vote| read_vote("the vote of the previous leader", vote)).transpose()?;
     Ok(request)
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::fixed::{CapacityError, List};
 use exequatur_ledger::{Membership, membership::NodeId};
-use openraft::errors::MembershipError;
 
 use crate::consensus::{RaftId, RaftMember};
 
@@ -28,7 +27,7 @@ pub(crate) fn from_membership(membership: &RaftMembership) -> Result<Membership,
 /// The record contains a membership that no federation can have.
 #[derive(Debug, thiserror::Error)]
 #[error("the membership record is inconsistent")]
-pub(crate) struct BadMembership(#[source] MembershipError<RaftId>);
+pub(crate) struct BadMembership;
 
 /// Converts a record to its membership.
 ///
@@ -36,7 +35,7 @@ pub(crate) struct BadMembership(#[source] MembershipError<RaftId>);
 /// A set of voters is empty, or a voter is not among the nodes.
 pub(crate) fn to_membership(record: &Membership) -> Result<RaftMembership, BadMembership> {
     let voters = |ids: &[NodeId]| ids.iter().map(|id| RaftId(*id)).collect::<BTreeSet<_>>();
-    let configurations =
+    let configurations: Vec<_> =
         record.configurations.items().iter().map(|list| voters(list.items())).collect();
     let nodes: BTreeMap<RaftId, RaftMember> = record
         .nodes
@@ -44,5 +43,8 @@ pub(crate) fn to_membership(record: &Membership) -> Result<RaftMembership, BadMe
         .iter()
         .map(|(id, member)| (RaftId(*id), RaftMember(*member)))
         .collect();
-    RaftMembership::new(configurations, nodes).map_err(BadMembership)
+    if configurations.iter().any(BTreeSet::is_empty) {
+        return Err(BadMembership);
+    }
+    RaftMembership::new(configurations, nodes).map_err(|_| BadMembership)
 }

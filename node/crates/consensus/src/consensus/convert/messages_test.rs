@@ -7,7 +7,7 @@ use exequatur_ledger::{
 use openraft::{
     alias::{SnapshotMetaOf, StoredMembershipOf},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderError,
+        AppendEntriesRequest, AppendError, ConflictHint, TransferLeaderError,
         TransferLeaderRequest, VoteRequest, VoteResponse,
     },
 };
@@ -62,54 +62,34 @@ fn appends_and_responses_round_trip() {
     for result in [
         Ok(None),
         Ok(Some(to_log_id(&id(5, 8)))),
-        Err(StreamAppendError::Conflict(to_log_id(&id(4, 6)))),
-        Err(StreamAppendError::HigherVote(vote(6, false))),
+        Err(conflict(None)),
+        Err(conflict(Some(&[]))),
+        Err(conflict(Some(&[id(2, 1), id(2, 3), id(3, 5)]))),
+        Err(AppendError::HigherVote(vote(6, false))),
     ] {
-        let applied = to_log_id(&id(5, 9));
-        let message = wire_append_result(&result, Some(&applied));
+        let message = wire_append_result(&result);
         assert_eq!(read_append_result(round_trip(&message)).unwrap(), result);
     }
 }
 
-#[test]
-fn an_accepted_probe_reaches_to_the_applied_entry() {
-    let [earlier, later] = [8, 900].map(|index| Some(to_log_id(&id(5, index))));
-    let conflict = Err(StreamAppendError::Conflict(to_log_id(&id(4, 6))));
-    let deposed = Err(StreamAppendError::HigherVote(vote(6, false)));
-    for (result, applied, expected) in [
-        (Ok(earlier), later, Ok(later)),
-        (Ok(later), earlier, Ok(later)),
-        (Ok(earlier), None, Ok(earlier)),
-        (conflict.clone(), later, conflict),
-        (deposed.clone(), later, deposed),
-    ] {
-        let message = round_trip(&wire_append_result(&result, applied.as_ref()));
-        assert_eq!(read_probe_result(message).unwrap(), expected);
-    }
+fn conflict(hint: Option<&[LogId]>) -> AppendError<TypeConfig> {
+    let hint = hint.map(|ids| ConflictHint::new(ids.iter().map(to_log_id).collect()));
+    AppendError::Conflict { log_id: to_log_id(&id(4, 6)), hint }
 }
 
 #[test]
-fn single_and_stream_responses_convert_both_ways() {
-    let before = Some(to_log_id(&id(4, 6)));
-    let last = Some(to_log_id(&id(5, 8)));
-    for answer in [
-        AppendEntriesResponse::Success,
-        AppendEntriesResponse::PartialSuccess(before),
-        AppendEntriesResponse::PartialSuccess(None),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote(6, true)),
-    ] {
-        let result = to_stream_result(&answer, before, last).unwrap();
-        assert_eq!(to_single_answer(&result, last.as_ref()), answer);
+fn a_conflict_loses_a_hint_that_describes_no_shorter_log() {
+    for hint in [[id(2, 3), id(3, 3)], [id(3, 1), id(2, 3)], [id(2, 3), id(3, 6)]] {
+        let message = wire_append_result(&Err(conflict(Some(&hint))));
+        assert_eq!(read_append_result(message).unwrap(), Err(conflict(None)), "{hint:?}");
     }
-    assert_eq!(to_stream_result(&AppendEntriesResponse::Conflict, None, last), None);
 }
 
 #[test]
 fn ballots_and_transfers_round_trip() {
     let mut request = VoteRequest::new(vote(6, false), Some(to_log_id(&id(5, 8))));
-    for leadership_transfer in [false, true] {
-        request.leadership_transfer = leadership_transfer;
+    for from in [None, Some(vote(5, true))] {
+        request.leadership_transfer_from = from;
         assert_eq!(read_ballot(&round_trip(&wire_ballot(&request))), Ok(request.clone()));
     }
     for granted in [false, true] {

@@ -25,10 +25,7 @@ mod vote;
 mod wire;
 
 pub use append::ENTRIES_MAX;
-pub(crate) use append::{
-    last_appended, read_append, read_append_result, read_probe_result, to_single_answer,
-    to_stream_result, wire_append, wire_append_result,
-};
+pub(crate) use append::{read_append, read_append_result, wire_append, wire_append_result};
 pub(crate) use ballot::{read_ballot, read_ballot_answer, wire_ballot, wire_ballot_answer};
 pub use check::{MemberCheck, MembersCheck, VoterAnswer};
 pub(crate) use check::{read_check, read_voter_answer, wire_check, wire_voter_answer};

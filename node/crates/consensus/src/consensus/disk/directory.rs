@@ -222,7 +222,7 @@ struct LogFile {
 
 impl LogFile {
     fn new(file: File) -> io::Result<Self> {
-        let inner = FileBackend::new(file.try_clone()?).map_err(io::Error::other)?;
+        let inner = FileBackend::new(file.try_clone()?);
         Ok(Self { file, inner })
     }
 
@@ -234,15 +234,15 @@ impl LogFile {
 }
 
 impl StorageBackend for LogFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let now = self.inner.len()?;
         if len > now {
             let taken =
@@ -252,23 +252,23 @@ impl StorageBackend for LogFile {
                 // The reserve of free space prevents that.
                 Err(Errno::OPNOTSUPP) => {}
                 taken => {
-                    taken?;
-                    return self.zero(now, len.min(now.saturating_add(ZEROED_MAX)));
+                    taken.map_err(io::Error::from)?;
+                    return Ok(self.zero(now, len.min(now.saturating_add(ZEROED_MAX)))?);
                 }
             }
         }
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 

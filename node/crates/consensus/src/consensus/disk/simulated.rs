@@ -8,7 +8,7 @@ use std::{
 
 use exequatur_ledger::{LogId, Vote};
 use rand::{Rng, RngExt as _};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::{
     DiskExecutor, Job, LogBytes, LogDisk, RollbackGuardSink, SnapshotBytes, SnapshotDisk, Space,
@@ -274,24 +274,24 @@ impl SimulatedFile {
 }
 
 impl StorageBackend for SimulatedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.inner()?.log.as_ref().map_or(0, |log| log.len() as u64))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let inner = self.inner()?;
         let from = usize::try_from(offset).unwrap();
         let log = inner.log.as_ref().unwrap();
         let bytes = from.checked_add(out.len()).and_then(|until| log.get(from..until));
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut inner = self.change()?;
         let now = inner.log.as_ref().unwrap().len() as u64;
         if len > now && len - now > inner.free() {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let len = usize::try_from(len).unwrap();
         inner.events.push(Event::SetLen);
@@ -300,7 +300,7 @@ impl StorageBackend for SimulatedFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut inner = self.change()?;
         while inner.hangs {
             inner = self.disk.1.wait(inner).unwrap();
@@ -311,7 +311,7 @@ impl StorageBackend for SimulatedFile {
                 // so a second sync would succeed without having saved it.
                 inner.pending.clear();
                 inner.syncs_left = None;
-                return Err(io::Error::from_raw_os_error(5));
+                return Err(io::Error::from_raw_os_error(5).into());
             };
             inner.syncs_left = Some(left);
         }
@@ -327,7 +327,7 @@ impl StorageBackend for SimulatedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut inner = self.change()?;
         let offset = usize::try_from(offset).unwrap();
         inner.events.push(Event::Write);

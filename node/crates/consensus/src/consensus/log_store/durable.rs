@@ -5,7 +5,10 @@ use std::ops::RangeBounds;
 
 use exequatur_ledger::{EnvelopeError, LogEntry, LogId, LogState};
 use exequatur_platform::failpoint;
-use redb::{Database, Durability, ReadTransaction, ReadableDatabase as _, TableDefinition};
+use redb::{
+    Database, Durability, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
+    TableDefinition,
+};
 
 use super::queue::LogChange;
 
@@ -137,7 +140,10 @@ pub(super) fn read_entries(
         Err(redb::TableError::TableDoesNotExist(_)) => return Err(ReadError::NoEntries),
         table => table.map_err(ReadError::database)?,
     };
-    for row in table.range(range).map_err(ReadError::database)? {
+    for row in table
+        .range((range.start_bound().cloned(), range.end_bound().cloned()))
+        .map_err(ReadError::database)?
+    {
         let (key, frame) = row.map_err(ReadError::database)?;
         let index = key.value();
         let read =

@@ -121,8 +121,10 @@ impl LogStore {
             }
             OpenLogError::Disk { place, source }
         })?;
-        let length =
-            bytes.len().map_err(|source| OpenLogError::Disk { place: place.clone(), source })?;
+        let length = bytes
+            .len()
+            .map_err(io::Error::from)
+            .map_err(|source| OpenLogError::Disk { place: place.clone(), source })?;
         if length == 0 {
             // The database would treat an empty file as a new one.
             return Err(damaged("the file is empty".to_owned()));

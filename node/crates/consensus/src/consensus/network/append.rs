@@ -14,7 +14,7 @@ use openraft::{
     OptionalSend, RPCTypes,
     base::BoxStream,
     errors::RPCError,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use tokio::sync::watch;
 use tonic::Streaming;
@@ -22,7 +22,7 @@ use tonic::Streaming;
 use super::{Connection, lane::CallError};
 use crate::consensus::{
     TypeConfig,
-    convert::{proto, read_append_result, read_probe_result, wire_append},
+    convert::{proto, read_append_result, wire_append},
 };
 
 /// The maximum time without a response while an append waits for one. It limits the delay of a
@@ -30,7 +30,7 @@ use crate::consensus::{
 /// slower only falls behind.
 const STALLED: Duration = Duration::from_secs(5);
 
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Counts the appends sent so far.
 struct AppendCounter {
@@ -57,9 +57,8 @@ pub(super) async fn stream<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    // Wait for the first append before making the call. After a failure, openraft pauses only when
-    // the next append is requested. Without this wait, a node that refuses connections would be
-    // called in a tight loop.
+    // Wait for the first append before making the call, because a follower closes a call that stays
+    // without one.
     let mut input = input.peekable();
     if Pin::new(&mut input).peek().await.is_none() {
         return Ok(Box::pin(stream::empty()));
@@ -94,7 +93,7 @@ where
 }
 
 /// Encodes the appends. The stream ends before an append that cannot be encoded. That append is
-/// never acknowledged, which openraft detects. It also ends after an append that [is stuck](is_stuck).
+/// never acknowledged, which openraft detects.
 fn outbound<S>(
     input: S,
     sent: AppendCounter,
@@ -102,8 +101,7 @@ fn outbound<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    stream::unfold(Some((input, sent)), |state| async {
-        let (mut input, sent) = state?;
+    stream::unfold((input, sent), |(mut input, sent)| async {
         let request = input.next().await?;
         let message = wire_append(&request)
             .inspect_err(|error| tracing::error!(%error, "an entry has no record"))
@@ -111,29 +109,12 @@ where
         let committed = request.leader_commit.map_or(0, |id| id.index.saturating_add(1));
         sent.committed.fetch_max(committed, Ordering::Relaxed);
         sent.appends.send_modify(|appends| *appends += 1);
-        Some((message, (!is_stuck(&request)).then_some((input, sent))))
+        Some((message, (input, sent)))
     })
 }
 
-/// Returns whether an append has no entries, although the leader has committed later ones.
-///
-/// After a failed call, openraft 0.10.0-alpha.37 can begin its previous stream again, at an entry that the
-/// leader has purged since. It then sends such appends without end, and looks for its next task only when
-/// the stream has ended. The follower would hear its leader, and never get another entry.
-fn is_stuck(request: &AppendEntriesRequest<TypeConfig>) -> bool {
-    let committed = request.leader_commit.map(|id| id.index);
-    request.entries.is_empty() && request.prev_log_id.map(|id| id.index) < committed
-}
-
 impl Answers<'_> {
-    /// Returns whether the stream has ended after one append. Only then may an answer name a later
-    /// entry than its append: openraft would take it for the answer to all appends up to that entry,
-    /// and so date its contact with the follower too late.
-    fn is_probe(&self) -> bool {
-        self.sent.has_changed().is_err() && *self.sent.borrow() == 1
-    }
-
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, CallError>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, CallError>> {
         loop {
             let waits = *self.sent.borrow_and_update() > self.answered;
             tokio::select! {
@@ -145,11 +126,7 @@ impl Answers<'_> {
                     };
                     self.answered += 1;
                     self.connection.lane.alive();
-                    let result = if self.is_probe() {
-                        read_probe_result(message)
-                    } else {
-                        read_append_result(message)
-                    };
+                    let result = read_append_result(message);
                     if let Ok(result) = &result {
                         let committed = self.committed.load(Ordering::Relaxed).checked_sub(1);
                         self.connection.acknowledged(result, committed);
@@ -164,34 +141,6 @@ impl Answers<'_> {
                     return Some(Err(CallError::TimedOut(STALLED)));
                 }
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use exequatur_ledger::LogId;
-    use openraft::Vote;
-
-    use super::*;
-    use crate::{
-        consensus::{RaftId, convert::to_log_id},
-        peer::testing::node_id,
-    };
-
-    #[tokio::test]
-    async fn a_stream_that_has_no_entries_for_a_lagging_follower_ends() {
-        let id = |index| to_log_id(&LogId { term: 2, leader: node_id(1), index });
-        let without_entries = |previous| AppendEntriesRequest::<TypeConfig> {
-            vote: Vote::new_committed(2, RaftId(node_id(1))),
-            prev_log_id: Some(id(previous)),
-            entries: Vec::new(),
-            leader_commit: Some(id(467)),
-        };
-        for (previous, expected) in [(136, 1), (467, 3)] {
-            let input = stream::iter([previous; 3].map(without_entries));
-            let counter = AppendCounter { appends: watch::channel(0).0, committed: Arc::default() };
-            assert_eq!(outbound(input, counter).count().await, expected, "after entry {previous}");
         }
     }
 }

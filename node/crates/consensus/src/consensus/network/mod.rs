@@ -22,8 +22,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 
@@ -31,8 +31,8 @@ use crate::{
     consensus::{
         RaftId, RaftMember, SnapshotFile, TypeConfig,
         convert::{
-            last_appended, read_append_result, read_ballot_answer, read_transfer_answer,
-            to_single_answer, wire_append, wire_ballot, wire_transfer,
+            read_append_result, read_ballot_answer, read_transfer_answer, wire_append, wire_ballot,
+            wire_transfer,
         },
     },
     peer::{
@@ -123,8 +123,8 @@ impl Network {
 }
 
 /// Returns the time limit for the response to a heartbeat: nearly the whole interval between two
-/// heartbeats. openraft drops the call at the end of the interval, and a timeout must be noticed
-/// before that. The general limit is shorter, and would leave a distant node little time to
+/// heartbeats. openraft sends the node no other heartbeat until the call has ended, so a timeout must
+/// come before the next is due. The general limit is shorter, and would leave a distant node little time to
 /// respond.
 fn heartbeat_limit(option: &RPCOption) -> Duration {
     option.hard_ttl().saturating_mul(15) / 16
@@ -196,7 +196,7 @@ impl Connection {
 
     /// Records that a node has acknowledged entries, but only as far as they are committed. The
     /// node must never lose these.
-    fn acknowledged(&self, result: &StreamAppendResult<TypeConfig>, committed: Option<u64>) {
+    fn acknowledged(&self, result: &AppendResult<TypeConfig>, committed: Option<u64>) {
         if let (Ok(Some(last)), Some(committed)) = (result, committed) {
             self.observations.held(self.node, last.index.min(committed));
             if last.index >= committed {
@@ -218,7 +218,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let failed = |error: CallError| -> RPCError<TypeConfig> {
             self.error(RPCTypes::AppendEntries, &error)
         };
@@ -231,7 +231,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .map_err(failed)?;
         let result = read_append_result(answer).map_err(|error| failed(error.into()))?;
         self.acknowledged(&result, request.leader_commit.map(|id| id.index));
-        Ok(to_single_answer(&result, last_appended(&request).as_ref()))
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
@@ -241,7 +241,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >

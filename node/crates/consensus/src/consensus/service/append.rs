@@ -11,8 +11,7 @@ use exequatur_platform::{failpoint, sync::lock};
 use futures_util::{Stream, StreamExt as _, stream};
 use openraft::{
     Raft,
-    async_runtime::WatchReceiver as _,
-    raft::{AppendEntriesRequest, StreamAppendError},
+    raft::{AppendEntriesRequest, AppendError},
     storage::RaftStateMachine,
 };
 use tokio::sync::watch;
@@ -73,8 +72,6 @@ pub(super) fn answers<SM>(raft: &Raft<TypeConfig, SM>, appends: Appends) -> Answ
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
 {
-    // Read before the first append: an entry that is applied later may be from a later leader.
-    let applied = raft.data_metrics().borrow_watched().last_applied;
     let gate = appends.gate.clone();
     let leader = appends.leader;
     let refused = Arc::new(Mutex::new(None));
@@ -94,10 +91,10 @@ where
     let results = raft.stream_append(input).map(move |result| match result {
         Ok(result) => {
             // A leader that was replaced is no contact with a leader.
-            if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            if !matches!(result, Err(AppendError::HigherVote(_))) {
                 gate.follows(leader);
             }
-            Ok(wire_append_result(&result, applied.as_ref()))
+            Ok(wire_append_result(&result))
         }
         Err(fatal) => Err(stopped_status(&fatal)),
     });

@@ -24,7 +24,7 @@ use openraft::{
     Raft,
     alias::VoteOf,
     errors::Fatal,
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
+    raft::{AppendEntriesRequest, AppendError},
     storage::RaftStateMachine,
 };
 use tokio::sync::watch;
@@ -35,11 +35,11 @@ use super::{
     StandInAnswer, StandInQuestion, TypeConfig, VoterAnswer,
     control::ControlError,
     convert::{
-        ForwardResponse, WireError, last_appended,
+        ForwardResponse, WireError,
         proto::{self, peer_server::PeerServer},
         read_append, read_ballot, read_gossip, read_probe, read_proposals, read_question,
-        read_successor, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
-        wire_check, wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
+        read_successor, read_transfer, wire_append_result, wire_ballot_answer, wire_check,
+        wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
         wire_transfer_answer, wire_voter_answer,
     },
 };
@@ -270,17 +270,13 @@ where
             .map_err(|error| refuse_from_leader(&self.older, leader.node, &error))?;
         self.gate.leads(leader, &append.vote)?;
         refuse_without_room(&append, &self.room)?;
-        let previous = append.prev_log_id;
-        let last = last_appended(&append);
         let answer =
             self.raft.append_entries(append).await.map_err(|error| stopped_status(&error))?;
         // A leader that was replaced is no contact with a leader.
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             self.gate.follows(leader);
         }
-        let result = to_stream_result(&answer, previous, last)
-            .ok_or_else(|| Status::internal("a conflict with nothing"))?;
-        Ok(Response::new(wire_append_result(&result, None)))
+        Ok(Response::new(wire_append_result(&answer)))
     }
 
     async fn append_stream(

@@ -137,9 +137,10 @@ impl RecoveryFinisher {
         loop {
             look.tick().await;
             if Box::pin(self.poll()).await {
-                return std::future::pending().await;
+                break;
             }
         }
+        std::future::pending().await
     }
 
     /// Takes the steps that are due, and reports the result. Returns whether nothing remains.

@@ -47,9 +47,9 @@ fn a_leader_with_a_full_disk_steps_aside_names_the_disk_and_resumes() {
         let said = lab.sites[full].exequatur(&["status"]).out;
         said.lines().any(|line| line.contains(" consensus, for ") && line.contains(FULL))
     });
-    for machine in 0..3 {
+    for site in &lab.sites[..3] {
         wait_until("the disk in the status", || {
-            let said = lab.sites[machine].exequatur(&["status"]);
+            let said = site.exequatur(&["status"]);
             assert_eq!(said.code, Some(4), "{said:?}");
             said.out.contains("any one machine: NO")
                 && said.out.lines().any(|line| line.contains(&id) && line.contains(FULL))

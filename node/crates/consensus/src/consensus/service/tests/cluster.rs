@@ -58,9 +58,9 @@ async fn the_lead_is_transferred_when_the_leader_asks() {
     federation.write(1).await;
 }
 
-/// openraft finds the end of a follower's log by halving, with a round trip and eight entries for
-/// each step. So this counts the entries that a new leader sends before its first commit: about 64
-/// in the eight steps of this log.
+/// A search for the end of a follower's log by halving takes a round trip and eight entries for
+/// each step. So this counts the entries that a new leader sends before its first commit: a search
+/// would send about 64 in the eight steps of this log.
 #[tokio::test]
 async fn a_new_leader_does_not_search_the_log_of_a_follower() {
     let federation = Federation::with_stable_leader().await;

@@ -44,6 +44,8 @@ fn offer(leader: u64) -> impl tonic::IntoStreamingRequest<Message = proto::Snaps
 /// Makes every type of call with a high term on the connection of `caller`, in the name of `name`.
 /// Returns the status codes.
 async fn codes(federation: &Federation, caller: u64, to: NodeId, name: u64) -> Vec<Code> {
+    let leader = federation.leader().await;
+    let current = vote(federation.term(leader), leader, true);
     let mut client = client(&federation.members[&caller].node, to);
     let appends = futures_util::stream::iter([append(99, name, &[])]);
     let in_stream = match client.append_stream(appends).await {
@@ -57,8 +59,8 @@ async fn codes(federation: &Federation, caller: u64, to: NodeId, name: u64) -> V
     [
         client.append(append(99, name, &[])).await.map(drop),
         in_stream,
-        client.vote(ballot(99, name)).await.map(drop),
-        client.pre_vote(ballot(99, name)).await.map(drop),
+        client.vote(ballot(99, name, &current)).await.map(drop),
+        client.pre_vote(ballot(99, name, &current)).await.map(drop),
         client.transfer_leader(transfer(name, caller)).await.map(drop),
         snapshot,
     ]
@@ -185,7 +187,8 @@ async fn invalid_vote_is_refused() {
     let (federation, leader, follower) = disturbed().await;
     let term = federation.term(leader);
     let mut client = client(&federation.members[&follower].node, node_id(leader));
-    let granted = proto::VoteRequest { vote: vote(99, follower, true), ..ballot(99, follower) };
+    let asked = ballot(99, follower, &vote(term, leader, true));
+    let granted = proto::VoteRequest { vote: vote(99, follower, true), ..asked };
     let status = client.vote(granted).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     let ungranted = proto::AppendRequest { vote: vote(99, follower, false), ..append(9, 9, &[]) };

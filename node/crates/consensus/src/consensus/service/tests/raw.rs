@@ -43,12 +43,13 @@ pub(super) fn append(term: u64, node: u64, entries: &[LogEntry]) -> proto::Appen
     }
 }
 
-pub(super) fn ballot(term: u64, node: u64) -> proto::VoteRequest {
+/// `leader` is the vote of the current leader, without which its lease alone would refuse the request.
+pub(super) fn ballot(term: u64, node: u64, leader: &Bytes) -> proto::VoteRequest {
     let last = proto::LogId { term: term - 1, leader: node, index: 1_000_000 };
     proto::VoteRequest {
         vote: vote(term, node, false),
         last: Some(last),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(leader.clone()),
     }
 }
 

@@ -169,8 +169,8 @@ fn a_failover_to_a_synchronous_standby_under_load_loses_nothing() {
     let subject = machines.subject_token();
     let got = Arc::new(Mutex::new(Vec::new()));
     let mut clients = Threads::default();
-    for machine in 0..3 {
-        let address = machines.world.lab.sites[machine].public();
+    for site in &machines.world.lab.sites[..3] {
+        let address = site.public();
         let subject = subject.clone();
         let got = Arc::clone(&got);
         clients.spawn(Duration::ZERO, move || {
