@@ -6,8 +6,8 @@
   <version>1</version>
 
   <properties>
-    <quarkus.version>3.33.2</quarkus.version>
-    <maven.compiler.release>17</maven.compiler.release>
+    <quarkus.version>4.0.2.1</quarkus.version>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -38,7 +38,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
       </plugin>
       <plugin>
         <groupId>io.quarkus</groupId>

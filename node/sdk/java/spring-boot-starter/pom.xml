@@ -72,7 +72,7 @@
     <dependency>
       <groupId>org.springframework.cloud</groupId>
       <artifactId>spring-cloud-gateway-server-webflux</artifactId>
-      <version>5.1.0</version>
+      <version>5.1.1</version>
       <scope>provided</scope>
       <exclusions>
         <exclusion>

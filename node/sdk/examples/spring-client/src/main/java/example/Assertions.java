@@ -28,16 +28,15 @@ class Assertions
     String file = settings.getProperty("assertion.key");
     JWK key = file == null ? null : JWK.parse(Files.readString(Path.of(file)));
     signer = new NimbusJwtClientAuthenticationParametersConverter<>(registration -> key);
-    signer.setJwtClientAssertionCustomizer(
-        assertion -> {
-          var registration = assertion.getAuthorizationGrantRequest().getClientRegistration();
-          String issuer =
-              settings.getProperty("assertion.audience." + registration.getRegistrationId());
-          // Spring's default is the token endpoint, which a region refuses by default.
-          if (issuer != null) {
-            assertion.getClaims().audience(List.of(issuer));
-          }
-        });
+    signer.setJwtClientAssertionCustomizer(assertion -> {
+      var registration = assertion.getAuthorizationGrantRequest().getClientRegistration();
+      String issuer =
+          settings.getProperty("assertion.audience." + registration.getRegistrationId());
+      // Spring's default is the token endpoint, which a region refuses by default.
+      if (issuer != null) {
+        assertion.getClaims().audience(List.of(issuer));
+      }
+    });
   }
 
   @Override

@@ -73,13 +73,12 @@ class ExchangeTokenGatewayFilterFactory extends AbstractGatewayFilterFactory<Nam
     var kept = tokens.get(key, (absent, executor) -> exchange(registration, global).toFuture());
     // A token that the service refuses was revoked, or can no longer be checked.
     call.getResponse()
-        .beforeCommit(
-            () -> {
-              if (HttpStatus.UNAUTHORIZED.equals(call.getResponse().getStatusCode())) {
-                tokens.asMap().remove(key, kept);
-              }
-              return Mono.empty();
-            });
+        .beforeCommit(() -> {
+          if (HttpStatus.UNAUTHORIZED.equals(call.getResponse().getStatusCode())) {
+            tokens.asMap().remove(key, kept);
+          }
+          return Mono.empty();
+        });
     // Other requests may wait for the same exchange, so a caller that leaves does not cancel it.
     return Mono.fromFuture(kept, true)
         .flatMap(token -> chain.filter(withToken(call, token.getTokenValue())));
@@ -94,12 +93,11 @@ class ExchangeTokenGatewayFilterFactory extends AbstractGatewayFilterFactory<Nam
         .findByRegistrationId(registration)
         .switchIfEmpty(
             Mono.error(() -> new IllegalStateException("no registration is named " + registration)))
-        .flatMap(
-            client ->
-                region
-                    .getTokenResponse(new TokenExchangeGrantRequest(client, global, null))
-                    .timeout(Duration.ofSeconds(15))
-                    .onErrorMap(cause -> new ResponseStatusException(status(cause), null, cause)))
+        .flatMap(client ->
+            region
+                .getTokenResponse(new TokenExchangeGrantRequest(client, global, null))
+                .timeout(Duration.ofSeconds(15))
+                .onErrorMap(cause -> new ResponseStatusException(status(cause), null, cause)))
         .map(OAuth2AccessTokenResponse::getAccessToken);
   }
 

@@ -70,11 +70,10 @@ class Introspection {
           }
         };
     return http.authorizeHttpRequests(requests -> requests.anyRequest().authenticated())
-        .oauth2ResourceServer(
-            server ->
-                server
-                    .opaqueToken(opaque -> opaque.authenticationConverter(this::authenticate))
-                    .withObjectPostProcessor(failures))
+        .oauth2ResourceServer(server ->
+            server
+                .opaqueToken(opaque -> opaque.authenticationConverter(this::authenticate))
+                .withObjectPostProcessor(failures))
         .build();
   }
 

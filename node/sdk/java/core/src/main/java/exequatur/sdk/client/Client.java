@@ -57,11 +57,10 @@ public final class Client {
     observer = builder.observer;
     homes = new HomeRegions(builder.federation.homeRegions, timing);
     Http http = builder.http != null ? builder.http : new Http();
-    builder.credentials.forEach(
-        (name, credentials) -> {
-          String issuer = builder.federation.issuers().get(name);
-          regions.put(name, new Region(name, issuer, credentials, builder.proofKey, http, timing));
-        });
+    builder.credentials.forEach((name, credentials) -> {
+      String issuer = builder.federation.issuers().get(name);
+      regions.put(name, new Region(name, issuer, credentials, builder.proofKey, http, timing));
+    });
   }
 
   /** Returns a builder for a client of this federation. */
@@ -105,13 +104,12 @@ public final class Client {
           "the service has no region, and a client has no home region: name one with `inRegion`");
     }
     return entry(service, null)
-        .get(
-            () -> {
-              Region region = region(service.region());
-              Map<String, String> form = form("client_credentials", service);
-              form.put("scope", service.scope());
-              return observed(region, region.request(form));
-            });
+        .get(() -> {
+          Region region = region(service.region());
+          Map<String, String> form = form("client_credentials", service);
+          form.put("scope", service.scope());
+          return observed(region, region.request(form));
+        });
   }
 
   /** Reports that a service has answered a token with 401. The client never returns it again. */
@@ -160,18 +158,16 @@ public final class Client {
           .thenCompose(grant -> there.request(redemption(JWT_BEARER, "assertion", grant, service)));
     }
     return observed(home, person.exchangeForService(service))
-        .exceptionallyCompose(
-            failure -> {
-              String refreshToken = entry.refreshToken();
-              boolean hasExpired =
-                  Futures.cause(failure) instanceof LoginNeededException e
-                      && e.is("subject_token_expired");
-              // The home region may keep the login for longer than the global token is valid.
-              return hasExpired && refreshToken != null
-                  ? home.request(
-                      redemption("refresh_token", "refresh_token", refreshToken, service))
-                  : failedFuture(failure);
-            });
+        .exceptionallyCompose(failure -> {
+          String refreshToken = entry.refreshToken();
+          boolean hasExpired =
+              Futures.cause(failure) instanceof LoginNeededException e
+                  && e.is("subject_token_expired");
+          // The home region may keep the login for longer than the global token is valid.
+          return hasExpired && refreshToken != null
+              ? home.request(redemption("refresh_token", "refresh_token", refreshToken, service))
+              : failedFuture(failure);
+        });
   }
 
   private static Map<String, String> form(String grantType, Service service) {
@@ -191,16 +187,15 @@ public final class Client {
   }
 
   private CompletableFuture<Token> observed(Region home, CompletableFuture<Token> attempt) {
-    return attempt.whenComplete(
-        (token, failure) -> {
-          if (token != null || Futures.cause(failure) instanceof UnavailableException) {
-            try {
-              observer.accept(new Attempt(home.clientId, Instant.now(), token != null));
-            } catch (RuntimeException e) {
-              LOG.log(System.Logger.Level.WARNING, "the observer of attempts has failed", e);
-            }
-          }
-        });
+    return attempt.whenComplete((token, failure) -> {
+      if (token != null || Futures.cause(failure) instanceof UnavailableException) {
+        try {
+          observer.accept(new Attempt(home.clientId, Instant.now(), token != null));
+        } catch (RuntimeException e) {
+          LOG.log(System.Logger.Level.WARNING, "the observer of attempts has failed", e);
+        }
+      }
+    });
   }
 
   private static Token await(CompletableFuture<Token> token) {

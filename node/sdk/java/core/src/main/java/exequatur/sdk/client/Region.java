@@ -54,16 +54,12 @@ final class Region {
   /** Sends a token request. Parameters whose value is null are left out. */
   CompletableFuture<Token> request(Map<String, String> form) {
     return post(form)
-        .thenCompose(
-            answer ->
-                "use_dpop_nonce".equals(answer.text("error"))
-                    ? post(form)
-                    : completedFuture(answer))
-        .thenCompose(
-            answer ->
-                answer.status() == 200 && answer.text("access_token") != null
-                    ? completedFuture(token(answer))
-                    : failedFuture(refusal(answer)));
+        .thenCompose(answer ->
+            "use_dpop_nonce".equals(answer.text("error")) ? post(form) : completedFuture(answer))
+        .thenCompose(answer ->
+            answer.status() == 200 && answer.text("access_token") != null
+                ? completedFuture(token(answer))
+                : failedFuture(refusal(answer)));
   }
 
   private CompletableFuture<Answer> post(Map<String, String> form) {
@@ -102,12 +98,11 @@ final class Region {
 
   private static String encode(Map<String, String> parameters) {
     StringJoiner body = new StringJoiner("&");
-    parameters.forEach(
-        (name, value) -> {
-          if (value != null) {
-            body.add(name + "=" + URLEncoder.encode(value, UTF_8));
-          }
-        });
+    parameters.forEach((name, value) -> {
+      if (value != null) {
+        body.add(name + "=" + URLEncoder.encode(value, UTF_8));
+      }
+    });
     return body.toString();
   }
 

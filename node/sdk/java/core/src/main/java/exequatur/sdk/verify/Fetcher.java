@@ -83,7 +83,7 @@ final class Fetcher implements AutoCloseable {
     long nanos = nanoTime.getAsLong();
     Attempt fresh = new Attempt();
     Attempt attempt =
-        attempts.compute(due, (unused, last) -> last == null || last.isOver(nanos) ? fresh : last);
+        attempts.compute(due, (_, last) -> last == null || last.isOver(nanos) ? fresh : last);
     if (attempt == fresh) {
       // Lists come and go, so their entries would pile up.
       attempts.values().removeIf(other -> other.isOver(nanos));

@@ -199,7 +199,7 @@ final class Issuer {
         int index = Claims.index(data.get("index"), StatusList.SIZE);
         if (publishes(uri) && index >= 0) {
           Map<String, Marks> reported = new HashMap<>(known.reported);
-          reported.computeIfAbsent(uri, unused -> new Marks()).add(index, now);
+          reported.computeIfAbsent(uri, _ -> new Marks()).add(index, now);
           reported.values().removeIf(marks -> marks.isOld(now));
           revocations =
               new Revocations(known.lists, known.dated, reported, known.asOf, known.resets);

@@ -157,18 +157,17 @@ public final class Verifier implements AutoCloseable {
   }
 
   private Call<Status> inquiry(Map<String, ?> claims) {
-    return new Call<>(
-        (now, tried) -> {
-          Service.Decision<Status> decision = service.status(claims, now);
-          if (decision.answer().answer() == Status.Answer.UNKNOWN) {
-            for (Due due : decision.due()) {
-              if (due.kind() == Due.Kind.LIST && !tried.contains(due)) {
-                throw new RefusalException(Reason.UNKNOWN, due);
-              }
-            }
+    return new Call<>((now, tried) -> {
+      Service.Decision<Status> decision = service.status(claims, now);
+      if (decision.answer().answer() == Status.Answer.UNKNOWN) {
+        for (Due due : decision.due()) {
+          if (due.kind() == Due.Kind.LIST && !tried.contains(due)) {
+            throw new RefusalException(Reason.UNKNOWN, due);
           }
-          return decision;
-        });
+        }
+      }
+      return decision;
+    });
   }
 
   private interface Rule<T> {
@@ -207,7 +206,7 @@ public final class Verifier implements AutoCloseable {
         return CompletableFuture.completedFuture(decide());
       } catch (RefusalException refusal) {
         return fetchFor(refusal)
-            .map(fetched -> fetched.thenComposeAsync(unused -> begin(), resumer))
+            .map(fetched -> fetched.thenComposeAsync(_ -> begin(), resumer))
             .orElseGet(() -> CompletableFuture.failedFuture(refusal));
       }
     }

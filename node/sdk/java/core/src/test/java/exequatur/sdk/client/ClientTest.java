@@ -272,18 +272,17 @@ class ClientTest {
                     Client.builder(
                             Federation.parse(
                                 """
-                {"regions": {"eu": {"issuer": "https://eu.example/"}}, "home_regions": {}}
-                """))
+                                {"regions": {"eu": {"issuer": "https://eu.example/"}}, "home_regions": {}}
+                                """))
                         .credentials("eu", Credentials.secret("shop", "s"))
                         .build(),
             "follows redirects", () -> regions.client().httpClient(redirected),
             "must be a private JWK", () -> Credentials.key("shop", key.toPublicJWK()),
             "cannot sign with `RS256`", () -> Credentials.key("shop", misfit));
-    faults.forEach(
-        (says, fault) -> {
-          String message = assertThrows(IllegalArgumentException.class, fault::run).getMessage();
-          assertTrue(message.contains(says), message);
-        });
+    faults.forEach((says, fault) -> {
+      String message = assertThrows(IllegalArgumentException.class, fault::run).getMessage();
+      assertTrue(message.contains(says), message);
+    });
   }
 
   @Test

@@ -186,17 +186,15 @@ final class Regions implements AutoCloseable {
   }
 
   private void send(Map<String, Object> answer, HttpExchange exchange) throws IOException {
-    answer.forEach(
-        (name, value) -> {
-          switch (name) {
-            case "location" ->
-                exchange.getResponseHeaders().add(name, url((String) value) + "/token");
-            case "retry_after", "dpop_nonce" ->
-                exchange.getResponseHeaders().add(name.replace('_', '-'), (String) value);
-            case "status", "body", "text", "silent" -> {}
-            default -> throw new AssertionError("an answer has the unknown member " + name);
-          }
-        });
+    answer.forEach((name, value) -> {
+      switch (name) {
+        case "location" -> exchange.getResponseHeaders().add(name, url((String) value) + "/token");
+        case "retry_after", "dpop_nonce" ->
+            exchange.getResponseHeaders().add(name.replace('_', '-'), (String) value);
+        case "status", "body", "text", "silent" -> {}
+        default -> throw new AssertionError("an answer has the unknown member " + name);
+      }
+    });
     int status = ((Number) answer.get("status")).intValue();
     String text =
         answer.get("text") instanceof String given

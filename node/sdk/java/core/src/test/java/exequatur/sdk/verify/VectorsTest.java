@@ -91,17 +91,16 @@ class VectorsTest {
     Map<String, Object> base = Json.object(vectors.get("config"));
     Verifier.Builder builder =
         Verifier.builder(Json.string(base, "issuer"), Json.string(base, "audience"));
-    options.forEach(
-        (name, value) -> {
-          switch (name) {
-            case "typ" -> builder.typ((String) value);
-            case "base_url" -> builder.baseUrl((String) value);
-            case "max_staleness" -> builder.maxStaleness(Duration.ofSeconds((Long) value));
-            case "accept_unknown" -> builder.acceptUnknown((Boolean) value);
-            case "proofs_kept" -> builder.proofsKept = ((Long) value).intValue();
-            default -> throw new AssertionError("an unknown option: " + name);
-          }
-        });
+    options.forEach((name, value) -> {
+      switch (name) {
+        case "typ" -> builder.typ((String) value);
+        case "base_url" -> builder.baseUrl((String) value);
+        case "max_staleness" -> builder.maxStaleness(Duration.ofSeconds((Long) value));
+        case "accept_unknown" -> builder.acceptUnknown((Boolean) value);
+        case "proofs_kept" -> builder.proofsKept = ((Long) value).intValue();
+        default -> throw new AssertionError("an unknown option: " + name);
+      }
+    });
     return new Service(builder);
   }
 

@@ -48,10 +48,8 @@ public final class ExequaturOAuth2AuthorizedClientProvider
     // may be that of another login.
     return registrations
         .find(context.getClientRegistration())
-        .map(
-            regional ->
-                authorize(
-                    regional, context.getPrincipal(), context.getAttributes(), this::askManager))
+        .map(regional ->
+            authorize(regional, context.getPrincipal(), context.getAttributes(), this::askManager))
         .orElse(null);
   }
 

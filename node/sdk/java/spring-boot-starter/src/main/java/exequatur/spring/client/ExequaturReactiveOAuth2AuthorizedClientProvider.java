@@ -39,10 +39,8 @@ public final class ExequaturReactiveOAuth2AuthorizedClientProvider
   @Override
   public Mono<OAuth2AuthorizedClient> authorize(OAuth2AuthorizationContext context) {
     return regional(Mono.just(context.getClientRegistration()))
-        .flatMap(
-            regional ->
-                authorize(
-                    regional, context.getPrincipal(), context.getAttributes(), this::askManager));
+        .flatMap(regional ->
+            authorize(regional, context.getPrincipal(), context.getAttributes(), this::askManager));
   }
 
   /**
@@ -53,17 +51,13 @@ public final class ExequaturReactiveOAuth2AuthorizedClientProvider
     String id = request.getClientRegistrationId();
     OAuth2AuthorizedClient earlier = request.getAuthorizedClient();
     return regional(earlier != null ? Mono.just(earlier.getClientRegistration()) : lookUp(id))
-        .flatMap(
-            regional ->
-                authorize(regional, request.getPrincipal(), request.getAttributes(), spring))
+        .flatMap(regional ->
+            authorize(regional, request.getPrincipal(), request.getAttributes(), spring))
         .switchIfEmpty(Mono.defer(() -> spring.authorize(request)))
         .switchIfEmpty(
             needsToken(id)
-                .flatMap(
-                    isNeeded ->
-                        isNeeded
-                            ? Mono.error(RegionalTokenException.notExchanged(id))
-                            : Mono.empty()));
+                .flatMap(isNeeded ->
+                    isNeeded ? Mono.error(RegionalTokenException.notExchanged(id)) : Mono.empty()));
   }
 
   private Mono<OAuth2AuthorizedClient> authorize(
@@ -82,12 +76,10 @@ public final class ExequaturReactiveOAuth2AuthorizedClientProvider
       Map<String, Object> attributes) {
     Optional<String> id = ExequaturOAuth2AuthorizedClientProvider.refusedRegistration(failure);
     return regional(Mono.justOrEmpty(id).flatMap(this::lookUp))
-        .flatMap(
-            regional ->
-                person(regional, principal, attributes, this::askManager)
-                    .doOnNext(
-                        person ->
-                            regional.client().refused(regional.service(), person.orElse(null))))
+        .flatMap(regional ->
+            person(regional, principal, attributes, this::askManager)
+                .doOnNext(
+                    person -> regional.client().refused(regional.service(), person.orElse(null))))
         // The login has ended meanwhile, so no caller can ask for its token again.
         .onErrorComplete(RegionalTokenException.class)
         .then();

@@ -62,15 +62,14 @@ final class Registrations {
           isForPerson()
               ? client.tokenForAsync(service, person)
               : client.tokenForItselfAsync(service);
-      return token.handle(
-          (issued, failure) -> {
-            if (failure != null) {
-              throw RegionalTokenException.of(
-                  registration.getRegistrationId(),
-                  failure instanceof CompletionException ? failure.getCause() : failure);
-            }
-            return new RegionalAuthorizedClient(registration, principal.getName(), client, issued);
-          });
+      return token.handle((issued, failure) -> {
+        if (failure != null) {
+          throw RegionalTokenException.of(
+              registration.getRegistrationId(),
+              failure instanceof CompletionException ? failure.getCause() : failure);
+        }
+        return new RegionalAuthorizedClient(registration, principal.getName(), client, issued);
+      });
     }
   }
 

@@ -52,24 +52,22 @@ final class StrictTokenRelay extends TokenRelayGatewayFilterFactory {
     return (exchange, chain) ->
         provider
             .needsToken(id)
-            .flatMap(
-                isNeeded ->
-                    isNeeded ? relay(id, exchange, chain) : lenient.filter(exchange, chain));
+            .flatMap(isNeeded ->
+                isNeeded ? relay(id, exchange, chain) : lenient.filter(exchange, chain));
   }
 
   private Mono<Void> relay(String id, ServerWebExchange exchange, GatewayFilterChain chain) {
     return exchange
         .getPrincipal()
         .ofType(Authentication.class)
-        .flatMap(
-            principal ->
-                manager
-                    .getObject()
-                    .authorize(
-                        OAuth2AuthorizeRequest.withClientRegistrationId(id)
-                            .principal(principal)
-                            .attribute(ServerWebExchange.class.getName(), exchange)
-                            .build()))
+        .flatMap(principal ->
+            manager
+                .getObject()
+                .authorize(
+                    OAuth2AuthorizeRequest.withClientRegistrationId(id)
+                        .principal(principal)
+                        .attribute(ServerWebExchange.class.getName(), exchange)
+                        .build()))
         .switchIfEmpty(Mono.error(RegionalTokenException::notLoggedIn))
         .flatMap(authorized -> forward(authorized, exchange, chain));
   }
@@ -80,13 +78,12 @@ final class StrictTokenRelay extends TokenRelayGatewayFilterFactory {
     // The caller may repeat its request as soon as it has the status, so the token goes before.
     exchange
         .getResponse()
-        .beforeCommit(
-            () -> {
-              if (HttpStatus.UNAUTHORIZED.equals(exchange.getResponse().getStatusCode())) {
-                RegionalAuthorizedClient.refused(authorized);
-              }
-              return Mono.empty();
-            });
+        .beforeCommit(() -> {
+          if (HttpStatus.UNAUTHORIZED.equals(exchange.getResponse().getStatusCode())) {
+            RegionalAuthorizedClient.refused(authorized);
+          }
+          return Mono.empty();
+        });
     return chain.filter(
         exchange
             .mutate()

@@ -39,15 +39,14 @@ class ReactiveConfiguration {
     public Mono<Void> filter(ServerWebExchange exchange, WebFilterChain chain) {
       return chain
           .filter(exchange)
-          .onErrorResume(
-              error -> {
-                Optional<RefusalException> refusal = RegionUnavailableException.find(error);
-                ServerHttpResponse answer = exchange.getResponse();
-                if (refusal.isEmpty() || answer.isCommitted()) {
-                  return Mono.error(error);
-                }
-                return refuse(answer, refusal.get());
-              });
+          .onErrorResume(error -> {
+            Optional<RefusalException> refusal = RegionUnavailableException.find(error);
+            ServerHttpResponse answer = exchange.getResponse();
+            if (refusal.isEmpty() || answer.isCommitted()) {
+              return Mono.error(error);
+            }
+            return refuse(answer, refusal.get());
+          });
     }
 
     @Override
@@ -61,9 +60,8 @@ class ReactiveConfiguration {
     public Mono<Void> filter(ServerWebExchange exchange, WebFilterChain chain) {
       return exchange
           .getPrincipal()
-          .flatMap(
-              caller ->
-                  Mono.justOrEmpty(guard.unchecked(caller, exchange.getAttribute(Jwts.CHECKED))))
+          .flatMap(caller ->
+              Mono.justOrEmpty(guard.unchecked(caller, exchange.getAttribute(Jwts.CHECKED))))
           .flatMap(token -> ExequaturReactiveJwtDecoder.verify(verifier, token, exchange))
           .thenReturn(true)
           .onErrorResume(

@@ -86,11 +86,10 @@ class ExequaturClientAutoConfigurationTest {
     runner.run(context -> assertThat(context).hasNotFailed().doesNotHaveBean(Registrations.class));
     runner
         .withPropertyValues("exequatur.client.login-token=id-token")
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasStackTraceContaining("`exequatur.client.federation` is not set"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasStackTraceContaining("`exequatur.client.federation` is not set"));
   }
 
   @Test
@@ -108,11 +107,9 @@ class ExequaturClientAutoConfigurationTest {
             "has `uk`, but the regions",
             "exequatur.client.registrations.foreign.resource=x",
             "has [foreign], but no such registration")
-        .forEach(
-            (property, says) ->
-                runner(property)
-                    .run(
-                        context -> assertThat(context).getFailure().hasStackTraceContaining(says)));
+        .forEach((property, says) ->
+            runner(property)
+                .run(context -> assertThat(context).getFailure().hasStackTraceContaining(says)));
   }
 
   @Test
@@ -123,39 +120,36 @@ class ExequaturClientAutoConfigurationTest {
             new FilteredClassLoader(
                 "reactor", "org.springframework.web.reactive", "jakarta.servlet"))
         .withBean(ExequaturClientCustomizer.class, () -> builder -> builder.observe(seen::add))
-        .run(
-            context ->
-                assertThat(value(authorize(context, "job", bearer("us")))).startsWith("eu-"));
+        .run(context ->
+            assertThat(value(authorize(context, "job", bearer("us")))).startsWith("eu-"));
     assertThat(seen).extracting(Attempt::client).containsExactly("job");
   }
 
   @Test
   void aTokenIsDroppedOutsideARequestToo() {
     runner()
-        .run(
-            context -> {
-              Authentication person = bearer("eu");
-              for (String id : List.of("orders", "job")) {
-                String first = value(authorize(context, id, person));
-                context
-                    .getBean(OAuth2AuthorizationFailureHandler.class)
-                    .onAuthorizationFailure(
-                        new ClientAuthorizationException(new OAuth2Error("invalid_token"), id),
-                        person,
-                        Map.of());
-                assertThat(value(authorize(context, id, person))).isNotEqualTo(first);
-              }
-            });
+        .run(context -> {
+          Authentication person = bearer("eu");
+          for (String id : List.of("orders", "job")) {
+            String first = value(authorize(context, id, person));
+            context
+                .getBean(OAuth2AuthorizationFailureHandler.class)
+                .onAuthorizationFailure(
+                    new ClientAuthorizationException(new OAuth2Error("invalid_token"), id),
+                    person,
+                    Map.of());
+            assertThat(value(authorize(context, id, person))).isNotEqualTo(first);
+          }
+        });
   }
 
   @Test
   void theOptionsReachTheRegions() {
     runner("exequatur.client.registrations.orders.in-home-region=true")
-        .run(
-            context -> {
-              assertThat(value(authorize(context, "orders", bearer("us")))).startsWith("us-");
-              assertThat(value(authorize(context, "orders", bearer("eu")))).startsWith("eu-");
-            });
+        .run(context -> {
+          assertThat(value(authorize(context, "orders", bearer("us")))).startsWith("us-");
+          assertThat(value(authorize(context, "orders", bearer("eu")))).startsWith("eu-");
+        });
   }
 
   @Test
@@ -179,35 +173,33 @@ class ExequaturClientAutoConfigurationTest {
   void theApplicationsOwnManagerIsWrappedToo() {
     runner("exequatur.client.registrations.job.enabled=false")
         .withBean(OAuth2AuthorizedClientManager.class, () -> request -> null)
-        .run(
-            context -> {
-              assertThat(value(authorize(context, "orders", bearer("eu")))).startsWith("eu-");
-              assertThat(authorize(context, "job", bearer("eu"))).isNull();
-              assertThatThrownBy(() -> authorize(context, "foreign", bearer("eu")))
-                  .isInstanceOf(RegionalTokenException.class);
-            });
+        .run(context -> {
+          assertThat(value(authorize(context, "orders", bearer("eu")))).startsWith("eu-");
+          assertThat(authorize(context, "job", bearer("eu"))).isNull();
+          assertThatThrownBy(() -> authorize(context, "foreign", bearer("eu")))
+              .isInstanceOf(RegionalTokenException.class);
+        });
   }
 
   @Test
   void theProvidersIgnoreWhatSpringHasStoredUnderTheUsersName() {
     runner()
-        .run(
-            context -> {
-              OAuth2AuthorizedClient earlier = authorize(context, "orders", bearer("eu"));
-              OAuth2AuthorizationContext again =
-                  OAuth2AuthorizationContext.withAuthorizedClient(earlier)
-                      .principal(bearer("eu"))
-                      .build();
-              String next =
-                  value(context.getBean(OAuth2AuthorizedClientProvider.class).authorize(again));
-              assertThat(next).isNotEqualTo(value(earlier));
-              assertThat(
-                      value(
-                          context
-                              .getBean(ReactiveOAuth2AuthorizedClientProvider.class)
-                              .authorize(again)
-                              .block()))
-                  .isEqualTo(next);
-            });
+        .run(context -> {
+          OAuth2AuthorizedClient earlier = authorize(context, "orders", bearer("eu"));
+          OAuth2AuthorizationContext again =
+              OAuth2AuthorizationContext.withAuthorizedClient(earlier)
+                  .principal(bearer("eu"))
+                  .build();
+          String next =
+              value(context.getBean(OAuth2AuthorizedClientProvider.class).authorize(again));
+          assertThat(next).isNotEqualTo(value(earlier));
+          assertThat(
+                  value(
+                      context
+                          .getBean(ReactiveOAuth2AuthorizedClientProvider.class)
+                          .authorize(again)
+                          .block()))
+              .isEqualTo(next);
+        });
   }
 }

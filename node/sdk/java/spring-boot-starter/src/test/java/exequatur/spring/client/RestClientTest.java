@@ -30,9 +30,8 @@ class RestClientTest extends ClientContract {
   static class Security {
     @Bean
     SecurityFilterChain chain(HttpSecurity http) throws Exception {
-      return http.authorizeHttpRequests(
-              requests ->
-                  requests.requestMatchers("/call/*").authenticated().anyRequest().permitAll())
+      return http.authorizeHttpRequests(requests ->
+              requests.requestMatchers("/call/*").authenticated().anyRequest().permitAll())
           .oauth2ResourceServer(server -> server.jwt(withDefaults()))
           .oauth2Login(withDefaults())
           .build();
@@ -52,9 +51,8 @@ class RestClientTest extends ClientContract {
       return service
           .get()
           .attributes(clientRegistrationId(id))
-          .exchange(
-              (request, answer) ->
-                  ResponseEntity.status(answer.getStatusCode()).body(answer.bodyTo(String.class)));
+          .exchange((request, answer) ->
+              ResponseEntity.status(answer.getStatusCode()).body(answer.bodyTo(String.class)));
     }
   }
 }

@@ -31,9 +31,8 @@ class WebClientTest extends ClientContract {
   static class Security {
     @Bean
     SecurityWebFilterChain chain(ServerHttpSecurity http) {
-      return http.authorizeExchange(
-              requests ->
-                  requests.pathMatchers("/call/*").authenticated().anyExchange().permitAll())
+      return http.authorizeExchange(requests ->
+              requests.pathMatchers("/call/*").authenticated().anyExchange().permitAll())
           .oauth2ResourceServer(server -> server.jwt(withDefaults()))
           .oauth2Login(withDefaults())
           .build();

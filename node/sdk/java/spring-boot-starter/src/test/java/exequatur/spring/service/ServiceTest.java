@@ -322,9 +322,8 @@ class ServiceTest {
     runner.run(started -> assertThat(started).hasNotFailed().doesNotHaveBean(Verifier.class));
     runner
         .withPropertyValues(property)
-        .run(
-            started ->
-                assertThat(started).getFailure().hasStackTraceContaining("issuer-uri` is not set"));
+        .run(started ->
+            assertThat(started).getFailure().hasStackTraceContaining("issuer-uri` is not set"));
   }
 
   @ParameterizedTest
@@ -632,9 +631,8 @@ class ServiceTest {
   static class ServletChain {
     @Bean
     SecurityFilterChain chain(HttpSecurity http) throws Exception {
-      return http.authorizeHttpRequests(
-              requests ->
-                  requests.requestMatchers("/edit").hasRole("editor").anyRequest().authenticated())
+      return http.authorizeHttpRequests(requests ->
+              requests.requestMatchers("/edit").hasRole("editor").anyRequest().authenticated())
           .oauth2ResourceServer(server -> server.jwt(Customizer.withDefaults()))
           .build();
     }
@@ -643,9 +641,8 @@ class ServiceTest {
   static class ReactiveChain {
     @Bean
     SecurityWebFilterChain chain(ServerHttpSecurity http) {
-      return http.authorizeExchange(
-              requests ->
-                  requests.pathMatchers("/edit").hasRole("editor").anyExchange().authenticated())
+      return http.authorizeExchange(requests ->
+              requests.pathMatchers("/edit").hasRole("editor").anyExchange().authenticated())
           .oauth2ResourceServer(server -> server.jwt(Customizer.withDefaults()))
           .build();
     }
@@ -655,17 +652,14 @@ class ServiceTest {
     @Bean
     SecurityFilterChain chain(HttpSecurity http) throws Exception {
       return http.authorizeHttpRequests(requests -> requests.anyRequest().authenticated())
-          .oauth2ResourceServer(
-              server -> {
-                server.jwt(Customizer.withDefaults());
-                // Boot 3.5 lacks this method, and accepts proofs without it.
-                Optional.ofNullable(
-                        ReflectionUtils.findMethod(server.getClass(), "dPoP", Customizer.class))
-                    .ifPresent(
-                        method ->
-                            ReflectionUtils.invokeMethod(
-                                method, server, Customizer.withDefaults()));
-              })
+          .oauth2ResourceServer(server -> {
+            server.jwt(Customizer.withDefaults());
+            // Boot 3.5 lacks this method, and accepts proofs without it.
+            Optional.ofNullable(
+                    ReflectionUtils.findMethod(server.getClass(), "dPoP", Customizer.class))
+                .ifPresent(method ->
+                    ReflectionUtils.invokeMethod(method, server, Customizer.withDefaults()));
+          })
           .build();
     }
   }
