@@ -1,9 +1,9 @@
 module istio-types
 
-go 1.26
+go 1.27.0
 
 require (
-	google.golang.org/protobuf v1.36.11
+	google.golang.org/protobuf v1.36.12
 	istio.io/api v1.32.2
 )
 

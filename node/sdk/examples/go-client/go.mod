@@ -1,12 +1,12 @@
 module example/go-client
 
-go 1.24.0
+go 1.27.0
 
 require exequatur.example/sdk v0.4.0
 
 require (
 	github.com/go-jose/go-jose/v4 v4.1.9 // indirect
-	golang.org/x/oauth2 v0.35.0 // indirect
+	golang.org/x/oauth2 v0.38.0 // indirect
 )
 
 // The library is in no registry. In a copy of this example, name the folder that has it.

@@ -1,3 +1,3 @@
 module example/go-forward-auth
 
-go 1.24.0
+go 1.27.0

@@ -1,6 +1,6 @@
 module example/go-library
 
-go 1.24.0
+go 1.27.0
 
 require exequatur.example/sdk v0.4.0
 

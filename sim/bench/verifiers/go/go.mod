@@ -1,6 +1,6 @@
 module bench/verifiers
 
-go 1.25.0
+go 1.27.0
 
 require (
 	exequatur.example/sdk v0.0.0
@@ -8,6 +8,6 @@ require (
 	github.com/go-jose/go-jose/v4 v4.1.9
 )
 
-require golang.org/x/oauth2 v0.36.0 // indirect
+require golang.org/x/oauth2 v0.38.0 // indirect
 
 replace exequatur.example/sdk => ../../../../node/sdk/go
