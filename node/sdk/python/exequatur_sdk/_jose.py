@@ -1,7 +1,5 @@
 """The encodings of JOSE (RFC 7515), for clients and services."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

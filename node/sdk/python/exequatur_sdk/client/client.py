@@ -1,7 +1,5 @@
 """An application that gets tokens for people, and keeps them."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 import time

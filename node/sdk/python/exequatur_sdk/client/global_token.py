@@ -4,8 +4,6 @@ So the token itself determines where it is sent. `GlobalToken` is the only code 
 home region first, and no method has a parameter for another destination.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import threading

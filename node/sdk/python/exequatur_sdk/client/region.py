@@ -1,7 +1,5 @@
 """Requests to one region, and its errors."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Mapping

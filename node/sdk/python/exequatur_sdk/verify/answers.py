@@ -1,7 +1,5 @@
 """The answers to a request: who the caller is, or why it is refused, with the HTTP answer."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, NamedTuple
 

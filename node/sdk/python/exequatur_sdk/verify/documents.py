@@ -1,7 +1,5 @@
 """What an issuer publishes: keys, status lists and the events of its feed."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Requests to a region: bounded documents and the stream of revocations, with the standard library."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import urllib.error

@@ -1,7 +1,5 @@
 """Proofs of possession (DPoP, RFC 9449)."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import OrderedDict

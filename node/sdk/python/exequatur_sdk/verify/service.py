@@ -1,7 +1,5 @@
 """Decides about requests to one service. Nothing here reads a clock, a file or a socket."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading

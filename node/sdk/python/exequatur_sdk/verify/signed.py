@@ -1,7 +1,5 @@
 """Signed texts and public keys, read with joserfc."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

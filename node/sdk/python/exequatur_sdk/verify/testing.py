@@ -1,7 +1,5 @@
 """A region for the tests of a service, without a process and without a network."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import time

@@ -1,7 +1,5 @@
 """Verifies requests, and keeps the documents up to date that this needs."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading
