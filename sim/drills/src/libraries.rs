@@ -54,11 +54,10 @@ impl Libraries {
             Process::start(&mut command, &log)
         };
         let python = Path::new(REPOSITORY).join(".venv/bin/python");
-        let crypto = "./sim/system/third-party/js/webcrypto.mjs";
         let script = "node/sdk/typescript/tests/client/visit.mjs";
         let started = Self {
             python: start("python", &python, &["-I", "node/sdk/python/tests/client/visit.py"])?,
-            typescript: start("typescript", Path::new("node"), &["--import", crypto, script])?,
+            typescript: start("typescript", Path::new("node"), &[script])?,
             home: format!("https://{home}.id.example"),
             stand_in: "stand-in".to_owned(),
         };

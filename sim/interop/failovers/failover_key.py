@@ -167,10 +167,9 @@ class FailoverKey(GoPrograms, JavaExamples):
             launch = functools.partial(self.launch_envoy, members)
             return Case(Software("Envoy", ENVOY), f"`jwt_authn` and {setting}", launch, timer_seconds=timer_seconds)
 
-        for name in ("jose_service.mjs", "webcrypto.mjs"):
-            shutil.copy(THIRD_PARTY / "js" / name, PACKAGES)
+        shutil.copy(THIRD_PARTY / "js/jose_service.mjs", PACKAGES)
         python = [PACKAGES / "venv/bin/python", "-I", THIRD_PARTY / "python/pyjwt_service.py"]
-        node = ["node", "--import", PACKAGES / "webcrypto.mjs", PACKAGES / "jose_service.mjs"]
+        node = ["node", PACKAGES / "jose_service.mjs"]
         return [
             Case(Software("Spring Boot 4", JavaExamples.version(self)), "its defaults", self.launch_spring, PLAIN),
             Case(Software("PyJWT", PYJWT), "its defaults", lambda: self.launch_script(python)),

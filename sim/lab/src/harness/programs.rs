@@ -145,17 +145,14 @@ pub fn javascript(program: &str) -> Command {
     command
 }
 
-/// Node.js, set up by [`with_nodejs_options`].
+/// Node.js, set up by [`without_nodejs_options`].
 pub fn nodejs() -> Command {
-    with_nodejs_options(Command::new("node"))
+    without_nodejs_options(Command::new("node"))
 }
 
-/// Lets every Node.js that the command starts behave like a current one, also Debian 12's version 18. That one
-/// has no global Web Cryptography API, and tries only the first address of `localhost`, which may be `::1`.
-pub fn with_nodejs_options(mut command: Command) -> Command {
-    let crypto = program_path("js", "webcrypto.mjs");
-    let options = format!("--dns-result-order=ipv4first --import=\"{}\"", crypto.display());
-    command.env("NODE_OPTIONS", options).env_remove("NODE_TLS_REJECT_UNAUTHORIZED");
+/// Lets every Node.js that the command starts run at its defaults, whatever the user's environment says.
+pub fn without_nodejs_options(mut command: Command) -> Command {
+    command.env_remove("NODE_OPTIONS").env_remove("NODE_TLS_REJECT_UNAUTHORIZED");
     command
 }
 

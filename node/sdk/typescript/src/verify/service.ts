@@ -1,6 +1,6 @@
 // Decides about requests to one service. Nothing here reads a clock or fetches a document.
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { type Claims, isObject } from '../claims.js';
 import { Access, Refusal } from './answers.js';
 import { Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
@@ -17,11 +17,6 @@ const SCHEMES = new Map<string, 'Bearer' | 'DPoP'>([
   ['bearer', 'Bearer'],
   ['dpop', 'DPoP'],
 ]);
-
-// Debian 12's Node.js 18, in which the tests must run too, lacks the shorter `hash`.
-function sha256(data: string | Uint8Array): string {
-  return createHash('sha256').update(data).digest('base64url');
-}
 
 export interface Options {
   /** `JWT` if the `[[resource]]` says so. */
@@ -120,7 +115,7 @@ export class Service {
     now: number,
     tried: Due[],
   ): Promise<[Access, Due[]]> {
-    const digest = sha256(text);
+    const digest = hash('sha256', text, 'base64url');
     let token = this.#tokens.get(digest);
     // A key that is no longer published ends its tokens.
     if (!token || this.issuer.keys.get(token.key.kid) !== token.key) {
@@ -181,7 +176,7 @@ export class Service {
       }
       if (name === 'x5t#S256' && scheme === 'Bearer') {
         const certificate = request.certificate ?? certificateOf(request.socket);
-        if (!certificate || sha256(certificate) !== thumbprint) throw new Refusal('certificate');
+        if (!certificate || hash('sha256', certificate, 'base64url') !== thumbprint) throw new Refusal('certificate');
         return undefined;
       }
     }
