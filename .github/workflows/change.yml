@@ -23,7 +23,7 @@ jobs:
   check-and-test:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems, and keep their files in /dev/shm. An init process reaps what they kill.
       options: --init --privileged --shm-size 8g
     timeout-minutes: 90
@@ -35,4 +35,5 @@ jobs:
         with:
           # Pull requests read the cache of `main`. Their own would push it out.
           save-if: ${{ github.ref == 'refs/heads/main' }}
+      - uses: ./.github/actions/languages
       - run: make ci

@@ -19,7 +19,7 @@ jobs:
   long-tests:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests make networks and boot systems, and keep their files in /dev/shm. An init process reaps what they kill.
       options: --init --privileged --shm-size 8g
     timeout-minutes: 240
@@ -30,6 +30,7 @@ jobs:
       - uses: Swatinem/rust-cache@c19371144df3bb44fab255c43d04cbc2ab54d1c4 # v2.9.1
         with:
           cache-on-failure: true
+      - uses: ./.github/actions/languages
       - run: make test-long
 
   worlds:
@@ -39,7 +40,7 @@ jobs:
         world: [faults, logouts, drills, one-region, two-regions, new-region, database-failovers, operators, losses, one-address, guarantees]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -57,7 +58,7 @@ jobs:
   advisories:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1

@@ -19,7 +19,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     timeout-minutes: 180
     permissions:
       contents: read
@@ -28,6 +28,7 @@ jobs:
         with:
           fetch-depth: 0 # the results name earlier commits
           persist-credentials: false
+      - uses: ./.github/actions/languages
       - run: make verify-status
       - run: make advisories
       - run: make release
