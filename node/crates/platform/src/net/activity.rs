@@ -17,7 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{net::limits::Limits, sync::lock};
+use crate::{
+    net::{limits::Limits, preface::WholePreface},
+    sync::lock,
+};
 
 /// The stored value that means "never".
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -180,16 +183,17 @@ impl Drop for InFlight {
     }
 }
 
-/// A socket that records its progress.
+/// A socket that records its progress, and passes on the [preface](WholePreface) in one piece.
 #[derive(Debug)]
 pub(crate) struct WatchedSocket<Io> {
     io: Io,
     activity: Arc<Activity>,
+    preface: WholePreface,
 }
 
 impl<Io> WatchedSocket<Io> {
     pub(crate) const fn new(io: Io, activity: Arc<Activity>) -> Self {
-        Self { io, activity }
+        Self { io, activity, preface: WholePreface::new() }
     }
 
     fn note_write<T>(&self, progress: Poll<T>) -> Poll<T> {
@@ -205,7 +209,8 @@ impl<Io: AsyncRead + Unpin> AsyncRead for WatchedSocket<Io> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let progress = Pin::new(&mut self.io).poll_read(cx, buf);
+        let Self { io, preface, .. } = &mut *self;
+        let progress = preface.poll_read(Pin::new(io), cx, buf);
         if buf.filled().len() > before {
             self.activity.note_bytes_received();
         }

@@ -13,6 +13,7 @@ pub mod limits;
 pub mod listener;
 pub mod loopback;
 mod media_type;
+mod preface;
 mod protocol;
 pub mod roots;
 pub mod serve;
