@@ -136,6 +136,7 @@ impl TrustRoots {
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
+        config.kx_selector = &tls::PreferredShares;
         // A resumed session shows no certificate, so it would outlast the removal of its CA.
         if !self.files.is_empty() {
             config.resumption = Resumption::disabled();

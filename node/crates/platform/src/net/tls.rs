@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::{KeyShareSelection, KeyShareSelector};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
-    verify_tls13_signature,
+    CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms,
+    aws_lc_rs::{self, kx_group},
+    verify_tls12_signature, verify_tls13_signature,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ServerSessionMemoryCache, WebPkiClientVerifier};
@@ -130,7 +132,30 @@ impl ClientCertVerifier for AnyCertificate {
 /// then drop. As a server it follows the client's order.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(aws_lc_rs::default_provider())
+    // The default order of rustls changes between its releases.
+    let kx_groups =
+        vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1, kx_group::X25519MLKEM768];
+    Arc::new(CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() })
+}
+
+/// Lets a client send a post-quantum key share only if its provider puts that group first. By default, rustls
+/// 0.23.49 sends one wherever the group stands, which would undo the order of [`provider`].
+#[derive(Debug)]
+pub struct PreferredShares;
+
+impl KeyShareSelector for PreferredShares {
+    fn select_key_shares(
+        &self,
+        hint: Option<usize>,
+        supported: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        // The hint is the group that the server chose last time.
+        if let Some(hint) = hint {
+            return KeyShareSelection::new().with(hint);
+        }
+        let classical = supported.iter().position(|group| !group.name().post_quantum_secure());
+        KeyShareSelection::new().with(0).with(classical.unwrap_or(0))
+    }
 }
 
 /// Returns the provider for connections between this project's own programs, and to Vault and KMS. It puts
@@ -138,7 +163,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 /// later quantum computer.
 #[must_use]
 pub fn hybrid_first_provider() -> Arc<CryptoProvider> {
-    let mut provider = aws_lc_rs::default_provider();
+    let mut provider = Arc::unwrap_or_clone(provider());
     provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
     Arc::new(provider)
 }
@@ -147,18 +172,41 @@ pub fn hybrid_first_provider() -> Arc<CryptoProvider> {
 /// client's order, so it can prefer a group only by having no other.
 #[must_use]
 pub fn hybrid_only_provider() -> Arc<CryptoProvider> {
-    let kx_groups = vec![aws_lc_rs::kx_group::X25519MLKEM768];
+    let kx_groups = vec![kx_group::X25519MLKEM768];
     Arc::new(CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use rustls::ClientConnection;
 
-    /// Any dependency could change this order, by enabling the feature `prefer-post-quantum` of rustls.
+    use super::*;
+    use crate::net::roots::TrustRoots;
+
+    /// Returns the length of a client's first message, and its most and least preferred groups.
+    fn first_message(provider: Arc<CryptoProvider>) -> (usize, [NamedGroup; 2]) {
+        let groups = [provider.kx_groups.first(), provider.kx_groups.last()]
+            .map(|group| group.unwrap().name());
+        let config = TrustRoots::none().client_config_with(provider).unwrap();
+        let name = "provider.example".try_into().unwrap();
+        let mut client = ClientConnection::new(Arc::new(config), name).unwrap();
+        (client.write_tls(&mut Vec::new()).unwrap(), groups)
+    }
+
+    /// The public key of ML-KEM-768 (FIPS 203, table 3).
+    const POST_QUANTUM_BYTES: usize = 1_184;
+
     #[test]
-    fn other_software_is_offered_the_hybrid_key_exchange_last() {
-        let groups: Vec<_> = provider().kx_groups.iter().map(|group| group.name()).collect();
-        assert_eq!(groups.last(), Some(&NamedGroup::X25519MLKEM768));
+    fn other_software_is_offered_the_hybrid_key_exchange_last_and_without_a_share() {
+        let (bytes, groups) = first_message(provider());
+        assert_eq!(groups, [NamedGroup::X25519, NamedGroup::X25519MLKEM768]);
+        assert!(bytes < POST_QUANTUM_BYTES, "{bytes}");
+    }
+
+    #[test]
+    fn a_key_store_gets_the_hybrid_share_at_once() {
+        let (bytes, [first, _]) = first_message(hybrid_first_provider());
+        assert_eq!(first, NamedGroup::X25519MLKEM768);
+        assert!(bytes > POST_QUANTUM_BYTES, "{bytes}");
     }
 }

@@ -5,7 +5,10 @@ use std::{convert::Infallible, sync::Arc};
 use bytes::Bytes;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::membership::{CertifiedNode, End, Hello, HelloRefusal, PEER_PROTOCOL};
-use exequatur_platform::{net::tls::provider, test_certificates::Pair};
+use exequatur_platform::{
+    net::tls::{PreferredShares, provider},
+    test_certificates::Pair,
+};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
@@ -156,6 +159,7 @@ impl Stranger {
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = self.protocols;
+        config.kx_selector = &PreferredShares;
         let stream = TcpStream::connect(to.address).await?;
         let name = ServerName::try_from("localhost").unwrap();
         tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, stream).await
