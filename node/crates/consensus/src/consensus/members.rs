@@ -63,7 +63,7 @@ impl Members {
     /// Updates the Raft membership to match the members in the ledger.
     pub(crate) async fn reconcile(&self) -> Result<(), ControlError> {
         let Ok(_turn) = self.one_at_a_time.try_lock() else { return Ok(()) };
-        if self.voters().is_err() {
+        if self.is_joint() {
             // A leader ended between the two steps of its change. Until the second one, a majority
             // of the old voters is needed too.
             let second = ChangeMembers::<RaftId, RaftMember>::AddVoterIds(BTreeSet::new());
@@ -97,10 +97,24 @@ impl Members {
     /// Returns the voters, or an error while they are being changed.
     pub(crate) fn voters(&self) -> Result<BTreeSet<NodeId>, ControlError> {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
-        match metrics.membership_config.get_joint_config().as_slice() {
-            [voters] => Ok(voters.iter().map(|RaftId(node)| *node).collect()),
+        let committed = metrics.committed_membership_config.get_joint_config().as_slice();
+        match (metrics.membership_config.get_joint_config().as_slice(), committed) {
+            // If every majority of the old voters meets every majority of the new ones, openraft makes the
+            // change in one step. Another leader may undo that step until it is committed.
+            ([new], [old]) if new != old => Err(ControlError::InProgress),
+            ([voters], _) => Ok(voters.iter().map(|RaftId(node)| *node).collect()),
             _ => Err(ControlError::InProgress),
         }
+    }
+
+    /// Returns whether a change of the voters has begun, and its result is still open.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.voters().is_err() && !self.nodes().is_empty()
+    }
+
+    /// Returns whether the last entry about members has two sets of voters.
+    fn is_joint(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().membership_config.get_joint_config().len() > 1
     }
 
     fn nodes(&self) -> BTreeMap<NodeId, Member> {
@@ -112,7 +126,7 @@ impl Members {
         let voters: BTreeSet<RaftId> = voters.into_iter().map(RaftId).collect();
         let changed = self.raft.change_membership(voters.clone(), true).await;
         changed.map_err(|error| self.control_error(&error))?;
-        // The change has two steps. Check the committed result instead of assuming it.
+        // The change may have two steps. Check the committed result instead of assuming it.
         let metrics = self.raft.server_metrics().borrow_watched().clone();
         if metrics.membership_config.get_joint_config().as_slice() == [voters] {
             return Ok(());
