@@ -22,7 +22,7 @@ BUILD = TOP / "target/interop/java"
 # The name of an example with this suffix stands for its sources with Spring Boot 3.5, whose starters have other names.
 BOOT_3 = "-boot3"
 BOOT_3_CHANGES = {
-    "<version>4.2.0<": "<version>3.5.16<",
+    "<version>4.2.1<": "<version>3.5.16<",
     "starter-webmvc": "starter-web",
     "starter-security-oauth2": "starter-oauth2",
 }

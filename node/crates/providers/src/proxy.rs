@@ -75,7 +75,6 @@ impl Proxy {
         url: &str,
         no_proxy: &str,
     ) -> Result<Option<Self>, ProxyError> {
-        // The library applies `*` to names, but not to addresses.
         if no_proxy.split(',').any(|entry| entry.trim() == "*") {
             return Ok(None);
         }
