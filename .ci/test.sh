@@ -22,6 +22,8 @@ fi
 # The servers of tests are on this machine, also behind a company's proxy.
 export NO_PROXY="localhost,127.0.0.0/8,::1,${NO_PROXY:-${no_proxy:-}}"
 [[ $profile == long || $profile == interop ]] || cargo test --quiet --workspace --doc
+# Tests load this library. Only `cargo build` puts it in a place that they can know.
+cargo build --quiet -p exequatur-faulty-hsm
 
 # The nodes of tests sync many small files. Each takes milliseconds on a disk, and no time in memory. The path is short,
 # because that of a socket must be. Some tests run programs from there.

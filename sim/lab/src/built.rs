@@ -5,6 +5,8 @@ use std::{
     path::{self, PathBuf},
 };
 
+pub use exequatur_dev::kit::program_directory as directory;
+
 /// The variable that names the directory of another build, such as `target/sim`.
 const PROGRAMS: &str = "EXEQUATUR_PROGRAMS";
 
@@ -27,18 +29,4 @@ pub fn program(name: &str) -> io::Result<PathBuf> {
         program.display()
     );
     Err(io::Error::new(io::ErrorKind::NotFound, message))
-}
-
-/// Returns the directory with the programs of the running build, such as `target/debug`.
-///
-/// # Errors
-/// The system does not tell the path of the running program.
-pub fn directory() -> io::Result<PathBuf> {
-    let mut directory = env::current_exe()?;
-    directory.pop();
-    // Cargo puts test programs one level lower.
-    if directory.ends_with("deps") {
-        directory.pop();
-    }
-    Ok(directory)
 }

@@ -32,7 +32,7 @@ pub use self::{
     http::{blocking_http_client, http_client},
     issuer::{AUDIENCE, GlobalIssuer, PARTY},
     node::{Node, REGION_FILE, create_directory, write_private},
-    process::{Output, Process, find_program, output, run},
+    process::{Output, Process, find_program, output, program_directory, run},
     region_file::{EU_WEST, REGIONS, Region, RegionFile},
     softhsm::{SOFTHSM2_CONF, Slot},
     wait::{PATIENCE, wait_for},

@@ -4,6 +4,7 @@ use std::{
     env,
     fmt::Debug,
     fs::{self, File},
+    io,
     net::{SocketAddr, TcpStream},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
@@ -38,15 +39,26 @@ pub struct Process {
     offset: usize,
 }
 
-/// Returns the path of a program: beside the running one, or on `PATH`. For a test, that is the
-/// directory into which Cargo builds programs.
+/// Returns the directory of the running program. For a test, that is the directory into which Cargo
+/// builds programs, such as `target/debug`.
+///
+/// # Errors
+/// The system does not tell the path of the running program.
+pub fn program_directory() -> io::Result<PathBuf> {
+    let this = env::current_exe()?;
+    // Cargo 1.100 keeps the program of a test in `build/PACKAGE/HASH/out` below that directory.
+    let above = |levels| this.ancestors().nth(levels).unwrap_or(Path::new("/"));
+    let is_test = above(1).ends_with("out") && above(4).ends_with("build");
+    Ok(above(if is_test { 5 } else { 1 }).to_owned())
+}
+
+/// Returns the path of a program: in the [directory of the running one](program_directory), or on
+/// `PATH`.
 ///
 /// # Errors
 /// Returns [`KitError::ProgramMissing`] if it is in neither place.
 pub fn find_program(name: &str) -> Result<PathBuf, KitError> {
-    let this = env::current_exe().map_err(KitError::at(Path::new("/proc/self/exe")))?;
-    let mut above = this.ancestors().skip(1);
-    let directory = above.find(|path| !path.ends_with("deps")).unwrap_or(&this).to_owned();
+    let directory = program_directory().map_err(KitError::at(Path::new("/proc/self/exe")))?;
     let path = env::var_os("PATH").unwrap_or_default();
     let places = std::iter::once(directory.clone()).chain(env::split_paths(&path));
     // An empty or relative entry of `PATH` would run a program of the current directory.

@@ -9,7 +9,7 @@ use std::{
     ffi::OsString,
     fs,
     ops::Deref,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
     sync::Arc,
     time::{Duration, Instant},
@@ -487,8 +487,7 @@ pub async fn wait_until_ready(process: &mut Process, place: &Place) -> Result<()
 /// is set. A temporary directory may be in memory, where a durable write costs nothing.
 #[expect(clippy::print_stderr, reason = "whoever keeps the files needs their path")]
 pub fn create_directory(keep: bool) -> Result<TempDir, LabError> {
-    let this = std::env::current_exe()?;
-    let parent: PathBuf = this.ancestors().nth(2).unwrap_or(Path::new(".")).join("bench");
+    let parent = crate::built::directory()?.with_file_name("bench");
     // The name is short, because the path of a socket must not be long.
     let mut builder = tempfile::Builder::new();
     builder.prefix("run-").disable_cleanup(keep);

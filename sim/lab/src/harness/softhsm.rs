@@ -10,6 +10,7 @@ use std::{
 use exequatur_dev::kit::Slot;
 
 use super::process::{require, run_to_end};
+use crate::built;
 
 /// The PKCS#11 library of Debian's package `softhsm2`.
 pub const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
@@ -17,6 +18,20 @@ pub const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 pub const SLOT: &str = "eu-central";
 /// The user's PIN of every slot.
 pub const PIN: &str = "correct-pin";
+
+/// Returns the path of the library of `sim/faulty-hsm`, which passes calls to SoftHSM and fails on demand.
+///
+/// # Panics
+/// The library is not built.
+pub fn faulty_module() -> PathBuf {
+    let module = built::directory().unwrap().join("libexequatur_faulty_hsm.so");
+    assert!(
+        module.exists(),
+        "`{}` is missing: run `cargo build -p exequatur-faulty-hsm`",
+        module.display()
+    );
+    module
+}
 
 /// A token store with its configuration and the file of its PIN, all in one directory.
 pub struct SoftHsm {

@@ -2,9 +2,9 @@
 //! version 0.24) starts one process for each connection. If that process stands still, the library
 //! of one node is silent. If the server stands still too, the whole HSM hangs.
 
-use std::{env, fs, path::PathBuf, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
-use exequatur_lab::harness::softhsm::{MODULE, PIN, SLOT, SoftHsm};
+use exequatur_lab::harness::softhsm::{MODULE, PIN, SLOT, SoftHsm, faulty_module};
 use exequatur_testkit::{
     Lab,
     http::{Answer, HttpRequest},
@@ -169,7 +169,7 @@ mod long {
 
     #[test]
     fn an_hsm_that_lists_its_slot_but_does_not_sign_passes_livez() {
-        let faulty = env::current_exe().unwrap().with_file_name("libexequatur_faulty_hsm.so");
+        let faulty = faulty_module();
         let mut remote = RemoteHsm::start(faulty.to_str().unwrap());
         fs::write(remote.lab.directory().join("faults"), "C_Sign delay_ms=300000").unwrap();
         assert!(remote.fail_until(NO_RESTART).contains("no answer within"));

@@ -1,9 +1,9 @@
 //! An HSM whose slot vanishes under the running node and comes back. SoftHSM2 stands for it; the
 //! node is a process of its own, as SoftHSM reads from the environment where its objects are.
 
-use std::{env, fs, process::Command};
+use std::{fs, process::Command};
 
-use exequatur_lab::harness::softhsm::{MODULE, SLOT, SoftHsm};
+use exequatur_lab::harness::softhsm::{MODULE, SLOT, SoftHsm, faulty_module};
 use exequatur_testkit::{Lab, audit::Log, http::HttpRequest, region::Variation};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -193,7 +193,7 @@ mod long {
 fn faulty_lab() -> (Lab, SoftHsm) {
     let (lab, hsm) = lab();
     program::initialise(command(&lab, "init"));
-    let faulty = env::current_exe().unwrap().with_file_name("libexequatur_faulty_hsm.so");
+    let faulty = faulty_module();
     let region = lab.directory().join("region.toml");
     let text = fs::read_to_string(&region).unwrap();
     fs::write(&region, text.replace(MODULE, &faulty.display().to_string())).unwrap();

@@ -21,7 +21,7 @@ use exequatur_keystore::{
     doctor::{Check, DoctorReport, Examination, ExpectedKeys, examine_pkcs11},
     pkcs11::{Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError, SESSIONS_DEFAULT},
 };
-use exequatur_lab::harness::softhsm::{MODULE, SoftHsm};
+use exequatur_lab::harness::softhsm::{MODULE, SoftHsm, faulty_module};
 use exequatur_platform::{
     clock::{Clock, SystemClock},
     entropy::{Entropy, SystemEntropy},
@@ -30,8 +30,7 @@ use exequatur_verify::jose::base64url;
 
 pub(crate) use exequatur_lab::harness::softhsm::{PIN, SLOT};
 
-/// What `sim/faulty-hsm` builds, and the variable by which it finds its control file.
-const FAULTY: &str = "libexequatur_faulty_hsm.so";
+/// The variable by which `sim/faulty-hsm` finds its control file.
 const CONTROL: &str = "FAULTY_HSM_CONTROL";
 const LAB: &str = "EXEQUATUR_TEST_SOFTHSM";
 const PHASE: &str = "EXEQUATUR_TEST_SOFTHSM_PHASE";
@@ -117,13 +116,7 @@ impl Lab {
 
     /// The same slot, behind a library that fails on demand.
     pub(crate) fn faulty(&self) -> Pkcs11Config {
-        let beside = env::current_exe().unwrap().with_file_name(FAULTY);
-        assert!(
-            beside.exists(),
-            "`{}` is missing: run the whole workspace's tests",
-            beside.display()
-        );
-        Pkcs11Config { module: beside, ..self.config() }
+        Pkcs11Config { module: faulty_module(), ..self.config() }
     }
 
     /// Has calls fail from now on, as the lines say; none if there are none.
