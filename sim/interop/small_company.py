@@ -162,7 +162,8 @@ def call(user, service, edge="eu"):
 def readable(text):
     """Returns a text in lower case, with everything in it that base64 or base64url may hide."""
     runs = set(re.findall(r"[\w+/-]{16,}", text, re.ASCII))
-    hidden = [base64.urlsafe_b64decode(run[: len(run) - (len(run) % 4 == 1)] + "==") for run in runs]
+    runs = {run.replace("-", "+").replace("_", "/") for run in runs}
+    hidden = [base64.b64decode(run[: len(run) - (len(run) % 4 == 1)] + "==") for run in runs]
     return "\n".join([text, *(part.decode("latin-1") for part in hidden)]).lower()
 
 
