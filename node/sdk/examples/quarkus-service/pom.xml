@@ -6,7 +6,7 @@
   <version>1</version>
 
   <properties>
-    <quarkus.version>4.0.2.1</quarkus.version>
+    <quarkus.version>3.33.2</quarkus.version>
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
