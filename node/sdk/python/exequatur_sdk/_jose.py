@@ -13,6 +13,9 @@ def encode(data: bytes) -> str:
 
 def decode(text: str) -> bytes:
     """Reads base64url without padding. Raises ValueError."""
+    # Python 3.15 reads these two with a warning, and later versions will skip them.
+    if "+" in text or "/" in text:
+        raise ValueError("a character that base64url does not have")
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
