@@ -96,7 +96,9 @@ libraries() (
     mkdir "$work/debian"
     touch "$work/debian/control"
     cd "$work"
-    dpkg-shlibdeps -O "$stage/usr/bin/exequatur" | sed -n 's/^shlibs:Depends=//p'
+    # A compiler from outside of Debian puts its own libgcc_s first, which belongs to no package. A server has Debian's.
+    dpkg-shlibdeps -O -l"/usr/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)" "$stage/usr/bin/exequatur" |
+        sed -n 's/^shlibs:Depends=//p'
 )
 
 debian_package() {
