@@ -87,6 +87,30 @@ async fn a_leader_finishes_the_change_of_voters_that_another_one_has_begun() {
     until("the change is finished", || consensus.members.voters().is_ok()).await;
 }
 
+/// From one voter to two, openraft needs no joint consensus, so the last entry has one set of voters.
+#[tokio::test]
+async fn the_status_warns_of_a_change_in_one_step_until_it_is_committed() {
+    let world = World::new();
+    let (running, _) = alone(&world).await;
+    let consensus = running.consensus;
+    let warns = || {
+        let warnings = consensus.status().warnings;
+        warnings.iter().any(|warning| warning == "a change of the voters is in progress")
+    };
+    let (id, second) = member(&world, 2);
+    consensus.raft.add_learner(id, second, false).await.unwrap();
+    until("the first voter is committed", || !warns()).await;
+
+    // The second voter does not exist, so that the change is never committed.
+    let mut tasks = JoinSet::new();
+    let raft = consensus.raft.clone();
+    let voters = BTreeSet::from([RaftId(node_id(1)), id]);
+    tasks.spawn(async move { drop(raft.change_membership(voters, true).await) });
+    until("the warning", warns).await;
+    let metrics = consensus.raft.server_metrics().borrow_watched().clone();
+    assert_eq!(metrics.membership_config.get_joint_config().len(), 1);
+}
+
 #[tokio::test]
 async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
     let world = World::new();

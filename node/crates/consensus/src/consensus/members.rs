@@ -107,11 +107,6 @@ impl Members {
         }
     }
 
-    /// Returns whether a change of the voters has begun, and its result is still open.
-    pub(crate) fn is_changing(&self) -> bool {
-        self.voters().is_err() && !self.nodes().is_empty()
-    }
-
     /// Returns whether the last entry about members has two sets of voters.
     fn is_joint(&self) -> bool {
         self.raft.server_metrics().borrow_watched().membership_config.get_joint_config().len() > 1

@@ -48,7 +48,7 @@ impl Consensus {
         let applied_survives = voters::follows_rules(&view.membership, regions);
         let id = ledger.id();
         let mut warnings: Vec<String> = faults.iter().map(ToString::to_string).collect();
-        if self.members.is_changing() {
+        if self.is_changing_voters() {
             warnings.push("a change of the voters is in progress".to_owned());
         }
         let leader = self.present_leader();
