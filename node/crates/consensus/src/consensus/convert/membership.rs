@@ -48,3 +48,26 @@ pub(crate) fn to_membership(record: &Membership) -> Result<RaftMembership, BadMe
     }
     RaftMembership::new(configurations, nodes).map_err(|_| BadMembership)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::testing::{World, node_id};
+
+    #[test]
+    fn every_set_of_voters_needs_a_voter_and_every_voter_a_node() {
+        let nodes = vec![(node_id(1), World::new().members[&node_id(1)])];
+        let is_accepted = |sets: &[&[u64]]| {
+            let voters = |set: &&[u64]| List::new(set.iter().copied().map(node_id).collect());
+            let sets = sets.iter().map(voters).collect::<Result<_, _>>().unwrap();
+            let configurations = List::new(sets).unwrap();
+            to_membership(&Membership { configurations, nodes: List::new(nodes.clone()).unwrap() })
+                .is_ok()
+        };
+        assert!(is_accepted(&[&[1]]));
+        assert!(is_accepted(&[&[1], &[1]]));
+        assert!(!is_accepted(&[&[]]));
+        assert!(!is_accepted(&[&[1], &[]]));
+        assert!(!is_accepted(&[&[1, 2]]));
+    }
+}

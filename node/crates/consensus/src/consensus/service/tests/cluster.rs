@@ -7,7 +7,7 @@ use exequatur_ledger::{BATCH_BYTES_MAX, Batch, BatchBuilder, Outcome};
 use futures_util::FutureExt as _;
 
 use super::{
-    federation::{Federation, batch, raft_id, tick},
+    federation::{Federation, Member, batch, raft_id, tick},
     proxy::Path,
 };
 use crate::{
@@ -58,11 +58,23 @@ async fn the_lead_is_transferred_when_the_leader_asks() {
     federation.write(1).await;
 }
 
-/// A search for the end of a follower's log by halving takes a round trip and eight entries for
-/// each step. So this counts the entries that a new leader sends before its first commit: a search
-/// would send about 64 in the eight steps of this log.
 #[tokio::test]
 async fn a_new_leader_does_not_search_the_log_of_a_follower() {
+    require_no_search(0).await;
+}
+
+/// This follower refuses the new leader's first append. Its answer has a hint where its log ends.
+#[tokio::test]
+async fn a_new_leader_does_not_search_the_log_of_a_follower_that_lags() {
+    require_no_search(20).await;
+}
+
+/// Moves the leadership while a follower lacks the last `lag` entries, which are small.
+///
+/// A search for the end of a follower's log by halving takes a round trip and eight entries for
+/// each step. So this counts the large entries that the new leader sends until the follower has caught
+/// up: a search would send about 64 in the eight steps of this log.
+async fn require_no_search(lag: u64) {
     let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
     let leader = federation.leader().await;
@@ -76,12 +88,19 @@ async fn a_new_leader_does_not_search_the_log_of_a_follower() {
 
     let next = leader % 3 + 1;
     let follower = next % 3 + 1;
-    let received = || federation.members[&follower].proxy.passed.load(Ordering::Relaxed);
-    let before = received();
+    let Member { free, proxy, .. } = &federation.members[&follower];
+    // A follower without room refuses entries, and still takes part in an election.
+    free.store(0, Ordering::Relaxed);
+    for serial in 0..lag {
+        federation.applied(next, federation.write(serial).await).await;
+    }
+    let before = proxy.passed.load(Ordering::Relaxed);
     federation.raft(leader).trigger().transfer_leader(raft_id(next)).await.unwrap();
     until("the next leads", || federation.raft(next).is_leader()).await;
-    federation.applied(follower, federation.write(1).await).await;
-    let entries = usize::try_from(received() - before).unwrap() / entry.sealed().len();
+    free.store(u64::MAX, Ordering::Relaxed);
+    federation.applied(follower, federation.write(lag).await).await;
+    let received = proxy.passed.load(Ordering::Relaxed) - before;
+    let entries = usize::try_from(received).unwrap() / entry.sealed().len();
     assert!(entries < 32, "the follower has received about {entries} entries");
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use exequatur_core::fixed::List;
 use exequatur_ledger::{EntryPayload, LogEntry, LogId, Membership};
 use futures_util::stream;
-use openraft::ChangeMembers;
+use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
@@ -38,20 +38,7 @@ async fn interrupted_snapshot_transfer_resumes() {
     let bytes: Bytes = (0..=250_u8).cycle().take(BYTES).collect::<Vec<_>>().into();
     let raft = federation.raft(leader);
     federation.members[&leader].machine.0.lock().unwrap().snapshot_bytes = bytes.clone();
-    federation.applied(leader, index).await;
-    raft.trigger().snapshot().await.unwrap();
-    let metrics = raft.metrics();
-    until("a snapshot", || {
-        use openraft::async_runtime::WatchReceiver as _;
-        metrics.borrow_watched().snapshot.is_some()
-    })
-    .await;
-    raft.trigger().purge_log(index).await.unwrap();
-    until("an empty log", || {
-        use openraft::async_runtime::WatchReceiver as _;
-        metrics.borrow_watched().purged.is_some_and(|id| id.index >= index)
-    })
-    .await;
+    purge(&federation, leader, index).await;
 
     let learner = &federation.members[&3];
     learner.proxy.set(Path::Slow(2 * 1024 * 1024));
@@ -91,6 +78,40 @@ async fn a_node_that_refuses_entries_is_reported_with_its_reason_until_it_has_th
     full.free.store(u64::MAX, Ordering::Relaxed);
     federation.applied(3, index).await;
     until("a node that has caught up", || reason().is_none()).await;
+}
+
+/// A leader that resumes its stream at an entry that it has purged sends appends without entries. The
+/// follower would hear its leader, and never catch up.
+#[tokio::test]
+async fn a_follower_catches_up_after_the_leader_has_purged_what_it_refused() {
+    // One voter, so that no other node can become the leader when the machine pauses.
+    let federation = Federation::start(&[1]).await;
+    federation.write(0).await;
+    let [leader, learner] = [1, 3].map(|number| &federation.members[&number]);
+    leader.machine.0.lock().unwrap().snapshot_bytes = Bytes::from_static(b"state");
+    let member = RaftMember(federation.world.members[&node_id(3)]);
+    repeat(|| leader.raft.add_learner(raft_id(3), member, false)).await;
+    federation.applied(3, federation.write(1).await).await;
+
+    learner.free.store(0, Ordering::Relaxed);
+    federation.write(2).await;
+    until("a refusal", || leader.followers.lag(node_id(3)).is_some()).await;
+    purge(&federation, 1, federation.write(3).await).await;
+    learner.free.store(u64::MAX, Ordering::Relaxed);
+    federation.applied(3, federation.write(4).await).await;
+    assert!(!learner.machine.0.lock().unwrap().installed.is_empty());
+}
+
+/// Replaces the log of a node up to `index` with a snapshot.
+async fn purge(federation: &Federation, number: u64, index: u64) {
+    let raft = federation.raft(number);
+    federation.applied(number, index).await;
+    raft.trigger().snapshot().await.unwrap();
+    let metrics = raft.metrics();
+    until("a snapshot", || metrics.borrow_watched().snapshot.is_some()).await;
+    raft.trigger().purge_log(index).await.unwrap();
+    until("an empty log", || metrics.borrow_watched().purged.is_some_and(|id| id.index >= index))
+        .await;
 }
 
 /// Repeats a change until it succeeds: after a pause, a leader first has to confirm that it leads.
