@@ -36,6 +36,8 @@ class Component:
     debian = ()
     # Packages with their versions: `canaille==0.3.6`.
     pypi = ()
+    # The interpreter for `pypi`. `import_packages` works only with the default.
+    python = sys.executable
     # Packages with their versions: `oidc-provider@9.16.1`.
     npm = ()
     # Packages of conda-forge with their versions: `vault==2.0.1`. Their programs are in `CONDA`.
@@ -60,9 +62,6 @@ class Component:
             packages.append("npm")
         quiet = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
         run("apt-get", "install", "-y", "-qq", "--no-install-recommends", *packages, env=quiet)
-        if self.pypi:
-            run(sys.executable, "-m", "venv", PACKAGES / "venv")
-            run(PACKAGES / "venv/bin/pip", "install", "--quiet", *self.pypi)
         if self.npm:
             run("npm", "install", "--silent", "--ignore-scripts", "--prefix", PACKAGES, *self.npm)
         if self.conda:
@@ -71,6 +70,9 @@ class Component:
             channel = ["--override-channels", "--channel", "conda-forge"]
             home = os.environ | {"HOME": str(self.directory)}
             run("micromamba", "create", "--yes", "--quiet", *places, *channel, *self.conda, env=home)
+        if self.pypi:
+            run(self.python, "-m", "venv", PACKAGES / "venv")
+            run(PACKAGES / "venv/bin/pip", "install", "--quiet", *self.pypi)
 
     @classmethod
     def recipe(cls):

@@ -3,11 +3,12 @@
 import json
 
 from browser import CALLBACK
-from component import PACKAGES
+from component import CONDA, PACKAGES
 from leavers import ISSUED, KEEPS_LOGINS, QUICKLY, StoredLogin, wait_for_status, write_secret
 from process import require, run
 from provider import CLIENT, PASSWORD, REGION_CLIENT, REGION_SECRET, SECRET, USERS, Provider
 
+VERSION = "0.3.6"
 CONFIGURATION = """
 SECRET_KEY = "interop"
 SERVER_NAME = "127.0.0.1:9000"
@@ -36,7 +37,10 @@ READER = "reader"
 
 class Canaille(Provider):
     title = "Canaille"
-    pypi = ["canaille[front,oidc,scim,server,sqlite]==0.3.6", "scim2-models==0.6.12"]
+    pypi = [f"canaille[front,oidc,scim,server,sqlite]=={VERSION}", "scim2-models==0.6.12"]
+    # Canaille needs zxcvbn-rs-py, whose release 0.3.0 has no wheel for Python 3.15.
+    conda = ["python==3.14.8"]
+    python = CONDA / "python"
     request = {"scope": "openid profile"}
     audience = CLIENT
     # Access tokens have no type of their own, but only ID tokens have `at_hash`.
@@ -44,6 +48,9 @@ class Canaille(Provider):
 lifetime_max = "10d"
 scopes = "policy"
 profile = { access_typ = ["jwt"], access_markers = [{ at = "/at_hash", present = false }] }"""
+
+    def version(self):
+        return VERSION
 
     def start_provider(self):
         run("openssl", "genrsa", "-out", "provider.key", "2048", cwd=self.directory)
