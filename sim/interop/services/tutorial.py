@@ -80,7 +80,9 @@ class Tutorial(Component):
             (checkout / name).parent.mkdir(parents=True)
             shutil.copy(source, checkout / name)
         login = ["setpriv", "--reuid", USER, "--regid", USER, "--init-groups", "--reset-env"]
-        self.shell, self.is_stuck = Shell(checkout, *login), False
+        # Keycloak cannot start if another user owns /tmp/vertx-cache, and other trials run it as root.
+        own_tmp = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /tmp && exec "$@"', "sh"]
+        self.shell, self.is_stuck = Shell(checkout, *own_tmp, *login), False
 
     def follow(self, page, *numbers):
         """Follows the numbered sections of a page, or all of it, and returns what the commands have printed."""
