@@ -59,9 +59,15 @@ impl Operators {
             }
             Incident::DeciderLost => self.lose_if_ready(HOME, draws).await?,
             Incident::LogoutInGap => {
+                // If the leader were lost too, the stand-in would answer 503 during the election.
+                require(self.take_leadership(THIRD).await?)?;
                 self.shared.begin_fault(Fault::RegionLost { region: HOME });
                 sleep(Duration::from_secs(1)).await;
-                self.log_out(HOME, &[HOME, STAND_IN]).await?;
+                // Only an acknowledged logout must hold, so the world would otherwise check nothing.
+                if !self.is_logout_acknowledged(HOME, &[HOME, STAND_IN]).await? {
+                    let text = "the stand-in has not acknowledged the logout".to_owned();
+                    return Err(WorldError::Prepared(text));
+                }
                 require(self.evacuate(HOME, STAND_IN, StandIn::Preferred, None).await?)?;
             }
             Incident::OneSidedEvacuation => {
@@ -104,7 +110,7 @@ impl Operators {
                 sleep(Duration::from_secs(1)).await;
                 // Only the home region learns of this logout, and it cannot tell the ledger. So the
                 // stand-in will serve the login, which breaks a promise if the answer was 200.
-                if !self.is_logout_acknowledged(HOME).await? {
+                if !self.is_logout_acknowledged(HOME, &[HOME]).await? {
                     self.shared.trace.count("logout not acknowledged");
                 }
                 self.shared.begin_fault(Fault::RegionLost { region: HOME });
@@ -144,7 +150,7 @@ impl Operators {
             }
         }
         for region in [HOME, STAND_IN, THIRD] {
-            if !self.is_logout_acknowledged(region).await? {
+            if !self.is_logout_acknowledged(region, &[region]).await? {
                 return Ok(Some(format!("{} does not acknowledge a logout", name(region))));
             }
         }
@@ -165,12 +171,16 @@ impl Operators {
             .map(|region| format!("{} has no fresh view", name(region)))
     }
 
-    /// Reports a logout to the user's home region alone, and returns whether that answers 200.
-    async fn is_logout_acknowledged(&self, region: usize) -> Result<bool, WorldError> {
+    /// Reports the logout of a user of `region` to the machines `told`, and returns whether one answers 200.
+    async fn is_logout_acknowledged(
+        &self,
+        region: usize,
+        told: &[usize],
+    ) -> Result<bool, WorldError> {
         // No other user logs out during an incident.
         let acknowledged = || lock(&self.state.ended_logins).len();
         let before = acknowledged();
-        self.log_out(region, &[region]).await?;
+        self.log_out(region, told).await?;
         Ok(acknowledged() > before)
     }
 }
