@@ -19,6 +19,7 @@ mod decisions {
     mod comparison;
     mod conditions;
     mod contacts;
+    mod delivery;
     mod exchange_actors;
     mod exchange_home_region;
     mod exchange_presets;

@@ -189,6 +189,13 @@ impl Ledger {
         self.genesis
     }
 
+    /// Returns the time at which this epoch was founded, if the ledger was lost or founded again
+    /// before it. Regions then send their earlier revocations again.
+    #[must_use]
+    pub fn founded_again_at(&self) -> Option<UnixTime> {
+        self.state.federation.filter(|row| row.epoch > 0).map(|row| row.founded_at)
+    }
+
     /// Returns replicated time; 0 before genesis.
     #[must_use]
     pub fn time(&self) -> UnixTime {

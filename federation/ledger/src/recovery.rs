@@ -90,7 +90,7 @@ impl Ledger {
         rules::judge_genesis(&pinned, genesis).map_err(RecoveryFault::Genesis)?;
         self.check_notice(survivor, &pinned, notice)?;
         let mut state = self.state.clone();
-        rules::begin_next_epoch(&mut state, begins, lost);
+        rules::begin_next_epoch(&mut state, begins, genesis.header.proposed_at, lost);
         rules::synchronise_windows(&mut state, &self.state.regions, genesis.header.proposed_at);
         Arc::make_mut(&mut state.epochs).insert(begins.epoch, *notice);
         // The new digest covers the previous epoch.

@@ -1,6 +1,7 @@
 //! The delivery outcome of a revocation that was sent to the ledger, and the sender's next step.
 
-use exequatur_ledger::{Objection, Outcome, Rejection};
+use exequatur_core::time::UnixTime;
+use exequatur_ledger::{Ledger, Objection, Outcome, Rejection, Revoke, revocation::RevocationView};
 
 /// The delivery outcome of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,34 @@ impl DeliveryOutcome {
         match rejection {
             Rejection::Objection(objection) => Self::from_objection(objection, expired),
             Rejection::ClocksApart { .. } | Rejection::NotTheBearers => Self::Again(rejection),
+        }
+    }
+
+    /// Corrects the outcome of a revocation that was saved at `requested_at`, and sent from the outbox.
+    ///
+    /// A new epoch may lack entries, so regions send it their earlier revocations again. The ledger
+    /// refuses some that it has long had: a lift after a later block, and the blocks of a stand-in
+    /// that no longer serves. Nothing is missing then. A node that has just joined has no ledger to
+    /// tell that by, so it tries again.
+    #[must_use]
+    pub fn of_saved_row(
+        self,
+        revoke: &Revoke,
+        requested_at: UnixTime,
+        ledger: &Ledger,
+        view: &RevocationView,
+    ) -> Self {
+        let Self::Refused(objection) = self else { return self };
+        if ledger.id().is_none() {
+            return Self::Again(Rejection::Objection(Objection::Genesis));
+        }
+        let is_of_earlier_epoch = ledger.founded_again_at().is_some_and(|at| requested_at <= at);
+        // The leader may have a later block that this node has not applied yet.
+        let has_later_block = revoke.is_lift() && objection == Objection::WrongState;
+        if is_of_earlier_epoch && (has_later_block || view.has_block_or_lift(revoke)) {
+            Self::Committed
+        } else {
+            self
         }
     }
 

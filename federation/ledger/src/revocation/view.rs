@@ -324,6 +324,19 @@ impl RevocationView {
         })
     }
 
+    /// Returns whether this is a block or a lift that would change nothing, because the ledger has it
+    /// already, or has a later block that lasts as long.
+    #[must_use]
+    pub fn has_block_or_lift(&self, revoke: &Revoke) -> bool {
+        let Revoke { owner, target, mode, expires_at } = *revoke;
+        self.cut(owner, &target).is_some_and(|cut| match mode {
+            Mode::Block(id) => cut.block >= Some(id) && cut.expires_at >= expires_at,
+            Mode::Lift(id) if cut.block == Some(id) => cut.blocked_until.is_none(),
+            Mode::Lift(id) => cut.block > Some(id),
+            Mode::Cutoff | Mode::Logout(_) => false,
+        })
+    }
+
     /// Checks that this region has no earlier request for these revocations that the ledger lacks. Only
     /// the targets are compared, because a token without a believable time is dated by each arrival.
     ///

@@ -72,9 +72,15 @@ pub(super) fn take(state: &mut State, genesis: &Genesis, at: UnixTime) {
 /// Nodes in `lost` never return. All others may join again under their ids. The regions of the
 /// founders become active, because no other region could propose that. Commands that still waited
 /// for a second region must be proposed again.
-pub(crate) fn begin_next_epoch(state: &mut State, genesis: &Genesis, lost: &BTreeSet<NodeId>) {
+pub(crate) fn begin_next_epoch(
+    state: &mut State,
+    genesis: &Genesis,
+    at: UnixTime,
+    lost: &BTreeSet<NodeId>,
+) {
     let Some(federation) = &mut state.federation else { return };
     federation.epoch = genesis.epoch;
+    federation.founded_at = at;
     let founders: BTreeSet<NodeId> =
         genesis.founders.items().iter().map(|ticket| ticket.description.node).collect();
     let gone: Vec<NodeId> =

@@ -38,7 +38,7 @@ replicable! {
         pub level: u16,
         /// The policy in force.
         pub policy: PolicyVersion,
-        /// Time of genesis.
+        /// The time of this epoch's genesis, by the clock of its founder.
         pub founded_at: UnixTime,
         /// Replicated time.
         pub time: UnixTime,

@@ -1,13 +1,11 @@
 //! Tests the next epoch, which one survivor founds.
 
-use std::collections::BTreeSet;
-
 use exequatur_core::fixed::List;
 use exequatur_ledger::{
-    Command, Genesis, Header, Join, KeyPurpose, Ledger, LedgerId, LogId, Mode, Objection, Outcome,
-    Proposal, RecoveryFault, RegionState, RevokeRegion, SetRegionState, SnapshotError,
-    SnapshotMetadata, StatusTarget, Target, Tick,
-    membership::{EpochNotice, EpochStart, NodeDescription, NodeId, NodeTicket},
+    Command, Genesis, Header, Join, KeyPurpose, Ledger, Mode, Objection, Outcome, Proposal,
+    RecoveryFault, RegionState, RevokeRegion, SetRegionState, SnapshotError, SnapshotMetadata,
+    StatusTarget, Target, Tick,
+    membership::{EpochNotice, EpochStart, NodeTicket},
 };
 use exequatur_verify::status_list::ListId;
 
@@ -15,23 +13,11 @@ use super::{
     failover_keys::enter,
     regions::set,
     world::{
-        DAY, LEDGER, NOW, World, at, description, digest_of, genesis, header, identity_pair, node,
-        publish, refused, region, revoke, sign, ticket,
+        DAY, NEXT, NOW, World, at, description, digest_of, genesis, header, identity_pair, lost,
+        next_epoch_proposal, next_founding, node, notice, publish, recover, recovered, refused,
+        region, revoke, sign, ticket,
     },
 };
-
-const NEXT: LedgerId = LedgerId { epoch: 1, ..LEDGER };
-
-/// Returns a proposal of a region's first node in the next epoch.
-fn next_epoch_proposal(number: u16, serial: u64, command: Command) -> Proposal {
-    let header = header(number, serial, NOW + 60);
-    let message = Proposal::signing_bytes(NEXT, &header, &command);
-    Proposal { header, command, signature: Some(sign(&identity_pair(number), &message)) }
-}
-
-fn founding(genesis: Genesis) -> Proposal {
-    next_epoch_proposal(2, 0, Command::Genesis(genesis))
-}
 
 /// Returns a federation of three regions with keys, revocations and a waiting action.
 fn world() -> World {
@@ -48,44 +34,13 @@ fn world() -> World {
     world
 }
 
-/// Returns the notice of the epoch that `genesis` begins.
-fn notice(world: &World, genesis: &Proposal) -> EpochNotice {
-    let NodeDescription { node: founder, key, .. } = description(2, 0);
-    let start = EpochStart {
-        cluster: NEXT.cluster,
-        epoch: NEXT.epoch,
-        genesis: digest_of(genesis),
-        previous: world.ledger.genesis(),
-        last: LogId { term: 3, leader: node(1, 0), index: 300 },
-        committed: 299,
-        region: region(2),
-        founder,
-        key,
-    };
-    EpochNotice { start, signature: sign(&identity_pair(2), &start.signing_bytes()) }
-}
-
-/// The nodes that the operator declared lost.
-fn lost() -> BTreeSet<NodeId> {
-    [node(1, 0), node(3, 0)].into()
-}
-
-/// Recovers the ledger with this genesis and a notice that matches it.
-fn recover(world: &World, genesis: &Proposal) -> Result<Ledger, RecoveryFault> {
-    world.ledger.recover(genesis, &notice(world, genesis), &lost())
-}
-
-fn recovered(world: &World) -> Ledger {
-    let genesis = world.ledger.next_genesis(ticket(2, 0)).unwrap();
-    recover(world, &founding(genesis)).unwrap()
-}
-
 #[test]
 fn recovery_keeps_state_with_survivor_as_only_member() {
     let world = world();
     let before = &world.ledger;
     let after = recovered(&world);
     assert_eq!(after.id(), Some(NEXT));
+    assert_eq!((before.founded_again_at(), after.founded_again_at()), (None, Some(at(NOW + 60))));
     assert_eq!(
         (after.policy(), after.level(), after.time()),
         (before.policy(), before.level(), before.time())
@@ -187,11 +142,11 @@ fn invalid_recovery_genesis_is_refused() {
     for change in changes {
         let mut wrong = right.clone();
         change(&mut wrong);
-        assert_eq!(recover(&world, &founding(wrong)).map(drop), other);
+        assert_eq!(recover(&world, &next_founding(wrong)).map(drop), other);
     }
     let tick = next_epoch_proposal(2, 0, Command::Tick(Tick {}));
     assert_eq!(recover(&world, &tick).map(drop), other);
-    let genesis = founding(right.clone());
+    let genesis = next_founding(right.clone());
     let changes: [fn(&mut EpochStart); 6] = [
         |start| start.epoch = 2,
         |start| start.genesis = start.previous,
@@ -208,7 +163,7 @@ fn invalid_recovery_genesis_is_refused() {
         let refused = world.ledger.recover(&genesis, &other, &lost()).map(drop);
         assert_eq!(refused, Err(RecoveryFault::Notice), "{start:?}");
     }
-    let mut forged = founding(right);
+    let mut forged = next_founding(right);
     forged.signature = Some(sign(&identity_pair(1), b"something else"));
     let refused = Err(RecoveryFault::Genesis(Objection::Signature));
     assert_eq!(recover(&world, &forged).map(drop), refused);
@@ -220,7 +175,7 @@ fn the_next_epoch_ends_the_duty_for_its_founder() {
     let mut world = world();
     assert_eq!(world.propose(3, enter(2, "failover key")), Outcome::Applied);
     assert_eq!(world.propose(2, set(2, RegionState::Evacuated, Some(3))), Outcome::Applied);
-    let genesis = founding(world.ledger.next_genesis(ticket(2, 0)).unwrap());
+    let genesis = next_founding(world.ledger.next_genesis(ticket(2, 0)).unwrap());
     let ledger = recover(&world, &genesis).unwrap();
     let key = ledger.failover_keys().next().unwrap();
     assert!(key.is_listed(at(NOW + 240)) && !key.is_listed(at(NOW + 241)));

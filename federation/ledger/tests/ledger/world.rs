@@ -1,6 +1,6 @@
 //! A federation for tests. Its keys are known, so that all signatures are the same in every run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use exequatur_core::{
@@ -11,9 +11,9 @@ use exequatur_core::{
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Batch, BatchBuilder, BlockId, Command, Genesis, Header,
     IdentityKey, KeyAlgorithm, KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey,
-    LedgerPosition, Mode, Objection, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry,
-    Revoke, Signature, SnapshotMetadata, StatusTarget, Target, Tick,
-    membership::{Build, LevelRange, NodeDescription, NodeId, NodeTicket},
+    LedgerPosition, LogId, Mode, Objection, Outcome, PolicyVersion, Proposal, PublishKey,
+    RecoveryFault, RegionEntry, Revoke, Signature, SnapshotMetadata, StatusTarget, Target, Tick,
+    membership::{Build, EpochNotice, EpochStart, LevelRange, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_verify::jose::{PublicKey, from_base64url, sha256};
 use exequatur_verify::status_list::ListId;
@@ -281,4 +281,51 @@ pub(crate) fn status(list: u64, index: u32) -> StatusTarget {
 
 pub(crate) const fn position_of(index: u64) -> LedgerPosition {
     LedgerPosition { epoch: 0, index }
+}
+
+pub(crate) const NEXT: LedgerId = LedgerId { epoch: 1, ..LEDGER };
+
+/// Returns a proposal of a region's first node in the next epoch.
+pub(crate) fn next_epoch_proposal(number: u16, serial: u64, command: Command) -> Proposal {
+    let header = header(number, serial, NOW + 60);
+    let message = Proposal::signing_bytes(NEXT, &header, &command);
+    Proposal { header, command, signature: Some(sign(&identity_pair(number), &message)) }
+}
+
+/// Returns the genesis of the next epoch, as the first node of region 2 proposes it.
+pub(crate) fn next_founding(genesis: Genesis) -> Proposal {
+    next_epoch_proposal(2, 0, Command::Genesis(genesis))
+}
+
+/// Returns the notice of the epoch that `genesis` begins.
+pub(crate) fn notice(world: &World, genesis: &Proposal) -> EpochNotice {
+    let NodeDescription { node: founder, key, .. } = description(2, 0);
+    let start = EpochStart {
+        cluster: NEXT.cluster,
+        epoch: NEXT.epoch,
+        genesis: digest_of(genesis),
+        previous: world.ledger.genesis(),
+        last: LogId { term: 3, leader: node(1, 0), index: 300 },
+        committed: 299,
+        region: region(2),
+        founder,
+        key,
+    };
+    EpochNotice { start, signature: sign(&identity_pair(2), &start.signing_bytes()) }
+}
+
+/// The nodes that the operator declared lost.
+pub(crate) fn lost() -> BTreeSet<NodeId> {
+    [node(1, 0), node(3, 0)].into()
+}
+
+/// Recovers the ledger with this genesis and a notice that matches it.
+pub(crate) fn recover(world: &World, genesis: &Proposal) -> Result<Ledger, RecoveryFault> {
+    world.ledger.recover(genesis, &notice(world, genesis), &lost())
+}
+
+/// Returns the ledger of the next epoch.
+pub(crate) fn recovered(world: &World) -> Ledger {
+    let genesis = world.ledger.next_genesis(ticket(2, 0)).unwrap();
+    recover(world, &next_founding(genesis)).unwrap()
 }

@@ -218,8 +218,12 @@ impl OutboxSender {
     ) {
         match answers {
             Ok(answers) => {
+                let ledger = self.outbox.consensus.ledger();
+                let view = self.outbox.view.current();
                 for ((key, revoke), answer) in rows.into_iter().zip(answers) {
                     let (index, delivery_outcome) = self.outbox.delivery_outcome(&revoke, &answer);
+                    let delivery_outcome =
+                        delivery_outcome.of_saved_row(&revoke, key.requested_at(), &ledger, &view);
                     // The target has a later block, so the row may have been made pending again.
                     let is_outdated = DeliveryOutcome::Refused(Objection::WrongState);
                     if revoke.is_lift() && delivery_outcome == is_outdated {
