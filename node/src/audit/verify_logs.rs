@@ -6,8 +6,9 @@ use std::{
 };
 
 use exequatur_core::fixed::FixedBytes;
-use exequatur_evidence::auditing::{
-    AnchorSource, LedgerView, UNLISTED, read_checkpoints, verify_logs,
+use exequatur_evidence::{
+    auditing::{AnchorSource, LedgerView, UNLISTED, read_checkpoints, verify_logs},
+    bundles::describe_loss_start,
 };
 use exequatur_platform::clock::rfc3339;
 use exequatur_server::admin::audit::{AuditHalt, FindAuditLogs};
@@ -197,7 +198,7 @@ fn write_log(out: &mut dyn Write, report: &LogReport) -> io::Result<()> {
             )?;
         }
         (Verdict::Lost, Some(LossRecord { loss, recorded_in, record, .. })) => {
-            let from = rfc3339(loss.gap.lost_from);
+            let from = describe_loss_start(loss.gap.lost_from);
             let until = rfc3339(loss.gap.lost_until);
             writeln!(out, "recorded loss: the log {}", loss.gap)?;
             writeln!(out, "log               {log}")?;

@@ -7,7 +7,7 @@ use exequatur_audit::ORDER_MARGIN;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 
-use super::wording::name_records;
+use super::wording::{describe_loss_start, name_records};
 
 const SECOND: Ttl = Ttl::from_seconds(1);
 
@@ -260,7 +260,7 @@ pub(super) fn describe_obstacle(obstacle: &Obstacle, ended: &BTreeMap<String, Un
         Obstacle::Lost { log, from, until } => format!(
             "log {log} has lost records from {} to {}, or may have. No bundle can prove that time: \
              begin a period after it with `--from {}`.",
-            rfc3339(*from),
+            describe_loss_start(*from),
             rfc3339(*until),
             rfc3339(until.plus(SECOND))
         ),
@@ -325,6 +325,20 @@ mod tests {
         };
         let period = UnixTime::from_seconds(1)..UnixTime::from_seconds(2);
         describe(&Completeness { period, verdict, regions: vec![region] }, findings).join("\n")
+    }
+
+    #[test]
+    fn a_loss_of_all_records_has_no_first_date() {
+        for (from, expected) in
+            [(0, "from the log's beginning to"), (1, "from 1970-01-01T00:00:01Z to")]
+        {
+            let [from, until] = [from, 9].map(UnixTime::from_seconds);
+            let said = say(
+                vec![Obstacle::Lost { log: "1".to_owned(), from, until }],
+                &Findings::default(),
+            );
+            assert!(said.contains(expected), "{said}");
+        }
     }
 
     #[test]

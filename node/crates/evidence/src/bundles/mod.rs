@@ -21,5 +21,5 @@ pub use self::{
     selection::{Selection, SelectionError, Sink},
     verdict::Verdict,
     verify::{BundleCheck, read_keys},
-    wording::describe_records,
+    wording::{describe_loss_start, describe_records},
 };

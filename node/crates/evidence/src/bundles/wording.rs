@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use exequatur_archive::{LogFindings, WindowRow};
+use exequatur_core::time::UnixTime;
 use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 
 /// The command that prints the keys.
@@ -24,6 +25,13 @@ pub(super) fn describe_window(WindowRow { region, since, stand_in, until }: &Win
          of {stand_in}.",
         rfc3339(*since)
     )
+}
+
+/// Returns the words for the time at which a loss of records begins. That time is 0 if no record is left
+/// to date the loss by.
+#[must_use]
+pub fn describe_loss_start(from: UnixTime) -> String {
+    if from == UnixTime::default() { "the log's beginning".to_owned() } else { rfc3339(from) }
 }
 
 pub(super) fn describe_checkpoint(log: &LogFindings) -> String {
