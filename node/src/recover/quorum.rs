@@ -292,6 +292,11 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         )?;
         writeln!(
             out,
+            "if another node has founded epoch {epoch} and declared this one lost, run `exequatur \
+             recover --new-node` here"
+        )?;
+        writeln!(
+            out,
             "choose the node whose log ends last: by term, then entry, then the higher id"
         )?;
         writeln!(
@@ -309,6 +314,10 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(
             out,
             "destroy their directories: a node that still runs does not receive revocations from here"
+        )?;
+        writeln!(
+            out,
+            "if one of their machines returns, run `exequatur recover --new-node` there"
         )?;
     }
     writeln!(out, "start this node, then all others: they follow into the new epoch as learners")?;

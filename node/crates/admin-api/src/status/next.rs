@@ -127,7 +127,11 @@ impl Advisor<'_> {
         }
         self.older_copy(home).or_else(|| self.return_for_evacuation(home)).or_else(|| {
             home.silent_seconds?;
-            let note = if self.can_be_evacuated(home) {
+            let note = if home.nodes.is_empty() {
+                "but first run there, because the ledger has none of them: exequatur recover \
+                 --new-node"
+                    .to_owned()
+            } else if self.can_be_evacuated(home) {
                 let place = self.hint_of_place();
                 format!("or, if they cannot be started: exequatur region evacuate {name}{place}")
             } else {

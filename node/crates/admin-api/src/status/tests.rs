@@ -664,6 +664,20 @@ fn a_status_elsewhere_never_leads_to_a_third_one() {
 }
 
 #[test]
+fn a_region_whose_nodes_were_declared_lost_needs_new_ones() {
+    let scene = Scene::seen_by("ap-1", |scene| {
+        scene.lose_without_stand_in();
+        scene.region("eu").stand_ins.clear();
+        scene.region("eu").nodes.clear();
+        scene.status.nodes.retain(|node| node.region != "eu");
+    });
+    let Verdict { degraded, next } = scene.verdict();
+    assert!(degraded.contains(&Degradation::RegionLost), "{degraded:?}");
+    let next = next.unwrap().to_string();
+    assert!(next.contains("nodes of eu") && next.contains("recover --new-node"), "{next}");
+}
+
+#[test]
 fn an_evacuation_prefers_a_stand_in_that_is_in_service() {
     let mut scene = Scene::seen_by("ap-1", Scene::lose_without_stand_in);
     scene.region("eu").stand_ins.push("ap".to_owned());

@@ -56,7 +56,10 @@ const fn reason(refused: HelloRefusal) -> &'static str {
             "its certificate is for another node or region; install the certificate that belongs \
              to its data directory"
         }
-        HelloRefusal::Cluster => "it belongs to another federation or epoch",
+        HelloRefusal::Cluster => {
+            "it belongs to another federation or epoch; a node that `recover --unsafe` has \
+             declared lost rejoins with `exequatur recover --new-node`"
+        }
         HelloRefusal::Genesis => {
             "it has pinned another genesis: two nodes have founded the same epoch, and only one of \
              them may continue"

@@ -229,10 +229,13 @@ impl FederationWatch {
         answer
     }
 
-    /// Returns the time for which another region with nodes has been silent, in seconds.
+    /// Returns the time for which another region has been silent, in seconds. No answer is expected
+    /// of a region that was only invited. One that has announced a revision has had nodes, so it is
+    /// missed while it is in service, also if all of them were declared lost.
     fn silence(&self, ledger: &Ledger, region: RegionNumber) -> Option<u64> {
-        let silence =
-            self.contacts.silence(region).filter(|_| !nodes(ledger, region).is_empty())?;
+        let has_run = ledger.config(region).is_some_and(|row| row.own.is_some());
+        let is_expected = !nodes(ledger, region).is_empty() || (has_run && ledger.serves(region));
+        let silence = self.contacts.silence(region).filter(|_| is_expected)?;
         (silence >= shown_after(ledger, region, SILENT_AFTER)).then_some(silence.as_secs())
     }
 

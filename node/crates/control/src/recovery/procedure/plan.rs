@@ -327,6 +327,13 @@ fn nothing_lost(facts: &RegionFacts) -> RecoveryPlan {
                 .to_owned(),
         );
     }
+    if may_lack_quorum && facts.federation.is_some() {
+        plan.advice.push(
+            "this machine cannot see that another region has declared its node lost: if `recover \
+             --unsafe` has named this node with --lost, add --new-node"
+                .to_owned(),
+        );
+    }
     if let Some(number) = facts.lost_revision {
         plan.losses.push(format!("revision {number}, which this machine's ledger has announced"));
     }
