@@ -5,15 +5,22 @@
 //! a follower has stopped before the loss, or further nodes survive, and the others enter the next
 //! epoch.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, process::Command};
 
 use exequatur_lab::{
-    cluster::{Plan, TestLab, wait_for},
-    harness::{postgres::database, site::copy_directory},
+    cluster::{Plan, TestLab, wait_for, wait_until},
+    harness::{
+        postgres::database,
+        process::run_to_end,
+        site::{Site, copy_directory},
+    },
 };
 use serde_json::Value;
 
-use super::super::revocation::World;
+use super::{
+    super::revocation::{OF_PERSON, World},
+    lost_region::block,
+};
 
 /// The arguments of the only survivor, which declares the others lost.
 fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
@@ -83,6 +90,82 @@ fn recovery_keeps_revocations_and_others_rejoin() {
     });
     // Everything that was acknowledged since the first epoch is in every ledger.
     lab.finish();
+}
+
+/// Returns whether the SQLite database of a node has no revocation that waits for the ledger.
+fn has_sent_all(site: &Site) -> bool {
+    let script = "import sqlite3, sys; print(sqlite3.connect(sys.argv[1], timeout=60).execute(\
+                  'SELECT count(*) FROM outbox WHERE state = 0').fetchone()[0])";
+    let mut command = Command::new("python3");
+    run_to_end(command.args(["-c", script]).arg(site.path("region.db"))).trim() == "0"
+}
+
+/// Founds the next epoch at the node `survivor` of three, and declares the other two lost.
+fn lose_majority(lab: &mut TestLab, survivor: usize) -> String {
+    lab.settle();
+    let lost = lab.others(survivor);
+    let ids: Vec<String> =
+        lost.iter().map(|node| lab.sites[*node].id().unwrap().to_owned()).collect();
+    for node in lost {
+        lab.kill(node);
+    }
+    lab.stop(survivor);
+    let recover = alone(&ids.iter().map(String::as_str).collect::<Vec<_>>());
+    let said = lab.sites[survivor].exequatur(&recover).done();
+    lab.start(survivor);
+    said
+}
+
+#[test]
+fn a_lift_that_is_sent_again_in_the_new_epoch_raises_no_alarm() {
+    let (lost, survivor) = (0, 1);
+    let mut world = World::form_product();
+    block(&world, lost, "grace");
+    world.operate(lost, "grace", &["lift", "--provider", "global", "--from", "value"]).lifted();
+    let again = [&OF_PERSON[..], &["--mode", "block", "--for", "1h"]].concat();
+    wait_until("a later block", || world.operate(lost, "grace", &again).code == Some(0));
+    lose_majority(&mut world.lab, survivor);
+    // Without the survivor's report, the new node would begin in the old epoch, and send less again.
+    world.exchange(survivor, "ada");
+
+    world.lab.sites[lost].recover(&["--new-node"]);
+    assert!(!has_sent_all(&world.lab.sites[lost]));
+    world.lab.start(lost);
+    wait_until("an empty outbox", || has_sent_all(&world.lab.sites[lost]));
+    let said = world.lab.sites[lost].exequatur(&["status"]).out;
+    assert!(said.contains("eu-central") && !said.contains("database_rows"), "{said}");
+    wait_until("the later block", || {
+        world.try_exchange(lost, "grace", 0).error_id() == "subject_blocked"
+    });
+}
+
+#[test]
+fn every_place_tells_how_a_node_that_was_declared_lost_returns() {
+    const ADVICE: &str = "exequatur recover --new-node";
+    let (lost, survivor) = (0, 1);
+    let mut world = World::form_product();
+    let lab = &mut world.lab;
+    // Only a region that has announced a revision is missed.
+    wait_until("the revisions of all regions", || {
+        lab.sites[survivor].exequatur(&["status"]).out.matches("; revision 1").count() == 3
+    });
+    let said = lose_majority(lab, survivor);
+    wait_until("a degraded federation", || {
+        let said = lab.sites[survivor].exequatur(&["status"]);
+        said.err.contains("a region in service") && said.out.contains(ADVICE)
+    });
+    assert!(said.contains(ADVICE), "{said}");
+    let said = lab.sites[lost].exequatur(&["recover"]).done();
+    assert!(said.contains("--new-node"), "{said}");
+    lab.start(lost);
+    lab.wait_for_log(lost, ADVICE);
+    lab.stop(lost);
+
+    for node in [lost, 2] {
+        lab.sites[node].recover(&["--new-node"]);
+        lab.start(node);
+    }
+    wait_until("a sound federation", || lab.sites[survivor].exequatur(&["status"]).code == Some(0));
 }
 
 /// A stopped survivor: where its log ends, its id, its number.
