@@ -405,7 +405,8 @@ impl Advisor<'_> {
                 // An admission of a new identity key and `node remove` both leave a region without nodes.
                 let other = note.map(|note| format!(", {note}")).unwrap_or_default();
                 return Some(start(home).noting(format!(
-                    "but only if it is new or recovered{other}. If its nodes were removed so that it \
+                    "but only if it is new or recovered{other}. If its nodes were declared lost, first \
+                     run there: exequatur recover --new-node. If they were removed so that it \
                      can leave: exequatur region remove {name}{place}"
                 )));
             }

@@ -803,6 +803,7 @@ fn a_region_whose_nodes_are_removed_is_advised_to_leave() {
         scene.status.leader = Some(scene.status.node);
         let step = scene.verdict().next.unwrap().to_string();
         assert!(step.contains("only if it is new or recovered"), "{step}");
+        assert!(step.contains("exequatur recover --new-node"), "{step}");
         assert!(step.contains("exequatur region remove eu"), "{step}");
     }
 }
