@@ -8,7 +8,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_ledger::{LedgerPosition, Objection, Revoke};
 use exequatur_platform::{
-    clock::{Clock, every},
+    clock::{Clock, every, rfc3339},
     entropy::Entropy,
     failpoint,
     telemetry::health::HealthCheck,
@@ -17,6 +17,7 @@ use exequatur_store::{
     Lease, LeaseRequest, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery,
     OutboxState, Store, StoreError, StoredRow,
 };
+use exequatur_verify::jose::base64url;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
@@ -184,11 +185,15 @@ impl OutboxSender {
                 return;
             }
             DeliveryOutcome::Refused(objection) => {
+                // A row has no name in it. These lead to the audit record of its request.
+                let receipt = base64url(&key.receipt);
+                let requested_at = rfc3339(key.requested_at());
+                let home = self.outbox.consensus.region_name(revoke.owner);
                 if revoke.is_lift() {
-                    tracing::error!(%objection,
+                    tracing::error!(%objection, receipt, requested_at, home,
                         "the federation refused the lift of a block: it has no effect");
                 } else {
-                    tracing::error!(%objection,
+                    tracing::error!(%objection, receipt, requested_at, home,
                         "the federation refused a revocation, which applies in this region only \
                          until it expires: make sure that the region may revoke, then revoke \
                          again");

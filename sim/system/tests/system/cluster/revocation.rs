@@ -301,6 +301,7 @@ fn refused_revocation_holds_locally_and_is_reported() {
     assert_eq!((reply.status, reply.error_id()), (503, "revocation_refused"), "{reply:?}");
     assert!(!world.is_active(0, &issued));
     world.lab.wait_for_log(0, "the federation refused a revocation");
+    world.lab.wait_for_log(0, "home=\"eu-central\"");
     // It is not sent again, and it is remembered.
     world.lab.kill(0);
     world.lab.start(0);
