@@ -351,7 +351,10 @@ mod long {
         let verify =
             |arguments: &str| audited.run(&format!("audit verify {arguments} --keys keys.json"));
 
-        assert!(export("--to 2999-01-01").failed(4).contains("Export again"));
+        // The checkpoint of the refusals may precede the first heartbeat. The export then names another obstacle.
+        wait_until("a checkpoint of a heartbeat", || {
+            export("--to 2999-01-01").failed(4).contains("Export again")
+        });
         assert!(audited.verify("logs.tar").failed(4).contains("is not proven"));
 
         wait_until("a heartbeat after the period", || {
