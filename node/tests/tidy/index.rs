@@ -18,12 +18,12 @@ fn the_book_has_every_page_once() {
 
 #[test]
 fn the_index_has_every_finding() {
-    let index = file("findings/README.md").text;
+    let index = file("sim/findings/README.md").text;
     let scripts = files(&["sh"]);
     let names: Vec<_> =
-        scripts.iter().filter_map(|script| script.path.strip_prefix("findings/")).collect();
+        scripts.iter().filter_map(|script| script.path.strip_prefix("sim/findings/")).collect();
     assert!(!names.is_empty());
     for name in names {
-        assert!(index.contains(&format!("({name})")), "findings/README.md lacks {name}");
+        assert!(index.contains(&format!("({name})")), "sim/findings/README.md lacks {name}");
     }
 }
