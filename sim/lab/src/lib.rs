@@ -18,14 +18,12 @@
 //! # Single programs
 //!
 //! - [`built`] finds the programs under test, and [`memory`] reads what a process uses.
-//! - [`former_names`] translates a region file for the program of 0.3.0, and back.
 //! - [`installed`] finds the servers of others, such as nginx.
 //! - [`harness`] has what tests share besides a federation: files, commands and other programs.
 
 pub mod built;
 pub mod cluster;
 pub mod federation;
-pub mod former_names;
 pub mod harness;
 pub mod installed;
 pub mod laboratory;

@@ -3,8 +3,6 @@
 //! [`RegionFile`](exequatur_dev::kit::RegionFile) writes the settings of a machine and its provider,
 //! and ends with tables from here. Each table begins with an empty line and ends with a line break,
 //! so a line that a caller appends is a further key of that table.
-//!
-//! Benchmarks give the same file to the program of 0.3.0, which refuses keys that it does not know.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -95,7 +93,7 @@ pub struct ClientTable<'a> {
     pub auth: String,
     /// A limit such as [`RATE`], or `None` for the default.
     pub rate: Option<&'a str>,
-    /// The same for checks. A lab that is formed with the program of 0.3.0 leaves the key out.
+    /// The same for checks.
     pub check_rate: Option<&'a str>,
     /// Its grant types. With `token-exchange`, it presents the tokens of [`AUTHORIZED_PARTY`], and
     /// acts as their subject.

@@ -1,8 +1,8 @@
 //! The capacity and the memory of a node with many users, beside the base, the peer, and a node with few.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use exequatur_lab::{LabError, federation::Setup, former_names};
+use exequatur_lab::{LabError, federation::Setup};
 
 use super::{
     Stage,
@@ -24,15 +24,7 @@ pub(super) async fn measure(
     report: &mut Report,
 ) -> Result<(), LabError> {
     let tokens = stage.mint(stage.many(), |token| token)?;
-    let client = &stage.run.parties.client;
-    let questions_for = |program: &PathBuf| -> Vec<Vec<u8>> {
-        if former_names::are_used_by(program) {
-            tokens.iter().map(|token| client.check_with_swap(&TARGET, token)).collect()
-        } else {
-            tokens.iter().map(|token| stage.exchange(token)).collect()
-        }
-    };
-    let exchanges: Vec<Vec<Vec<u8>>> = stage.run.programs.iter().map(questions_for).collect();
+    let exchanges: Vec<Vec<u8>> = tokens.iter().map(|token| stage.exchange(token)).collect();
     let _core = LoadCore::enter()?;
     // Everything starts before the warm-ups, so that a fault shows at once.
     let peer = peer.map(|program| Peer::start(stage, program, &tokens)).transpose()?;
@@ -57,7 +49,7 @@ pub(super) async fn measure(
 async fn warm_up(
     stage: &Stage<'_>,
     regions: &[Region],
-    exchanges: &[Vec<Vec<u8>>],
+    exchanges: &[Vec<u8>],
     report: &mut Report,
 ) -> Result<Vec<Vec<Vec<u8>>>, LabError> {
     let question = |response: &[u8]| -> Option<Vec<u8>> {
@@ -67,7 +59,7 @@ async fn warm_up(
     let mut regional = Vec::new();
     let mut idle_mib = Vec::new();
     let mut per_user = Vec::new();
-    for (region, exchanges) in regions.iter().zip(exchanges) {
+    for region in regions {
         let idle = region.idle_bytes(stage).await?;
         let questions = region.checks(stage, exchanges).collect(question).await?;
         idle_mib.push(vec![idle / MIB]);
@@ -85,14 +77,13 @@ async fn measure_exchanges(
     regions: &[Region],
     of_few: &Region,
     peer: Option<&Peer>,
-    exchanges: &[Vec<Vec<u8>>],
+    exchanges: &[Vec<u8>],
     report: &mut Report,
 ) -> Result<(), LabError> {
-    let own = exchanges.first().ok_or("no program is measured")?;
-    let few_checks = of_few.checks(stage, own.get(..stage.few()).unwrap_or(own));
+    let few_checks = of_few.checks(stage, exchanges.get(..stage.few()).unwrap_or(exchanges));
     few_checks.pass().await?;
     let mut servers: Vec<Checks<'_>> =
-        regions.iter().zip(exchanges).map(|(region, asked)| region.checks(stage, asked)).collect();
+        regions.iter().map(|region| region.checks(stage, exchanges)).collect();
     servers.push(few_checks);
     servers.extend(peer.map(|peer| peer.checks(stage)));
 
@@ -115,9 +106,6 @@ async fn measure_exchanges(
     add_rates(report, "few", std::slice::from_ref(few));
     add_usages(report, "few", &[of_few.usage_per_check(few_before, few)?]);
     report.add("many_to_few", &[ratios(&ours.rates, &few.rates)]);
-    if let Some(base) = many.get(1) {
-        report.add("many_to_base", &[ratios(&ours.rates, &base.rates)]);
-    }
     if let (Some(peer), Some(before), Some(theirs)) = (peer, peer_before, others.get(1)) {
         add_rates(report, "peer", std::slice::from_ref(theirs));
         report.add_value("peer_cpu_us", (cpu_us(&peer.process)? - before) / theirs.answers as f64);
@@ -143,9 +131,6 @@ async fn measure_regional(
     }
     let measured = alternate(stage.pace, &servers).await?;
     add_rates(report, "regional", &measured);
-    if let [ours, base] = measured.as_slice() {
-        report.add("regional_to_base", &[ratios(&ours.rates, &base.rates)]);
-    }
     Ok(())
 }
 

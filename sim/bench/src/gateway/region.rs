@@ -66,7 +66,6 @@ impl Limits {
             writeln!(table, "cache_mib = {mib}")?;
         }
         if self.has_raised_rates {
-            // The laboratory removes the second line for the program of 0.3.0.
             writeln!(table, "rate = {RATE}\ncheck_rate = {RATE}")?;
         }
         Ok(table)

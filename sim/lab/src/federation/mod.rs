@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{
-    LabError, former_names,
+    LabError,
     laboratory::{Laboratory, copy_keys},
     load::{self, request::SecretClient},
     network::{Distance, Namespace, Network, Place, Quality, RELAYS},
@@ -370,10 +370,6 @@ fn create_nodes(
     let region = |index: usize| setup.names.get(index).ok_or("a stand-in names an unknown region");
     let home = region(STAND_IN.0)?;
     let stand_in = region(STAND_IN.1)?;
-    // The program of 0.3.0 refuses the key. Its `rate` limits checks too.
-    let explained = Command::new(program).args(["config", "explain", "limits.check_rate"]).output();
-    let knows_check_rate = explained.is_ok_and(|output| output.status.success());
-    let has_former_names = former_names::are_used_by(program);
     let mut nodes = Vec::new();
     for (number, region) in regions.iter().enumerate() {
         let provider = setup.provider.as_deref().unwrap_or(parties.provider.issuer());
@@ -384,10 +380,6 @@ fn create_nodes(
         file.max_rtt_ms = MAX_RTT_MS;
         let usual = || service_tables(&parties.client, readers, setup.borders.then_some(borders));
         file.tables = setup.tables.clone().unwrap_or_else(usual);
-        if !knows_check_rate {
-            let lines = file.tables.split_inclusive('\n');
-            file.tables = lines.filter(|line| !line.starts_with("check_rate ")).collect();
-        }
         if setup.signals {
             let audience = kit::AUDIENCE;
             let tables = &file.tables;
@@ -434,9 +426,7 @@ fn create_nodes(
             certify(authority, node.file.issuer.trim_start_matches("https://"), &node.directory)?;
             node.file.tls = true;
         }
-        let text = node.file.to_string();
-        let text = if has_former_names { former_names::restore(&text) } else { text };
-        node.write(kit::REGION_FILE, &text)?;
+        node.write_region_file()?;
         nodes.push(node);
     }
     Ok(nodes)

@@ -113,11 +113,6 @@ impl SecretClient {
         self.question(target, token, &[("exchange", "true")])
     }
 
-    /// Returns the same question with the parameter that 0.3.0 has for it.
-    pub fn check_with_swap(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
-        self.question(target, token, &[("swap", "true")])
-    }
-
     fn question(&self, target: &Target<'_>, token: &str, further: &[(&str, &str)]) -> Vec<u8> {
         let mut query = Serializer::new(String::new());
         query.append_pair("resource", target.resource).append_pair("scope", SCOPE);

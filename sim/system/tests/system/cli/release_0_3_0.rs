@@ -10,17 +10,14 @@ use std::{
 };
 
 use exequatur_keystore::{Secret32, Secrets};
-use exequatur_lab::{
-    former_names,
-    harness::{
-        cli::region::{Region, answers},
-        postgres::database,
-        process::run_to_end,
-        programs,
-        region::REGION,
-        repository::root,
-        site,
-    },
+use exequatur_lab::harness::{
+    cli::region::{Region, answers},
+    postgres::database,
+    process::run_to_end,
+    programs,
+    region::REGION,
+    repository::root,
+    site,
 };
 use exequatur_membership::{StoredSecrets, open_key_store};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
@@ -51,11 +48,9 @@ fn kept(name: &str) -> PathBuf {
 /// Unpacks these members of an archive into a region's folder, or all of them.
 fn unpack(archive: &str, members: &[&str], region: &Region) {
     let mut tar = Command::new("tar");
-    tar.current_dir(region.path("")).args(["--no-same-owner", "-xzf"]);
+    // The region keeps its own file, because no command gets past the keys of the archived one.
+    tar.current_dir(region.path("")).args(["--no-same-owner", "--exclude=region.toml", "-xzf"]);
     run_to_end(tar.arg(kept(archive)).args(members));
-    // An operator renames the keys first, because no command gets past a file with unknown keys.
-    let file = fs::read_to_string(region.path("region.toml")).unwrap();
-    region.file("region.toml", &former_names::replace(&file));
 }
 
 /// Returns the mode and the bytes of each file below a folder.
@@ -112,7 +107,7 @@ fn its_directory_is_refused_and_untouched() {
 /// Changes only what the refusal names, so the new region shows that the advice is complete.
 #[test]
 fn the_advice_of_a_refusal_gives_a_new_region_beside_it() {
-    for members in [&[][..], &["region.toml", "region.db"]] {
+    for members in [&[][..], &["region.db"]] {
         let region = Region::new();
         unpack("region.tar.gz", members, &region);
         let advice = region.run(&["init"]).failed(1).to_owned();
