@@ -74,7 +74,8 @@ impl Arguments {
         let report = &mut run.report;
         report.add("applies", &column(&outcomes, |_| f64::from(self.rounds) * 4.0));
         report.add("requests", &column(&outcomes, |outcome| outcome.requests.answered as f64));
-        report.add("failed_requests", &column(&outcomes, |outcome| outcome.requests.failed as f64));
+        let failed = column(&outcomes, |outcome| outcome.requests.failed as f64);
+        report.add_faults("failed_requests", &failed);
         report.add("new_client_s", &column(&outcomes, slowest));
         report.add("new_client_p50_s", &times);
         report.add("plan_5000_clients_s", &column(&outcomes, |outcome| outcome.plan));

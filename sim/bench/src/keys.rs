@@ -195,7 +195,7 @@ async fn measure_rotation(
     let rounds = pace.alternate(labs, rotate).await?;
     let failed = column(&rounds, |(failed, _)| *failed as f64);
     let failed: Vec<_> = failed.iter().map(|rounds| vec![rounds.iter().sum()]).collect();
-    run.report.add(&format!("{name}_failed_requests"), &failed);
+    run.report.add_faults(&format!("{name}_failed_requests"), &failed);
     run.report.add(&format!("{name}_throughput_ratio"), &column(&rounds, |(_, ratio)| *ratio));
     Ok(())
 }

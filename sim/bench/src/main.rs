@@ -178,7 +178,7 @@ fn execute(
     })?;
     eprint!("\n{}", run.report);
     println!("{}", run.report.to_json());
-    Ok(())
+    Ok(run.report.require_no_faults()?)
 }
 
 impl Options {

@@ -17,6 +17,8 @@ struct Row {
     name: String,
     value: Option<f64>,
     comparison: Option<Comparison>,
+    /// `true` if any other value than 0 fails the run.
+    counts_faults: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,12 +35,36 @@ impl Report {
         let compare =
             |base: &Series| Comparison { base: median(base), ratio: median(&ratios(new, base)) };
         let comparison = programs.get(1).map(compare);
-        self.0.push(Row { name: name.to_owned(), value: median(new), comparison });
+        self.0.push(Row {
+            name: name.to_owned(),
+            value: median(new),
+            comparison,
+            counts_faults: false,
+        });
     }
 
     /// Adds a row that has one value, and no base.
     pub(super) fn add_value(&mut self, name: &str, value: f64) {
         self.add(name, &[vec![value]]);
+    }
+
+    /// Adds a row that counts errors, or what makes the measurement unfair. Each program has one value.
+    pub(super) fn add_faults(&mut self, name: &str, programs: &[Series]) {
+        let before = self.0.len();
+        self.add(name, programs);
+        if let Some(row) = self.0.get_mut(before) {
+            row.counts_faults = true;
+        }
+    }
+
+    /// Fails if this build has a fault. A slow machine excuses a rate, but no such row.
+    pub(super) fn require_no_faults(&self) -> Result<(), String> {
+        let faulty = self.0.iter().filter(|row| row.counts_faults && row.value != Some(0.0));
+        let names: Vec<&str> = faulty.map(|row| row.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(format!("the rows {names:?} must be 0: their values are above"))
     }
 
     /// Adds the rows of another report.
@@ -52,7 +78,7 @@ impl Report {
         let mut all = Map::new();
         let mut bases = Map::new();
         let mut ratios = Map::new();
-        for Row { name, value, comparison } in &self.0 {
+        for Row { name, value, comparison, .. } in &self.0 {
             all.insert(name.clone(), (*value).into());
             if let Some(Comparison { base, ratio }) = *comparison {
                 bases.insert(name.clone(), base.into());
@@ -74,7 +100,7 @@ impl fmt::Display for Report {
         if self.0.iter().any(|row| row.comparison.is_some()) {
             write!(f, "{:>12}{:>12}", "base", "to base")?;
         }
-        for Row { name, value, comparison } in &self.0 {
+        for Row { name, value, comparison, .. } in &self.0 {
             write!(f, "\n{name:<30}{:>12}", cell(*value))?;
             if let Some(Comparison { base, ratio }) = *comparison {
                 write!(f, "{:>12}{:>12}", cell(base), cell(ratio))?;
@@ -112,6 +138,16 @@ mod tests {
         report.add("rate", &[vec![9.0, 1.0, 5.0]]);
         assert_eq!(report.to_json(), json!({ "rate": 5.0 }));
         assert!(!report.to_string().contains("base"));
+    }
+
+    #[test]
+    fn only_a_fault_of_this_build_fails_the_run() {
+        let mut report = Report::default();
+        report.add("rate", &[vec![9.0]]);
+        report.add_faults("lost", &[vec![0.0], vec![2.0]]);
+        assert_eq!(report.require_no_faults(), Ok(()));
+        report.add_faults("failed", &[vec![1.0], vec![0.0]]);
+        assert!(report.require_no_faults().is_err_and(|error| error.contains(r#"["failed"]"#)));
     }
 
     #[test]

@@ -85,7 +85,7 @@ async fn burst(run: &mut Run, lab: &DrillLab) -> Result<(), LabError> {
     let lost = count_other_answers(lab, &users, INACTIVE).await?;
     let failed = served.iter().filter(|is_served| !**is_served).count();
     run.report.add("burst_events_per_s", &[vec![BURST as f64 / seconds]]);
-    run.report.add("burst_lost", &[vec![lost as f64]]);
+    run.report.add_faults("burst_lost", &[vec![lost as f64]]);
     run.report.add("burst_exchanges_per_s", &[vec![(served.len() - failed) as f64 / seconds]]);
     run.report.add("burst_exchanges_failed", &[vec![failed as f64]]);
     Ok(())

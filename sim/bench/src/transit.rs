@@ -148,6 +148,6 @@ pub(super) async fn measure_seal(
         sleep(RETRY).await;
     }
     run.report.add("transit_resume_s", &[vec![started.elapsed().as_secs_f64()]]);
-    run.report.add("transit_sealed_failed_requests", &[vec![failed.into()]]);
+    run.report.add_faults("transit_sealed_failed_requests", &[vec![failed.into()]]);
     Ok(())
 }

@@ -147,7 +147,7 @@ impl Arguments {
         run.report.add(AT_NODE.row, &[node_rates]);
         run.report.add(AT_KEYCLOAK.row, &[keycloak_rates]);
         run.report.add("keycloak_core_percent", &[series(|round| round.keycloak_core_percent)]);
-        run.report.add("cache_hits", &[vec![hits]]);
+        run.report.add_faults("cache_hits", &[vec![hits]]);
         run.report.add("memory_ratio", &[vec![node_mib / keycloak_mib]]);
         run.report.add("rss_mib", &[vec![node_mib]]);
         run.report.add("keycloak_rss_mib", &[vec![keycloak_mib]]);
