@@ -149,6 +149,8 @@ impl Region {
         let asked = elapsed();
         tokens.asked(&tokens.signed_by(&name), asked);
         if self.send(&RevokeKey { region, kid, reason: None }).await?.agreed {
+            // The answer revokes every token of the key. So the region must refuse them from now on (I-R1),
+            // and mark them in its status list (I-R4), because a service may still have the key.
             for token in tokens.signed_by(&name) {
                 tokens.revoked(token, place, RevocationExtent::Everywhere, asked, elapsed());
             }

@@ -1,4 +1,4 @@
-//! Fixed sequences of faults and commands, most of which have once ended badly. The invariants are those of
+//! Fixed sequences of faults and commands, which a random world rarely draws. The invariants are those of
 //! every world with operators.
 
 use std::time::Duration;
@@ -30,14 +30,21 @@ const STAYS_FOR: Duration = Duration::from_secs(30);
 /// A sequence of faults and commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::world) enum Incident {
+    /// An `apply` that exits with 0 does not stop the stand-in (I-O2).
     ApplyWhileEvacuated,
+    /// `status` calls no stand-in ready that would have no quorum (I-O3).
     DeciderLost,
+    /// A logout that the stand-in has acknowledged holds when it serves (I-O4).
     LogoutInGap,
+    /// One region alone evacuates no other (I-O6).
     OneSidedEvacuation,
+    /// A request ends with its command (I-O6).
     ForgottenRequest,
+    /// The command leaves no users without tokens unannounced (I-O2).
     StandInEvacuated,
     CopyNotDelivered,
     LogoutCutOff,
+    /// The leadership moves, so that every region keeps a fresh view (I-C14).
     BrokenLink,
     RegionRemoved,
 }
