@@ -22,7 +22,7 @@ HOME = PACKAGES / USER
 FOLDER = HOME / "exequatur-tutorial"
 # The sandbox has no network, and the program is built already. So `install` and `start` do the work of these blocks.
 APT = "sudo apt update && sudo apt install curl haproxy jq maven nginx openssl python3-venv\n"
-BUILD = "cargo build --profile demo -p exequatur -p exequatur-dev\n"
+BUILD = "cargo install --locked --path node --profile demo\n"
 VERSION = r"\d+\.\d+\.\d+"
 
 
@@ -72,13 +72,12 @@ class Tutorial(Component):
             "PyJWT": run(FOLDER / "venv/bin/python", "-c", "import jwt; print(jwt.__version__)"),
         }
         self.versions = ", ".join(f"{name} {re.search(VERSION, text)[0]}" for name, text in texts.items())
-        require(BUILD in (TOP / "Makefile").read_text(), "`make demo` builds as the page does")
         # The user may be unable to read the real checkout.
-        checkout = self.directory / "checkout"
+        checkout = self.checkout = self.directory / "checkout"
         shutil.copytree(PAGES / "example", checkout / "node/docs/start/example")
-        for source, name in [(INSTALL, ".ci/keycloak.sh"), (self.program, "target/demo/exequatur")]:
-            (checkout / name).parent.mkdir(parents=True)
-            shutil.copy(source, checkout / name)
+        for source, copy in [(INSTALL, checkout / ".ci/keycloak.sh"), (self.program, HOME / ".cargo/bin/exequatur")]:
+            copy.parent.mkdir(parents=True)
+            shutil.copy(source, copy)
         login = ["setpriv", "--reuid", USER, "--regid", USER, "--init-groups", "--reset-env"]
         # Keycloak cannot start if another user owns /tmp/vertx-cache, and other trials run it as root.
         own_tmp = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /tmp && exec "$@"', "sh"]
@@ -119,7 +118,9 @@ class Tutorial(Component):
     def try_first_region(self):
         """[A service that checks Keycloak's roles](../start/tutorial.md) gets a pseudonym and no name behind nginx, and a
         block ends a user's access."""
-        self.subjects = subjects(self.follow("tutorial.md"))
+        self.follow("tutorial.md", 1)
+        shutil.rmtree(self.checkout)
+        self.subjects = subjects(self.follow("tutorial.md", 2, 3, 4, 5, 6))
         at_keycloak = decoded((FOLDER / "token.txt").read_text())[1]["sub"]
         require(len(self.subjects) == 1 and at_keycloak not in self.subjects, "`sub` is a pseudonym", self.subjects)
 
