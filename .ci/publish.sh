@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Signs and publishes the files that `make release` has written: .ci/publish.sh sign|push|announce
+# Signs and publishes the files that `make release sdk` has written: .ci/publish.sh sign|push|announce
 # - sign: signs SHA256SUMS, and so every file that it lists
 # - push: pushes the image and the chart to REGISTRY, such as `registry.example/team`, and signs both. REGISTRY_USER and
 #   REGISTRY_PASSWORD log in. Standard output has the name and the digest of each, as lines of `KEY=VALUE`
@@ -53,9 +53,11 @@ announce() {
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 git tag --points-at HEAD | grep --quiet --line-regexp --fixed-strings "v$version" ||
     fail "this commit lacks the tag v$version, which is the version in Cargo.toml: check out that tag"
-[[ -e $PACKAGES/exequatur-$version.md ]] || fail "$PACKAGES has no release $version: run \`make release\` first"
+[[ -e $PACKAGES/exequatur-$version.md ]] || fail "$PACKAGES has no release $version: run \`make release sdk\` first"
+grep --quiet --fixed-strings " exequatur-sdk-$version.tgz" "$PACKAGES/SHA256SUMS" ||
+    fail "$PACKAGES/SHA256SUMS does not list the SDK $version: run \`make sdk\` after \`make release\`"
 (cd "$PACKAGES" && sha256sum --check --quiet SHA256SUMS) ||
-    fail "the files in $PACKAGES differ from their checksums: run \`make release\` again"
+    fail "the files in $PACKAGES differ from their checksums: run \`make release sdk\` again"
 
 .ci/install.sh publish
 PATH=$PWD/target/publish/bin:$PATH

@@ -2,7 +2,8 @@
 # Builds the release of this machine's architecture: .ci/release.sh [--program FILE] [DIRECTORY]
 #
 # DIRECTORY (target/packages) then contains a tarball, a Debian package, a Helm chart, a bill of materials (CycloneDX),
-# the release notes, a tarball with `exequatur-dev`, one with the symbols of `exequatur`, the SDK and SHA256SUMS.
+# the release notes, a tarball with `exequatur-dev`, one with the symbols of `exequatur`, and SHA256SUMS.
+# These replace all files of an earlier release, also those of .ci/sdk.sh.
 # The same sources give the same bytes, in any folder: each file has the time of the last commit, or SOURCE_DATE_EPOCH.
 # `--program` packages a program that is already built, and the `exequatur-dev` beside it, for tests.
 set -euo pipefail
@@ -25,7 +26,8 @@ build() {
     # The C compiler takes its clock from this variable, and cargo builds the C libraries again when it changes. With a
     # constant, a commit that changes no code gives the same programs, and needs no new build.
     local -x SOURCE_DATE_EPOCH=0
-    # One package at a time, so that the node gets no feature that only `exequatur-dev` needs.
+    # One package at a time, so that the node gets no feature that only `exequatur-dev` needs, such as `blocking` of reqwest.
+    # The price is that every crate above such a library is compiled twice.
     for package in exequatur exequatur-dev; do
         CFLAGS="${c[*]}" CXXFLAGS="${c[*]}" cargo --config "build.rustflags=[$(IFS=,; printf %s "${rust[*]}")]" \
             build --locked --release --package "$package" --target-dir "$BUILD"
@@ -60,7 +62,7 @@ write_files() {
     # The pages link to other files, so all of them keep their folders.
     cp -r --dereference --parents README.md node/docs "$FILES"/{aws,helm,Containerfile,vault-policy.hcl} \
         region-configs "$documents/"
-    python3 "$FILES/components.py" licenses >"$documents/third-party-licenses"
+    "$FILES/components.sh" licenses exequatur >"$documents/third-party-licenses"
     gzip -9n "$usr/share/man/man1"/* "$documents/third-party-licenses"
 
     find "$stage" -type d -exec chmod 0755 {} +
@@ -72,7 +74,7 @@ write_dev_files() {
     local documents=$1/usr/share/doc/exequatur-dev
     install -D -m 0755 --strip "$(dirname "$program")/exequatur-dev" "$1/usr/bin/exequatur-dev"
     install -D -m 0644 --target-directory "$documents" LICENSE-*
-    python3 "$FILES/components.py" licenses exequatur-dev | gzip -9n >"$documents/third-party-licenses.gz"
+    "$FILES/components.sh" licenses exequatur-dev | gzip -9n >"$documents/third-party-licenses.gz"
 }
 
 # tarball FOLDER NAME. The folders of the tarball are those below a prefix such as /usr/local.
@@ -160,9 +162,8 @@ tarball "$stage" "exequatur-$suffix"
 write_dev_files "$work/dev"
 tarball "$work/dev" "exequatur-dev-$suffix"
 chart
-.ci/sdk.sh "$directory"
 debian_package
-python3 "$FILES/components.py" bom >"$directory/exequatur-$version.cdx.json"
+"$FILES/components.sh" bom exequatur >"$directory/exequatur-$version.cdx.json"
 notes >"$directory/exequatur-$version.md"
 (cd "$directory" && sha256sum exequatur[-_]* >SHA256SUMS)
 say "these files are in $directory:"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Packs the SDK as a wheel, an npm archive, jars and an archive of Go modules: .ci/sdk.sh [DIRECTORY], by default in
-# target/packages.
+# target/packages. It writes SHA256SUMS again, so after .ci/release.sh that file covers the packages and the SDK.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -9,6 +9,8 @@ mkdir -p "${1:-target/packages}"
 directory=$(realpath "${1:-target/packages}")
 work=$(mktemp -d)
 trap 'rm -rf -- "$work"' EXIT
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export LC_ALL=C TZ=UTC
 umask 022
 
 # A copy has nothing of earlier builds, and can get the licences.
@@ -36,3 +38,5 @@ python3 -m venv "$work/venv"
 cd "$work/typescript"
 npm ci --ignore-scripts --silent
 npm pack --silent --pack-destination "$directory" >/dev/null
+cd "$directory"
+sha256sum exequatur[-_]* >SHA256SUMS

@@ -19,6 +19,25 @@ say() { printf '%s\n' "test-release: $*" >&2; }
 work=$(mktemp -d)
 trap 'rm -rf -- "$work"' EXIT
 
+# Builds the packages where each program of the SDK's languages fails, because they must need none.
+build_packages() {
+    local name
+    mkdir "$work/languages"
+    for name in python python3 node npm java javac mvn go; do
+        printf '#!/bin/sh\necho "test-release: the packages must build without %s" >&2\nexit 127\n' "$name" \
+            >"$work/languages/$name"
+    done
+    chmod +x "$work/languages"/*
+    PATH=$work/languages:$PATH .ci/release.sh "$@" "$PACKAGES"
+}
+
+# A signature of SHA256SUMS covers only the files that it lists.
+check_checksums() (
+    cd "$PACKAGES"
+    sha256sum --check --quiet SHA256SUMS
+    diff <(printf '%s\n' exequatur* | sort) <(awk '{ print $2 }' SHA256SUMS | sort)
+)
+
 validate() {
     python3 -m venv "$work/venv"
     "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-deps \
@@ -213,9 +232,11 @@ run_system() {
     say "$(<"$test/seconds") s from the package to the first token; the limit is 60 s"
 }
 
-.ci/install.sh release release-tests
+.ci/install.sh release release-tests interpreters java
 system=$work/system test=$work/system/root/test
-.ci/release.sh "$@" "$PACKAGES"
+build_packages "$@"
+.ci/sdk.sh "$PACKAGES"
+check_checksums
 validate
 check_symbols
 install_sdk

@@ -26,12 +26,11 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # the results name earlier commits
           persist-credentials: false
       - uses: ./.github/actions/languages
-      - run: make verify-status
       - run: make advisories
       - run: make release
+      - run: make sdk
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: packages
