@@ -42,7 +42,7 @@ install_in() (
 )
 
 # `--git` builds from a copy in Cargo's own folder.
-delete_sources() { rm -rf -- "$work/$CLONE" "${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/"$CLONE"-*; }
+delete_sources() { rm -rf -- "${work:?}/$CLONE" "${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/"$CLONE"-*; }
 
 follow_tutorial() {
     say "the tutorial with $1"
