@@ -179,9 +179,8 @@ find_missing() {
             ;;
         release)
             need_compiler
-            need_interpreters
-            need_java
             need_program dpkg-shlibdeps dpkg-dev
+            need_program jq jq
             ;;
         release-tests)
             need_program mmdebstrap mmdebstrap
