@@ -1,14 +1,13 @@
-"""Tries the software of others with the built program, and compares the results with the documentation.
+"""Tries the software of others with the built program, and fails if a trial fails.
 
-    interop [--list] [--write] [--program FILE] [NAME...]
+    interop [--list] [--program FILE] [NAME...]
 
 A NAME is that of a file in one of the folders here; without one, all are tried. Each runs alone in a sandbox
-(.ci/sandbox.sh), and nothing is installed on this machine. `--write` writes the results into the documentation.
+(.ci/sandbox.sh), and nothing is installed on this machine.
 """
 
 import argparse
 import importlib
-import json
 import os
 import pathlib
 import shutil
@@ -16,8 +15,8 @@ import subprocess
 import sys
 import traceback
 
+import table
 from component import TOP, Component
-from documentation import KINDS, PAGE, Table
 
 HERE = pathlib.Path(__file__).resolve().parent
 # What was installed is kept here for the next run.
@@ -33,64 +32,66 @@ def load(kind, name):
     return next(found for found in classes if found.__module__ == module.__name__)
 
 
-def result_of(step):
-    """Returns a result that fits into a cell of the table. The log has the whole error."""
+def passes(what, step):
+    """Runs a step, and prints its result. The error's traceback goes to standard error."""
     try:
-        return step() or "works"
+        print(f"ok: {what}: {step() or 'works'}", flush=True)
     except Exception as error:
         traceback.print_exc()
-        return f"fails: {' '.join(str(error).replace('|', '/').split())[:300]}"
+        print(f"FAILED: {what}: {' '.join(str(error).split())[:300]}", flush=True)
+        return False
+    return True
+
+
+def run_trials(name, component):
+    """Runs each trial, also after one has failed, and returns whether all have passed."""
+    if not passes(f"{component.title}: start", component.start):
+        return False
+    trials = component.trials()
+    results = [passes(f"{software.title}: {what}", trial) for software, what, trial in trials]
+    versions = {software.title: software.version() for software, _, _ in trials}
+    return passes(f"{component.title}: versions", lambda: table.require_versions(name, versions)) and all(results)
 
 
 def inside(mode, kind, name, program):
-    """Installs or tries a component in the sandbox, and prints each row of the table as a line of JSON."""
-    results = os.fdopen(os.dup(sys.stdout.fileno()), "w")
-    # What other programs print must not get between the rows.
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    """Installs or tries a component in the sandbox, and returns the exit code."""
     component = load(kind, name)(DIRECTORY, pathlib.Path(program))
     component.directory.mkdir()
-    preparation = component.install if mode == "install" else component.start
-    rows = [[component.title, "", mode, result_of(preparation)]]
-    if rows[0][-1] == "works":
-        trials = component.trials() if mode == "run" else []
-        rows = [[software.title, software.version(), what, result_of(trial)] for software, what, trial in trials]
-    for row in rows:
-        print(json.dumps(row), file=results)
-    if any(row[-1].startswith("fails") for row in rows):
-        for log in component.directory.rglob("*.log"):
-            lines = log.read_text(errors="replace").splitlines()
-            print(f"--- {log}", *lines[:10], "...", *lines[10:][-20:], sep="\n", file=sys.stderr)
+    if passes(f"{component.title}: install", component.install) if mode == "install" else run_trials(name, component):
+        return 0
+    for log in component.directory.rglob("*.log"):
+        lines = log.read_text(errors="replace").splitlines()
+        print(f"--- {log}", *lines[:10], "...", *lines[10:][-20:], sep="\n", file=sys.stderr)
+    return 1
 
 
 def sandboxed(mode, kind, name, program):
-    """Runs `inside` in the sandbox, and returns the rows."""
-    title, seconds_max = load(kind, name).title, load(kind, name).seconds_max
+    """Runs `inside` in the sandbox, and returns whether it has succeeded."""
+    seconds_max = load(kind, name).seconds_max
     command = [TOP / ".ci/sandbox.sh", mode, LAYERS / name, sys.executable, HERE, "--inside", mode, kind, name]
     try:
-        done = subprocess.run([*command, "--program", program], stdout=subprocess.PIPE, text=True, timeout=seconds_max)
+        return subprocess.run([*command, "--program", program], timeout=seconds_max).returncode == 0
     except subprocess.TimeoutExpired:
-        return [(title, "", mode, f"fails: not done after {seconds_max} s")]
-    rows = [tuple(json.loads(line)) for line in done.stdout.splitlines()]
-    return rows if done.returncode == 0 else [*rows, (title, "", mode, f"fails: exit code {done.returncode}")]
+        print(f"FAILED: {name}: not done after {seconds_max} s", flush=True)
+        return False
 
 
-def rows_of(kind, name, program):
+def works(kind, name, program):
     """Tries a component, and installs it first if an earlier run has not."""
     recipe, installed = load(kind, name).recipe(), LAYERS / name / "recipe"
     if not installed.exists() or installed.read_text() != recipe:
         shutil.rmtree(LAYERS / name, ignore_errors=True)
-        if failures := sandboxed("install", kind, name, program):
-            return failures
+        if not sandboxed("install", kind, name, program):
+            return False
         installed.write_text(recipe)
     return sandboxed("run", kind, name, program)
 
 
 def main():
-    files = {file.stem: kind for kind in KINDS for file in sorted((HERE / kind).glob("*.py"))}
+    files = {file.stem: file.parent.name for file in sorted(HERE.glob("*/*.py"))}
     parser = argparse.ArgumentParser(prog="interop")
     parser.add_argument("names", nargs="*", choices=[*files, []], metavar="NAME", help=", ".join(files))
     parser.add_argument("--list", action="store_true", help="print the names, and try nothing")
-    parser.add_argument("--write", action="store_true", help="write the results into the documentation")
     parser.add_argument("--program", default=TOP / "target/debug/exequatur", help="the program to try")
     parser.add_argument("--inside", nargs=3, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -101,24 +102,10 @@ def main():
     if os.geteuid() != 0:
         parser.error("only root can make the sandbox")
 
-    differences = []
-    for kind in KINDS:
-        table, rows = Table(kind), []
-        for name in (name for name, folder in files.items() if folder == kind):
-            documented = table.of(load(kind, name).titles())
-            if arguments.names and name not in arguments.names:
-                rows += documented
-                continue
-            found = rows_of(kind, name, arguments.program)
-            print(*(" | ".join(row) for row in found), sep="\n", flush=True)
-            # A new version with the same results is no difference.
-            if [row[2:] for row in found] != [row[2:] for row in documented]:
-                differences.append(name)
-            rows += found
-        if arguments.write:
-            table.write(rows)
-    if differences and not arguments.write:
-        return f"{PAGE.relative_to(TOP)} has other results of {', '.join(differences)}: repair them, or use --write"
+    table.require_names(set(files))
+    failed = [name for name in arguments.names or files if not works(files[name], name, arguments.program)]
+    if failed:
+        return f"interop: these trials have failed: {', '.join(failed)}"
 
 
 if __name__ == "__main__":

@@ -27,12 +27,12 @@ class Component:
 
     A subclass names its packages, and starts the software in `start`. Each method whose name begins with `try_` is a
     trial, which its documentation describes. A trial raises an error if the software does something else than expected.
-    If it works only with a certain setting, or must refuse, the method returns this as the result. Nothing is stopped:
-    every process ends with the sandbox.
+    It may return a remark, such as the setting that it needed. That is only printed, and decides nothing. Nothing is
+    stopped: every process ends with the sandbox.
     """
 
     title = ""
-    # Debian packages. The version of the first package is shown.
+    # Debian packages. The version of the first package is that of the component.
     debian = ()
     # Packages with their versions: `canaille==0.3.6`.
     pypi = ()
@@ -89,11 +89,6 @@ class Component:
     def start(self):
         """Starts the software, and what it needs."""
         network.prepare(self.directory)
-
-    @classmethod
-    def titles(cls):
-        """Returns the names under which the table has its rows."""
-        return [cls.title]
 
     def trials(self):
         """Returns the software and what is tried, with the method that tries it."""

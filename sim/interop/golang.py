@@ -102,6 +102,8 @@ class OfflineService(GoService):
     modules = ["go-offline"]
     # The name of the program.
     example = ""
+    # The result of a start while no region serves.
+    unserved_start = ""
 
     def try_home(self):
         """[Tokens of the home region](../services/go.md#offline), with checks of `aud`, `typ` and `cnf`."""
@@ -123,6 +125,11 @@ class OfflineService(GoService):
 
     def try_start(self):
         """A start while no region serves."""
+        found = self.start_unserved()
+        require(found == self.unserved_start, f"the service {self.unserved_start}", found)
+        return found
+
+    def start_unserved(self):
         token = self.token()
         with self.unserved():
             service = self.launch(self.example, "-issuer", ISSUER)

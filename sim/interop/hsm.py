@@ -8,8 +8,6 @@ from process import require, run
 from region import Region, decoded
 
 PIN = "12345678"
-# `keys revoke` exits with this code if the node must be restarted.
-RESTART = 4
 
 
 class Hsm(Component):
@@ -50,12 +48,8 @@ class Hsm(Component):
     def try_revocation(self):
         """`keys revoke`, and an exchange with the next key."""
         key = self.signing_key()
-        done = subprocess.run(self.region.command("keys", "revoke", key), cwd=self.region.directory)
-        require(done.returncode in (0, RESTART), "`keys revoke` succeeds", done.returncode)
-        if done.returncode == RESTART:
-            self.region.start()
+        self.region.run("keys", "revoke", key)
         require(self.signing_key() != key, "another key signs")
-        return "works after a restart of the node" if done.returncode else None
 
 
 class PreparedHsm(Hsm):

@@ -45,6 +45,20 @@ WINDOW_SECONDS, FETCH_SECONDS = 180, 45
 ACCEPTANCE_SECONDS_MAX, KEEPING_SECONDS_MAX = 1020, 1380
 # A result names the next of these times, so that it is the same in each run.
 STEPS = {5: "5 s", 35: "35 s", 70: "a minute", 320: "5 minutes", 640: "10 minutes", 960: "15 minutes"}
+NEW_KEY = "until the home region's new key signs"
+# How soon each case accepts the key, and how long it keeps it, as in node/docs/reference/verification-of-tokens.md.
+EXPECTED = {
+    ("Spring Boot 4", "its defaults"): ("5 s", "for up to 5 minutes"),
+    ("PyJWT", "its defaults"): ("35 s", "for up to 5 minutes"),
+    ("jose", "its defaults"): ("35 s", "for up to 10 minutes"),
+    (GoOidc.title, "its defaults"): ("5 s", NEW_KEY),
+    (Keyfunc.title, "its defaults"): ("5 minutes", NEW_KEY),
+    (Keyfunc.title, "a `RefreshInterval` of 30 s"): ("35 s", "for up to 35 s"),
+    (Jwx.title, "its defaults"): ("15 minutes", "for up to 15 minutes"),
+    (Jwx.title, "`WithMinInterval(time.Minute)`"): ("5 minutes", "for up to 5 minutes"),
+    ("Envoy", "`jwt_authn` and its defaults"): ("10 minutes", "for up to 10 minutes"),
+    ("Envoy", "`jwt_authn` and `cache_duration: 30s` with `async_fetch`"): ("35 s", "for up to 35 s"),
+}
 ENVOY_FILE = """
 static_resources:
   listeners:
@@ -123,6 +137,8 @@ class Case:
         return next((words for step, words in STEPS.items() if seconds <= step), f"{seconds / 60:.0f} minutes")
 
     def result(self):
+        expected, found = EXPECTED[self.software.title, self.setting], (self.accepted, self.kept)
+        require(found == expected, f"the times are {expected}", found)
         return f"accepts it within {self.accepted}; keeps it {self.kept}"
 
 
@@ -134,10 +150,6 @@ class FailoverKey(GoPrograms, JavaExamples):
     modules = ["go-offline"]
     examples = ["spring-offline"]
     seconds_max = 3600
-
-    @classmethod
-    def titles(cls):
-        return [cls.title, "Spring Boot 4", "PyJWT", "jose", GoOidc.title, Keyfunc.title, Jwx.title, "Envoy"]
 
     def tables(self):
         return PLAIN_TABLES
@@ -263,7 +275,7 @@ class FailoverKey(GoPrograms, JavaExamples):
             last = wait_for(f"the key's end in {case.software.title}", has_dropped, None, KEEPING_SECONDS_MAX, 2)
             time_kept = case.note("dropped", time.monotonic() - end)
             is_new = decoded(last)[0]["kid"] not in known
-            case.kept = "until the home region's new key signs" if is_new else f"for up to {time_kept}"
+            case.kept = NEW_KEY if is_new else f"for up to {time_kept}"
 
         self.for_each(observe)
 

@@ -54,10 +54,6 @@ class RevokedKey(Service):
     conda = [package for server in SERVERS for package in server.conda]
     resource = f'ttl = "{LIFETIME_SECONDS}s"'
 
-    @classmethod
-    def titles(cls):
-        return [cls.title, *(server.title for server in SERVERS)]
-
     def start(self):
         super().start()
         servers = {kind: kind(self.directory, self.program) for kind in SERVERS}
@@ -67,10 +63,10 @@ class RevokedKey(Service):
         self.watches = [Watch(servers[kind], *case) for kind, *case in CASES]
         revoked = self.revoke()
         minio = next(watch for watch in self.watches if isinstance(watch.server, Minio))
-        if not minio.refusal:
-            minio.server.restart()
-            require(minio.accepts(self.token()), "MinIO accepts a new token after its restart")
-            minio.refusal = not minio.accepts(revoked) and "accepted until MinIO is restarted"
+        require(not minio.refusal, "MinIO accepts the revoked key until it is restarted")
+        minio.server.restart()
+        require(minio.accepts(self.token()), "MinIO accepts a new token after its restart")
+        minio.refusal = not minio.accepts(revoked) and "accepted until MinIO is restarted"
 
     def revoke(self):
         """Revokes the key that signs, and sends the printed token. Returns a token of the revoked key."""

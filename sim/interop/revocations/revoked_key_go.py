@@ -18,18 +18,17 @@ from services.jwx import Jwx
 from services.keyfunc import Keyfunc
 
 ADVISED = "and the token of `keys advice`"
-# Each library, its settings in words and as flags, and whether it gets the token of `keys advice`.
+# Each library, its settings in words and as flags, whether it gets the token of `keys advice`, and when it refuses.
 CASES = [
-    (GoOidc, "its defaults", [], False),
-    (GoOidc, f"its defaults {ADVISED}", [], True),
-    (Jwx, "its defaults", [], False),
-    (Jwx, f"its defaults {ADVISED}", [], True),
-    (Jwx, "`WithMinInterval(time.Minute)`", ["-min-interval", "1m"], False),
-    (Keyfunc, "its defaults", [], False),
-    (Keyfunc, f"its defaults {ADVISED}", [], True),
-    (Keyfunc, "a `RefreshInterval` of four minutes", ["-refresh-interval", "4m"], False),
+    (GoOidc, "its defaults", [], False, "when the new key signs"),
+    (GoOidc, f"its defaults {ADVISED}", [], True, "at once"),
+    (Jwx, "its defaults", [], False, "after about 15 minutes"),
+    (Jwx, f"its defaults {ADVISED}", [], True, "after about 15 minutes"),
+    (Jwx, "`WithMinInterval(time.Minute)`", ["-min-interval", "1m"], False, "after about 5 minutes"),
+    (Keyfunc, "its defaults", [], False, "when the new key signs"),
+    (Keyfunc, f"its defaults {ADVISED}", [], True, "at once"),
+    (Keyfunc, "a `RefreshInterval` of four minutes", ["-refresh-interval", "4m"], False, "after about 4 minutes"),
 ]
-LIBRARIES = list(dict.fromkeys(library for library, *_ in CASES))
 SECONDS = 1200
 # The harness ends a component after 1,800 s.
 SECONDS_MAX = 1500
@@ -39,8 +38,9 @@ LIFETIME_SECONDS = 3600
 class Watch:
     """What one service does with a token of the revoked key, and with new tokens."""
 
-    def __init__(self, library, setting, service, is_advised):
+    def __init__(self, library, setting, service, is_advised, when):
         self.library, self.setting, self.service, self.is_advised = library, setting, service, is_advised
+        self.expected = f"refused {when}"
         self.started = time.monotonic()
         self.refusal, self.new_tokens_refused = None, 0
 
@@ -55,7 +55,7 @@ class Watch:
 
     def result(self):
         require(not self.new_tokens_refused, "every new token is accepted", f"{self.new_tokens_refused} refusals")
-        require(self.refusal, "a token of the revoked key is refused")
+        require(self.refusal == self.expected, f"a token of the revoked key is {self.expected}", self.refusal)
         return f"{self.refusal}; no new token is refused"
 
 
@@ -64,17 +64,13 @@ class RevokedKeyGo(GoPrograms, Service):
     modules = ["go-offline"]
     resource = f'ttl = "{LIFETIME_SECONDS}s"'
 
-    @classmethod
-    def titles(cls):
-        return [cls.title, *(library.title for library in LIBRARIES)]
-
     def start(self):
         super().start()
         self.build()
         self.watches = []
-        for library, setting, flags, is_advised in CASES:
+        for library, setting, flags, is_advised, when in CASES:
             service = self.serve(library.example, "-issuer", ISSUER, *flags)
-            self.watches.append(Watch(library(self.directory, self.program), setting, service, is_advised))
+            self.watches.append(Watch(library(self.directory, self.program), setting, service, is_advised, when))
         revoked = self.token(exp=int(time.time()) + LIFETIME_SECONDS)
         header, claims = decoded(revoked)
         require(all(watch.service.accepts(revoked) for watch in self.watches), "every service accepts the key at first")

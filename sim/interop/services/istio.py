@@ -70,6 +70,7 @@ class Istio(Mesh):
     title = "Istio's recipes, in Envoy"
     debian = [*BALANCER_PACKAGES, "nginx"]
     conda = cluster.PACKAGES
+    passes_other_header = True
 
     def install(self):
         super().install()

@@ -7,3 +7,4 @@ class Jwx(OfflineService):
     title = "jwx"
     library = "github.com/lestrrat-go/jwx/v3"
     example = "jwx"
+    unserved_start = "does not start"

@@ -164,7 +164,7 @@ scopes    = ["orders:read"]
         with self.outage():
             require(accepts(earlier), "the broker keeps the home region's keys")
             # An unknown key makes the broker fetch the keys, but only after its answer.
-            is_first_refused = not accepts(self.token())
+            require(not accepts(self.token()), "the first login with the failover key is refused")
             wait_for("the failover key", lambda: accepts(self.token()), pause=1)
             self.require_offline(accepts)
             self.require_sent(self.producer)
@@ -172,7 +172,7 @@ scopes    = ["orders:read"]
             self.start_broker()
             require(accepts(self.token()), "a broker that has started meanwhile accepts the stand-in's token")
         require(accepts(self.token()), "a token from after the return is accepted")
-        return "works; the first login with the failover key is refused" if is_first_refused else None
+        return "works; the first login with the failover key is refused"
 
     def try_revoked_key(self):
         """A token of a revoked key, and no token of an unknown key."""

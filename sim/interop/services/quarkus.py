@@ -74,7 +74,7 @@ class Quarkus(MavenService):
             require(self.offline.accepts(token), "a service that has the keys accepts the home region's token")
             service = Example(self, self.settings)
             status = service.get(token).status_code
-            require(status != 200, "a service without keys accepts no token")
+            require(status == 500, "a service without keys answers 500", status)
         with service:
             wait_for("an accepted token after the return", lambda: service.get(self.token()).ok, pause=1)
         return f"starts, and answers {status} until a region serves"

@@ -7,7 +7,6 @@ print, and a block `diff` edits the file that its first line names. The trials b
 import json
 import re
 import shutil
-import types
 
 from component import PACKAGES, TOP, Component
 from guide import Shell
@@ -58,18 +57,11 @@ class Tutorial(Component):
     def version(self):
         return self.versions
 
-    def trials(self):
-        """Names the versions only in the first row."""
-        first, *others = super().trials()
-        same = types.SimpleNamespace(title=self.title, version=lambda: "the same")
-        return [first, *((same, what, trial) for _, what, trial in others)]
-
     def start(self):
         texts = {
             "Keycloak": (FOLDER / "keycloak/version.txt").read_text(),
             "nginx": run("/usr/sbin/nginx", "-v"),
             "HAProxy": run("/usr/sbin/haproxy", "-v"),
-            "PyJWT": run(FOLDER / "venv/bin/python", "-c", "import jwt; print(jwt.__version__)"),
         }
         self.versions = ", ".join(f"{name} {re.search(VERSION, text)[0]}" for name, text in texts.items())
         # The user may be unable to read the real checkout.

@@ -9,7 +9,6 @@ import os
 import re
 import shutil
 import threading
-import types
 
 import chromium
 from component import PACKAGES, Component
@@ -22,7 +21,7 @@ from small_company import VISITOR, Company, call, readable, start_keycloak
 
 FIRST, MOVE = "services/unchanged.md", "services/move-a-service.md"
 MORE, BORDER, FAILOVER = (f"services/unchanged-{name}.md" for name in ("regions", "border", "failover"))
-COMMANDS_MAX, LINES_MAX = 6, 30
+COMMANDS_MAX, LINES_MAX = 6, 22
 # In the order of their moves: `orders` calls `invoices`.
 SERVICES = ["invoices", "accounts", "orders"]
 # The regions that have users and services, with their jurisdictions.
@@ -139,18 +138,11 @@ class Unchanged(Component):
             "Keycloak": (PROVIDER / "keycloak/version.txt").read_text(),
             "nginx": run("/usr/sbin/nginx", "-v"),
             "oauth2-proxy": self.conda[0],
-            "Chromium": run("dpkg-query", "--show", "chromium"),
             "Spring Boot": (SOURCES / "orders/pom.xml").read_text().split("<parent>")[1],
             "PyJWT": self.pypi[0],
             "jose": self.npm[0],
         }
         return ", ".join(f"{name} {re.search(VERSION, text)[0]}" for name, text in texts.items())
-
-    def trials(self):
-        """Names the versions only in the first row."""
-        first, *others = super().trials()
-        same = types.SimpleNamespace(title=self.title, version=lambda: "the same")
-        return [first, *((same, what, trial) for _, what, trial in others)]
 
     def start(self):
         start_keycloak(self.directory)
@@ -220,7 +212,7 @@ class Unchanged(Component):
         self.require_applications(EVA, None)
 
     def try_first_region(self):
-        """[The first region](../services/unchanged.md) takes at most 6 commands and 30 lines by hand, with the moves of all
+        """[The first region](../services/unchanged.md) takes at most 6 commands and 22 lines by hand, with the moves of all
         services. No request to the API fails, and the browser stays logged in."""
         self.machines["eu"].path("token.txt").write_text(EVA.token())
         self.reader.follow(MOVE, "Prepare nginx")
