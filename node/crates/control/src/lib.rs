@@ -43,9 +43,9 @@ pub use recovery::{
 };
 pub use region::RegionControl;
 pub use revisions::{
-    BundleError, CheckedRevision, Consent, HeadNote, Installation, NotedMachine, Observations,
-    OfflinePlan, PlanBasis, RevisionBundle, RevisionParts, Revisions, RevisionsHandle,
-    SavedRevision, StartingRevision,
+    BundleError, CheckedRevision, Consent, HeadNote, Installation, MachineNote, NotedMachine,
+    Observations, OfflinePlan, PlanBasis, RevisionBundle, RevisionParts, Revisions,
+    RevisionsHandle, SavedRevision, StartingRevision,
 };
 pub use sealed_store::{SealedStore, SealingKeys};
 pub use secret_uses::SecretUses;

@@ -139,6 +139,13 @@ impl Note for CheckNote {
     }
 }
 
+/// Reads the note of a pass and writes it again, for the test that nothing of an earlier release is lost.
+#[doc(hidden)]
+#[must_use]
+pub fn rewrite_note(bytes: &[u8]) -> Option<Vec<u8>> {
+    State::from_bytes(bytes).map(|state| state.to_bytes())
+}
+
 impl Recheck {
     /// Creates the task. Its health check is met until a change is known.
     #[must_use]

@@ -27,7 +27,7 @@ use crate::known_regions::KnownRegions;
 
 /// The identity keys in the note, each with its region.
 #[derive(Default)]
-struct IdentityKeysNote(BTreeSet<(RegionNumber, IdentityKey)>);
+pub struct IdentityKeysNote(BTreeSet<(RegionNumber, IdentityKey)>);
 
 impl Note for IdentityKeysNote {
     const KIND: NoteKind = NoteKind::IdentityKeys;

@@ -53,6 +53,7 @@ pub use identity::{
     IdentityError, InitialisedIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with, with_own_identity,
 };
+pub use identity_history::IdentityKeysNote;
 pub use key_store::{KeyStoreConfig, open_key_store, open_running_key_store};
 pub use leaving::leave;
 pub use losses::loss_parts;

@@ -44,6 +44,7 @@ pub use self::{
     caches::{ANNOUNCEMENT_INTERVAL, announced_erasure},
     erasures::{
         Eraser, EraserParts, FormerErasures,
+        plan::Mark as ErasureMark,
         progress::{ErasureStage, ErasureState, OpenErasure, RegionErasure},
     },
     index::IndexPass,

@@ -64,7 +64,7 @@ pub(super) struct MachineState {
 /// The note of a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct MachineNote {
+pub struct MachineNote {
     pub(super) state: MachineState,
     pub(super) at: UnixTime,
     /// When secrets were last used at this machine.

@@ -73,7 +73,7 @@ use tokio::{sync::watch as latest, time::Instant};
 use self::{
     archive::{Archive, encode},
     check::AskedChecks,
-    machines::{MachineNote, MachineState, Machines},
+    machines::{MachineState, Machines},
     queue::{Job, Lane, Queue},
     watch::FileWatch,
 };
@@ -85,7 +85,7 @@ pub use apply::Consent;
 pub use bundle::{BundleError, CheckedRevision, HeadNote, Installation, RevisionBundle};
 pub use comparison::PlanBasis;
 pub use handle::RevisionsHandle;
-pub use machines::NotedMachine;
+pub use machines::{MachineNote, NotedMachine};
 pub use offline::OfflinePlan;
 pub(crate) use plan::active_blocks;
 pub use saved::SavedRevision;

@@ -79,7 +79,7 @@ pub enum ListError {
 
 /// The list of logs, as JSON.
 #[derive(Default)]
-struct LogListNote(LogList);
+pub struct LogListNote(LogList);
 
 impl Note for LogListNote {
     const KIND: NoteKind = NoteKind::LogList;

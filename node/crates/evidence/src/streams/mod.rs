@@ -50,7 +50,7 @@ use tokio::time::{sleep, timeout};
 
 use self::{destination::Destination, position::note_beginning};
 
-pub use position::stream_position;
+pub use position::{Beginnings, stream_position};
 pub use report::StreamReport;
 
 /// The interval at which new records are copied and the position is saved.

@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use exequatur_store::{LogId, Note, NoteChange, NoteKind, Store, StoreError, StreamPosition};
 use serde_json::json;
 
+/// The first record of each stream in each log.
 #[derive(Default)]
-struct Beginnings(BTreeMap<String, BTreeMap<String, u64>>);
+pub struct Beginnings(BTreeMap<String, BTreeMap<String, u64>>);
 
 impl Note for Beginnings {
     const KIND: NoteKind = NoteKind::Streams;

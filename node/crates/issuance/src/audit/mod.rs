@@ -38,6 +38,7 @@ pub use refusals::{
     Allowances, COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
 pub use writer::{
-    AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
-    RecordedLoss, RevocationCallback, WriterError, logs_with_losses, open_log,
+    AuditWriter, BATCH_MAX, Federation, LastLossNote, LossParts, LossSettings, LossesNote,
+    PersonalKeys, QUEUE_MAX, RecordedLoss, RevocationCallback, WriterError, logs_with_losses,
+    open_log,
 };

@@ -72,7 +72,7 @@ pub(super) type RulesVersion = (u64, Option<u32>);
 /// Which erasures of the ledger are carried out in a database. Its JSON is the value of
 /// the note [`ErasureMark`](exequatur_store::NoteKind::ErasureMark).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub struct Mark {
     /// The federation and the epoch. Another epoch may give the same numbers to other erasures.
     ledger: Option<(FixedBytes<16>, u32)>,
     /// Every erasure up to this number has had a pass.

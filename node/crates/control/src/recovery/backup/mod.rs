@@ -31,7 +31,7 @@ pub(super) use draft::read_outbox;
 pub use draft::{BackupSource, Draft};
 pub use envelope::IntactBackup;
 pub use error::BackupError;
-pub use note::{BACKUP_AGE_MAX, LastBackup};
+pub use note::{BACKUP_AGE_MAX, BackupNote, LastBackup};
 pub use opened::Backup;
 pub use restore::Restored;
 pub use watch::BackupWatch;

@@ -31,8 +31,9 @@ pub struct LastBackup {
     pub has_used_shares: bool,
 }
 
+/// The key for the region's backups, and the time and the secrets of the last one.
 #[derive(Serialize, Deserialize)]
-pub(super) struct BackupNote {
+pub struct BackupNote {
     /// The id of the shares.
     shares: String,
     public: Bytes,

@@ -30,7 +30,7 @@ const AHEAD_MAX: Ttl = Ttl::from_seconds(60);
 
 /// The time before which values are refused, in seconds since 1970, most significant byte first.
 #[derive(Default)]
-struct LastLossNote(UnixTime);
+pub struct LastLossNote(UnixTime);
 
 impl Note for LastLossNote {
     const KIND: NoteKind = NoteKind::LastLoss;

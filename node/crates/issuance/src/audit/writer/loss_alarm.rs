@@ -58,7 +58,7 @@ impl RecordedLoss {
 
 /// The entries of the note, oldest first.
 #[derive(Default)]
-struct LossesNote(Vec<RecordedLoss>);
+pub struct LossesNote(Vec<RecordedLoss>);
 
 impl Note for LossesNote {
     const KIND: NoteKind = NoteKind::Losses;

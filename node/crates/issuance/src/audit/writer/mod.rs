@@ -43,8 +43,9 @@ use self::{
     repair::{CHECK_INTERVAL, timed},
 };
 pub use self::{
+    last_loss::LastLossNote,
     loss::{Federation, LossParts, LossSettings},
-    loss_alarm::{RecordedLoss, logs_with_losses},
+    loss_alarm::{LossesNote, RecordedLoss, logs_with_losses},
 };
 use super::{
     OutboxRow,
