@@ -29,9 +29,8 @@ class Federation:
         self.machine, self.root = machine, root
         self.exports = root / "exports"
         self.provider = Provider(machine, root / "provider.jwk")
-        serve_services(self.exports)
         # Exported files name their authorities by an absolute path, which must not depend on `root`.
-        self.authorities = Path(shutil.copy(self.exports / "service.pem", machine.place))
+        self.authorities = serve_services(machine.place)
         self.regions = [Region(name, machine, program, root, self.provider) for name in (HOME, ABROAD, STAND_IN)]
         self.home, self.abroad, self.stand_in = self.regions
         self.postgres = Postgres(machine)
@@ -75,5 +74,6 @@ class Federation:
 
     def start_envoy(self, program: Path) -> None:
         options = ["--config-path", "envoy.yaml", "--concurrency", "1", "--disable-hot-restart"]
-        self.machine.start("envoy", program, *options, cwd=self.exports)
+        # Envoy hangs at its start with libfaketime.
+        self.machine.start("envoy", program, *options, cwd=self.exports, LD_PRELOAD="")
         self.machine.wait_for("Envoy", lambda: status_of(f"http://127.0.0.1:{ENVOY}/"))

@@ -14,7 +14,6 @@ from servers import Provider
 
 FILES = Path(__file__).parent / "files"
 JURISDICTIONS = {HOME: "EU", ABROAD: "US", STAND_IN: "EU"}
-TLS_SERVICE_HOST = "orders.us-east.example"
 PIN = "public-pin"
 HSM = """store  = "pkcs11"
 pkcs11 = { module = "/usr/lib/softhsm/libsofthsm2.so", slot = "region", pin_file = "pin" }"""
@@ -38,9 +37,6 @@ def prepare(machine: Machine, program: Path) -> tuple[Federation, str]:
     root = machine.place / "federation"
     (root / "exports").mkdir(parents=True)
     Provider.create_key(root / "provider.jwk")
-    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout service.key -out service.pem"
-    names = ["-subj", f"/CN={TLS_SERVICE_HOST}", "-addext", f"subjectAltName=DNS:{TLS_SERVICE_HOST}"]
-    machine.run("openssl", *request.split(), *names, cwd=root / "exports")
     secret = json.loads(machine.run(program, "--output", "json", "config", "add-client", "any", "--print", cwd=root))
     (root / "client.secret").write_text(secret["client_secret"], encoding="utf-8")
     return Federation(machine, program, root), secret["secret_sha256"]

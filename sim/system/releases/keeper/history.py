@@ -17,7 +17,7 @@ from federation import ENVOY, NGINX, Federation
 from founding import JURISDICTIONS, add_table, apply, decide, edit, invite, offer_border, settle
 from region import HOME, PENDING, Json, Region
 from sandbox import Machine, Word
-from servers import TLS_SERVICE_PORT
+from servers import TLS_SERVICE_HOST, TLS_SERVICE_PORT
 
 # The first part lies so far back that its tokens have expired, and that hourly tasks are due in the second.
 EARLIER_SECONDS = 3 * 3600
@@ -43,7 +43,7 @@ introspect_in = ["us-east"]
 BORDER_ROUTE = f"""[[client.route]]
 host     = "api.example"
 path     = "/abroad/"
-service  = "https://{founding.TLS_SERVICE_HOST}:{TLS_SERVICE_PORT}"
+service  = "https://{TLS_SERVICE_HOST}:{TLS_SERVICE_PORT}"
 resource = "https://api.us-east.example/orders"
 border   = {{ to = "us-east", purpose = "support", secret_file = "us-east-border" }}
 
@@ -173,7 +173,7 @@ class History:
 
         write(self.home, "haproxy", "haproxy.cfg", "--machine", "127.0.0.1", "--keep-user")
         gateway = ["--secret-file", str(self.home.secret_file)]
-        tls = ["--ca-file", str(self.federation.authorities), "--resolve", f"{founding.TLS_SERVICE_HOST}=127.0.0.1"]
+        tls = ["--ca-file", str(self.federation.authorities), "--resolve", f"{TLS_SERVICE_HOST}=127.0.0.1"]
         write(self.home, "nginx", "nginx-eu-central.conf", *gateway, *tls, "--listen", f"127.0.0.1:{NGINX[HOME]}")
         write(self.home, "envoy", "envoy.yaml", *gateway, *tls, "--listen", f"127.0.0.1:{ENVOY}")
         write(self.abroad, "nginx", "nginx-us-east.conf", *gateway, "--listen", f"127.0.0.1:{NGINX[self.abroad.name]}")

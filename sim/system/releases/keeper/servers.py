@@ -6,10 +6,15 @@ import ssl
 import threading
 import uuid
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import requests
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from joserfc import jwt
 from joserfc.jwk import ECKey, KeySet
 
@@ -17,6 +22,7 @@ from sandbox import PATIENCE_SECONDS, Machine
 
 PROVIDER = "https://login.example.com/realms/global"
 PROVIDER_PORT, SERVICE_PORT, TLS_SERVICE_PORT = 8400, 8401, 8402
+TLS_SERVICE_HOST = "orders.us-east.example"
 
 
 def serve(port: int, answer: Callable[[dict[str, str]], object], tls: ssl.SSLContext | None = None) -> None:
@@ -40,12 +46,24 @@ def serve(port: int, answer: Callable[[dict[str, str]], object], tls: ssl.SSLCon
     threading.Thread(target=server.serve_forever, daemon=True).start()
 
 
-def serve_services(directory: Path) -> None:
-    """Starts services that answer with the headers that they get. A service beyond a border needs TLS."""
+def serve_services(directory: Path) -> Path:
+    """Starts services that answer with the headers that they get, and returns the file of their certificate.
+
+    A service beyond a border needs TLS. The certificate is valid by the real clock and by the machine's.
+    """
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string(f"CN={TLS_SERVICE_HOST}")
+    validity = datetime(2000, 1, 1, tzinfo=UTC), datetime(9999, 1, 1, tzinfo=UTC)
+    draft = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), *validity)
+    draft = draft.add_extension(x509.SubjectAlternativeName([x509.DNSName(TLS_SERVICE_HOST)]), critical=False)
+    certificate, key_file = directory / "service.pem", directory / "service.key"
+    certificate.write_bytes(draft.sign(key, SHA256()).public_bytes(Encoding.PEM))
+    key_file.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(directory / "service.pem", directory / "service.key")
+    tls.load_cert_chain(certificate, key_file)
     serve(SERVICE_PORT, dict)
     serve(TLS_SERVICE_PORT, dict, tls)
+    return certificate
 
 
 class Provider:
