@@ -648,27 +648,26 @@ async fn an_archive_says_which_records_it_has_got_so_that_their_removal_is_a_gap
     }
 }
 
-mod long {
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "slow: make test-long"]
-    async fn a_turn_that_hangs_is_reported_while_it_runs() {
-        let archived = Archived::new().await;
-        let mut archiver = archived.archiver(&archived.database);
-        archiver.archives[0].every = Ttl::from_seconds(1);
-        archiver.keys = Box::new(|| Box::pin(std::future::pending::<Result<KeyList, String>>()));
-        let health = Health::new();
-        let mut running = Box::pin(archiver.run(health.add_check("archives")));
-        let is_reported = || health.faults().iter().any(|fault| fault.reason.contains("not ended"));
-        for _ in 0..1_000 {
-            if is_reported() {
-                break;
-            }
-            tokio::time::timeout(Duration::from_millis(100), &mut running).await.unwrap_err();
+#[tokio::test]
+async fn a_turn_that_hangs_is_reported_while_it_runs() {
+    let archived = Archived::new().await;
+    let mut archiver = archived.archiver(&archived.database);
+    archiver.archives[0].every = Ttl::from_seconds(1);
+    archiver.keys = Box::new(|| {
+        // Not earlier: paused time would run ahead of the database's thread, and end its statements.
+        tokio::time::pause();
+        Box::pin(std::future::pending::<Result<KeyList, String>>())
+    });
+    let health = Health::new();
+    let mut running = Box::pin(archiver.run(health.add_check("archives")));
+    let is_reported = || health.faults().iter().any(|fault| fault.reason.contains("not ended"));
+    for _ in 0..1_000 {
+        if is_reported() {
+            break;
         }
-        assert!(is_reported());
+        tokio::time::timeout(Duration::from_millis(100), &mut running).await.unwrap_err();
     }
+    assert!(is_reported());
 }
 
 #[tokio::test]
