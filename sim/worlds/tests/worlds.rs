@@ -5,12 +5,15 @@
     reason = "a failed setup step should fail the test"
 )]
 
-use std::process::{Command, Output};
+use std::{
+    ops::RangeInclusive,
+    process::{Command, Output},
+};
 
 use exequatur_lab::built;
 use serde_json::Value;
 
-/// Returns a command of the simulator. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+/// Returns a command of the simulator. `make worlds` has an optimised build in `EXEQUATUR_PROGRAMS`.
 fn program() -> Command {
     Command::new(built::program("exequatur-sim").unwrap())
 }
@@ -91,8 +94,40 @@ worlds! { 20:
     worlds_14_to_15_keep_every_invariant: "14..15",
 }
 
+/// `make worlds` runs only the module `long`, so a kind without a test there would fail unnoticed.
+#[test]
+fn every_kind_of_world_has_a_test() {
+    let output = simulator(&["run", "--world", "volcano"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    let (_, listed) = said.split_once("[possible values: ").unwrap();
+    let (listed, _) = listed.split_once(']').unwrap();
+    let (_, tests) = include_str!("worlds.rs").split_once("\nmod long {").unwrap();
+    let (tests, _) = tests.split_once("\n}\n").unwrap();
+    for kind in listed.split(',').map(str::trim) {
+        assert!(tests.contains(&format!("\"{kind}\", ")), "no test runs `{kind}`");
+    }
+}
+
+/// What `make worlds` runs.
 mod long {
     use super::*;
+
+    /// The number of worlds that [`require_events`] runs even if all events have occurred.
+    const WORLDS_MIN: usize = 28;
+
+    /// Runs worlds until each of the events has occurred. Each change of the code draws other worlds,
+    /// and some events occur in only one of ten.
+    fn require_events(kind: &str, seeds: RangeInclusive<u32>, events: &[&str]) {
+        let mut missing = events.to_vec();
+        for (number, seed) in (1..).zip(seeds) {
+            let summary = run(kind, &seed.to_string(), 60);
+            missing.retain(|what| summary["operations"][what].is_null());
+            if missing.is_empty() && number >= WORLDS_MIN {
+                break;
+            }
+        }
+        assert_eq!(missing, [""; 0], "these never occurred");
+    }
 
     worlds! { 60:
         worlds_1_to_20_keep_every_invariant: "1..20",
@@ -106,7 +141,7 @@ mod long {
         regions_return_from_drills_while_other_parts_fail:
             "drills", "1..10", 60, "/operations/issued by a stand-in";
         a_rejected_change_does_not_come_into_force_in_a_drill:
-            "change-rejected", "1..5", 60, "/operations/change rejected";
+            "change-rejected", "1..8", 60, "/operations/change rejected";
         one_machine_serves_one_region:
             "one-machine", "1..10", 60, "/operations/issued";
         machines_of_one_region_keep_every_invariant:
@@ -116,13 +151,13 @@ mod long {
         a_new_region_signs_only_with_keys_that_all_know:
             "new-region", "1..10", 30, "/operations/region joined";
         a_login_ends_if_two_machines_have_accepted_its_refresh_token:
-            "late-machine", "1..3", 60, "/operations/value worked twice";
+            "late-machine", "1..8", 60, "/operations/value worked twice";
         a_machine_that_was_replaced_confirms_no_view_and_ends:
-            "machine-replaced", "1..5", 60, "/operations/epoch founded";
+            "machine-replaced", "1..8", 60, "/operations/epoch founded";
         witnesses_confirm_audit_logs_after_a_leader_has_lied:
-            "lying-leader", "1..5", 60, "/faults/leader lies";
+            "lying-leader", "1..8", 60, "/faults/leader lies";
         leaders_are_replaced_while_no_hsm_answers:
-            "hung-hsms", "1..5", 60, "/faults/leader deposed";
+            "hung-hsms", "1..8", 60, "/faults/leader deposed";
         a_deposed_leader_can_start_at_any_time:
             "deposed-leader", "1..10", 60, "/operations/written alone";
         survivors_continue_as_one_federation_whatever_their_operators_try_first:
@@ -131,30 +166,30 @@ mod long {
 
     kinds! {
         a_stand_in_serves_through_applies_in_its_evacuated_region:
-            "apply-while-evacuated", "1", 10, "/operations/I-O1: refused by a stand-in";
+            "apply-while-evacuated", "1..8", 10, "/operations/I-O1: refused by a stand-in";
         the_stand_in_of_the_deciding_region_is_not_called_ready:
-            "decider-lost", "1", 10, "/operations/I-O3: not ready";
+            "decider-lost", "1..8", 10, "/operations/I-O3: not ready";
         a_logout_between_loss_and_evacuation_holds:
-            "logout-in-gap", "1", 10, "/operations/I-O4: refused at home, which had missed the logout";
+            "logout-in-gap", "1..8", 10, "/operations/I-O4: refused at home, which had missed the logout";
         one_region_cannot_evacuate_another:
-            "one-sided-evacuation", "1", 10, "/faults/regions severed";
+            "one-sided-evacuation", "1..8", 10, "/faults/regions severed";
         a_request_for_an_evacuation_ends_with_its_command:
-            "forgotten-request", "1", 10, "/faults/region lost";
+            "forgotten-request", "1..8", 10, "/faults/region lost";
         the_evacuation_of_a_stand_in_names_the_users_that_it_leaves:
-            "stand-in-evacuated", "1", 10, "/operations/evacuation";
+            "stand-in-evacuated", "1..8", 10, "/operations/evacuation";
         a_stand_in_without_the_next_copy_serves_only_by_its_operators_choice:
-            "copy-not-delivered", "1", 10, "/operations/older copy accepted";
+            "copy-not-delivered", "1..8", 10, "/operations/older copy accepted";
         a_region_that_is_cut_off_acknowledges_no_logout:
-            "logout-cut-off", "1", 10, "/operations/logout not acknowledged";
+            "logout-cut-off", "1..8", 10, "/operations/logout not acknowledged";
         the_leadership_moves_around_a_broken_link:
-            "broken-link", "1", 10, "/operations/broken link bridged";
+            "broken-link", "1..8", 10, "/operations/broken link bridged";
         two_regions_serve_after_the_third_was_removed:
-            "region-removed", "1", 10, "/operations/region removed";
+            "region-removed", "1..8", 10, "/operations/region removed";
     }
 
     #[test]
     fn operators_run_every_command_and_meet_the_premise_of_every_invariant() {
-        let mut missing = vec![
+        let events = [
             "apply",
             "rollback",
             "approval",
@@ -181,15 +216,7 @@ mod long {
             "evacuated by its own operator",
             "evacuated by operators elsewhere",
         ];
-        // Each change of the code draws other worlds, and some events occur in only one of ten.
-        for seed in 1..=80 {
-            let summary = run("operators", &seed.to_string(), 60);
-            missing.retain(|what| summary["operations"][what].is_null());
-            if missing.is_empty() {
-                return;
-            }
-        }
-        assert_eq!(missing, [""; 0], "these never occurred");
+        require_events("operators", 1..=80, &events);
     }
 
     #[test]
@@ -252,7 +279,7 @@ mod long {
 
     #[test]
     fn recoveries_meet_the_premise_of_every_invariant() {
-        let mut missing = vec![
+        let events = [
             "recover interrupted",
             "new identity key admitted",
             "lost records acknowledged",
@@ -266,14 +293,7 @@ mod long {
             "I-L6: revision kept",
             "I-L8: keys kept",
         ];
-        for seed in 8..=35 {
-            let summary = run("losses", &seed.to_string(), 60);
-            missing.retain(|what| summary["operations"][what].is_null());
-            if missing.is_empty() {
-                return;
-            }
-        }
-        assert_eq!(missing, [""; 0], "these never occurred");
+        require_events("losses", 8..=35, &events);
     }
 
     /// These seeds destroy a region's machines and its database. Not each has a backup that is out of date.
@@ -298,7 +318,7 @@ mod long {
     /// Any seven consecutive seeds have every turn of a failover. The other events are drawn.
     #[test]
     fn failovers_behind_one_address_meet_the_premise_of_every_invariant() {
-        let mut missing = vec![
+        let events = [
             "drill",
             "silent drill",
             "stand-in changed",
@@ -341,19 +361,12 @@ mod long {
             "I-F10: served in the overlap",
             "I-F10: served at home",
         ];
-        for seed in 1..=35 {
-            let summary = run("one-address", &seed.to_string(), 60);
-            missing.retain(|what| summary["operations"][what].is_null());
-            if missing.is_empty() {
-                return;
-            }
-        }
-        assert_eq!(missing, [""; 0], "these never occurred");
+        require_events("one-address", 1..=35, &events);
     }
 
     kinds! {
         a_region_signs_with_a_later_key_after_each_window:
-            "key-after-window", "1", 10, "/operations/I-F6: a later key signs";
+            "key-after-window", "1..4", 10, "/operations/I-F6: a later key signs";
     }
 
     /// The second seed is the first with `--end-stand-in`.
@@ -381,7 +394,7 @@ mod long {
     /// I-G2 requires of each world that it has tried every change, and taken every permitted path.
     #[test]
     fn no_operator_gets_a_guaranteed_claim_abroad() {
-        let summary = run("guarantees", "1..4", 60);
+        let summary = run("guarantees", "1..8", 60);
         for what in [
             "I-G1: searched abroad",
             "I-G1: found within the EU",
