@@ -5,9 +5,31 @@
 BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-gateway bench-keycloak bench-keys bench-store bench-traces
 .PHONY: help book demo screenshot sdk test test-long check fix fuzz $(BENCHMARKS) bench-setup bench-verifiers cluster-campaign release test-release test-reproducible keep-release sim-campaign sim-mutants sim-scale drill drills interop
 .PHONY: ci version sign push announce mutants advisories bench-build
-.PHONY: verify verify-series verify-status report
+.PHONY: verify verify-series worlds short-drills full-drills test-interop test-install bench-federation-wan
 
-include .ci/verify/steps.mk
+# Targets that share the cores miss their deadlines, and distort each other's figures.
+.NOTPARALLEL:
+
+# The parts of `make test-long`, as filters of nextest. Each takes at most 20 minutes. `federation` and `other` have
+# what no part names, so every test is in exactly one.
+LONG_PARTS := database failover machines federation commands other
+LONG_database := test(/^cluster::long::database::/)
+LONG_failover := test(/^cluster::(long::)?(copies|drills|failover|failover_keys|gateways|logouts_in_failover|lost_region|onward|stand_in)::/)
+LONG_machines := test(/^cluster::(long::)?(disk_full|diverged|growth|killed|lost_disk|machines|members|moved|recover|replaced|rolling|update_under_load|updates)::/)
+LONG_federation := test(/^cluster::/) - $(LONG_database) - $(LONG_failover) - $(LONG_machines)
+LONG_commands := test(/^(cli|readme)::/)
+LONG_other := all() - test(/^cluster::/) - $(LONG_commands)
+
+RELEASE_TRIALS := $(addprefix interop/,keycloak gateway_recipes nginx haproxy envoy tinyproxy)
+TRIALS := $(addprefix interop/,$(sort $(basename $(notdir $(wildcard sim/interop/*/*.py)))))
+# `test-install` runs the trial of the tutorial.
+OTHER_TRIALS := $(filter-out $(RELEASE_TRIALS) interop/tutorial,$(TRIALS))
+
+# What a release needs. The targets that find most faults for their time come first.
+VERIFY := advisories check book test worlds $(addprefix test-long/,$(LONG_PARTS)) short-drills test-interop \
+	$(RELEASE_TRIALS) test-install test-release
+# What runs once in a series.
+VERIFY_SERIES := $(OTHER_TRIALS) sim-mutants full-drills $(BENCHMARKS) bench-federation-wan bench-verifiers test-reproducible
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
@@ -26,8 +48,21 @@ screenshot: ## renews the picture of the status page in the README
 test: ## the tests of a change; installs what is missing and starts a PostgreSQL of its own
 	.ci/test.sh $(ARGS)
 
-test-long: ## the slow tests of real processes: ARGS=cluster runs those with that word (needs root)
+test-long: ## the slow tests of real processes; `make test-long/failover` runs one part, ARGS=logout those with that word (needs root)
 	.ci/test.sh --long $(ARGS)
+
+test-long/%:
+	$(if $(filter $*,$(LONG_PARTS)),,$(error the long tests have no part `$*`: choose one of $(LONG_PARTS)))
+	.ci/test.sh --long --filterset '$(LONG_$*)' $(ARGS)
+
+worlds: ## simulated worlds of every kind; ARGS=logout runs the tests with that word
+	.ci/test.sh --worlds $(ARGS)
+
+short-drills: ## every drill in its short form, without time limits; ARGS=hsm runs the tests with that word (needs root)
+	.ci/test.sh --drills $(ARGS)
+
+test-interop: ## the tests with programs that Debian does not have (needs micromamba)
+	.ci/test.sh --interop $(ARGS)
 
 check: ## the gate that changes no source: format, lints, tidy, documentation, dependencies, scripts; installs missing linters
 	.ci/install.sh rust-linters shellcheck nextest deny interpreters java go
@@ -39,8 +74,9 @@ check: ## the gate that changes no source: format, lints, tidy, documentation, d
 	RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
 	@# `make advisories` is separate: its database cannot be reached from every machine, and changes without a commit.
 	cargo deny --locked check bans licenses sources
-	shellcheck .ci/run .ci/*.sh .ci/apt/*.sh findings/*.sh
+	shellcheck .ci/run .ci/*.sh .ci/apt/*.sh node/packaging/*.sh sim/findings/*.sh
 	target/go/bin/go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+	.ci/lint-scripts.sh
 	.ci/lint-sdk.sh
 
 ci: ## `make check` and `make test`, with the settings for a clean clone
@@ -49,29 +85,27 @@ ci: ## `make check` and `make test`, with the settings for a clean clone
 advisories: ## known vulnerabilities and yanked versions of dependencies; without GitHub, ADVISORY_DB=CLONE
 	.ci/advisories.sh
 
-verify: ## the steps that a release's commit needs and has not passed; `make verify/STEP` runs one (needs root and micromamba)
-	@$(MAKE) --no-print-directory --keep-going $(addprefix verify/,$(COMMIT_STEPS))
+verify: ## all that a release needs; it continues after a target that fails (needs root and micromamba)
+	@$(MAKE) --no-print-directory --keep-going $(VERIFY)
 
-verify-series: ## the same for the steps that run once in a series: other trials, full drills, benchmarks, a second build
-	@$(MAKE) --no-print-directory --keep-going $(addprefix verify/,$(SERIES_STEPS))
-
-verify-status: ## lists the steps, and fails if this commit lacks a result that a release needs
-	@$(VERIFY) status
-
-report: ## copies new results to sim/results, and writes the report and the figures in the pages
-	@$(VERIFY) report $(ARGS)
+verify-series: ## what runs once in a series: other trials, mutants, full drills, benchmarks, a second build
+	@$(MAKE) --no-print-directory --keep-going $(VERIFY_SERIES)
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all
 	cargo fmt --manifest-path sim/fuzz/Cargo.toml
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	.ci/lint-scripts.sh --fix
 	.ci/lint-sdk.sh --fix
 
 interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx tries one (needs root and micromamba)
-	$(if $(filter-out --write,$(ARGS)),,.ci/test.sh --interop)
+	$(if $(ARGS),,.ci/test.sh --interop)
 	.ci/install.sh packages python
 	cargo build -p exequatur
 	.venv/bin/python sim/interop $(ARGS)
+
+interop/%:
+	@$(MAKE) --no-print-directory interop ARGS=$*
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
 	.ci/test.sh --long --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'binary(system) and test(/^cluster::/) and not test(interop::)')
@@ -88,8 +122,11 @@ announce: ## creates the release on GitHub, with the files in target/packages
 sign push announce:
 	@.ci/publish.sh $@
 
-sdk: ## only the SDK, for Python, TypeScript, Java and Go, in target/packages
+sdk: ## the SDK for Python, TypeScript, Java and Go in target/packages; after `make release`, it joins the checksums
 	.ci/sdk.sh
+
+test-install: ## installs the program with both commands of cargo, and runs the tutorial's region outside the checkout
+	.ci/test-install.sh $(ARGS)
 
 test-release: ## builds a release, and runs the commands of node/docs/operate/install.md in a new system (needs root and micromamba)
 	.ci/test-release.sh $(ARGS)
@@ -97,9 +134,9 @@ test-release: ## builds a release, and runs the commands of node/docs/operate/in
 test-reproducible: ## builds a release in two folders, and requires the same bytes
 	.ci/test-reproducible.sh $(ARGS)
 
-keep-release: ## keeps a region of this release, which later programs must open; after `make release`
-	.ci/install.sh python
-	EXEQUATUR_OPERATOR=release .venv/bin/python sim/system/third-party/python/releases.py keep target/packages-build/release/exequatur sim/system/releases
+keep-release: ## keeps a federation of this release, which later programs must open; after `make release`
+	.ci/install.sh packages python
+	.venv/bin/python -B sim/system/releases/keeper keep target/packages-build/release/exequatur sim/system/releases
 
 fuzz: ## every fuzz target for one minute (needs a nightly toolchain)
 	.ci/fuzz.sh
@@ -131,6 +168,9 @@ drills: ## every drill, one after the other; the reports are in target/drills (n
 	.ci/build-sim.sh exequatur exequatur-drills
 	target/sim/exequatur-drills all $(ARGS)
 
+full-drills: ## the same in their long form, with time limits; over three hours
+	@$(MAKE) --no-print-directory drills ARGS='--full $(ARGS)'
+
 sim-scale: ## what more regions cost, from 3 to 30: a table and charts in target/sim/scale
 	cargo build -p exequatur-sim
 	target/debug/exequatur-sim scale --out target/sim/scale $(ARGS)
@@ -143,13 +183,17 @@ bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMM
 bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-audit: ## what archive and retention cost, ten million records verified, one person's found and erased; 40 minutes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
-bench-gateway: ## a gateway's checks for 100,000 users, beside 0.3.0 and oauth2-proxy; half an hour (needs micromamba)
-# The targets of this benchmark are ratios to 0.3.0.
-bench-gateway: BASE ?= 99c79095
+bench-gateway: ## a gateway's checks for 100,000 users, beside 0.4.0 and oauth2-proxy; half an hour (needs micromamba)
+bench-gateway: BASE ?= 63dc1cb46
 bench-keycloak: ## exchanges and memory beside Keycloak's, and refreshes with its user API; 10 minutes (needs Maven)
 bench-keys: ## keys in PKCS#11 modules and in Vault: sessions, batches, a key that ends under load, a seal (needs micromamba)
 bench-store: ## PostgreSQL 2 ms away, and SQLite: exchanges a second, and bytes, WAL and CPU time for a token
 bench-traces: ## exchanges a second with traces off, for one request in a hundred, for all, and with a collector that hangs
+# The differences are a few percent, which fewer pairs do not resolve.
+bench-traces: ARGS ?= --pairs 151
+
+bench-federation-wan: ## `make bench-federation` with the round trips between continents
+	.ci/bench.sh federation "$(BASE)" --wan $(ARGS)
 
 bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder and go-oidc; 3 minutes, without BASE
 	.ci/bench-verifiers.sh "$(BASE)" $(ARGS)

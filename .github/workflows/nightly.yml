@@ -31,7 +31,7 @@ jobs:
         with:
           cache-on-failure: true
       - uses: ./.github/actions/languages
-      - run: make test-long
+      - run: make --keep-going test-long worlds short-drills
 
   worlds:
     strategy:

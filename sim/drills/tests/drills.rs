@@ -21,7 +21,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Returns a command of the drills. `make test-long` has an optimised build in `EXEQUATUR_PROGRAMS`.
+/// Returns a command of the drills. `make short-drills` has an optimised build in `EXEQUATUR_PROGRAMS`.
 fn program() -> Command {
     Command::new(built::program("exequatur-drills").unwrap())
 }
@@ -202,7 +202,7 @@ fn render_in_browser(folder: &Path, page: &str, scheme: &str) -> Value {
         .arg(format!("--screenshot={}", image.display()))
         .args(["--dump-dom", &format!("file://{}", looked_at.display())])
         .output()
-        .unwrap_or_else(|error| panic!("`chromium`: {error}: `make test` installs it"));
+        .unwrap_or_else(|error| panic!("`chromium`: {error}: `make short-drills` installs it"));
     // The image of an empty page has a tenth of this size.
     assert!(fs::metadata(image).is_ok_and(|image| image.len() > 40_000), "{output:?}");
     let document = String::from_utf8(output.stdout).unwrap();
