@@ -13,12 +13,12 @@ BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-gate
 # The parts of `make test-long`, as filters of nextest. Each takes at most 20 minutes. `federation` and `other` have
 # what no part names, so every test is in exactly one.
 LONG_PARTS := database failover machines federation commands other
-LONG_database := test(/^cluster::long::database::/)
+LONG_database := test(/^(cluster::long::database|postgres|store)::/)
 LONG_failover := test(/^cluster::(long::)?(copies|drills|failover|failover_keys|gateways|logouts_in_failover|lost_region|onward|stand_in)::/)
 LONG_machines := test(/^cluster::(long::)?(disk_full|diverged|growth|killed|lost_disk|machines|members|moved|recover|replaced|rolling|update_under_load|updates)::/)
 LONG_federation := test(/^cluster::/) - $(LONG_database) - $(LONG_failover) - $(LONG_machines)
 LONG_commands := test(/^(cli|readme)::/)
-LONG_other := all() - test(/^cluster::/) - $(LONG_commands)
+LONG_other := all() - test(/^cluster::/) - $(LONG_database) - $(LONG_commands)
 
 RELEASE_TRIALS := $(addprefix interop/,keycloak gateway_recipes nginx haproxy envoy tinyproxy)
 TRIALS := $(addprefix interop/,$(sort $(basename $(notdir $(wildcard sim/interop/*/*.py)))))
@@ -30,6 +30,8 @@ VERIFY := advisories check book test worlds $(addprefix test-long/,$(LONG_PARTS)
 	$(RELEASE_TRIALS) test-install test-release
 # What runs once in a series.
 VERIFY_SERIES := $(OTHER_TRIALS) sim-mutants full-drills $(BENCHMARKS) bench-federation-wan bench-verifiers test-reproducible
+# With these variables, a target would test another program than the one that this checkout builds.
+WITH_OWN_BUILDS := env --unset=EXEQUATUR_PROGRAMS --unset=RUSTFLAGS
 
 help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 19
@@ -86,10 +88,10 @@ advisories: ## known vulnerabilities and yanked versions of dependencies; withou
 	.ci/advisories.sh
 
 verify: ## all that a release needs; it continues after a target that fails (needs root and micromamba)
-	@$(MAKE) --no-print-directory --keep-going $(VERIFY)
+	@$(WITH_OWN_BUILDS) $(MAKE) --no-print-directory --keep-going $(VERIFY)
 
 verify-series: ## what runs once in a series: other trials, mutants, full drills, benchmarks, a second build
-	@$(MAKE) --no-print-directory --keep-going $(VERIFY_SERIES)
+	@$(WITH_OWN_BUILDS) $(MAKE) --no-print-directory --keep-going $(VERIFY_SERIES)
 
 fix: ## format, and what clippy can repair by itself
 	cargo fmt --all
@@ -98,13 +100,14 @@ fix: ## format, and what clippy can repair by itself
 	.ci/lint-scripts.sh --fix
 	.ci/lint-sdk.sh --fix
 
-interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx tries one (needs root and micromamba)
+interop: ## real providers, gateways and HSMs with the built program; `make interop/nginx` tries one (needs root and micromamba)
 	$(if $(ARGS),,.ci/test.sh --interop)
 	.ci/install.sh packages python
 	cargo build -p exequatur
 	.venv/bin/python sim/interop $(ARGS)
 
 interop/%:
+	$(if $(filter $@,$(TRIALS)),,$(error there is no trial `$*`: choose one of $(notdir $(TRIALS))))
 	@$(MAKE) --no-print-directory interop ARGS=$*
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
@@ -195,7 +198,7 @@ bench-traces: ARGS ?= --pairs 151
 bench-federation-wan: ## `make bench-federation` with the round trips between continents
 	.ci/bench.sh federation "$(BASE)" --wan $(ARGS)
 
-bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder and go-oidc; 3 minutes, without BASE
+bench-verifiers: ## the time for a token in Java and Go, beside Spring's decoder and go-oidc; without BASE
 	.ci/bench-verifiers.sh "$(BASE)" $(ARGS)
 
 bench-build: ## from a clean clone: the time and size of a release build, `cargo test` and `make demo`; over two hours with BASE
