@@ -28,5 +28,7 @@ if __name__ == "__main__":
     action = ACTIONS.get(("".join(sys.argv[1:2]), len(paths)))
     if not action:
         sys.exit(__doc__)
+    if hidden := [str(path) for path in paths if path.is_relative_to(sandbox.PLACE)]:
+        sys.exit(f"the sandbox has its own {sandbox.PLACE}, and cannot see {', '.join(hidden)}: use another folder")
     with sandbox.enter() as machine:
         action(machine, *paths)

@@ -79,7 +79,8 @@ mod long {
     /// `make keep-release` must still work when the next release is due, and miss no new kind of note.
     #[test]
     fn this_program_leaves_a_federation_with_every_kind_of_note() {
-        let directory = tempfile::tempdir().unwrap();
+        // `TMPDIR` may be in /dev/shm, which the sandbox replaces.
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         keeper("keep", &[directory.path()]);
         let archive = directory.path().join(concat!(env!("CARGO_PKG_VERSION"), ".tar.xz"));
         assert_eq!(notes::require_whole(&archive), NoteKind::all().collect::<Vec<_>>());
