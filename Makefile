@@ -103,7 +103,8 @@ fix: ## format, and what clippy can repair by itself
 interop: ## real providers, gateways and HSMs with the built program; `make interop/nginx` tries one (needs root and micromamba)
 	$(if $(ARGS),,.ci/test.sh --interop)
 	.ci/install.sh packages python
-	cargo build -p exequatur
+	@# This builds the program as `make test` does. `cargo build` would compile it again, with other features.
+	cargo test --workspace --no-run --test tidy
 	.venv/bin/python sim/interop $(ARGS)
 
 interop/%:
