@@ -12,13 +12,14 @@ BENCHMARKS := bench-apply bench-audit bench-exchange bench-federation bench-gate
 
 # The parts of `make test-long`, as filters of nextest. Each takes at most 20 minutes. `federation` and `other` have
 # what no part names, so every test is in exactly one.
-LONG_PARTS := database failover machines federation commands other
+LONG_PARTS := database failover machines federation commands properties other
 LONG_database := test(/^(cluster::long::database|postgres|store)::/)
 LONG_failover := test(/^cluster::(long::)?(copies|drills|failover|failover_keys|gateways|logouts_in_failover|lost_region|onward|stand_in)::/)
 LONG_machines := test(/^cluster::(long::)?(disk_full|diverged|growth|killed|lost_disk|machines|members|moved|recover|replaced|rolling|update_under_load|updates)::/)
 LONG_federation := test(/^cluster::/) - $(LONG_database) - $(LONG_failover) - $(LONG_machines)
 LONG_commands := test(/^(cli|readme)::/)
-LONG_other := all() - test(/^cluster::/) - $(LONG_database) - $(LONG_commands)
+LONG_properties := (binary(periods) + test(/^decisions::flows::long::/))
+LONG_other := all() - test(/^cluster::/) - $(LONG_database) - $(LONG_commands) - $(LONG_properties)
 
 RELEASE_TRIALS := $(addprefix interop/,keycloak gateway_recipes nginx haproxy envoy tinyproxy)
 TRIALS := $(addprefix interop/,$(sort $(basename $(notdir $(wildcard sim/interop/*/*.py)))))
