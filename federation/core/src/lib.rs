@@ -12,5 +12,7 @@ pub mod refusal;
 pub mod region;
 pub mod remote_text;
 pub mod replicable;
+pub mod shell;
 pub mod slot;
 pub mod time;
+pub mod user_text;
