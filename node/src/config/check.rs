@@ -127,6 +127,7 @@ impl Check {
                 let mut findings = configured.compiled.warnings.clone();
                 findings.extend(configured.compiled.conflicts.values().cloned());
                 findings.extend(configured.compiled.breach_errors.iter().cloned());
+                findings.extend(configured.compiled.objections.iter().cloned());
                 let missing = check_named_files(&sources, &configured, false, &mut findings)?;
                 let shared = shared_introspectors(&configured.compiled.policy);
                 findings.extend(locate(&sources.region, &configured.content.files, shared));

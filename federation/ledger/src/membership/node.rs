@@ -21,7 +21,7 @@ pub type ClusterId = FixedBytes<16>;
 /// when every member supports the new one, and an older program no longer starts afterwards. So a new
 /// rule or format waits for its [level](crate::Ledger::level), also in tokens, in rows of the database,
 /// and in messages between nodes.
-pub const LEVELS: LevelRange = LevelRange { lowest: 1, highest: 1 };
+pub const LEVELS: LevelRange = LevelRange { lowest: 1, highest: 2 };
 
 /// The level with which tests play the next release. It doubles a region's rows in the table of keys.
 /// A build without debug assertions has no rules for it, and a node announces it only with the failpoint

@@ -132,6 +132,8 @@ fn compile_without(
             guarantees: Vec::new(),
             breaches: Vec::new(),
             breach_errors: Vec::new(),
+            objections: Vec::new(),
+            keys_of_level_2: Vec::new(),
             files: Vec::new(),
             warnings: Vec::new(),
             conflicts: BTreeMap::new(),
@@ -148,6 +150,8 @@ fn compile_without(
     };
     let values = files.values.into_inner();
     compiled.files = named_files;
+    compiled.objections = report.objections();
+    compiled.keys_of_level_2 = report.keys_of_level_2();
     compiled.warnings = report.into_diagnostics();
     compiled.policy.federation_digest = compiled.federation.policy().digest.0;
     compiled.policy.digest = sha256(&[values.digest(), compiled.policy.federation_digest].concat());

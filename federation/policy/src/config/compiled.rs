@@ -40,6 +40,11 @@ pub struct CompiledConfig {
     pub breaches: Vec<Breach>,
     /// The same as errors at their lines, for a command that judges the files.
     pub breach_errors: Vec<Diagnostic>,
+    /// The errors that stop new files, but not a stored revision, a backup or a stand-in's copy. An earlier
+    /// release has accepted those, and a node must start on them after its update.
+    pub objections: Vec<Diagnostic>,
+    /// The errors that hold while the federation is at feature level 1, whose programs cannot read these keys.
+    pub keys_of_level_2: Vec<Diagnostic>,
     /// The files that the node reads by itself.
     pub files: Vec<NamedFile>,
     /// The warnings.

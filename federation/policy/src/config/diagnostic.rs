@@ -86,6 +86,15 @@ pub(super) struct Report<'s> {
     failed: bool,
     /// Values that may be secrets. Asterisks replace them in every excerpt.
     covered: Vec<Range<usize>>,
+    objections: Vec<DeferredError>,
+    keys_of_level_2: Vec<DeferredError>,
+}
+
+/// An error that does not fail the compilation: the caller decides whether it counts.
+struct DeferredError {
+    at: Location,
+    message: String,
+    hint: Option<String>,
 }
 
 impl Location {
@@ -133,7 +142,15 @@ impl<'s> Report<'s> {
     }
 
     const fn for_files(region: IndexedFile<'s>, teams: Vec<IndexedFile<'s>>) -> Self {
-        Self { region, teams, diagnostics: Vec::new(), failed: false, covered: Vec::new() }
+        Self {
+            region,
+            teams,
+            diagnostics: Vec::new(),
+            failed: false,
+            covered: Vec::new(),
+            objections: Vec::new(),
+            keys_of_level_2: Vec::new(),
+        }
     }
 
     /// Returns another report about the same files.
@@ -171,6 +188,52 @@ impl<'s> Report<'s> {
         hint: Option<String>,
     ) {
         self.add(Severity::Warning, at, message.into(), hint);
+    }
+
+    /// Reports what an earlier release accepted, and this one does not: see
+    /// [`CompiledConfig::objections`](super::CompiledConfig::objections). The caller goes on, and compiles the
+    /// value with the meaning that it has in stored revisions.
+    #[allow(dead_code)]
+    pub(super) fn objection(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: Option<String>,
+    ) {
+        self.objections.push(DeferredError { at: at.clone(), message: message.into(), hint });
+    }
+
+    /// Notes a key or value that programs of feature level 1 cannot read.
+    #[allow(dead_code)]
+    pub(super) fn needs_level_2(&mut self, at: &Location) {
+        let message = "nodes of 0.4 cannot read this, and the federation's feature level still admits them";
+        let hint = "update every node, and run `exequatur node raise-level 2`";
+        self.keys_of_level_2.push(DeferredError {
+            at: at.clone(),
+            message: message.to_owned(),
+            hint: Some(hint.to_owned()),
+        });
+    }
+
+    /// Returns the [objections](Self::objection) as errors.
+    pub(super) fn objections(&self) -> Vec<Diagnostic> {
+        self.as_errors(&self.objections)
+    }
+
+    /// Returns an error for each key that [needs level 2](Self::needs_level_2).
+    pub(super) fn keys_of_level_2(&self) -> Vec<Diagnostic> {
+        self.as_errors(&self.keys_of_level_2)
+    }
+
+    fn as_errors(&self, deferred: &[DeferredError]) -> Vec<Diagnostic> {
+        if deferred.is_empty() {
+            return Vec::new();
+        }
+        let mut report = Self { covered: self.covered.clone(), ..self.without_findings() };
+        for DeferredError { at, message, hint } in deferred {
+            report.error(at, message, hint.clone());
+        }
+        report.into_diagnostics()
     }
 
     /// Hides a value that may be a secret in every excerpt.
