@@ -10,6 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     client::{Client, ClientId},
     conditions::CallerAddress,
+    config::check_nesting,
     region_policy::RegionPolicy,
     residency::PURPOSE_TYPE,
     subject::PairwiseKey,
@@ -85,18 +86,33 @@ pub struct Case {
 #[error("{0}")]
 pub struct PolicyTestsError(String);
 
+impl PolicyTestsError {
+    /// The number of characters after which a message is cut, because it can quote a value of any length.
+    const CHARS_MAX: usize = 400;
+
+    fn new(message: &str) -> Self {
+        let shown = message.chars().take(Self::CHARS_MAX);
+        Self(shown.map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect())
+    }
+}
+
 impl PolicyTests {
     /// Reads a file.
     ///
     /// # Errors
-    /// The text is not valid TOML, has unknown keys, or contains a case without exactly one of
+    /// The text is not valid TOML, is nested too deeply, has unknown keys, or contains a case without exactly one of
     /// `claims` and `refused`.
     pub fn parse(text: &str) -> Result<Self, PolicyTestsError> {
-        let cases: Self =
-            toml::from_str(text).map_err(|error| PolicyTestsError(error.to_string()))?;
+        let at = |byte: usize, message: &str| {
+            let line = text.bytes().take(byte).filter(|byte| *byte == b'\n').count() + 1;
+            PolicyTestsError::new(&format!("line {line}: {message}"))
+        };
+        check_nesting(text).map_err(|error| at(error.at, &error.to_string()))?;
+        let cases: Self = toml::from_str(text)
+            .map_err(|error| at(error.span().unwrap_or_default().start, error.message()))?;
         match cases.cases.iter().find(|case| case.claims.is_some() == case.refused.is_some()) {
             None => Ok(cases),
-            Some(Case { name, .. }) => Err(PolicyTestsError(format!(
+            Some(Case { name, .. }) => Err(PolicyTestsError::new(&format!(
                 "the case `{name}` needs either `claims` or `refused`"
             ))),
         }
@@ -318,5 +334,19 @@ mod tests {
         let both = "[[case]]\nname = \"x\"\nclaims = {}\nrefused = \"y\"";
         assert!(parse(both).contains("either `claims` or `refused`"));
         assert!(parse("[[case]]\nnmae = \"x\"").contains("nmae"));
+    }
+
+    #[test]
+    fn a_hostile_file_has_a_short_error() {
+        let parse = |text: &str| PolicyTests::parse(text).unwrap_err().to_string();
+        let long = "a".repeat(100_000);
+        for text in
+            ["[".repeat(100_000), format!("{long} = 1"), format!("[[case]]\nname = '{long}'")]
+        {
+            assert!(parse(&text).len() < 2_000);
+        }
+        assert!(
+            parse(&format!("\nx = {}", "{a=".repeat(50))).starts_with("line 2: the file is nested")
+        );
     }
 }

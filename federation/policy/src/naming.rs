@@ -1,7 +1,13 @@
-//! Which texts are names, and hints for misspelt ones.
+//! Which texts are names, hints for misspelt ones, and how much of a long one a message quotes.
 
 /// The maximum length of a name in bytes. Every audit record contains names.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
+
+/// The work that one search for a similar name may take, as the sum of the products of the lengths. It is
+/// enough for 10,000 names of 15 bytes.
+const COMPARED_MAX: usize = 3_000_000;
+/// The number of candidates that a hint lists.
+const LISTED_MAX: usize = 50;
 
 /// Returns whether a text is a valid name for records and metrics.
 pub(crate) fn is_name(text: &str) -> bool {
@@ -15,7 +21,12 @@ pub(crate) fn nearest<'c>(
     candidates: impl IntoIterator<Item = &'c str>,
 ) -> Option<&'c str> {
     let tolerated = word.chars().count().div_ceil(3).max(1);
-    let near = candidates.into_iter().map(|c| (strsim::osa_distance(word, c), c));
+    let mut work = 0_usize;
+    let compared = candidates.into_iter().take_while(|c| {
+        work = work.saturating_add(word.len().saturating_mul(c.len()));
+        work <= COMPARED_MAX
+    });
+    let near = compared.map(|c| (strsim::osa_distance(word, c), c));
     near.filter(|(d, _)| *d <= tolerated).min().map(|(_, c)| c)
 }
 
@@ -24,8 +35,21 @@ pub(crate) fn meant(word: &str, candidates: &[&str]) -> Option<String> {
     if let Some(near) = nearest(word, candidates.iter().copied()) {
         return Some(format!("did you mean `{near}`?"));
     }
-    let listed: Vec<String> = candidates.iter().map(|c| format!("`{c}`")).collect();
-    (!listed.is_empty()).then(|| format!("known names: {}", listed.join(", ")))
+    let listed: Vec<String> =
+        candidates.iter().take(LISTED_MAX).map(|c| format!("`{c}`")).collect();
+    let more = if candidates.len() > LISTED_MAX { ", and others" } else { "" };
+    (!listed.is_empty()).then(|| format!("known names: {}{more}", listed.join(", ")))
+}
+
+/// Returns a text without its middle if it has more than `bytes_max` bytes. A message quotes a value first, and
+/// says at its end what is wrong with it.
+pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text.to_owned();
+    }
+    let start = text.get(..text.floor_char_boundary(bytes_max / 2)).unwrap_or_default();
+    let end = text.get(text.ceil_char_boundary(text.len() - bytes_max / 2)..).unwrap_or_default();
+    format!("{start}…{end}")
 }
 
 #[cfg(test)]

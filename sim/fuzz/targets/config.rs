@@ -78,8 +78,12 @@ fn check_findings(findings: &[Diagnostic], region: &SourceFile) {
 }
 
 /// Checks that the excerpt is the line itself, except for masked characters and the carriage return
-/// of a Windows line ending.
+/// of a Windows line ending. Of a long line, it is a part.
 fn check_excerpt(found: &Diagnostic, line: &str) {
+    if line.chars().count() > 240 {
+        assert!(found.excerpt.chars().count() <= 242, "a long excerpt");
+        return;
+    }
     let is = line.strip_suffix('\r').unwrap_or(line);
     let shown = found.excerpt.strip_suffix('\r').unwrap_or(&found.excerpt);
     // A carriage return inside a masked value is masked too.

@@ -13,7 +13,7 @@ use toml::{
 };
 
 use super::{
-    diagnostic::{Location, Report},
+    diagnostic::{Location, Report, Severity},
     folders::check_name,
     key::At,
     machine::ConfigPart,
@@ -47,9 +47,11 @@ fn read_table(
 ) -> Value {
     for (key, value) in table.iter().filter(|(key, _)| find(fields, key.get_ref()).is_none()) {
         let name: &str = key.get_ref();
-        let known: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
-        let location = at.member(name, key.span());
-        report.error(&location, format!("unknown key `{name}`"), meant(name, &known));
+        if !report.is_full(Severity::Error) {
+            let known: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+            let location = at.member(name, key.span());
+            report.error(&location, format!("unknown key `{name}`"), meant(name, &known));
+        }
         // The value may be a password. The span of a table covers only its header.
         if value.span().start > key.span().end {
             report.cover(value.span());
@@ -112,7 +114,9 @@ fn read_value(
         }
         (Kind::List(kind), DeValue::Array(items)) => {
             let items = items.iter().enumerate().filter_map(|(index, item)| {
-                read_value(item, kind, &at.element(index, item.span()), report)
+                let item = read_value(item, kind, &at.element(index, item.span()), report);
+                // Nothing compiles it then. It is still read, which covers the secrets in it.
+                item.filter(|_| !report.is_full(Severity::Error))
             });
             Value::Array(items.collect())
         }

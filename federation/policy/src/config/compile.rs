@@ -13,7 +13,7 @@ use toml::de::DeTable;
 use super::{
     canonical, check, cluster,
     compiled::CompiledConfig,
-    diagnostic::{Diagnostic, FILE_BYTES_MAX, Location, Report, Severity, SourceFile},
+    diagnostic::{Diagnostic, FILE_BYTES_MAX, Location, Precedents, Report, Severity, SourceFile},
     documents::Documents,
     exits,
     federation::Federation,
@@ -23,6 +23,7 @@ use super::{
     region_file::{REGION, RegionFile},
     resource,
     settings::ClusterSettings,
+    sizes::{self, ReadSizes},
     stand_in,
     team_files::TeamFolder,
     whole_file,
@@ -96,6 +97,8 @@ fn compile_without(
     is_copy: bool,
     left_out: &BTreeSet<RegionId>,
 ) -> Result<CompiledConfig, Vec<Diagnostic>> {
+    let sizes = ReadSizes::default();
+    let read: &dyn Fn(&str) -> _ = &|path| sizes.read(path, read);
     let files = Files { read, seen: RefCell::default(), values: RefCell::default(), is_copy };
     let mut report = Report::new(region);
     let parsed = parse(region, &mut report);
@@ -104,7 +107,10 @@ fn compile_without(
     let compiled = parsed.zip(folder.as_ref()).and_then(|(root, folder)| {
         let report = &mut report;
         let documents = Documents::parse(root, folder, report)?;
-        let table = documents.read(document, report)?;
+        // With that many errors, no further one would be shown.
+        let table =
+            documents.read(document, report).filter(|_| !report.is_full(Severity::Error))?;
+        sizes::check_tables(&table, report);
         let raw = documents.merge();
         let shared = Federation::new(table.region.at(), document, left_out, report);
         let (mut policy, mut settings, description) =
@@ -134,6 +140,7 @@ fn compile_without(
             breach_errors: Vec::new(),
             objections: Vec::new(),
             keys_of_level_2: Vec::new(),
+            precedents: Precedents::default(),
             files: Vec::new(),
             warnings: Vec::new(),
             conflicts: BTreeMap::new(),
@@ -150,6 +157,8 @@ fn compile_without(
     };
     let values = files.values.into_inner();
     compiled.files = named_files;
+    sizes.check(&region.text, &mut report);
+    compiled.precedents = report.precedents();
     compiled.objections = report.objections();
     compiled.keys_of_level_2 = report.keys_of_level_2();
     compiled.warnings = report.into_diagnostics();
@@ -165,7 +174,9 @@ fn compile_without(
 #[must_use]
 pub fn cluster_settings(region: &SourceFile) -> Option<ClusterSettings> {
     let report = &mut Report::new(region);
-    let root: At<RegionFile> = check::read(&parse(region, report)?, &REGION, report)?;
+    let parsed = parse(region, report)?;
+    sizes::check_values([&parsed].into_iter(), report)?;
+    let root: At<RegionFile> = check::read(&parsed, &REGION, report)?;
     let mut cluster = cluster::cluster(&root.cluster, report)?;
     cluster::place_beside_database(&root.cluster, &node::store(&root.store, report)?, &mut cluster);
     Some(cluster)
@@ -181,17 +192,11 @@ fn parse<'s>(source: &'s SourceFile, report: &mut Report<'_>) -> Option<DeTable<
         );
         return None;
     }
-    let (parsed, errors) = DeTable::parse_recoverable(&source.text);
-    if !errors.is_empty() && whole_file::has_two_regions(&source.text, report) {
-        return None;
-    }
-    for error in &errors {
-        let location = Location { span: error.span().unwrap_or(0..0), path: String::new() };
-        report.error(&location, error.message(), None);
-    }
-    if !errors.is_empty() {
-        return None;
-    }
+    let parsed = whole_file::parse(&source.text, 0, report)?;
     whole_file::warn_of_placeholders(&source.text, report);
-    Some(parsed.into_inner())
+    Some(parsed)
 }
+
+#[cfg(test)]
+#[path = "refusals_test.rs"]
+mod tests;

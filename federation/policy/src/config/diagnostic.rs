@@ -2,19 +2,24 @@
 //!
 //! A [`Report`] collects the findings of a region's files, so that a run shows all of them at once.
 
-use std::{fmt, ops::Range};
+use std::{collections::BTreeSet, fmt, ops::Range};
 
 use serde::Deserialize;
 
-use crate::flows::Place;
+use super::excerpt::{Covered, Excerpt, MaskedLine, harmless};
+use crate::{flows::Place, naming::shortened};
 
 /// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
 pub const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The maximum number of findings in a report. Tables are checked from top to bottom, so the first
+/// The maximum number of findings of one kind in a report. Tables are checked from top to bottom, so the first
 /// findings are kept.
-const FINDINGS_MAX: usize = 500;
-/// The last words of keys whose values are secrets.
-const SECRET_WORDS: [&str; 4] = ["passphrase", "password", "pin", "secret"];
+pub(super) const FINDINGS_MAX: usize = 100;
+/// The maximum number of names that teams can keep at feature level 1 without a list for them.
+const UNLISTED_MAX: usize = 2_000;
+/// The length in bytes beyond which a message or a hint loses its middle. Only a quoted value makes it so long.
+pub(super) const MESSAGE_BYTES_MAX: usize = 1_200;
+/// The same for the path of a key.
+const PATH_BYTES_MAX: usize = 200;
 
 /// A configuration file that was read.
 #[derive(Clone, Debug)]
@@ -42,8 +47,11 @@ pub struct Diagnostic {
     pub message: String,
     /// A suggestion how to solve the problem.
     pub hint: Option<String>,
-    /// The line of the file. Asterisks replace values that may be secrets.
+    /// The line of the file, or the part of a long one around the column, with `…` where it is cut. Asterisks
+    /// replace values that may be secrets.
     pub excerpt: String,
+    /// The number of characters of the excerpt before the caret.
+    pub indent: usize,
     /// The number of characters that the caret underlines.
     pub width: usize,
 }
@@ -81,20 +89,75 @@ struct IndexedFile<'s> {
 pub(super) struct Report<'s> {
     region: IndexedFile<'s>,
     teams: Vec<IndexedFile<'s>>,
-    /// The findings, each with the start of its file.
-    diagnostics: Vec<(usize, Diagnostic)>,
-    failed: bool,
+    errors: Findings,
+    warnings: Findings,
     /// Values that may be secrets. Asterisks replace them in every excerpt.
     covered: Vec<Range<usize>>,
-    objections: Vec<DeferredError>,
-    keys_of_level_2: Vec<DeferredError>,
+    // These do not fail the compilation: the caller decides whether they count.
+    objections: Findings,
+    keys_of_level_2: Findings,
+    unlisted: Vec<(Fact, Finding)>,
+    conditional: Vec<(Fact, Finding)>,
+    facts: BTreeSet<Fact>,
 }
 
-/// An error that does not fail the compilation: the caller decides whether it counts.
-struct DeferredError {
+/// A finding whose excerpt is not made yet, because a later check can still cover a value in it.
+struct Finding {
+    severity: Severity,
     at: Location,
     message: String,
     hint: Option<String>,
+}
+
+/// The first findings of one kind.
+#[derive(Default)]
+struct Findings {
+    first: Vec<Finding>,
+    /// The severity of those that were left out, if any were.
+    further: Option<Severity>,
+}
+
+/// Something about a configuration that decides whether the next one may replace it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fact {
+    /// A team uses a name that this list of `[teams]` lacks.
+    Unlisted { key: String, name: String },
+    /// A resource lists this id, and no client has it.
+    VacantId(String),
+    /// The team's file with this path is for the region.
+    TeamFile(String),
+}
+
+/// What [`CompiledConfig::objections_to_replacing`](super::CompiledConfig::objections_to_replacing) compares.
+#[derive(Clone, Debug, Default)]
+pub struct Precedents {
+    /// The facts of this configuration.
+    pub(super) facts: BTreeSet<Fact>,
+    /// Objections that do not count at feature level 1 if the configuration in force has their fact.
+    pub(super) unlisted: Vec<(Fact, Diagnostic)>,
+    /// Objections that count only if it has their fact.
+    pub(super) conditional: Vec<(Fact, Diagnostic)>,
+}
+
+impl Finding {
+    fn new(severity: Severity, at: &Location, message: &str, hint: Option<&str>) -> Self {
+        Self {
+            severity,
+            at: Location { span: at.span.clone(), path: shortened(&at.path, PATH_BYTES_MAX) },
+            message: shortened(message, MESSAGE_BYTES_MAX),
+            hint: hint.map(|hint| shortened(hint, MESSAGE_BYTES_MAX)),
+        }
+    }
+}
+
+impl Findings {
+    fn add(&mut self, severity: Severity, at: &Location, message: &str, hint: Option<&str>) {
+        if self.first.len() < FINDINGS_MAX {
+            self.first.push(Finding::new(severity, at, message, hint));
+        } else {
+            self.further = Some(severity);
+        }
+    }
 }
 
 impl Location {
@@ -126,13 +189,12 @@ impl<'s> IndexedFile<'s> {
         span.start.saturating_sub(self.start)..span.end.saturating_sub(self.start)
     }
 
-    /// Returns the line and column at which a span begins, from 1.
-    fn position(&self, span: &Range<usize>) -> (usize, usize) {
+    /// Returns the line in which a span begins, from 1, and the bytes of that line with its end.
+    fn line(&self, span: &Range<usize>) -> (usize, Range<usize>) {
         let byte = self.bytes(span).start;
         let line = self.line_starts.partition_point(|start| *start <= byte);
         let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
-        let before = self.source.text.get(start..byte).unwrap_or_default();
-        (line, before.chars().count() + 1)
+        (line, start..self.line_starts.get(line).copied().unwrap_or(self.source.text.len()))
     }
 }
 
@@ -141,15 +203,18 @@ impl<'s> Report<'s> {
         Self::for_files(IndexedFile::new(source, None, 0), Vec::new())
     }
 
-    const fn for_files(region: IndexedFile<'s>, teams: Vec<IndexedFile<'s>>) -> Self {
+    fn for_files(region: IndexedFile<'s>, teams: Vec<IndexedFile<'s>>) -> Self {
         Self {
             region,
             teams,
-            diagnostics: Vec::new(),
-            failed: false,
+            errors: Findings::default(),
+            warnings: Findings::default(),
             covered: Vec::new(),
-            objections: Vec::new(),
-            keys_of_level_2: Vec::new(),
+            objections: Findings::default(),
+            keys_of_level_2: Findings::default(),
+            unlisted: Vec::new(),
+            conditional: Vec::new(),
+            facts: BTreeSet::new(),
         }
     }
 
@@ -178,7 +243,7 @@ impl<'s> Report<'s> {
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.add(Severity::Error, at, message.into(), hint);
+        self.errors.add(Severity::Error, at, &message.into(), hint.as_deref());
     }
 
     pub(super) fn warning(
@@ -187,53 +252,76 @@ impl<'s> Report<'s> {
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.add(Severity::Warning, at, message.into(), hint);
+        self.warnings.add(Severity::Warning, at, &message.into(), hint.as_deref());
     }
 
     /// Reports what an earlier release accepted, and this one does not: see
     /// [`CompiledConfig::objections`](super::CompiledConfig::objections). The caller goes on, and compiles the
     /// value with the meaning that it has in stored revisions.
-    #[allow(dead_code)]
     pub(super) fn objection(
         &mut self,
         at: &Location,
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.objections.push(DeferredError { at: at.clone(), message: message.into(), hint });
+        self.objections.add(Severity::Error, at, &message.into(), hint.as_deref());
+    }
+
+    /// Reports an objection that a key of feature level 2 would lift. At level 1, it does not count if the
+    /// configuration in force has it too.
+    pub(super) fn objection_to_unlisted(
+        &mut self,
+        fact: Fact,
+        at: &Location,
+        message: &str,
+        hint: &str,
+    ) {
+        if self.unlisted.len() < UNLISTED_MAX {
+            self.note(fact.clone());
+            self.unlisted.push((fact, Finding::new(Severity::Error, at, message, Some(hint))));
+        } else {
+            self.objections.add(Severity::Error, at, message, Some(hint));
+        }
+    }
+
+    /// Reports an objection that counts only if the configuration in force has [noted](Self::note) a fact. The
+    /// caller reports at most one for each table or file.
+    pub(super) fn objection_after(&mut self, fact: Fact, at: &Location, message: &str, hint: &str) {
+        self.conditional.push((fact, Finding::new(Severity::Error, at, message, Some(hint))));
+    }
+
+    pub(super) fn note(&mut self, fact: Fact) {
+        self.facts.insert(fact);
     }
 
     /// Notes a key or value that programs of feature level 1 cannot read.
-    #[allow(dead_code)]
     pub(super) fn needs_level_2(&mut self, at: &Location) {
-        let message = "nodes of 0.4 cannot read this, and the federation's feature level still admits them";
+        let message =
+            "nodes of 0.4 cannot read this, and the federation's feature level still admits them";
         let hint = "update every node, and run `exequatur node raise-level 2`";
-        self.keys_of_level_2.push(DeferredError {
-            at: at.clone(),
-            message: message.to_owned(),
-            hint: Some(hint.to_owned()),
-        });
+        self.keys_of_level_2.add(Severity::Error, at, message, Some(hint));
     }
 
     /// Returns the [objections](Self::objection) as errors.
     pub(super) fn objections(&self) -> Vec<Diagnostic> {
-        self.as_errors(&self.objections)
+        let unlisted = self.unlisted.iter().take(FINDINGS_MAX).map(|(_, finding)| finding);
+        self.list(&[&self.objections], unlisted)
     }
 
     /// Returns an error for each key that [needs level 2](Self::needs_level_2).
     pub(super) fn keys_of_level_2(&self) -> Vec<Diagnostic> {
-        self.as_errors(&self.keys_of_level_2)
+        self.list(&[&self.keys_of_level_2], [])
     }
 
-    fn as_errors(&self, deferred: &[DeferredError]) -> Vec<Diagnostic> {
-        if deferred.is_empty() {
-            return Vec::new();
+    pub(super) fn precedents(&self) -> Precedents {
+        let rendered = |found: &[(Fact, Finding)]| {
+            self.render(found.iter().map(|(fact, finding)| (fact.clone(), finding)).collect())
+        };
+        Precedents {
+            facts: self.facts.clone(),
+            unlisted: rendered(&self.unlisted),
+            conditional: rendered(&self.conditional),
         }
-        let mut report = Self { covered: self.covered.clone(), ..self.without_findings() };
-        for DeferredError { at, message, hint } in deferred {
-            report.error(at, message, hint.clone());
-        }
-        report.into_diagnostics()
     }
 
     /// Hides a value that may be a secret in every excerpt.
@@ -242,12 +330,20 @@ impl<'s> Report<'s> {
     }
 
     pub(super) const fn has_errors(&self) -> bool {
-        self.failed
+        !self.errors.first.is_empty()
+    }
+
+    /// Returns whether further findings of a severity are left out. A loop that searches for hints can then end.
+    pub(super) const fn is_full(&self, severity: Severity) -> bool {
+        match severity {
+            Severity::Error => self.errors.further.is_some(),
+            Severity::Warning => self.warnings.further.is_some(),
+        }
     }
 
     /// Returns the line of a location, from 1.
     pub(super) fn line(&self, at: &Location) -> usize {
-        self.file(at.span.start).position(&at.span).0
+        self.file(at.span.start).line(&at.span).0
     }
 
     /// Returns the file and the line of a location.
@@ -279,20 +375,69 @@ impl<'s> Report<'s> {
     }
 
     /// Returns the findings in the order of the files and their lines.
-    pub(super) fn into_diagnostics(mut self) -> Vec<Diagnostic> {
-        let mut found = std::mem::take(&mut self.diagnostics);
-        found.sort_by_key(|(start, d)| (*start, d.line, d.column));
-        for of_file in found.chunk_by_mut(|one, next| one.0 == next.0) {
-            let file = self.file(of_file.first().map_or(0, |(start, _)| *start));
-            let covered: Vec<_> = self.covered.iter().map(|span| file.bytes(span)).collect();
-            let text = covered_text(&file.source.text, &covered);
-            let lines: Vec<&str> = text.lines().collect();
-            for (_, diagnostic) in of_file {
-                let line = lines.get(diagnostic.line.saturating_sub(1));
-                diagnostic.excerpt = line.copied().map(without_secrets).unwrap_or_default();
-            }
+    pub(super) fn into_diagnostics(self) -> Vec<Diagnostic> {
+        self.list(&[&self.errors, &self.warnings], [])
+    }
+
+    /// Returns the findings of some kinds and some more. A last one for each kind says if it has further ones.
+    fn list<'f>(
+        &self,
+        kinds: &[&'f Findings],
+        more: impl IntoIterator<Item = &'f Finding>,
+    ) -> Vec<Diagnostic> {
+        let first = kinds.iter().flat_map(|kind| &kind.first).chain(more);
+        let mut listed = self.render(first.map(|finding| ((), finding)).collect());
+        for severity in kinds.iter().filter_map(|kind| kind.further) {
+            let message = format!("only the first {FINDINGS_MAX} of these are shown");
+            let hint = "correct them, and run `exequatur config check` again";
+            let last = Finding::new(severity, &Location::FILE, &message, Some(hint));
+            listed.extend(self.render(vec![((), &last)]));
         }
-        found.into_iter().map(|(_, diagnostic)| diagnostic).collect()
+        listed.into_iter().map(|((), diagnostic)| diagnostic).collect()
+    }
+
+    /// Sorts findings by their places, and adds lines, columns and excerpts. It reads each line once.
+    fn render<T>(&self, mut found: Vec<(T, &Finding)>) -> Vec<(T, Diagnostic)> {
+        if found.is_empty() {
+            return Vec::new();
+        }
+        found.sort_by_key(|(_, finding)| (finding.at.span.start, finding.severity));
+        let covered = Covered::new(self.covered.clone());
+        // The position and the characters of the last finding's line, and its byte and column in that line.
+        let mut last: Option<(usize, MaskedLine, usize, usize)> = None;
+        let mut rendered = Vec::new();
+        for (tag, Finding { severity, at, message, hint }) in found {
+            let file = self.file(at.span.start);
+            let (line, bytes) = file.line(&at.span);
+            let start = file.start + bytes.start;
+            let whole = file.source.text.get(bytes).unwrap_or_default();
+            let text = whole
+                .strip_suffix('\n')
+                .map_or(whole, |text| text.strip_suffix('\r').unwrap_or(text));
+            last.take_if(|(known, ..)| *known != start);
+            let (_, masked, byte, before) =
+                last.get_or_insert_with(|| (start, MaskedLine::new(text, start, &covered), 0, 0));
+            let [from, to] = [at.span.start, at.span.end].map(|at| at.saturating_sub(start));
+            let from = whole.floor_char_boundary(from);
+            *before += whole.get(*byte..from).unwrap_or_default().chars().count();
+            *byte = from;
+            let marked = text.get(from..to.min(text.len())).unwrap_or_default();
+            let Excerpt { text: excerpt, indent, width } = masked.excerpt(*before, marked);
+            let diagnostic = Diagnostic {
+                severity: *severity,
+                file: file.source.name.clone(),
+                line,
+                column: *before + 1,
+                path: at.path.clone(),
+                message: message.clone(),
+                hint: hint.clone(),
+                excerpt,
+                indent,
+                width,
+            };
+            rendered.push((tag, diagnostic));
+        }
+        rendered
     }
 
     /// Returns the file that has a position.
@@ -300,62 +445,6 @@ impl<'s> Report<'s> {
         let following = self.teams.partition_point(|file| file.start <= position);
         following.checked_sub(1).and_then(|index| self.teams.get(index)).unwrap_or(&self.region)
     }
-
-    fn add(&mut self, severity: Severity, at: &Location, message: String, hint: Option<String>) {
-        // This comes before the limit, so that an error fails the file even if it is not listed.
-        self.failed |= severity == Severity::Error;
-        if self.diagnostics.len() >= FINDINGS_MAX {
-            return;
-        }
-        let file = self.file(at.span.start);
-        let text = &file.source.text;
-        let (line, column) = file.position(&at.span);
-        let start = file.line_starts.get(line.saturating_sub(1)).copied().unwrap_or_default();
-        let shown = text.get(start..).unwrap_or_default().lines().next().unwrap_or_default();
-        let marked = text.get(file.bytes(&at.span)).unwrap_or_default();
-        let room = shown.chars().count().saturating_sub(column.saturating_sub(1));
-        let width = marked.lines().next().unwrap_or_default().chars().count().clamp(1, room.max(1));
-        let diagnostic = Diagnostic {
-            severity,
-            file: file.source.name.clone(),
-            line,
-            column,
-            path: at.path.clone(),
-            message,
-            hint,
-            excerpt: String::new(),
-            width,
-        };
-        let file_start = file.start;
-        self.diagnostics.push((file_start, diagnostic));
-    }
-}
-
-/// Returns the text with an asterisk in place of every covered character.
-fn covered_text(text: &str, covered: &[Range<usize>]) -> String {
-    let shown = |(index, c): (usize, char)| {
-        let hidden = c != '\n' && covered.iter().any(|range| range.contains(&index));
-        if hidden { '*' } else { c }
-    };
-    text.char_indices().map(shown).collect()
-}
-
-/// Covers what looks like a secret in a line, which need not be valid TOML: the user and password of
-/// a URL, and all that follows a key such as `password`. Keys of the schema name files instead.
-fn without_secrets(line: &str) -> String {
-    let logins = line.match_indices("://").filter_map(|(at, mark)| {
-        let start = at + mark.len();
-        let url = line.get(start..)?.split(['"', '\'', ' ']).next()?;
-        Some(start..start + url.split(['/', '?']).next()?.rfind('@')?)
-    });
-    let values = line.match_indices('=').filter_map(|(at, _)| {
-        let key = line.get(..at)?.trim_end_matches([' ', '\t', '"', '\'']).to_ascii_lowercase();
-        let last_word = key.rsplit(|c: char| !c.is_ascii_alphabetic()).next()?;
-        let start = line.len() - line.get(at + 1..)?.trim_start().len();
-        let end = line.trim_end_matches([' ', '}']).len();
-        SECRET_WORDS.contains(&last_word).then_some(start..end)
-    });
-    covered_text(line, &logins.chain(values).collect::<Vec<_>>())
 }
 
 impl fmt::Display for Diagnostic {
@@ -364,18 +453,18 @@ impl fmt::Display for Diagnostic {
             Severity::Error => "error",
             Severity::Warning => "warning",
         };
-        writeln!(f, "{severity}: {}", self.message)?;
+        writeln!(f, "{severity}: {}", harmless(&self.message))?;
         let number = self.line.to_string();
         let margin = " ".repeat(number.len());
         write!(f, "{margin}--> {}:{}:{}", self.file, self.line, self.column)?;
         if !self.path.is_empty() {
-            write!(f, " ({})", self.path)?;
+            write!(f, " ({})", harmless(&self.path))?;
         }
-        let indent = " ".repeat(self.column.saturating_sub(1));
-        write!(f, "\n{margin} |\n{number} | {}", self.excerpt.replace('\t', " "))?;
+        let indent = " ".repeat(self.indent);
+        write!(f, "\n{margin} |\n{number} | {}", harmless(&self.excerpt))?;
         write!(f, "\n{margin} | {indent}{}", "^".repeat(self.width))?;
         if let Some(hint) = &self.hint {
-            write!(f, "\n{margin} = hint: {hint}")?;
+            write!(f, "\n{margin} = hint: {}", harmless(hint))?;
         }
         Ok(())
     }

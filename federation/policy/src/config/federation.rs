@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_core::{
     issuer::tiebreaker_issuer,
     region::{Jurisdiction, RegionId, RegionNumber},
+    user_text,
 };
 use exequatur_ledger::STAND_INS_MAX;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -26,8 +27,8 @@ use super::{
 };
 use crate::{
     federation::{
-        DocumentChange, FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway,
-        RegionProfile, RegionRoles, Users,
+        FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway, RegionProfile,
+        RegionRoles, Users,
     },
     flows::Basis,
     naming::meant,
@@ -309,17 +310,28 @@ impl Federation {
         let known = self.document.as_ref().and_then(|document| document.regions.get(here));
         let (number, identity) =
             known.map_or((RegionNumber::FIRST, None), |region| (region.number, region.identity));
-        if let Some(document) = &self.document
-            && let Err(fault) =
-                DocumentChange::Profile(here.clone(), profile.clone()).apply(document)
-        {
-            report.warning(
-                &table.name.location,
-                format!("the other regions cannot approve this file: {fault}"),
-                None,
+        let description = RegionDescription { number, identity, profile, roles };
+        let size = description.size_with_identity();
+        if size > RegionDescription::BYTES_MAX {
+            let message = format!(
+                "what other regions get of this one has {size} bytes, and can have at most {}",
+                RegionDescription::BYTES_MAX
             );
+            let hint = "most of it is `home_region.values` of the providers, and `region.ca`. Let the \
+                        provider put the region itself into a claim, and list only its values";
+            report.objection(&table.location, message, Some(hint.to_owned()));
+        } else if let Some(document) = &self.document
+            && let Err(fault) = document.check_profile(here, &description.profile)
+        {
+            // The only region of a federation serves by its file, whatever the document has.
+            let (at, hint) = (&table.name.location, Some(fault.next_step()));
+            if document.regions.len() > 1 {
+                report.objection(at, fault.to_string(), hint);
+            } else {
+                report.warning(at, fault.to_string(), hint);
+            }
         }
-        Some(RegionDescription { number, identity, profile, roles })
+        Some(description)
     }
 
     fn gateway(&self, table: &GatewayTable, report: &mut Report<'_>) -> Option<RegionGateway> {
@@ -399,7 +411,7 @@ fn authorities(
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
     let read = files.read(file).and_then(|bytes| {
-        let text = String::from_utf8_lossy(&bytes);
+        let text = user_text::decode(&bytes).map_err(|error| error.to_string())?;
         let blocks = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
         let pem = blocks.flat_map(|(base64, _)| [BEGIN, base64, END, "\n"]).collect::<String>();
         if text.contains("PRIVATE KEY") {

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use exequatur_core::user_text;
 use exequatur_verify::jose::sha256;
 
 use super::{
@@ -54,9 +55,14 @@ pub(super) fn file_text(
     report: &mut Report<'_>,
 ) -> Option<At<String>> {
     let path = key.at()?;
-    let text = files
-        .read(&path.value)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned()));
+    let text = files.read(&path.value).and_then(|bytes| {
+        let text = user_text::decode(&bytes).map_err(|error| error.to_string())?;
+        // A revision has the bytes as they were read. Nodes of 0.4 skip a byte order mark only in a JWK set.
+        if text.as_bytes() != bytes && !text.trim_start().starts_with('{') {
+            report.needs_level_2(&path.location);
+        }
+        Ok(text)
+    });
     match text {
         Ok(text) => Some(path.with(text)),
         Err(error) => {

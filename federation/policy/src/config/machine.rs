@@ -10,6 +10,7 @@ use std::{
 use toml_edit::{DocumentMut, Item, Table};
 
 use super::{
+    nesting::check_nesting,
     region_file::REGION,
     schema::{Field, Mark},
 };
@@ -32,6 +33,12 @@ pub enum ConfigPart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the region file is not valid TOML: `exequatur config check` shows where")]
 pub struct MergeError;
+
+/// Parses a region file that may come from a request, and that no compilation has seen yet.
+fn parse(text: &str) -> Result<DocumentMut, MergeError> {
+    check_nesting(text).map_err(|_| MergeError)?;
+    text.parse().map_err(|_| MergeError)
+}
 
 /// Returns the dotted paths of the keys and tables that are machine settings.
 #[must_use]
@@ -59,7 +66,6 @@ pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, Me
     if revision == machine {
         return Ok(revision.to_owned());
     }
-    let parse = |text: &str| text.parse::<DocumentMut>().map_err(|_| MergeError);
     let mut merged = parse(revision)?;
     let machine = parse(machine)?;
     for path in machine_keys() {
@@ -100,7 +106,6 @@ impl RevisionLines {
 /// # Errors
 /// One of the texts is not TOML.
 pub fn keep_roles(earlier: &str, in_force: &str) -> Result<String, MergeError> {
-    let parse = |text: &str| text.parse::<DocumentMut>().map_err(|_| MergeError);
     let mut merged = parse(earlier)?;
     replace(merged.as_item_mut(), &["roles"], parse(in_force)?.get("roles"))?;
     Ok(merged.to_string())
@@ -128,14 +133,14 @@ pub fn add_guarantees(text: &str, base: &str, positions: &[usize]) -> Result<Str
 
 /// Returns the `[[never]]` tables of a region file, also if it has them as an inline array.
 fn never_tables(text: &str) -> Result<Vec<Table>, MergeError> {
-    let mut document: DocumentMut = text.parse().map_err(|_| MergeError)?;
+    let mut document = parse(text)?;
     let tables = document.remove("never").and_then(|item| item.into_array_of_tables().ok());
     Ok(tables.into_iter().flatten().collect())
 }
 
 /// Returns a region file that ends with these `[[never]]` tables, and has no others.
 fn with_never_tables(text: &str, mut tables: Vec<Table>) -> Result<String, MergeError> {
-    let mut document: DocumentMut = text.parse().map_err(|_| MergeError)?;
+    let mut document = parse(text)?;
     document.remove("never");
     // A table is written at its position in the file that it comes from, which would mix the tables of
     // two files. Tables with equal positions keep their order.
@@ -206,7 +211,7 @@ pub fn sets_machine_limits(machine: &str) -> bool {
 /// change. So if only some machines set limits, all agree on a revision's digest only if it has the table.
 #[must_use]
 pub fn with_limits_table(text: &str) -> Option<String> {
-    let has_table = text.parse::<DocumentMut>().ok()?.contains_key("limits");
+    let has_table = parse(text).ok()?.contains_key("limits");
     (!has_table).then(|| format!("{text}\n[limits]\n"))
 }
 

@@ -10,6 +10,7 @@ use toml::{
 use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike, Value};
 
 use super::{
+    nesting::check_nesting,
     region_file::REGION,
     scalar::Format,
     schema::{Field, Mark, find, paths},
@@ -30,6 +31,10 @@ struct Locations<'t> {
 /// to that region.
 #[must_use]
 pub fn shared_rules(text: &str) -> String {
+    // The text may be that of an invite, which no compilation has seen.
+    if check_nesting(text).is_err() {
+        return String::new();
+    }
     let (parsed, _) = DeTable::parse_recoverable(text);
     let is_shared = |field: &Field| field.marks.contains(&Mark::InInvite);
     let is_own = |field: &&Field| {

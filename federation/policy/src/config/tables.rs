@@ -1,12 +1,12 @@
 //! The compiled tables of a region's file, for the checks that compare several of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     border::{BorderTable, InboundBorderTable},
     claim::ClaimTable,
     client::ClientTable,
-    diagnostic::Report,
+    diagnostic::{Report, Severity},
     key::At,
     provider::CompiledProvider,
     provider_table::ProviderTable,
@@ -87,7 +87,9 @@ impl<'d> Tables<'d> {
         problem: &str,
         report: &mut Report<'_>,
     ) {
-        if texts.iter().any(|text| !ids.contains_key(&text.value)) {
+        if !report.is_full(Severity::Error)
+            && texts.iter().any(|text| !ids.contains_key(&text.value))
+        {
             let all: Vec<&str> = ids.keys().map(String::as_str).collect();
             known(&self.references(texts), &all, problem, report);
         }
@@ -120,7 +122,18 @@ impl<'d> Tables<'d> {
 
 /// Reports each text that is not one of the known names.
 pub(super) fn known(texts: &[At<String>], all: &[&str], problem: &str, report: &mut Report<'_>) {
-    for text in texts.iter().filter(|t| !all.contains(&t.value.as_str())) {
+    if texts.is_empty() {
+        return;
+    }
+    // Both lists can be long, so neither is searched for each item of the other.
+    let mut unknown: BTreeSet<&str> = texts.iter().map(|text| text.value.as_str()).collect();
+    for name in all {
+        unknown.remove(name);
+    }
+    for text in texts.iter().filter(|text| unknown.contains(text.value.as_str())) {
+        if report.is_full(Severity::Error) {
+            return;
+        }
         let message = format!("`{}` {problem}", text.value);
         report.error(&text.location, message, meant(&text.value, all));
     }

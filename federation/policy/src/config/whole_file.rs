@@ -1,16 +1,57 @@
-//! Recognises mistakes that concern a file as a whole: two regions in one
+//! Recognises mistakes that concern a file as a whole: its syntax, two regions in one
 //! file, and values that `exequatur config new` has left to be replaced.
 
 use std::ops::Range;
 
-use super::diagnostic::{Location, Report};
+use toml::{Spanned, de::DeTable};
+
+use super::{
+    diagnostic::{Location, Report},
+    nesting::check_nesting,
+};
+
+/// The size up to which a file's errors of syntax are all collected. Each byte can be one, and each takes memory.
+const RECOVERED_BYTES_MAX: usize = 256 * 1024;
 
 /// The comment at a value that must be replaced.
 const PLACEHOLDER: &str = "CHANGE";
 
+/// Parses a file whose first byte the report has at `start`. Returns `None` if an error was reported.
+pub(super) fn parse<'s>(
+    text: &'s str,
+    start: usize,
+    report: &mut Report<'_>,
+) -> Option<DeTable<'s>> {
+    let at = |span: Range<usize>| Location {
+        span: start + span.start..start + span.end,
+        path: String::new(),
+    };
+    if let Err(error) = check_nesting(text) {
+        let hint = "close the brackets before this place, or remove them".to_owned();
+        report.error(&at(error.at..error.at + 1), error.to_string(), Some(hint));
+        return None;
+    }
+    let first = match DeTable::parse(text).map(Spanned::into_inner) {
+        Ok(table) => return Some(table),
+        Err(first) => first,
+    };
+    if start == 0 && has_two_regions(text, report) {
+        return None;
+    }
+    let errors = if text.len() > RECOVERED_BYTES_MAX {
+        vec![first]
+    } else {
+        DeTable::parse_recoverable(text).1
+    };
+    for error in errors {
+        report.error(&at(error.span().unwrap_or(0..0)), error.message(), None);
+    }
+    None
+}
+
 /// Reports the second region in a file that cannot be parsed because of it. Returns whether there
 /// is one.
-pub(super) fn has_two_regions(text: &str, report: &mut Report<'_>) -> bool {
+fn has_two_regions(text: &str, report: &mut Report<'_>) -> bool {
     let mut headers = lines(text).filter(|(_, line)| code(line).trim() == "[region]");
     let Some((start, line)) = headers.nth(1) else { return false };
     let at = location(start, code(line));

@@ -23,15 +23,15 @@ use serde::{Deserialize, Serialize};
 use super::{Users, printable};
 use crate::{
     claims::Pointer,
-    naming::is_name,
+    naming::{is_name, shortened},
     url::{RemoteUrl, normal_origin},
 };
 
 /// The maximum round-trip time in milliseconds. With this value, a failover takes almost two
 /// minutes.
 pub const RTT_MS_MAX: u32 = 5_000;
-/// The maximum size of one region's description as JSON, in bytes.
-const DESCRIPTION_BYTES_MAX: usize = 16 * 1024;
+/// The length in bytes beyond which the parser's error, which quotes keys and values, is cut.
+const QUOTED_BYTES_MAX: usize = 400;
 
 /// The regions of a federation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -141,6 +141,16 @@ pub enum DocumentError {
 }
 
 impl RegionDescription {
+    /// The maximum size of a description as JSON, in bytes.
+    pub(crate) const BYTES_MAX: usize = 16 * 1024;
+
+    /// Returns the size of the description as JSON, also if `exequatur init` has yet to add the identity key.
+    pub(crate) fn size_with_identity(&self) -> usize {
+        /// What the longest text of an identity key adds.
+        const IDENTITY_BYTES: usize = 49;
+        self.to_json().len() + if self.identity.is_some() { 0 } else { IDENTITY_BYTES }
+    }
+
     /// Returns the description as the document has it.
     #[must_use]
     pub fn to_json(&self) -> String {
@@ -155,7 +165,8 @@ impl FederationDocument {
     /// # Errors
     /// The text is no document, or its regions contradict each other.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
-        let malformed = |error: serde_json::Error| printable(&error.to_string());
+        let malformed =
+            |error: serde_json::Error| printable(&shortened(&error.to_string(), QUOTED_BYTES_MAX));
         let document: Self =
             serde_json::from_str(text).map_err(malformed).map_err(DocumentError::Malformed)?;
         document.check()?;
@@ -294,7 +305,7 @@ impl FederationDocument {
         } else if roles.gateway.as_ref().is_some_and(|own| !RegionGateway::is_address(&own.address))
         {
             Some("a gateway whose address is no https origin")
-        } else if region.to_json().len() > DESCRIPTION_BYTES_MAX {
+        } else if region.to_json().len() > RegionDescription::BYTES_MAX {
             Some("more than 16 KiB of users and certificates")
         } else {
             None

@@ -71,6 +71,8 @@ const LIST_PUBLISHED_EVERY: Ttl = Ttl::from_seconds(1);
 /// Completes a file that contains only `[[resource]]` tables to the file of a region.
 /// Returns `None` if the file describes a region itself.
 pub(super) fn completed(services: &str) -> Option<String> {
+    // The compiler reports this too.
+    exequatur_policy::config::check_nesting(services).ok()?;
     let table = match services.parse::<toml::Table>() {
         Ok(table) if table.keys().all(|key| key == "resource") => table,
         // The compiler reports the error, with its line.
