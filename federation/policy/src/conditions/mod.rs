@@ -19,7 +19,7 @@ mod vocabulary;
 pub use effect::Effect;
 pub use facts::{CallerAddress, Facts, LoginFacts, Principal, RequestedTarget};
 pub use policies::{ConditionError, ConditionPolicy, Conditions};
-pub(crate) use policies::{Finding, Source};
+pub(crate) use policies::{Finding, Source, Weight};
 pub(crate) use reads::FleetingFact;
 pub(crate) use vocabulary::{AttributeType, Vocabulary};
 

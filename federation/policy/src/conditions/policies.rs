@@ -48,6 +48,17 @@ pub(crate) struct Source {
     pub(crate) text: String,
 }
 
+/// What a [`Finding`] means for its policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Weight {
+    /// It cannot be used.
+    Error,
+    /// It can be evaluated, but never applies, as with a misspelt name after `has`.
+    Void,
+    /// It can be used.
+    Warning,
+}
+
 /// A mistake in the policies of a condition.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
@@ -55,8 +66,7 @@ pub(crate) struct Finding {
     pub(crate) source: usize,
     /// The line in the policies, from 1, if it is known.
     pub(crate) line: Option<usize>,
-    /// True if the policy can be used.
-    pub(crate) is_warning: bool,
+    pub(crate) weight: Weight,
     pub(crate) message: String,
     /// A suggestion how to solve the problem.
     pub(crate) hint: Option<String>,
@@ -180,6 +190,6 @@ impl fmt::Debug for Conditions {
 
 impl Finding {
     pub(super) const fn error(source: usize, line: Option<usize>, message: String) -> Self {
-        Self { source, line, is_warning: false, message, hint: None }
+        Self { source, line, weight: Weight::Error, message, hint: None }
     }
 }

@@ -235,18 +235,13 @@ fn a_finding_names_the_line_in_the_policies() {
 }
 
 #[test]
-fn constant_policies_cause_a_warning() {
-    for (policy, expected) in [
-        ("forbid (principal, action, resource);", "refuses every request"),
-        ("forbid (principal, action, resource) when { false };", "impossible"),
-    ] {
-        let (compiled, found) = compiled(policy);
-        assert!(compiled.is_some(), "{policy}");
-        let is_found = found.iter().any(|(severity, message)| {
-            *severity == Severity::Warning && message.contains(expected)
-        });
-        assert!(is_found, "{policy}: {found:?}");
-    }
+fn a_policy_that_always_refuses_causes_a_warning() {
+    let (compiled, found) = compiled("forbid (principal, action, resource);");
+    assert!(compiled.is_some());
+    let is_found = found.iter().any(|(severity, message)| {
+        *severity == Severity::Warning && message.contains("refuses every request")
+    });
+    assert!(is_found, "{found:?}");
 }
 
 #[test]

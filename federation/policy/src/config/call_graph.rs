@@ -114,26 +114,40 @@ fn resource<'t>(tables: &'t Tables<'_>, id: &str) -> Option<&'t Resource> {
 /// Returns the number of calls in the longest chain that begins at each service. A service from
 /// which calls lead into a circle has no such number.
 fn lengths<'t>(tables: &'t Tables<'_>) -> BTreeMap<&'t str, usize> {
-    let mut lengths: BTreeMap<&str, usize> = BTreeMap::new();
-    loop {
-        let before = lengths.len();
-        for (_, resource) in &tables.resources {
-            let of = |call: &Call| match &call.to {
-                Callee::Region(_) => Some(1),
-                Callee::Resource(id) => lengths.get(id.as_str()).map(|length| length + 1),
-            };
-            let all: Option<Vec<usize>> = resource.calls.iter().map(of).collect();
-            if let Some(all) = all {
-                lengths.insert(&resource.id, all.into_iter().max().unwrap_or_default());
+    // For each service: its callers, and the number of its calls whose chains are not measured yet.
+    let mut callers: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
+    let mut waiting: BTreeMap<&str, usize> = BTreeMap::new();
+    for (_, resource) in &tables.resources {
+        for call in &resource.calls {
+            if let Callee::Resource(id) = &call.to {
+                callers.entry(id.as_str()).or_default().push(resource);
+                *waiting.entry(resource.id.as_str()).or_default() += 1;
             }
         }
-        if lengths.len() == before {
-            return lengths;
+    }
+    let all = tables.resources.iter().map(|(_, resource)| resource);
+    let mut ready: Vec<&Resource> =
+        all.filter(|of| !waiting.contains_key(of.id.as_str())).collect();
+    let mut lengths: BTreeMap<&str, usize> = BTreeMap::new();
+    while let Some(resource) = ready.pop() {
+        let of = |call: &Call| match &call.to {
+            Callee::Region(_) => 1,
+            Callee::Resource(id) => lengths.get(id.as_str()).map_or(1, |length| length + 1),
+        };
+        let length = resource.calls.iter().map(of).max().unwrap_or_default();
+        lengths.insert(&resource.id, length);
+        for caller in callers.remove(resource.id.as_str()).unwrap_or_default() {
+            let left = waiting.entry(caller.id.as_str()).or_default();
+            *left = left.saturating_sub(1);
+            if *left == 0 {
+                ready.push(caller);
+            }
         }
     }
+    lengths
 }
 
-/// Warns about calls that have no effect, or not the expected one.
+/// Warns about calls that have no effect, and objects to those that show the caller another name of the user.
 pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
     for (table, caller) in &tables.resources {
         match (caller.exchange_as.is_empty(), caller.calls.is_empty()) {
@@ -218,19 +232,19 @@ fn warn_of_call(
         let message = "the caller can read the person's id at the provider in the token for the \
                        called service";
         let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(location, message, Some(hint));
+        report.objection(location, message, Some(hint));
     } else if callee_keeps_ids || callee.form == TokenForm::Opaque {
         // The token shows the caller no pseudonym of the person.
     } else if caller_keeps_ids {
         let message = "the caller has the provider's ids, and can read the pseudonym that the called \
                        service has for the person";
         let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(location, message, Some(hint));
+        report.objection(location, message, Some(hint));
     } else if callee.sector != caller.sector {
         let message = "the caller can read the name that the called service has for the person, \
                        because their `sector`s differ";
         let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(location, message, Some(hint));
+        report.objection(location, message, Some(hint));
     }
 }
 
@@ -251,6 +265,6 @@ fn warn_of_call_cycle(tables: &Tables<'_>, report: &mut Report<'_>) {
             Callee::Resource(id) if is_open(id) => Some(id),
             Callee::Resource(_) | Callee::Region(_) => None,
         });
-        at = tables.resources.iter().find(|(_, resource)| Some(&resource.id) == next);
+        at = next.and_then(|id| tables.resource(id));
     }
 }

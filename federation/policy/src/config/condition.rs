@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     client::{Client, Grant},
-    conditions::{AttributeType, Conditions, Finding, FleetingFact, Source, Vocabulary},
+    conditions::{AttributeType, Conditions, Finding, FleetingFact, Source, Vocabulary, Weight},
 };
 
 #[derive(Deserialize, JsonSchema)]
@@ -71,7 +71,7 @@ pub(super) fn compile(
     // finding.
     let checks_names = !report.has_errors() && !files.is_copy;
     let (conditions, findings) = Conditions::compile(&sources, vocabulary(tables), checks_names);
-    for Finding { source, line, is_warning, message, hint } in findings {
+    for Finding { source, line, weight, message, hint } in findings {
         let Some((location, file)) = locations.get(source) else { continue };
         let at = match (file, line) {
             (Some(file), Some(line)) => format!("{file}, line {line}: "),
@@ -80,10 +80,14 @@ pub(super) fn compile(
             (None, None) => String::new(),
         };
         let message = at + &message;
-        if is_warning {
-            report.warning(location, message, hint);
-        } else {
-            report.error(location, message, hint);
+        match weight {
+            Weight::Error => report.error(location, message, hint),
+            Weight::Void => {
+                let hint =
+                    "it forbids nothing: correct the names after `has`, or remove the policy";
+                report.objection(location, message, Some(hint.to_owned()));
+            }
+            Weight::Warning => report.warning(location, message, hint),
         }
     }
     let mut clients = tables.clients.iter().map(|(_, client)| client);

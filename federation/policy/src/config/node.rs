@@ -242,7 +242,7 @@ pub(super) struct LimitsTable {
 }
 
 // The defaults let one machine renew the tokens of 100,000 users, also those of a stand-in, which
-// are used for 68 to 90 s. That takes 1,270 exchanges a second, and twice as many in the waves that
+// are used for 64 to 85 s. That takes 1,350 exchanges a second, and twice as many in the waves that
 // follow a start with an empty cache.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct RateTable {
@@ -283,7 +283,6 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
     } else if (ROTATE_EVERY_SECONDS_MIN..shortest_period(overlap.value).seconds())
         .contains(&rotate_every.value.seconds())
     {
-        // This is no error, because a region that already has these settings must still start.
         let message = format!(
             "keys are replaced every {}, and not every {}: with an `overlap` of {}, the JWK set \
              would have more keys than verifiers accept",
@@ -293,7 +292,7 @@ pub(super) fn keys(key: &Required<KeysTable>, report: &mut Report<'_>) -> Option
         );
         let hint =
             format!("set `overlap` to at most {ROTATIONS_PER_OVERLAP_MAX} times `rotate_every`");
-        report.warning(&overlap.location, message, Some(hint));
+        report.objection(&overlap.location, message, Some(hint));
     }
     Some(Keys {
         store: store?,

@@ -48,11 +48,11 @@ fn each_service_of_a_chain_gets_its_own_name_of_the_user() {
 }
 
 #[test]
-fn a_caller_that_can_read_the_other_name_is_a_warning() {
+fn a_caller_that_can_read_the_other_name_is_refused() {
     let compiled = RegionFiles::new(&home_file(BILLING), FEDERATION).compile();
-    let warnings = format!("{:?}", compiled.warnings);
+    let objections = format!("{:?}", compiled.objections);
     for text in ["id at the provider in the token for the called", "can read the pseudonym that"] {
-        assert!(warnings.contains(text), "{warnings}");
+        assert!(objections.contains(text), "{objections}");
     }
 }
 

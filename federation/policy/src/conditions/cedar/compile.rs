@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use cedar_policy::{
     ActionConstraint, Effect as CedarEffect, Policy, PolicyId, PolicySet, PrincipalConstraint,
-    ResourceConstraint, ValidationMode, Validator,
+    ResourceConstraint, ValidationMode, ValidationWarning, Validator,
 };
 use miette::Diagnostic;
 
-use super::{Evaluation, annotations::AnnotationError, request::Names};
+use super::{Evaluation, annotations::AnnotationError, guard, request::Names};
 use crate::{
     conditions::{
-        ConditionPolicy, Effect, Finding, Source, Vocabulary, policies::CompiledConditions,
+        ConditionPolicy, Effect, Finding, Source, Vocabulary, Weight, policies::CompiledConditions,
     },
     naming::is_name,
 };
@@ -20,6 +20,8 @@ use crate::{
 const DEPTH_MAX: usize = 64;
 /// The maximum number of policies of a region. Each costs time in every request.
 const POLICIES_MAX: usize = 200;
+/// The number of errors after which no more are collected. Each costs a search of the text for its line.
+const ERRORS_MAX: usize = 10;
 
 /// Collects parsed policies and findings.
 #[derive(Default)]
@@ -35,6 +37,9 @@ pub(in crate::conditions) fn compile(
 ) -> CompiledConditions {
     let mut compiler = Compiler::default();
     for (at, source) in sources.iter().enumerate() {
+        if compiler.is_full() {
+            break;
+        }
         compiler.parse(at, source, names);
     }
     let Compiler { policies, mut findings } = compiler;
@@ -51,13 +56,19 @@ pub(in crate::conditions) fn compile(
 }
 
 impl Compiler {
+    fn is_full(&self) -> bool {
+        self.findings.iter().filter(|finding| finding.weight == Weight::Error).count() >= ERRORS_MAX
+    }
+
     /// Parses the policies of one condition.
     fn parse(&mut self, at: usize, source: &Source, names: Option<&Vocabulary>) {
         let parsed = match PolicySet::from_str_with_depth_limit(&source.text, DEPTH_MAX) {
             Ok(parsed) => parsed,
             Err(errors) => {
-                let found =
-                    errors.iter().map(|error| Finding::from_diagnostic(at, source, error, false));
+                let found = errors
+                    .iter()
+                    .take(ERRORS_MAX)
+                    .map(|error| Finding::from_diagnostic(at, source, error, Weight::Error));
                 self.findings.extend(found);
                 return;
             }
@@ -72,6 +83,14 @@ impl Compiler {
             self.findings.insert(Finding::error(at, None, message));
         }
         for (number, policy) in parsed.policies().enumerate() {
+            if self.is_full() {
+                return;
+            }
+            if self.policies.len() == POLICIES_MAX {
+                let message = format!("a region can have at most {POLICIES_MAX} policies");
+                self.findings.insert(Finding::error(at, None, message));
+                return;
+            }
             let own = policy.annotation("id").map(str::to_owned);
             let name = format!("{}/{}", source.id, own.unwrap_or_else(|| (number + 1).to_string()));
             self.add(at, source, names, &policy.new_id(PolicyId::new(&name)), name);
@@ -112,14 +131,15 @@ impl Compiler {
             mistake(("another policy has the same name".to_owned(), Some(hint)));
             return;
         }
-        if self.policies.len() == POLICIES_MAX {
-            let message = format!("a region can have at most {POLICIES_MAX} policies");
-            self.findings.insert(Finding::error(at, line, message));
+        if policy.to_json().is_ok_and(|form| !guard::fits(&form)) {
+            let message = "a test with `has` has too long a path, or too many such tests in it";
+            let hint = "test each attribute by itself, and join the tests with `&&`".to_owned();
+            mistake((message.to_owned(), Some(hint)));
             return;
         }
         if refuses_all {
             let message = format!("`{name}` refuses every request");
-            let finding = Finding { is_warning: true, ..Finding::error(at, line, message) };
+            let finding = Finding { weight: Weight::Warning, ..Finding::error(at, line, message) };
             self.findings.insert(finding);
         }
         self.policies.push((ConditionPolicy { name, effect, text }, policy.clone()));
@@ -150,35 +170,42 @@ fn check(
         }
     };
     let result = Validator::new(schema).validate(policies, ValidationMode::Strict);
-    let mut add = |policy: &PolicyId, error: &dyn Diagnostic, is_warning| {
+    let mut add = |policy: &PolicyId, error: &dyn Diagnostic, weight| {
         let name: &str = policy.as_ref();
         let id = name.split('/').next().unwrap_or_default();
         let found = sources.iter().enumerate().find(|(_, source)| source.id == id);
-        findings.extend(
-            found.map(|(at, source)| Finding::from_diagnostic(at, source, error, is_warning)),
-        );
+        findings
+            .extend(found.map(|(at, source)| Finding::from_diagnostic(at, source, error, weight)));
     };
-    result.validation_errors().for_each(|error| add(error.policy_id(), error, false));
-    result.validation_warnings().for_each(|warning| add(warning.policy_id(), warning, true));
+    // Cedar reports in no fixed order, so the first ones are chosen by policy and place.
+    let mut errors: Vec<_> = result.validation_errors().collect();
+    errors.sort_by_cached_key(|error| {
+        (error.policy_id().to_string(), offset(*error), error.to_string())
+    });
+    for error in errors.into_iter().take(ERRORS_MAX) {
+        add(error.policy_id(), error, Weight::Error);
+    }
+    for warning in result.validation_warnings() {
+        let is_void = matches!(warning, ValidationWarning::ImpossiblePolicy(_));
+        add(warning.policy_id(), warning, if is_void { Weight::Void } else { Weight::Warning });
+    }
 }
 
 impl Finding {
     /// Converts an error of Cedar.
-    fn from_diagnostic(
-        at: usize,
-        source: &Source,
-        error: &dyn Diagnostic,
-        is_warning: bool,
-    ) -> Self {
-        let label = error.labels().and_then(|mut labels| labels.next());
-        let line = line_number(&source.text, label.map(|label| label.offset()));
+    fn from_diagnostic(at: usize, source: &Source, error: &dyn Diagnostic, weight: Weight) -> Self {
+        let line = line_number(&source.text, offset(error));
         let hint = error.help().map(|help| help.to_string());
-        Self { source: at, line, is_warning, message: error.to_string(), hint }
+        Self { source: at, line, weight, message: error.to_string(), hint }
     }
+}
+
+/// Returns the byte of the policies that an error of Cedar points to.
+fn offset(error: &dyn Diagnostic) -> Option<usize> {
+    error.labels()?.next().map(|label| label.offset())
 }
 
 /// Returns the line of a byte, from 1.
 fn line_number(text: &str, byte: Option<usize>) -> Option<usize> {
-    let before = text.as_bytes().get(..byte?)?;
-    Some(before.iter().filter(|byte| **byte == b'\n').count() + 1)
+    Some(text.get(..text.floor_char_boundary(byte?))?.matches('\n').count() + 1)
 }

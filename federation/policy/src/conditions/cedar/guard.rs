@@ -10,6 +10,28 @@ use serde_json::{Value, json};
 
 use crate::claims::{UNREADABLE_CLAIM, elements};
 
+/// How often a guarded policy may repeat a part of the written one. A guard has its operand three times for
+/// each attribute of the path, so tests within tests grow exponentially. No fact lies deeper than two attributes.
+const COPIES_MAX: usize = 27;
+
+/// Returns whether the guards of a policy, given in its JSON form, stay within [`COPIES_MAX`].
+pub(super) fn fits(form: &Value) -> bool {
+    copies(form) <= COPIES_MAX
+}
+
+fn copies(part: &Value) -> usize {
+    if let Some(test) = part.get("has")
+        && let (Some(left), Some(path)) = (test.get("left"), test.get("attr"))
+    {
+        return copies(left).saturating_mul(3 * elements(path).len());
+    }
+    match part {
+        Value::Array(items) => items.iter().map(copies).max().unwrap_or(1),
+        Value::Object(members) => members.values().map(copies).max().unwrap_or(1),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 1,
+    }
+}
+
 /// Returns the name of the attribute that marks a fact as unreadable. No claim has such a name.
 pub(super) fn marker(name: &str) -> String {
     format!("{UNREADABLE_CLAIM} {name}")
