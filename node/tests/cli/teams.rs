@@ -45,7 +45,7 @@ const PAYMENTS_FILE: &str = r#"
 [[resource]]
 id      = "https://payments.{region}.example"
 scopes  = ["read", "pay"]
-clients = ["orders-gateway", "reports-{region}"]
+clients = ["reports-{region}"]
 "#;
 
 const REPORTS_FILE: &str = r#"
@@ -60,7 +60,7 @@ scopes    = ["read"]
 #[test]
 fn a_team_needs_the_consent_of_another_and_a_rollback_undoes_it() {
     let lab = Running::start();
-    let without_consent = PAYMENTS_FILE.replace(", \"reports-{region}\"", "");
+    let without_consent = PAYMENTS_FILE.replace("\"reports-{region}\"", "");
     lab.write(&with_teams("teams"));
     lab.region.file("teams/payments.toml", &without_consent);
     lab.run(&["apply", "--yes"]).done();
@@ -82,7 +82,7 @@ fn a_team_needs_the_consent_of_another_and_a_rollback_undoes_it() {
 
     let content: RevisionContent = serde_json::from_value(lab.json(&["config", "show"])).unwrap();
     let copy = serde_json::json!(StandInCopy::new(&content));
-    assert_eq!(copy["tables"]["client"][0]["resources"][1], PAYMENTS);
+    assert_eq!(copy["tables"]["client"][1]["resources"][0], PAYMENTS);
     assert_eq!(copy["tables"]["client"][1]["id"], job);
 
     // Without the listing, the revision in force stays.
@@ -114,6 +114,18 @@ fn a_watch_applies_added_and_removed_files_of_teams() {
     lab.region.file("teams/.second.toml", "not TOML");
     symlink("..data/second.toml", lab.region.path("teams/second.toml")).unwrap();
     wait_until("the added file", || status(&lab, "second", SECRET, "urn:second") == 200);
+
+    for (name, text, error) in [
+        ("teams/deep.toml", format!("x={}", "{a=".repeat(10_000)), "nested more than 32 levels"),
+        ("teams/deep.toml", "[".repeat(500_000), "nested more than 32 levels"),
+        ("teams/THIRD.TOML", team("third"), "`teams/THIRD.TOML` would be left out"),
+    ] {
+        lab.region.file(name, &text);
+        let checked = lab.run(&["config", "check"]);
+        assert!(checked.out.contains(error) && checked.out.len() < 2_000, "{}", checked.out);
+        assert_eq!(checked.code, Some(1));
+        fs::remove_file(lab.region.path(name)).unwrap();
+    }
 
     fs::remove_file(lab.region.path("teams/..data/second.toml")).unwrap();
     let checked = lab.run(&["config", "check"]);

@@ -6,10 +6,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    iter,
+    iter, mem,
     ops::Range,
 };
 
+use exequatur_core::region::RegionId;
 use toml::{
     Spanned,
     de::{DeArray, DeString, DeTable, DeValue},
@@ -17,12 +18,15 @@ use toml::{
 
 use super::{
     check,
-    diagnostic::{Location, Report, SourceFile},
+    diagnostic::{Fact, Location, Report, Severity, SourceFile},
     gateway::refuse_empty,
     key::At,
     region_file::{REGION, RegionFile},
+    scalar::Format,
+    sizes,
     team_files::TeamFolder,
     team_table::{TEAM, TeamTables},
+    whole_file,
 };
 use crate::{content::RevisionContent, federation::FederationDocument, naming::meant};
 
@@ -54,11 +58,20 @@ impl<'s> Documents<'s> {
         folder: &'s TeamFolder,
         report: &mut Report<'s>,
     ) -> Option<Self> {
-        let (teams, foreign) = folder.parse(report)?.into_iter().partition(|team| {
+        let mut documents = Self { region, ..Self::default() };
+        let parsed = folder.parse(report)?;
+        let paths: Vec<&str> = report.team_files().collect();
+        for (path, team) in paths.into_iter().zip(parsed) {
             let regions = team.get("regions");
-            regions.is_none() || texts(regions).any(|name| name == folder.region)
-        });
-        let mut documents = Self { region, teams, foreign };
+            if regions.is_none() || texts(regions).any(|name| name == folder.region) {
+                report.note(Fact::TeamFile(path.to_owned()));
+                documents.teams.push(team);
+            } else {
+                documents.foreign.push(team);
+            }
+        }
+        sizes::check_values(documents.files().chain(&documents.foreign), report)?;
+        documents.remove_vacant_listings(report);
         documents.grant_listed_resources();
         Some(documents)
     }
@@ -76,7 +89,8 @@ impl<'s> Documents<'s> {
     ) -> Option<At<RegionFile>> {
         let mut root: At<RegionFile> = check::read(&self.region, &REGION, report)?;
         for team in &self.foreign {
-            read_team(team, federation, report)?;
+            let team = read_team(team, federation, report)?;
+            refuse_misspelt_region(&team, federation, report);
         }
         for team in &self.teams {
             let TeamTables { resource, client, .. } = read_team(team, federation, report)?;
@@ -103,11 +117,53 @@ impl<'s> Documents<'s> {
         merged
     }
 
+    /// Removes the ids that no client has from `clients` and `introspect_as`, so that no resource keeps another
+    /// file from removing its client. In a region with one file, they stay and are errors.
+    fn remove_vacant_listings(&mut self, report: &mut Report<'_>) {
+        if self.region.get("teams").is_none() {
+            return;
+        }
+        let clients = self.files().flat_map(|file| items(file.get("client")));
+        let ids: BTreeSet<String> = clients
+            .filter_map(|client| text(client.get_ref().get("id")))
+            .map(str::to_owned)
+            .collect();
+        let mut is_kept = |name: &Spanned<DeValue<'_>>| {
+            let is_vacant = |id: &&str| !ids.contains(*id) && Format::Text.fault(id).is_none();
+            let Some(id) = name.get_ref().as_str().filter(is_vacant) else { return true };
+            let at = Location { span: name.span(), path: String::new() };
+            let message = format!("`{id}` is not a client of this region, so this has no effect");
+            report.warning(&at, message, Some("correct the id, or remove it".to_owned()));
+            report.needs_level_2(&at);
+            report.note(Fact::VacantId(id.to_owned()));
+            false
+        };
+        for file in iter::once(&mut self.region).chain(&mut self.teams) {
+            let Some(DeValue::Array(resources)) = file.get_mut("resource").map(Spanned::get_mut)
+            else {
+                continue;
+            };
+            for resource in resources.iter_mut() {
+                let DeValue::Table(resource) = resource.get_mut() else { continue };
+                for key in ["clients", "introspect_as"] {
+                    if let Some(DeValue::Array(names)) = resource.get_mut(key).map(Spanned::get_mut)
+                    {
+                        *names = mem::replace(names, DeArray::new())
+                            .into_iter()
+                            .filter(&mut is_kept)
+                            .collect();
+                    }
+                }
+            }
+        }
+    }
+
     /// Adds each resource to `resources` of the clients that it lists, in the region file and in its own.
     ///
     /// Two kinds of clients must name the resource themselves. That of another team would otherwise get a
     /// target that its owner has never seen. One with "client-credentials" would get tokens for itself, with
-    /// those of its `scopes` that the resource happens to have.
+    /// those of its `scopes` that the resource happens to have. The module `team_rights` objects to a team's
+    /// listing that the region file has not asked for.
     fn grant_listed_resources(&mut self) {
         // By client and resource: the number of the resource's file, and the place of the listing.
         let mut listed: BTreeMap<String, BTreeMap<String, (usize, Range<usize>)>> = BTreeMap::new();
@@ -153,14 +209,43 @@ fn read_team(
 ) -> Option<TeamTables> {
     let team = check::read::<TeamTables>(table, &TEAM, report)?.value;
     refuse_empty(&team.regions, report);
-    let Some(federation) = federation else { return Some(team) };
-    // It is no error, because a team can prepare its file for a region that has yet to join.
-    let known: Vec<&str> = federation.regions.keys().map(|region| region.as_str()).collect();
-    for name in team.regions.texts().iter().filter(|name| !known.contains(&name.value.as_str())) {
-        let message = format!("`{}` is not a region of the federation", name.value);
-        report.warning(&name.location, message, meant(&name.value, &known));
+    let known = federation.map(|federation| federation.regions.keys().map(RegionId::as_str));
+    let known: Option<Vec<&str>> = known.map(Iterator::collect);
+    for At { value: name, location } in team.regions.texts() {
+        if let Err(error) = RegionId::new(&name) {
+            let message =
+                format!("no region can have the name `{name}`, so this would have no effect");
+            report.objection(&location, message, Some(error.to_string()));
+        } else if let Some(known) = known.as_ref().filter(|known| !known.contains(&name.as_str()))
+            && !report.is_full(Severity::Warning)
+        {
+            // It is no error, because a team can prepare its file for a region that has yet to join.
+            let message = format!("`{name}` is not a region of the federation");
+            report.warning(&location, message, meant(&name, known));
+        }
     }
     Some(team)
+}
+
+/// Keeps a file from leaving the region, with its clients, by a name that may be this region's with a mistake.
+fn refuse_misspelt_region(
+    team: &TeamTables,
+    federation: Option<&FederationDocument>,
+    report: &mut Report<'_>,
+) {
+    let Some(federation) = federation else { return };
+    let is_unknown = |name: &At<String>| {
+        RegionId::new(&name.value).is_ok_and(|id| !federation.regions.contains_key(&id))
+    };
+    let Some(name) = team.regions.texts().into_iter().find(is_unknown) else { return };
+    let Some(path) = report.place(&name.location).file else { return };
+    let message = format!(
+        "this file would no longer be for this region, and `{}` is not a region of the federation",
+        name.value
+    );
+    let hint =
+        "correct the name. If the file is to leave this region, apply it without that name first";
+    report.objection_after(Fact::TeamFile(path), &name.location, &message, hint);
 }
 
 /// Calls `then` with the documents of files that compile, and with an empty report that locates their
@@ -172,8 +257,8 @@ pub(super) fn with_documents<T>(
 ) -> T {
     let read =
         |path: &str| files.get(path).cloned().map(String::into_bytes).ok_or_else(String::new);
-    let root = DeTable::parse(&region.text).map(Spanned::into_inner).unwrap_or_default();
     let mut report = Report::new(region);
+    let root = whole_file::parse(&region.text, 0, &mut report).unwrap_or_default();
     let folder = TeamFolder::read(region, &root, &read, &mut report).unwrap_or_default();
     let documents = Documents::parse(root, &folder, &mut report).unwrap_or_default();
     then(documents, report.without_findings())

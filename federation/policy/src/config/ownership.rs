@@ -14,6 +14,7 @@ use super::{
     region_file::RegionFile,
     resource::ResourceTable,
     tables::Tables,
+    team_rights,
 };
 use crate::{
     calls::Callee,
@@ -38,6 +39,7 @@ impl<'t> Reservations<'t> {
 /// Reports each table that reaches into another file.
 pub(super) fn check(root: &RegionFile, tables: &Tables<'_>, report: &mut Report<'_>) {
     let Some(teams) = root.teams.get() else { return };
+    team_rights::check(teams, tables, report);
     check_names(tables, report);
     check_sectors(&teams.shared_sectors.strings(), tables, report);
     check_hosts(tables, report);

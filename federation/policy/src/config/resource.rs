@@ -283,7 +283,13 @@ fn form(
         let message =
             format!("no client could introspect {} tokens for this service", form.as_str());
         let hint = "list the client that the service uses for introspection in `introspect_as`";
-        report.error(&chosen.location, message, Some(hint.to_owned()));
+        // The list is empty once another file has removed its client, which this one must not prevent.
+        if table.introspect_as.is_set {
+            report.warning(&chosen.location, message, Some(hint.to_owned()));
+            report.needs_level_2(&table.introspect_as.location);
+        } else {
+            report.error(&chosen.location, message, Some(hint.to_owned()));
+        }
     }
     if form == TokenForm::Opaque && !no_readers_abroad {
         let message = "other regions cannot introspect opaque tokens".to_owned();

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
+use exequatur_core::user_text;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -16,11 +17,13 @@ use super::{
     scalar::Format,
     schema::{Field, find},
     team_table::TEAM,
+    whole_file,
 };
 use crate::naming::{NAME_BYTES_MAX, is_name};
 
 /// What stands for the name of the region in the texts of a team's file.
 const REGION_MARK: &str = "{region}";
+const EXTENSION: &str = "toml";
 /// The keys that take a URL in place of a path.
 const URL_KEYS: [&str; 2] = ["attester", "private_key_jwt"];
 
@@ -44,11 +47,18 @@ struct Rewrite<'f> {
     outside: Vec<Spanned<String>>,
 }
 
-/// Returns whether an entry of the teams' folder is a team's file. Hidden entries are not: editors keep
-/// their copies in those, and Kubernetes its `..data`.
+/// Returns whether an entry of the teams' folder is meant as a team's file. The compilation objects to one such
+/// as `A.TOML` or `a.toml.txt`, whose tables would be missing.
+///
+/// Editors keep their copies in hidden entries, in `a.toml~` and in `#a.toml#`, and Kubernetes has `..data`.
 #[must_use]
 pub fn is_team_file(name: &str) -> bool {
-    !name.starts_with('.') && name.ends_with(".toml")
+    let name = name.to_ascii_lowercase();
+    let mut extensions = name.rsplit('.').take(name.matches('.').count()).map(str::trim);
+    let is_near = |last: &str| strsim::osa_distance(last, EXTENSION) <= 1;
+    !name.starts_with('.')
+        && !name.ends_with(['~', '#'])
+        && (extensions.next().is_some_and(is_near) || extensions.any(|part| part == EXTENSION))
 }
 
 impl TeamFolder {
@@ -69,14 +79,21 @@ impl TeamFolder {
         let at = Location { span: folder.span(), path: "teams.folder".to_owned() };
         let path = format!("{}/", folder.get_ref().trim_end_matches('/'));
         let read_text = |path: &str, report: &mut Report<'_>| {
-            let text = read(path).and_then(|bytes| {
-                String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned())
-            });
+            let text = read(path)
+                .and_then(|bytes| user_text::decode(&bytes).map_err(|error| error.to_string()));
             text.map_err(|error| report.error(&at, format!("cannot read `{path}`: {error}"), None))
                 .ok()
         };
         let listing = read_text(&path, report)?;
-        let entries: BTreeSet<&str> = listing.lines().collect();
+        let (entries, misnamed): (BTreeSet<&str>, BTreeSet<&str>) =
+            listing.lines().partition(|entry| entry.ends_with(".toml"));
+        for entry in misnamed {
+            let message = format!(
+                "`{path}{entry}` would be left out, because its name does not end in `.toml`"
+            );
+            let hint = "rename it if it is a team's file, and otherwise move it out of the folder";
+            report.objection(&at, message, Some(hint.to_owned()));
+        }
         // Findings name a file as the caller names the region file, so that an editor can open it.
         let directory = region.name.trim_end_matches(|character: char| character != '/');
         let directory = if path.starts_with('/') { "" } else { directory };
@@ -116,12 +133,8 @@ impl TeamFolder {
         for (path, source) in &self.files {
             let start = report.add_team_file(path, source);
             let mut rewrite = Rewrite { folder: self, start, outside: Vec::new() };
-            let (parsed, errors) = DeTable::parse_recoverable(&source.text);
-            for error in &errors {
-                let span = rewrite.shift(&error.span().unwrap_or(0..0));
-                report.error(&Location { span, path: String::new() }, error.message(), None);
-            }
-            let table = rewrite.table(parsed.into_inner(), &TEAM);
+            let Some(parsed) = whole_file::parse(&source.text, start, report) else { continue };
+            let table = rewrite.table(parsed, &TEAM);
             for file in &rewrite.outside {
                 let message = format!(
                     "`{}` is not a path below the teams' folder",
@@ -132,7 +145,7 @@ impl TeamFolder {
                 let at = Location { span: file.span(), path: String::new() };
                 report.error(&at, message, Some(hint.to_owned()));
             }
-            if errors.is_empty() && rewrite.outside.is_empty() {
+            if rewrite.outside.is_empty() {
                 tables.push(table);
             }
         }

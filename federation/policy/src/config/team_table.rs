@@ -25,6 +25,14 @@ pub(super) struct TeamsTable {
     /// Sectors that resources of several files may have, besides "default". Every team can join these
     /// sectors, and then gets the same `sub` for a person. None by default.
     pub(super) shared_sectors: Key<List<Name>>,
+    /// Claims that the resources of teams may have, by their names in this region. "provider_sub" permits
+    /// the provider's ids, by `subject` or `provider_subject_until`. None by default.
+    pub(super) claims: Key<List<String>>,
+    /// Types of authorization details that the resources of teams may define. A detail of such a type in a
+    /// global token does not restrict the services that lack the type. None by default.
+    pub(super) authorization_details: Key<List<String>>,
+    /// Regions that the resources of teams may have in `introspect_in`. None by default.
+    pub(super) introspect_in: Key<List<String>>,
 }
 
 #[derive(Deserialize, JsonSchema)]

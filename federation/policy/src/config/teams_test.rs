@@ -6,11 +6,11 @@ use exequatur_core::region::RegionId;
 
 use super::{
     ClientSource, CompiledConfig, Diagnostic, FILE_BYTES_MAX, Severity, SourceFile, StandInCopy,
-    ValueFinding, compile, is_team_file, locate,
+    ValueFinding, compile, is_team_file, locate, secret_hash_text,
     tests::{CERTIFICATE, JWKS, REGION_FILE, federation},
 };
 use crate::{
-    client::ClientId,
+    client::{ClientAuth, ClientId, KnownCertificate, SecretHash},
     content::RevisionContent,
     flows::{Exit, Place},
 };
@@ -116,7 +116,6 @@ fn a_client_gets_the_resource_of_another_team_only_if_both_name_each_other() {
     let listing = pay_listing("job");
     assert_eq!(resources(&compiled("", &[&listing, &attacker]), "job"), ["https://pay.example"]);
     assert!(resources(&compiled("", &[&listing, &job("")]), "job").is_empty());
-    assert_eq!(refusal("", &[&listing], "`job` is not a client"), "a.toml:4");
 }
 
 #[test]
@@ -414,4 +413,204 @@ fn a_client_is_found_in_its_file() {
     assert_eq!(files.client_source("job-eu-central"), Some(expected));
     assert_eq!(files.client_source("gateway").unwrap().file, None);
     assert_eq!(files.team_files(), ["../teams/a.toml", "../teams/b.toml"]);
+}
+
+/// Returns the files with further keys in `[teams]`.
+fn permitting(mut files: RevisionContent, keys: &str) -> RevisionContent {
+    files.region = files.region.replace("[teams]", &format!("[teams]\n{keys}"));
+    files
+}
+
+/// Returns the file without its folder, and the line, of each finding whose message contains a text.
+#[track_caller]
+fn places(found: &[Diagnostic], text: &str) -> Vec<String> {
+    assert!(found.iter().all(|finding| finding.message.contains(text)), "{found:#?}");
+    let place =
+        |found: &Diagnostic| format!("{}:{}", found.file.rsplit('/').next().unwrap(), found.line);
+    found.iter().map(place).collect()
+}
+
+const EMAIL: &str = "[[claim]]\nfrom = '/email'\nclass = 'identity'\naction = 'keep'\n";
+
+#[test]
+fn a_team_takes_only_what_the_region_lists() {
+    for (line, key, name) in [
+        ("claims = ['email']", "claims", "email"),
+        ("subject = 'provider'", "claims", "provider_sub"),
+        ("provider_subject_until = 2027-06-30\nsector = 'pay'", "claims", "provider_sub"),
+        ("authorization_details.payment.actions = ['pay']", "authorization_details", "payment"),
+        ("introspect_in = ['us-east']", "introspect_in", "us-east"),
+    ] {
+        let resource = format!("{}\n{line}\n", PAY.replace("clients = ['gateway']\n", ""));
+        let files = content(EMAIL, &[&resource]);
+        let taken = attempt(&files).unwrap();
+        let unlisted = format!("`teams.{key}` of the region file does not list `{name}`");
+        assert_eq!(places(&taken.objections, &unlisted), ["a.toml:5"], "{line}");
+        assert_eq!(taken.keys_of_level_2, []);
+
+        let hint = taken.objections[0].hint.as_deref().unwrap();
+        let listed = attempt(&permitting(files, hint.split('`').nth(1).unwrap())).unwrap();
+        assert_eq!((listed.objections, listed.keys_of_level_2.len()), (Vec::new(), 1), "{hint}");
+        assert_eq!(listed.policy.resources, taken.policy.resources);
+        assert_eq!(compiled(&format!("{EMAIL}{resource}"), &[]).objections, []);
+    }
+}
+
+#[test]
+fn an_application_at_the_provider_belongs_to_one_file() {
+    let gateway = "provider_ids = ['web']\n";
+    let objections = |teams: &[&str]| compiled(gateway, teams).objections;
+    for ids in ["['own', 'web']", "{ global = ['web'] }"] {
+        let taking = job(&format!("provider_ids = {ids}"));
+        assert_eq!(places(&objections(&[&taking]), "eu/region.toml, line"), ["a.toml:5"]);
+    }
+    // Without `provider_ids`, the id of the client counts.
+    let named = client("web", "token-exchange", "");
+    assert_eq!(places(&objections(&[&named]), "eu/region.toml, line"), ["a.toml:1"]);
+    let idle = client("web", "client-credentials", "");
+    assert_eq!(objections(&[&idle]), []);
+    let [taking, owner] = [job("provider_ids = ['batch']"), idle.replace("web", "batch")];
+    assert_eq!(places(&objections(&[&taking, &owner]), "b.toml, line"), ["a.toml:5"]);
+
+    for ids in ["['*']", "{ global = ['*'] }", "['https://exequatur.example']", "['account']"] {
+        let all = job(&format!("provider_ids = {ids}"));
+        assert_eq!(places(&objections(&[&all]), "other applications"), ["a.toml:5"], "{ids}");
+    }
+    let shared = "provider_ids = ['own']";
+    assert_eq!(objections(&[&(job(shared) + &client("second", "token-exchange", shared))]), []);
+}
+
+#[test]
+fn a_listing_alone_adds_no_resource_to_a_client_of_the_region_file() {
+    let listing = pay_listing("job").replace("'gateway', ", "") + "introspect_as = ['job']\n";
+    let objections = |central: &str| compiled(central, &[&listing]).objections;
+    assert_eq!(places(&objections(&job("")), "has not asked for this resource"), ["a.toml:4"]);
+    let reader = compiled(&client("job", "client-credentials", ""), &[&listing]).objections;
+    assert_eq!(places(&reader, "has not asked for this resource"), ["a.toml:5"]);
+    let call = "[[resource]]\nid = 'shop'\nexchange_as = ['job']\ncalls = [{ to = 'https://pay.example' }]";
+    for asking in [NAMES_PAY, "route = [{ host = 'api.example', resource = 'pay' }]", call] {
+        assert_eq!(objections(&job(asking)), [], "{asking}");
+    }
+}
+
+#[test]
+fn a_listing_keeps_no_file_from_removing_its_client() {
+    let team = "[[resource]]\nid = 'pay'\ntoken = 'opaque'\nclients = ['gone']\nintrospect_as = ['gone']\n";
+    let files = content("", &[team]);
+    let removed = attempt(&files).unwrap();
+    assert!(warns(&removed, "`gone` is not a client of this region, so this has no effect"));
+    assert!(removed.objections.is_empty() && !removed.keys_of_level_2.is_empty());
+    assert!(removed.policy.resources["pay"].introspect_as.is_empty());
+    let home = RegionId::new("eu-central").unwrap();
+    attempt(&StandInCopy::new(&files).region_file(&home, "EU", "https://eu-central.id.example"))
+        .unwrap();
+    assert_eq!(compiled(team, &[]).objections, []);
+}
+
+#[test]
+fn no_file_is_left_out_for_the_form_of_a_name() {
+    for name in ["EU-Central", "eu_central", "eu-central."] {
+        let found = compiled("", &[&format!("regions = ['us-east', '{name}']")]).objections;
+        assert_eq!(places(&found, "no region can have"), ["a.toml:1"], "{name}");
+    }
+    for name in ["A.TOML", "a.Toml", "a.toml.txt", "a.toml ", "a.tml", "a.tmol"] {
+        assert!(is_team_file(name), "{name}");
+        let mut files = content("", &[PAY]);
+        files.files.insert("../teams/".to_owned(), format!("a.toml\n{name}\n"));
+        let compiled = attempt(&files).unwrap();
+        assert!(compiled.objections.iter().any(|found| found.message.contains(name)), "{name}");
+        assert_eq!(compiled.policy.resources.len(), 1);
+    }
+    assert!(
+        !["a.hash", "a.pem", "README.md", "#a.toml#", "toml", "a.yaml"]
+            .into_iter()
+            .any(is_team_file)
+    );
+}
+
+#[test]
+fn every_file_is_read_as_windows_writes_it() {
+    let hash = secret_hash_text(&SecretHash { salt: [1; 16], hash: [2; 32] });
+    let client = |id: &str, auth: &str| {
+        format!("[[client]]\nid = '{id}'\nauth = {{ {auth} }}\ngrants = []\n")
+    };
+    let team = client("hashed", "secret_hash_file = 'a.hash'")
+        + &client("keyed", "private_key_jwt = 'keys/{region}.jwks'")
+        + &client("signed", "certificate_authority = 'two.pem', dns_name = 'a.example'");
+    let mut files = content("[[condition]]\nid = 'night'\nfile = 'night.cedar'\n", &[&team]);
+    let tls = "mtls = '127.0.0.1:1'\ntls = { certificate = 'c', private_key = 'k' }";
+    files.region = files
+        .region
+        .replace("plain_http = true", tls)
+        .replace("[listen]", "ca = '../teams/a.pem'\n[listen]");
+    let night = "forbid (principal, action, resource)\nwhen { context.time.hour < 6 };\n";
+    for (path, text) in [
+        ("night.cedar", night.to_owned()),
+        ("../teams/a.hash", hash + "\n"),
+        ("../teams/two.pem", CERTIFICATE.repeat(2)),
+    ] {
+        files.files.insert(path.to_owned(), text);
+    }
+    let plain = attempt(&files).unwrap();
+    assert_eq!(plain.keys_of_level_2, []);
+    let utf16 = |text: String| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let encodings: [fn(String) -> Vec<u8>; 2] = [String::into_bytes, utf16];
+    for encode in encodings {
+        let read = |path: &str| {
+            let text = &files.files[path];
+            let saved = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            Ok(if path.ends_with('/') { text.clone().into_bytes() } else { encode(saved) })
+        };
+        let compiled = compile(&source(&files), Some(&federation()), &read).unwrap();
+        let signed = &compiled.policy.clients[&ClientId::new("signed")].auth;
+        let ClientAuth::Certificate(KnownCertificate::SignedFor { authorities, .. }) = signed
+        else {
+            panic!("{signed:?}")
+        };
+        assert_eq!((authorities.len(), compiled.policy.clients.len()), (2, 4));
+        assert_eq!(compiled.policy.conditions.policies().len(), 1);
+        assert!(compiled.description.roles.ca.is_some());
+        assert!(!compiled.keys_of_level_2.is_empty());
+    }
+}
+
+#[test]
+fn at_level_1_teams_keep_their_claims_and_get_no_more() {
+    let rules = format!("{EMAIL}{}", EMAIL.replace("email", "name"));
+    let taking = |claims: &str| {
+        content(&rules, &[&format!("[[resource]]\nid = 'pay'\nclaims = [{claims}]\n")])
+    };
+    let [in_force, more] =
+        ["'email'", "'email', 'name'"].map(|claims| attempt(&taking(claims)).unwrap());
+    assert_eq!(in_force.objections_to_replacing(&in_force, false), []);
+    assert_eq!(places(&more.objections_to_replacing(&in_force, false), "`name`"), ["a.toml:3"]);
+    assert_eq!(in_force.objections_to_replacing(&in_force, true), in_force.objections);
+    let listed = attempt(&permitting(taking("'email'"), "claims = ['email']")).unwrap();
+    assert_eq!(listed.objections_to_replacing(&in_force, true), []);
+    let other = compiled("", &[&job("provider_ids = ['*']")]);
+    assert_eq!(other.objections_to_replacing(&other, false).len(), 1);
+}
+
+#[test]
+fn no_team_inherits_the_listing_of_a_removed_client() {
+    let listing = PAY.replace("'gateway'", "'job'");
+    let vacant = compiled("", &[&listing]);
+    let taken = compiled("", &[&listing, &job(NAMES_PAY)]);
+    let found = taken.objections_to_replacing(&vacant, true);
+    assert_eq!(places(&found, "may have meant for another"), ["b.toml:2"]);
+    for in_force in [&taken, &compiled("", &[])] {
+        assert_eq!(taken.objections_to_replacing(in_force, true), []);
+    }
+    assert_eq!(vacant.objections_to_replacing(&taken, true), []);
+}
+
+#[test]
+fn no_file_leaves_the_region_by_a_misspelt_name() {
+    let only = |region: &str| {
+        compiled("", &[&format!("regions = ['{region}']\n[[resource]]\nid = 'pay'\n")])
+    };
+    let [here, misspelt, elsewhere] = ["eu-central", "eu-centrl", "us-east"].map(only);
+    assert_eq!(places(&misspelt.objections_to_replacing(&here, true), "no longer"), ["a.toml:1"]);
+    assert_eq!(misspelt.objections_to_replacing(&elsewhere, true), []);
+    assert_eq!(elsewhere.objections_to_replacing(&here, true), []);
 }

@@ -8,9 +8,11 @@ import requests
 import archive
 import comparison
 from federation import ENVOY, NGINX, Federation
-from founding import decide
+from founding import apply, decide, edit
 from region import ABROAD, HOME, PENDING, Json, Region
 from sandbox import PATIENCE_SECONDS, Machine, Word
+
+REFUSED = 3
 
 
 def require_refusal(answer: Json, error_id: str) -> None:
@@ -66,8 +68,35 @@ def check_erasures(region: Region) -> None:
 
 
 def check_files(region: Region) -> None:
-    region.ask("config", "check")
+    # The teams of 0.4 took claims without a list. At feature level 1, `plan` lets them keep those.
+    errors = region.ask("config", "check", accepted=(0, 1))["errors"]
+    assert all(error["message"].startswith("`teams.claims`") for error in errors), errors
     region.ask("plan", "--exit-code")
+
+
+def check_next_level(region: Region) -> None:
+    """A revision of level 1 serves with a warning. The key that ends the warning waits for level 2."""
+
+    def is_warned_of() -> bool:
+        return "`teams.claims`" in " ".join(region.ask("status", accepted=(0, PENDING))["warnings"])
+
+    def require_refused_apply(cause: str) -> None:
+        words: list[Word] = [region.program, "apply", "--yes"]
+        ended = region.machine.attempt(*words, cwd=region.directory, **region.environment)
+        assert ended.returncode == REFUSED and cause in ended.stderr, ended
+
+    if region.ask("status", accepted=(0, PENDING))["level"] > 1:
+        return
+    assert is_warned_of()
+    without, listed = 'folder = "teams"\n', 'folder = "teams"\nclaims = ["employee"]\n'
+    edit(region, without, listed)
+    require_refused_apply("`exequatur node raise-level 2`")
+    region.ask("node", "raise-level", "2")
+    edit(region, listed, without)
+    require_refused_apply("`teams.claims`")
+    edit(region, without, listed)
+    apply(region)
+    region.machine.wait_for("the end of the warning", lambda: not is_warned_of())
 
 
 def check_borders(federation: Federation, facts: Json) -> None:
@@ -174,6 +203,8 @@ def open_whole(machine: Machine, program: Path, file: Path) -> None:
     check_open_decisions(federation)
     for region in regions:
         assert region.verdicts() == facts[region.name]["verdicts"], f"{region.name}: {region.verify_logs()}"
+    check_next_level(federation.home)
+    check_users(federation.home, facts[HOME])
     federation.stop(*regions)
     # The nodes have added to the archives.
     check_evidence(federation, facts)
