@@ -8,7 +8,7 @@
 //! The comparison uses the compiled values, because a preset or a default can change them without the
 //! key that they belong to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::{region::RegionId, time::Ttl};
 use schemars::JsonSchema;
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     claims::Pointer,
     config::{ArchiveContent, Audit, CompiledConfig, period_text},
+    federation::{Users, provider_beyond},
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, Destination},
     revision::ProviderIdentity,
@@ -27,6 +28,9 @@ use crate::{
 /// What happens to users who get another name.
 const USERS_ARE_NEW: &str = "blocks, disabled accounts and logouts no longer apply to them, and they \
     get another `sub` at every service";
+
+/// The end of the key of a change by which users leave the region.
+const HOME_RULE: &str = ".home_region";
 
 /// A change that a rollback does not undo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -205,6 +209,12 @@ impl IrreversibleChange {
         Self::new("the revision in force", effect, AffectedData::Named)
     }
 
+    /// Returns whether the change is that users leave the region.
+    #[must_use]
+    pub fn gives_up_users(&self) -> bool {
+        self.key.ends_with(HOME_RULE)
+    }
+
     fn new(key: impl Into<String>, effect: impl Into<String>, data: AffectedData) -> Self {
         Self { key: key.into(), effect: effect.into(), advice: None, data, counts: Vec::new() }
     }
@@ -251,6 +261,9 @@ fn provider_changes(
     let has_same_users =
         |other: &&Provider| other.issuer == *issuer && other.tenant == before.tenant;
     let Some(after) = new.policy.providers.get(issuer).filter(has_same_users) else {
+        if is_given_back(before, old, new, blocked) {
+            return Vec::new();
+        }
         return vec![lost_issuer(before, &new.policy, change)];
     };
     let mut changes = Vec::new();
@@ -359,22 +372,50 @@ fn provider_changes(
     );
     let users = |config: &CompiledConfig| {
         let tenant = before.tenant.as_deref().unwrap_or_default();
-        let mut all = config.description.profile.users.iter();
-        all.find(|(name, _)| name.replace("{tenant}", tenant) == *issuer)
-            .map(|(_, users)| users.clone())
+        let mut all = served_users(config).into_iter();
+        all.find(|(name, _)| name.replace("{tenant}", tenant) == *issuer).map(|(_, users)| users)
     };
     if let Some(present) = users(old) {
-        let staying = users(new).and_then(|next| present.intersect(&next));
-        differs(
-            ".home_region",
-            blocked.has_subjects && staying.as_ref() != Some(&present),
+        let next = users(new);
+        let staying = next.as_ref().and_then(|next| present.intersect(next));
+        // Other claims may select the same users.
+        let all_leave = staying.is_none() && next.is_none_or(|next| !next.diverges(&present));
+        let blocks = "their blocks and disabled accounts do not apply in their next home region";
+        let effect = if all_leave {
             format!(
-                "users of {issuer:?} leave this region, and their blocks and disabled accounts do not \
-                 apply in their next home region"
-            ),
-        );
+                "every user of {issuer:?} loses this home, and is refused with `home_region_unknown` at \
+                 once. If another region takes them, {blocks}"
+            )
+        } else {
+            format!("users of {issuer:?} leave this region, and {blocks}")
+        };
+        let some_leave = staying.as_ref() != Some(&present);
+        differs(HOME_RULE, all_leave || blocked.has_subjects && some_leave, effect);
     }
     changes
+}
+
+/// Returns the users that are served. Those who wait for approval have no accounts or blocks here.
+fn served_users(config: &CompiledConfig) -> BTreeMap<String, Users> {
+    config.federation.served_users(&config.policy.region, &config.description.profile)
+}
+
+/// Returns whether a provider goes whose users were never approved, and approved ones come back in their
+/// place. That ends a lockout, and no user has had a token under the provider's name.
+fn is_given_back(
+    provider: &Provider,
+    old: &CompiledConfig,
+    new: &CompiledConfig,
+    blocked: &ActiveBlocks,
+) -> bool {
+    let approved = old.federation.regions.get(&old.policy.region);
+    let served = served_users(old);
+    let issuer = &provider.declared_issuer;
+    old.description.profile.users.contains_key(issuer)
+        && !served.contains_key(issuer)
+        && approved.is_some_and(|own| !own.profile.users.contains_key(issuer))
+        && provider_beyond(&served_users(new), &served).is_some()
+        && (provider.home.services == ServicesHome::Refuse || !blocked.has_subjects)
 }
 
 /// Describes an issuer and tenant that the new policy does not have.

@@ -85,9 +85,18 @@ pub(super) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
         let text = format!("the CAs {} certify nodes of this region", short_digest(ca.as_bytes()));
         sentences.push((Topic::Credential, text));
     }
-    for (provider, users) in &compiled.description.profile.users {
+    let profile = &compiled.description.profile;
+    let served = compiled.federation.served_users(&compiled.policy.region, profile);
+    for (provider, users) in &served {
         sentences
             .push((Topic::Provider, format!("this region serves {}", users.describe(provider))));
+    }
+    for (provider, users) in &profile.users {
+        if served.get(provider) != Some(users) {
+            let users = users.describe(provider);
+            let text = format!("once every region has approved it, this region serves {users}");
+            sentences.push((Topic::Provider, text));
+        }
     }
     if let Some(Admin { client_ca, .. }) = &compiled.settings.admin {
         sentences.push((Topic::Operator, format!("the CAs in {client_ca:?} certify operators")));

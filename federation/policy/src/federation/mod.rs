@@ -6,6 +6,7 @@
 
 mod change;
 mod document;
+mod homes;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -15,6 +16,7 @@ pub use document::{
     DocumentError, FederationDocument, RTT_MS_MAX, RegionDescription, RegionGateway, RegionProfile,
     RegionRoles,
 };
+pub use homes::{ProfileFault, provider_beyond};
 pub use users::{ClaimValues, Users};
 
 /// Returns a text of another region in a form that is safe on a terminal: one line of ASCII.

@@ -90,13 +90,20 @@ impl Users {
         Self::from_chain(chain, has_rest && long.has_missing())
     }
 
+    /// Returns whether the chains have different claims at one place.
+    pub(crate) fn diverges(&self, other: &Self) -> bool {
+        self.chain().iter().zip(other.chain()).any(|(one, other)| one.from != other.from)
+    }
+
     /// Returns whether a user could be in both. Two different claims say nothing about each other.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let [short, long] = by_length(self, other).map(Self::chain);
-        let diverges = common_start(&short, &long).len() < short.len();
+        let [_, long] = by_length(self, other).map(Self::chain);
         // A further claim of another region, even without values, would take users from `missing`.
         let is_outrun = |users: &Self| users.has_missing() && users.chain().len() < long.len();
-        diverges || is_outrun(self) || is_outrun(other) || self.intersect(other).is_some()
+        self.diverges(other)
+            || is_outrun(self)
+            || is_outrun(other)
+            || self.intersect(other).is_some()
     }
 
     /// Returns whether the users with this value in the first claim are among them.

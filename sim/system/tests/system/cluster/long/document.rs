@@ -98,11 +98,13 @@ fn a_region_gets_users_only_when_every_region_has_approved() {
     lab.edit(0, |text| text.replace("\"uk\", ", ""));
     lab.apply(0);
     assert_eq!(world.refusal_of(0, "uk"), "home_region_unknown");
-    claim(lab, 1, "uk");
-    world.wait_for_list(1, "could have the same users");
+    lab.edit(1, |text| text.replace("values = [", "values = [\"uk\", "));
+    let apply = || lab.sites[1].exequatur(&["apply", "--yes"]);
+    let early = apply();
+    assert!(format!("{}{}", early.out, early.err).contains("must give them up first"), "{early:?}");
     assert_eq!(world.refusal_of(1, "uk"), "home_region_elsewhere");
     decide(lab, 0, &[HOME]);
-    decide(lab, 1, &["us-east"]);
+    wait_until("a file that can be approved", || matches!(apply().code, Some(0 | 4)));
     for node in [0, 2] {
         decide(lab, node, &["us-east"]);
     }
