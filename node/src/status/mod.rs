@@ -7,7 +7,7 @@ mod table;
 use clap::Args;
 use exequatur_admin_api::{
     model::{Overview, Probe},
-    status::{Degradation, Outlook, Verdict, text::warnings},
+    status::{Degradation, Lockout, Outlook, Verdict, text::warnings},
 };
 use exequatur_consensus::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
@@ -27,7 +27,11 @@ use super::{
 #[command(after_help = "\
 The node asks every other node, and the leader checks the voters. The command reads no file.
 
-Exit code 4 if a region in service or a machine is silent, if a node fails a health check, if there is no
+A region \"serves\" if one of its nodes passes its health checks and would consider an exchange, and none
+refuses many of its recent users. The command sends no token, and does not pass through a balancer.
+
+Exit code 4 if a region or its stand-in refuses many users, if a node would refuse every exchange,
+if a region in service or a machine is silent, if a node fails a health check, if there is no
 leader, if the node's data is too old, if a voter is behind, drained or has a full disk, while the
 voters change, if the ledger keeps its quorum through fewer losses than it could at its size, or if a
 stand-in should serve and does not. A stand-in that is not ready causes code 4 only in its own region,
@@ -144,6 +148,7 @@ fn status_json(
         "view": status.view.map(shown_view),
         "drill": overview.region(&status.region).and_then(|region| region.drills.first()),
         "warnings": ([status.warnings.clone(), warnings(overview, now)].concat()),
+        "lockouts": Vec::from_iter(Lockout::find_all(overview)),
         "degraded": degraded,
     })
 }

@@ -1,4 +1,4 @@
-//! The status as text: a line for each region, then the node that was asked, and what may be lost.
+//! The status as text: lockouts, a line for each region, then the node that was asked, and what may be lost.
 
 use std::io::{self, Write};
 
@@ -6,9 +6,12 @@ use exequatur_admin_api::model::{
     ArchiveOverview, ConfigurationOverview, LogoutClientOverview, NodeSummary, Overview,
     TrafficOverview, TransmitterOverview, TrialOverview,
 };
-use exequatur_admin_api::status::text::{
-    describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
-    printable, write_open,
+use exequatur_admin_api::status::{
+    Lockout,
+    text::{
+        describe_compared, describe_drill, describe_erasures, describe_node, describe_region,
+        printable, write_open,
+    },
 };
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
 use exequatur_exchange::comparison::Comparison;
@@ -54,6 +57,9 @@ pub(super) fn write(
     status: &ClusterStatus,
     overview: &Overview,
 ) -> io::Result<()> {
+    for lockout in Lockout::find_all(overview) {
+        writeln!(out, "{}\n", lockout.describe(overview))?;
+    }
     let names = overview.names();
     let width = overview.regions.iter().map(|region| region.region.len()).max().unwrap_or_default();
     for region in &overview.regions {

@@ -1,5 +1,7 @@
 //! `status` and `revoke show` on a region of one machine, and who is named as the operator.
 
+mod lockout;
+
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,

@@ -3,7 +3,10 @@
 use std::{fmt, ops::Range, sync::Arc};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_ledger::{revocation::RevocableToken, trailer::Trailer};
+use exequatur_ledger::{
+    revocation::RevocableToken,
+    trailer::{SubjectDigest, Trailer},
+};
 use exequatur_verify::status_list::StatusReference;
 
 use super::RegionalToken;
@@ -67,6 +70,12 @@ impl CompactToken {
     #[must_use]
     pub const fn application(&self) -> u32 {
         self.application
+    }
+
+    /// Returns the digest of the subject. Unlike `sub`, it is the same at every service.
+    #[must_use]
+    pub fn subject_digest(&self) -> Option<SubjectDigest> {
+        self.trailer.as_ref()?.subject
     }
 
     /// Returns the memory that the value takes, in bytes, without the allocator's overhead.

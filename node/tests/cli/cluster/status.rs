@@ -107,6 +107,7 @@ fn json_output_has_stable_names() {
         "backup": null,
         "stand_in_ends": [],
         "traffic": null,
+        "lockouts": [],
         "provider_subjects_until": {},
         "erasures": {
             "unsent": 0, "unsent_since": null, "fault": null, "regions": [],

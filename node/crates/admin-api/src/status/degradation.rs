@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_policy::{machine::Absence, stand_in::StandInFault};
 use serde::Serialize;
 
-use super::Outlook;
+use super::{Lockout, Outlook};
 use crate::model::{Overview, RegionOverview};
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
@@ -18,6 +18,8 @@ const BEHIND_SECONDS_MAX: u64 = 120;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Degradation {
+    /// A region or its stand-in refuses many users whose tokens are genuine.
+    UsersRefused,
     /// The node knows no leader.
     NoLeader,
     /// The ledger keeps its quorum through fewer losses than it could at the federation's size.
@@ -41,7 +43,7 @@ pub enum Degradation {
     StandInFails,
     /// A region in service does not answer this node.
     RegionLost,
-    /// A node of a region in service fails a health check of `/readyz`.
+    /// A node of a region in service fails a health check of `/readyz`, or would refuse every exchange.
     NodeFails,
     /// A machine of a region in service does not answer, and no other one has replaced it.
     MachineSilent,
@@ -51,7 +53,9 @@ impl Degradation {
     /// Returns every degradation.
     #[must_use]
     pub fn find_all(status: &ClusterStatus, overview: &Overview, now: UnixTime) -> Vec<Self> {
-        let mut found = Self::find_in_ledger(status, now);
+        let mut found =
+            Vec::from_iter(Lockout::find_all(overview).next().map(|_| Self::UsersRefused));
+        found.extend(Self::find_in_ledger(status, now));
         found.extend(Self::find_in_stand_ins(&status.region, overview));
         found.extend(Self::find_in_overview(overview));
         found
@@ -114,7 +118,9 @@ impl Degradation {
                 .flat_map(|region| region.nodes.values())
         };
         let fails = overview.faults.iter().any(|fault| !fault.is_met)
-            || heard().flatten().any(|node| !node.failed.is_empty());
+            || heard()
+                .flatten()
+                .any(|node| !node.failed.is_empty() || node.unintended_refusal().is_some());
         // A replaced machine does not count, because this exit code is the gate of a replacement.
         let lacks_machine = |region: &RegionOverview| {
             let mut absences = region.absences.iter();
@@ -134,6 +140,7 @@ impl Degradation {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::UsersRefused => "many users with genuine tokens are refused",
             Self::RegionLost => "a region in service is silent, so its users may get no tokens",
             Self::NodeFails => "a node cannot serve all requests",
             Self::MachineSilent => {

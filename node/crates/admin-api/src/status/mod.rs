@@ -2,6 +2,7 @@
 
 mod degradation;
 mod drawing;
+mod lockout;
 mod next;
 mod outlook;
 mod page;
@@ -14,6 +15,7 @@ mod verdict;
 
 pub use self::{
     degradation::Degradation,
+    lockout::Lockout,
     outlook::{Outlook, due_evacuation},
     page::Observation,
     step::{Action, NextStep, Place},

@@ -5,6 +5,7 @@
 //! At both places an earlier rule applies, which names a command, a repair or a wait.
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage};
+use exequatur_core::shell::word;
 use exequatur_ledger::{LossCause, RegionState};
 use exequatur_platform::failpoint;
 use exequatur_policy::{
@@ -14,7 +15,8 @@ use exequatur_policy::{
 };
 
 use super::{
-    Action, Degradation, NextStep, Outlook, Place,
+    Action, Degradation, Lockout, NextStep, Outlook, Place,
+    lockout::known_id,
     outlook::{automatic_evacuation_in, due_evacuation, heard_by},
 };
 use crate::model::{
@@ -43,6 +45,7 @@ pub(super) fn next_step(
         .or_else(|| regions().find_map(|home| advisor.for_lost_region(home)))
         .or_else(|| regions().find_map(|home| advisor.for_failing_stand_in(home)))
         .or_else(|| advisor.for_own_fault())
+        .or_else(|| Lockout::find_all(overview).next().map(|lockout| advisor.for_lockout(&lockout)))
         .or_else(|| advisor.for_own_approval())
         .or_else(|| {
             regions().filter(|home| home.serves).find_map(|home| advisor.for_machines(home))
@@ -52,6 +55,7 @@ pub(super) fn next_step(
         .or_else(|| advisor.for_approval_elsewhere())
         .or_else(|| regions().find_map(|home| advisor.for_stand_ins(home)))
         .or_else(|| regions().find_map(|home| advisor.for_absent_region(home)))
+        .or_else(|| regions().filter(|home| home.serves).find_map(|home| advisor.for_refusal(home)))
         .or_else(|| degraded.first().map(|degradation| wait(until_over(*degradation))))
         .or_else(|| advisor.for_configuration())
         .or_else(|| advisor.for_missing_quorum())
@@ -127,6 +131,7 @@ impl Advisor<'_> {
         }
         self.older_copy(home).or_else(|| self.return_for_evacuation(home)).or_else(|| {
             home.silent_seconds?;
+            let name = word(name);
             let note = if home.nodes.is_empty() {
                 "but first run there, because the ledger has none of them: exequatur recover \
                  --new-node"
@@ -285,6 +290,24 @@ impl Advisor<'_> {
         })
     }
 
+    /// Returns the step for users who are refused. Only an operator knows whether the last change is the
+    /// cause, and a rollback of another one would be a second fault.
+    fn for_lockout(&self, lockout: &Lockout) -> NextStep {
+        let action = Action::Explain { error_id: lockout.error_id.to_owned() };
+        NextStep::new(action, self.region(&lockout.region)).noting(format!(
+            "or, if the last change of {} is the cause, run there: exequatur config rollback",
+            lockout.home
+        ))
+    }
+
+    /// Returns the step for a machine that would refuse every exchange, although no health check says why.
+    fn for_refusal(&self, region: &RegionOverview) -> Option<NextStep> {
+        region.nodes.iter().find_map(|(node, answer)| {
+            let error_id = known_id(answer.as_ref()?.unintended_refusal()?).to_owned();
+            Some(NextStep::new(Action::Explain { error_id }, self.machine(node, &region.region)))
+        })
+    }
+
     /// Returns the agreements whose approval may be advised. One that would end a serving stand-in
     /// is advised only when the home region is back.
     fn harmless_agreements(&self) -> impl Iterator<Item = &OpenAgreement> {
@@ -369,6 +392,7 @@ impl Advisor<'_> {
         if home.serves {
             return None;
         }
+        let quoted = word(name);
         let is_invited =
             self.overview.agreements.iter().any(|open| {
                 open.subject == Subject::Invite && open.region.as_str() == name.as_str()
@@ -376,7 +400,7 @@ impl Advisor<'_> {
         if is_invited {
             let step = NextStep::new(Action::RecoverByInvite, self.region(name));
             return Some(
-                step.noting(format!("or end the invite: exequatur approve {name} --reject")),
+                step.noting(format!("or end the invite: exequatur approve {quoted} --reject")),
             );
         }
         if home.is_revoked {
@@ -386,7 +410,7 @@ impl Advisor<'_> {
             return Some(if home.served_by.is_some() {
                 step.noting("because it is revoked")
             } else {
-                step.noting(format!("because it is revoked, or: exequatur region remove {name}"))
+                step.noting(format!("because it is revoked, or: exequatur region remove {quoted}"))
             });
         }
         if ends_drill_by_itself(home) {
@@ -399,7 +423,7 @@ impl Advisor<'_> {
             let unasked = home.stand_ins.iter().find(is_ready).filter(|_| is_open);
             let place = self.hint_of_place();
             let note = unasked.map(|other| {
-                format!("or let {other} serve its users: exequatur region evacuate {name}{place}")
+                format!("or let {other} serve its users: exequatur region evacuate {quoted}{place}")
             });
             if home.nodes.is_empty() {
                 // An admission of a new identity key and `node remove` both leave a region without nodes.
@@ -407,13 +431,13 @@ impl Advisor<'_> {
                 return Some(start(home).noting(format!(
                     "but only if it is new or recovered{other}. If its nodes were declared lost, first \
                      run there: exequatur recover --new-node. If they were removed so that it \
-                     can leave: exequatur region remove {name}{place}"
+                     can leave: exequatur region remove {quoted}{place}"
                 )));
             }
             return Some(start(home).noting(note.unwrap_or_else(|| {
                 format!(
                     "or, if they are lost, run there: exequatur recover. If its key store is lost too, \
-                     first: exequatur region invite {name}"
+                     first: exequatur region invite {quoted}"
                 )
             })));
         };
@@ -613,6 +637,7 @@ const fn until_over(degradation: Degradation) -> &'static str {
         }
         Degradation::StandIn
         | Degradation::StandInFails
+        | Degradation::UsersRefused
         | Degradation::RegionLost
         | Degradation::NodeFails
         | Degradation::MachineSilent => {

@@ -3,10 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_core::shell::word;
 use exequatur_policy::stand_in::{StandInFault, would_help};
 use serde::Serialize;
 
-use super::text::{explain_missing_quorum, format_duration, printable};
+use super::{
+    Lockout,
+    text::{explain_missing_quorum, format_duration, printable},
+};
 use crate::model::{Arrivals, CopyOverview, CopyState, Overview, RegionOverview};
 
 /// Who serves the users of a region when the region itself does not. Regions are given by name.
@@ -109,6 +113,7 @@ impl Outlook {
     /// Says who serves the users, or why no region does.
     fn outcome(&self, home: &RegionOverview, overview: &Overview) -> String {
         let name = &home.region;
+        let evacuate = format!("`exequatur region evacuate {}`", word(name));
         match self {
             Self::WouldBeServed { by, automatic_after_seconds: Some(after) } => {
                 format!("{by} takes over, automatically after {}", format_duration(*after))
@@ -119,13 +124,15 @@ impl Outlook {
                 } else {
                     ""
                 };
-                format!("{by} takes over after `exequatur region evacuate {name}`{why}")
+                format!("{by} takes over after {evacuate}{why}")
             }
             Self::Served { by, older_copy, arrivals } => {
                 let age = format_duration(arrivals.request_age_seconds.unwrap_or_default());
                 let how = older_copy.map(|copy| format!(" by an OLDER COPY: {copy}"));
                 let how = how.unwrap_or_default();
-                format!("{by} serves its users (the last request arrived {age} ago){how}")
+                let refuses = Lockout::find(home, overview).is_some();
+                let does = if refuses { "REFUSES many of" } else { "serves" };
+                format!("{by} {does} its users (the last request arrived {age} ago){how}")
             }
             Self::NotReached { by, older_copy, arrivals } => {
                 let how =
@@ -151,7 +158,7 @@ impl Outlook {
                     Some(after) => {
                         format!(" (some are, automatically after {})", format_duration(after))
                     }
-                    None => format!(" (some are, after `exequatur region evacuate {name}`)"),
+                    None => format!(" (some are, after {evacuate})"),
                 };
                 format!("NOT ALL of its users are served{when}, because {reasons}")
             }

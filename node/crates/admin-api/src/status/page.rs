@@ -11,7 +11,7 @@ use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde_json::{Value, json};
 
 use super::{
-    Degradation, Outlook, Verdict,
+    Degradation, Lockout, Outlook, Verdict,
     drawing::Drawing,
     text::{
         describe_balancer, describe_compared, describe_drill, describe_erasures, describe_node,
@@ -69,6 +69,7 @@ impl Observation {
             "is_outdated": now.since(*at) > OUTDATED_SECONDS,
             "refreshes": refreshes,
             "is_degraded": !degraded.is_empty(),
+            "locked_out": Lockout::find_all(overview).map(|found| found.home).collect::<Value>(),
             "problems": self.problems(&degraded, &names),
             "next": next.map(|step| step.to_string()),
             "quorum": quorum(status, &names),
@@ -103,7 +104,7 @@ impl Observation {
         TEMPLATES.render_named_str("page.html", include_str!("page.html"), Serde(&values))
     }
 
-    /// Returns what is wrong: first with regions, then with the federation, then with this node.
+    /// Returns what is wrong: first for users, then with regions, with the federation, and with this node.
     fn problems(&self, degraded: &[Degradation], names: &MachineNames) -> Vec<String> {
         let Self { at, status, overview } = self;
         let with_tone =
@@ -135,7 +136,9 @@ impl Observation {
             status.warnings.iter().filter(|warning| !warning.ends_with(" stands in for it"));
         let files =
             overview.configuration.iter().flat_map(|configuration| &configuration.other_files);
-        drills
+        Lockout::find_all(overview)
+            .map(|lockout| lockout.describe(overview))
+            .chain(drills)
             .chain(voters)
             .chain(regions)
             .chain(unserved.map(|(home, outlook)| outlook.describe(home, overview)))
@@ -152,20 +155,24 @@ impl Observation {
     /// Returns the tone of a region, and its state in a few words.
     fn state(&self, region: &RegionOverview) -> (&'static str, String) {
         let nodes = region.nodes.len();
-        let sound =
-            region.nodes.values().flatten().filter(|summary| summary.failed.is_empty()).count();
+        let sound = region.nodes.values().flatten().filter(|summary| summary.is_sound()).count();
+        let is_locked_out = Lockout::find(region, &self.overview).is_some();
         let is_ready =
             |stand_in: &String| self.overview.is_ready_to_stand_in(stand_in, &region.region);
         match region.silent_seconds {
             _ if !region.serves => {
                 let is_served =
                     matches!(Outlook::of(region, &self.overview), Outlook::Served { .. });
-                (if is_served { "warn" } else { "bad" }, "out of service".to_owned())
+                (
+                    if is_served && !is_locked_out { "warn" } else { "bad" },
+                    "out of service".to_owned(),
+                )
             }
             Some(seconds) => ("bad", format!("silent for {}", format_duration(seconds))),
             None if nodes == 0 => ("warn", "no node yet".to_owned()),
             None if region.nodes.values().all(Option::is_none) => ("bad", "no answer".to_owned()),
             None if sound == 0 => ("bad", "fails".to_owned()),
+            None if is_locked_out => ("bad", "refuses users".to_owned()),
             None if sound < nodes => ("warn", format!("{sound} of {nodes} serve")),
             None if region.stand_ins.iter().any(|stand_in| is_ready(stand_in) != Some(true)) => {
                 ("warn", "stand-in unready".to_owned())
@@ -184,7 +191,11 @@ impl Observation {
             let state = match self.overview.is_ready_to_stand_in(other, &region.region) {
                 Some(true) if region.served_by.as_ref() == Some(other) => {
                     let is_reached = self.overview.arrivals(other, &region.region).has_requests();
-                    if is_reached { "serves them now" } else { "gets no requests" }
+                    match Lockout::find(region, &self.overview) {
+                        Some(_) => "refuses many of them",
+                        None if is_reached => "serves them now",
+                        None => "gets no requests",
+                    }
                 }
                 Some(true) => "ready",
                 Some(false) => "not ready",

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use exequatur_core::shell::word;
 use serde::Serialize;
 
 use super::text::printable;
@@ -37,6 +38,8 @@ pub enum Action {
     StartNodes,
     /// Repair what the reason of this health check of `/readyz` names.
     Repair { check: String },
+    /// `exequatur help ERROR_ID`, and then the repair that it names.
+    Explain { error_id: String },
     /// `exequatur audit new-origin`
     NewAuditOrigin,
     /// `exequatur plan`
@@ -117,6 +120,7 @@ impl Action {
             Self::Status | Self::Wait | Self::StartNodes | Self::Repair { .. } => {
                 words(&["status"])
             }
+            Self::Explain { error_id } => words(&["help", error_id]),
             Self::NewAuditOrigin => words(&["audit", "new-origin"]),
             Self::Plan => words(&["plan"]),
             Self::CheckConfig => words(&["config", "check"]),
@@ -182,7 +186,8 @@ impl fmt::Display for NextStep {
             }),
             (_, place) => place.phrase(),
         };
-        let mut text = format!("exequatur {}", self.action.arguments().join(" "));
+        let arguments = Vec::from_iter(self.action.arguments().iter().map(|value| word(value)));
+        let mut text = format!("exequatur {}", arguments.join(" "));
         let remarks: Vec<String> = place.into_iter().chain(self.note.clone()).collect();
         if !remarks.is_empty() {
             text = format!("{text}  ({})", remarks.join(", "));

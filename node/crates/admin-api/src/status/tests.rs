@@ -24,8 +24,8 @@ use super::{
 };
 use crate::model::{
     Arrivals, BorderOverview, ConfigurationOverview, CopyOverview, CopyState, DrillOverview,
-    KeyOverview, NodeSummary, OpenAgreement, Overview, RegionLoss, RegionOverview, Subject,
-    TrafficOverview, TrialOverview, TrialPart, WaitingRequest,
+    KeyOverview, NodeSummary, OpenAgreement, Overview, RefusedUsers, RegionLoss, RegionOverview,
+    Subject, TrafficOverview, TrialOverview, TrialPart, WaitingRequest,
 };
 
 const NOW: UnixTime = UnixTime::from_seconds(1_000);
@@ -225,6 +225,21 @@ impl Scene {
         };
         self.overview.configuration =
             Some(ConfigurationOverview { trial: Some(trial), ..ConfigurationOverview::default() });
+    }
+
+    /// Lets a machine refuse nine of its ten users of `eu`.
+    fn refuse_users(&mut self, machine: &str, error_id: &str) {
+        let users = RefusedUsers { error_id: error_id.to_owned(), refused: 9, served: 1 };
+        self.summary(machine).refused_users.insert("eu".to_owned(), users);
+    }
+
+    fn line_of_eu(&self) -> String {
+        describe_region(self.overview.region("eu").unwrap(), &self.overview)
+    }
+
+    fn html(&self) -> String {
+        let (status, overview) = (self.status.clone(), self.overview.clone());
+        Observation { at: NOW, status, overview }.to_html(NOW, false).unwrap()
     }
 
     fn verdict(&self) -> Verdict {
@@ -1162,4 +1177,64 @@ fn a_tiebreaker_is_not_said_to_serve_or_to_have_users() {
     let line = describe_region(overview.region("ap").unwrap(), &overview);
     assert_eq!(line, "is a tiebreaker; answers from 1 of 1 node");
     assert!(Outlook::of_all(&overview).all(|(home, _)| home.region != "ap"));
+}
+
+#[test]
+fn one_machine_that_refuses_users_leads_the_status_on_every_machine() {
+    for (machine, _) in MACHINES {
+        let scene =
+            Scene::seen_by(machine, |scene| scene.refuse_users("eu-2", "home_region_unknown"));
+        let Verdict { degraded, next } = scene.verdict();
+        assert_eq!(degraded, [Degradation::UsersRefused]);
+        assert!(next.unwrap().to_string().starts_with("exequatur help home_region_unknown  ("));
+        assert!(scene.line_of_eu().starts_with("REFUSES USERS; answers from 3 of 3"));
+        let page = scene.html();
+        let lead = "<h2>Users of eu are refused</h2>\n<ul><li>eu REFUSES USERS: 9 of 10 recent users on \
+                    eu-2, most often with <code>home_region_unknown</code>. The token does not name";
+        assert!(page.contains(lead), "{page}");
+    }
+}
+
+#[test]
+fn only_the_region_that_serves_users_reports_their_lockout() {
+    let mut scene = Scene::seen_by("ap-1", |scene| scene.refuse_users("us-1", "\u{1b}[2J"));
+    assert_eq!(scene.verdict().degraded, []);
+    scene.evacuate(Some("us"));
+    scene.arrive("us-1", Some(1), Some(1));
+    assert_eq!(scene.verdict().degraded, [Degradation::UsersRefused]);
+    assert!(scene.line_of_eu().starts_with("out of service, us stands in and REFUSES USERS"));
+    let page = scene.html();
+    assert!(page.contains("<code>unknown</code>") && !page.contains("[2J"), "{page}");
+    assert!(!page.contains("us serves its") && !page.contains("serves them"), "{page}");
+}
+
+#[test]
+fn a_region_whose_nodes_would_refuse_every_exchange_does_not_serve() {
+    for (error_id, degraded) in
+        [("clock_apart", &[Degradation::NodeFails][..]), ("region_out_of_service", &[])]
+    {
+        let mut scene = Scene::seen_by("us-1", |_| {});
+        for machine in ["eu-1", "eu-2", "eu-3"] {
+            scene.summary(machine).refusal = Some(error_id.to_owned());
+        }
+        assert!(scene.line_of_eu().starts_with("REFUSES EXCHANGES; "), "{}", scene.line_of_eu());
+        assert!(!scene.html().contains("Every region serves"));
+        assert_eq!(scene.verdict().degraded, degraded);
+    }
+}
+
+#[test]
+fn a_warning_about_the_revision_in_force_is_shown_and_degrades_nothing() {
+    let warning = "a new file may not have what line 7 of the revision in force has";
+    let mut scene = Scene::seen_by("eu-1", |_| {});
+    scene.status.warnings.push(warning.to_owned());
+    assert_eq!(scene.verdict(), Verdict { degraded: Vec::new(), next: None });
+    let page = scene.html();
+    assert!(page.contains("Something needs attention") && page.contains(warning), "{page}");
+}
+
+#[test]
+fn a_step_quotes_what_a_shell_would_split() {
+    let step = NextStep::here(Action::Return { region: "a; b".to_owned() });
+    assert_eq!(step.to_string(), "exequatur region return 'a; b'");
 }

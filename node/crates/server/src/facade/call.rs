@@ -1,5 +1,7 @@
 //! The context of one request to an endpoint, and the audit records that all endpoints write.
 
+mod bearer;
+
 use std::{
     sync::{
         Arc, OnceLock,
@@ -33,6 +35,7 @@ use exequatur_platform::{
 use exequatur_policy::{client::ClientId, conditions::CallerAddress, region_policy::RegionPolicy};
 use http::{HeaderName, request::Parts};
 
+use self::bearer::Bearer;
 use super::{
     lookup::SeenForgery,
     message::{
@@ -74,6 +77,8 @@ pub(super) struct Call<'f> {
     /// The number of the application whose request a gateway asks about, once its token is known to be
     /// genuine. Each application has its own limits on logged and recorded refusals.
     application: OnceLock<u32>,
+    /// The user of the request, once its token is known to be genuine.
+    bearer: OnceLock<Bearer>,
     /// The forged token that the request has presented, if any.
     pub(super) forgery: SeenForgery,
     pub(super) started: Duration,
@@ -105,6 +110,7 @@ impl<'f> Call<'f> {
             network: parts.extensions.get().and_then(RemotePeer::address).map(CallerAddress::new),
             parent: OnceLock::new(),
             application: OnceLock::new(),
+            bearer: OnceLock::new(),
             forgery: OnceLock::new(),
             started,
             assertion_used: AtomicBool::new(false),

@@ -149,14 +149,7 @@ impl<'f> Call<'f> {
         parts: &Parts,
         body: Result<Bytes, BodyError>,
     ) -> Result<Answer, RequestRefusal> {
-        // Count these refusals instead of recording each one: unauthenticated requests and clients
-        // above their rate must not cause disk writes.
-        let counted = |refused: RequestRefusal| {
-            let reason = refused.refusal.id.as_str();
-            self.shared.counted.count(CounterKey::Stranger(reason), self.now);
-            self.log(None, &refused.refusal);
-            refused
-        };
+        let counted = |refused| self.counted(refused);
         if self.facade.issuance_gate.is_silent() {
             // The refusal is the same, whatever is wrong with the request.
             let _ = Box::pin(self.count_in_silence(parts, body)).await;
@@ -167,12 +160,33 @@ impl<'f> Call<'f> {
             return Box::pin(logout::answer(self, parts, &body)).await.map_err(counted);
         }
         let form = self.form(parts, body).map_err(counted)?;
+        let outcome = self.answer_client(parts, &form).await;
+        let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
+        if self.endpoint == Endpoint::Token {
+            self.count_user(refused, || form.optional("subject_token").ok()?);
+        } else if self.endpoint == Endpoint::Verify {
+            self.count_user(refused, || gateway::sent_text(self, parts, &form));
+        }
+        outcome
+    }
+
+    /// Counts a refusal instead of recording it: unauthenticated requests must not cause disk writes.
+    fn counted(&self, refused: RequestRefusal) -> RequestRefusal {
+        let reason = refused.refusal.id.as_str();
+        self.shared.counted.count(CounterKey::Stranger(reason), self.now);
+        self.log(None, &refused.refusal);
+        refused
+    }
+
+    /// Authenticates the client, applies its limits, and runs the endpoint.
+    async fn answer_client(&self, parts: &Parts, form: &Form) -> Result<Answer, RequestRefusal> {
+        let counted = |refused| self.counted(refused);
         // A node that lacks the revision in force may know a client that was removed, so it grants
         // nothing. It still revokes, because that only takes access away.
         if self.endpoint != Endpoint::Revoke {
             self.facade.check_revision().map_err(|id| counted(id.into()))?;
         }
-        let client = self.admit(parts, &form).await.map_err(counted)?;
+        let client = self.admit(parts, form).await.map_err(counted)?;
         spans::note_authenticated();
         self.facade.count_arrival();
         // The rate is checked after the authentication, so that a party that knows only a client's
@@ -200,15 +214,15 @@ impl<'f> Call<'f> {
         // A request's future is as large as its largest branch, and is copied several times. So the
         // branches that checks do not take are boxed.
         let outcome = match self.endpoint {
-            Endpoint::Token => Box::pin(token::answer(self, &client, &parts.headers, &form)).await,
-            Endpoint::Introspect => introspect::answer(self, &client, parts, &form).await,
+            Endpoint::Token => Box::pin(token::answer(self, &client, &parts.headers, form)).await,
+            Endpoint::Introspect => introspect::answer(self, &client, parts, form).await,
             Endpoint::Verify => {
-                let outcome = gateway::answer(self, &client, parts, &form).await;
+                let outcome = gateway::answer(self, &client, parts, form).await;
                 let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
                 self.facade.count_verdict(&client.client().id, refused);
                 outcome
             }
-            Endpoint::Revoke => Box::pin(revoke::answer(self, &client, &form)).await,
+            Endpoint::Revoke => Box::pin(revoke::answer(self, &client, form)).await,
             Endpoint::StatusLists => Box::pin(offline::lists(self, &client)).await,
             Endpoint::RevocationFeed => {
                 Box::pin(offline::feed(self, &client, &parts.headers)).await

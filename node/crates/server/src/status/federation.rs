@@ -12,13 +12,14 @@ use std::{
 
 use exequatur_admin_api::{
     model::{
-        Arrivals, ConfigurationOverview, NodeSummary, RegionLoss, RegionOverview, TrafficOverview,
+        Arrivals, ConfigurationOverview, NodeSummary, RefusedUsers, RegionLoss, RegionOverview,
+        TrafficOverview,
     },
     status::TrafficWindow,
 };
 use exequatur_consensus::consensus::{Consensus, control::StandInStatus};
 use exequatur_control::{RegionContacts, RevisionsHandle, outage, waiting_requests};
-use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_core::{refusal::STAND_IN_NOT_ASKED, region::RegionNumber, time::UnixTime};
 use exequatur_drill::{CountersAnswer, DrilledMachines, MachineCounters};
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::{
@@ -74,6 +75,8 @@ pub(crate) struct FederationWatch {
     /// The last name of each member's machine, by node id. A lost region reports no names.
     names: Mutex<BTreeMap<String, MachineName>>,
     traffic: Mutex<TrafficWindow>,
+    /// The lockouts at the last count, by home region.
+    refused_users: Mutex<BTreeMap<String, RefusedUsers>>,
 }
 
 impl FederationWatch {
@@ -102,6 +105,7 @@ impl FederationWatch {
             contacts: RegionContacts::new(Arc::clone(clock)),
             names: Mutex::default(),
             traffic: Mutex::default(),
+            refused_users: Mutex::default(),
         });
         // Consensus must not keep the parts of a node that stops.
         let source = Arc::downgrade(&watch);
@@ -123,7 +127,12 @@ impl FederationWatch {
         let checkpoint = &state.metrics.checkpoints;
         let covered = checkpoint.records.get().unsigned_abs();
         let is_cache_too_small = lock(&self.traffic).is_cache_too_small();
+        // A health check follows its cause a moment later, or with the next entry of the ledger.
+        let issues = !self.consensus.is_tiebreaker(self.consensus.own().region);
+        let refusal = facade.out_of_service().filter(|_| issues);
         let mut summary = NodeSummary {
+            refusal: refusal.map(|id| id.as_str().to_owned()),
+            refused_users: lock(&self.refused_users).clone(),
             revision: self.announcement.borrow().and_then(|announcement| announcement.revision),
             failed: failed.map(|fault| (fault.name, fault.seconds)).collect(),
             is_disk_full: self.consensus.disk_shortage().is_some(),
@@ -262,8 +271,34 @@ impl FederationWatch {
         self.loss(&self.consensus.ledger(), region).is_some()
     }
 
-    /// Keeps this machine's traffic, and the metrics and the health check of silent regions, up to date.
-    /// Never returns.
+    /// Counts the recent users of this region, and of those that it stands in for now.
+    fn count_users(&self, metrics: &Metrics) {
+        let own = self.facade.load();
+        let mut recent = Vec::new();
+        let mut lockouts = BTreeMap::new();
+        for facade in std::iter::once(&own).chain(own.stand_ins()) {
+            let count = facade.count_users();
+            if facade.issuance_gate().not_serving_refusal() == Some(STAND_IN_NOT_ASKED) {
+                continue;
+            }
+            let home = facade.policy().region.to_string();
+            let (served, refused) = (count.served, count.refused);
+            for (outcome, users) in [("served", served), ("refused", refused)] {
+                recent.push(([home.clone(), outcome.to_owned()], u64::from(users)));
+            }
+            if let Some(id) = count.lockout {
+                lockouts.insert(home, RefusedUsers { error_id: id.to_string(), refused, served });
+            }
+        }
+        metrics.users.recent.show(recent);
+        metrics.users.lockout.show(lockouts.iter().map(|(home, users)| {
+            ([home.clone(), users.error_id.clone()], u64::from(users.refused))
+        }));
+        *lock(&self.refused_users) = lockouts;
+    }
+
+    /// Keeps this machine's traffic and users, and the metrics and the health check of silent regions, up to
+    /// date. Never returns.
     pub(crate) async fn run(self: Arc<Self>, metrics: Arc<Metrics>) -> Infallible {
         let mut due = every(REPORT_EVERY);
         let own = self.consensus.own().region;
@@ -271,6 +306,7 @@ impl FederationWatch {
             due.tick().await;
             let reading = metrics.read_traffic();
             lock(&self.traffic).record(self.clock.monotonic(), reading);
+            self.count_users(&metrics);
             let ledger = self.consensus.ledger();
             let mut silent = Vec::new();
             let others: Vec<_> = ledger

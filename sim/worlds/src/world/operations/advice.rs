@@ -237,6 +237,7 @@ impl Operators {
             Action::Wait
             | Action::StartNodes
             | Action::Repair { .. }
+            | Action::Explain { .. }
             | Action::Plan
             | Action::CheckConfig
             | Action::ApproveRequest { .. }

@@ -18,6 +18,7 @@ mod response_times;
 mod spans;
 mod status_lists;
 mod token_cache;
+mod users;
 mod view;
 
 use std::{fmt, sync::atomic::AtomicU64};
@@ -46,6 +47,7 @@ pub use self::response_times::{RESPONSE_BUCKETS, RESPONSE_MICROS};
 pub use self::spans::SpanMeters;
 pub use self::status_lists::StatusListMeters;
 pub use self::token_cache::TokenCacheMeters;
+pub use self::users::UserMeters;
 pub use self::view::{ProbeMeters, ViewMeters, ViewStateLabel};
 
 /// The upper limit of the first latency bucket of signatures and commits, in seconds.
@@ -64,6 +66,8 @@ pub struct Metrics {
     registry: Registry,
     /// The request metrics by endpoint.
     pub requests: RequestMeters,
+    /// The recent users, and lockouts.
+    pub users: UserMeters,
     /// The state of the health checks in `/readyz`.
     pub health_checks: HealthCheckMeters,
     /// The revision in force, and the silence of other regions.
@@ -181,6 +185,7 @@ impl Metrics {
         let r = &mut registry;
         Self {
             requests: RequestMeters::register(r),
+            users: UserMeters::register(r),
             health_checks: HealthCheckMeters::register(r),
             regions: RegionMeters::register(r),
             failover: FailoverMeters::register(r),

@@ -18,7 +18,10 @@ use tokio::{
     task::yield_now,
 };
 
-use super::cache::{Cached, Partition};
+use super::{
+    cache::{Cached, Partition},
+    recent_users::UserTag,
+};
 use crate::facade::message::refused::RequestRefusal;
 
 /// The number of exchanges that begin in one round of the scheduler. See [`ExchangeTurn::give_way`].
@@ -32,6 +35,8 @@ pub(crate) struct ExchangedToken {
     pub(crate) renew_from: UnixTime,
     /// The number of the application that got the global token.
     pub(crate) application: Option<u32>,
+    /// The user of the global token, whom each answer from the cache serves.
+    pub(crate) user: Option<UserTag>,
 }
 
 /// The token for a service, by the region that has issued it.

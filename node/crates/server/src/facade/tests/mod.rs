@@ -11,5 +11,6 @@ pub(crate) mod lab;
 #[expect(dead_code, reason = "the ledger's own tests need more of it")]
 #[path = "../../../../../../federation/ledger/tests/ledger/world.rs"]
 mod ledger;
+mod lockout;
 mod rates;
 mod room;
