@@ -117,6 +117,46 @@ groups:
             unless on (instance, home) exequatur:drill:of_home,
             "region", "$1", "home", "(.+)"))
 
+      # The tokens that a region issues, and the requests that it lets its gateways pass.
+      - record: exequatur:successes:rate2m
+        expr: sum by (namespace, region, endpoint) (rate(exequatur_requests_total{endpoint=~"token|verify", outcome="ok"}[2m]))
+
+      # The node judges: see reference/metrics.md. The range bridges a change of the leading cause. A node that
+      # has restarted may no longer recognise the users, so the alert stays until one of them is served.
+      - alert: ExequaturUsersRefused
+        expr: >-
+          (group by (namespace, region, home, error_id) (max_over_time(exequatur_lockout_users[1m]))
+          or (group by (namespace, region, home, error_id) (ALERTS{alertname="ExequaturUsersRefused", alertstate="firing"})
+            and on (namespace, region, home)
+            sum by (namespace, region, home) (last_over_time(exequatur_recent_users{outcome="served"}[10m])) == 0))
+          unless on (namespace, region) exequatur:region:served_elsewhere
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Many users of {{ $labels.home }} are refused: {{ $labels.error_id }}"
+          description: "For the remedy, run: exequatur help {{ $labels.error_id }}"
+          runbook: runbooks/users-refused.md
+
+      # This shows the lockouts in which no node can tell users from strangers. It reads no refusal, so strangers
+      # can neither cause nor hide it. It stays until a request succeeds, so it never gets used to the silence.
+      # Evacuations and drills end the traffic of a region on purpose, and a return ends that of its stand-in.
+      - alert: ExequaturSuccessesStopped
+        expr: >-
+          group by (namespace, region, endpoint) (
+            exequatur:successes:rate2m == 0 and min_over_time(exequatur:successes:rate2m[30m] offset 3m) >= 0.2
+            or ALERTS{alertname="ExequaturSuccessesStopped"}
+              and on (namespace, region, endpoint) last_over_time(exequatur:successes:rate2m[1h]))
+          unless exequatur:successes:rate2m > 0
+          unless on (namespace, region) label_replace(
+            exequatur_region_out_of_service or exequatur:drill:of_region, "region", "$1", "home", "(.+)")
+          unless on (namespace, region) label_replace(
+            max_over_time(exequatur_failover_window_open[5m]), "region", "$1", "stand_in", "(.+)")
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.region }} had steady traffic at /{{ $labels.endpoint }}, and now no request succeeds"
+          runbook: runbooks/successes-stopped.md
+
       - alert: ExequaturEvacuationNeeded
         expr: >-
           max by (namespace, home, stand_in) (exequatur_evacuation_needed) == 1

@@ -18,6 +18,8 @@ tests:
       - { series: 'exequatur_audit_check_age_seconds{instance="eu1"}', values: "90000+60x30" }
       - { series: 'exequatur_audit_check_records{instance="eu1"}', values: "1000x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
+      - { series: 'exequatur_requests_total{instance="eu1", endpoint="verify", outcome="ok"}', values: "0+60x10 600x19" }
+      - { series: 'exequatur_lockout_users{instance="eu1", home="eu-central", error_id="home_region_unknown"}', values: "40x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.2048"}', values: "0x30" }
       - { series: 'exequatur_request_failures_total{instance="eu1", endpoint="token"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="+Inf"}', values: "0+7x30" }
@@ -59,6 +61,8 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
+          - { labels: '{alertname="ExequaturUsersRefused"}', value: 1 }
+          - { labels: '{alertname="ExequaturSuccessesStopped"}', value: 1 }
           - { labels: '{alertname="ExequaturDrillOverdue"}', value: 1 }
           - { labels: '{alertname="ExequaturEvacuationNeeded"}', value: 1 }
           - { labels: '{alertname="ExequaturRegionOutOfService"}', value: 2 }
@@ -125,6 +129,49 @@ tests:
           - { labels: '{alertname="ExequaturKeyAccessBudgetBurn", region="slow"}', value: 1 }
           - { labels: '{alertname="ExequaturKeyAccessBudgetBurn", region="failing"}', value: 1 }
           - { labels: '{alertname="ExequaturKeyAccessBudgetBurn", region="throttled"}', value: 1 }
+
+  - name: a lockout is one alert of its region, and outlasts a restart after which no node recognises the users
+    interval: 1m
+    input_series:
+      - { series: 'exequatur_lockout_users{instance="eu1", region="eu", home="eu", error_id="subject_token_untrusted"}', values: "_x10 40x9 stale" }
+      - { series: 'exequatur_lockout_users{instance="eu2", region="eu", home="eu", error_id="subject_token_untrusted"}', values: "_x10 30x9 stale" }
+      - { series: 'exequatur_recent_users{instance="eu1", region="eu", home="eu", outcome="served"}', values: "40x9 0x9 stale _x3 0x155 1x9" }
+      - { series: 'exequatur_recent_users{instance="eu2", region="eu", home="eu", outcome="served"}', values: "30x9 0x9 stale _x3 0x165" }
+      # A lockout that ends at once.
+      - { series: 'exequatur_lockout_users{instance="us1", region="us", home="us", error_id="overloaded"}', values: "_x10 9 stale" }
+    promql_expr_test:
+      - expr: &firing group by (alertname, region, error_id, endpoint) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: &refused
+          - { labels: '{alertname="ExequaturUsersRefused", region="eu", error_id="subject_token_untrusted"}', value: 1 }
+      - { expr: *firing, eval_time: 23m, exp_samples: *refused }
+      - { expr: *firing, eval_time: 179m, exp_samples: *refused }
+      - { expr: *firing, eval_time: 181m, exp_samples: [] }
+
+  - name: successes that stop page within five minutes and until they resume, and strangers and the night do not
+    interval: 1m
+    input_series:
+      # The gateway is locked out after 40 minutes, and the node restarts after an hour.
+      - { series: 'exequatur_requests_total{instance="eu1", region="eu", endpoint="verify", outcome="ok"}', values: "0+60x40 2400x18 stale _x2 0x116 1+60x9" }
+      - { series: 'exequatur_requests_total{instance="eu1", region="eu", endpoint="token", outcome="ok"}', values: "0+60x190" }
+      # The traffic fades, and only strangers go on.
+      - { series: 'exequatur_requests_total{instance="us1", region="us", endpoint="verify", outcome="ok"}', values: "0+60x30 1805+5x9 1850x150" }
+      - { series: 'exequatur_requests_total{instance="us1", region="us", endpoint="verify", outcome="subject_token_untrusted"}', values: "0+9000x190" }
+      # One machine leaves the balancer.
+      - { series: 'exequatur_requests_total{instance="ap1", region="ap", endpoint="token", outcome="ok"}', values: "0+60x40 2400x150" }
+      - { series: 'exequatur_requests_total{instance="ap2", region="ap", endpoint="token", outcome="ok"}', values: "0+60x190" }
+      # A region without users of its own has stood in.
+      - { series: 'exequatur_requests_total{instance="ca1", region="ca", endpoint="token", outcome="ok"}', values: "0+60x40 2400x150" }
+      - { series: 'exequatur_failover_window_open{instance="ap1", region="ap", home="us", stand_in="ca"}', values: "1x43 stale" }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 40m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 44m
+        exp_samples: &stopped
+          - { labels: '{alertname="ExequaturSuccessesStopped", region="eu", endpoint="verify"}', value: 1 }
+      - { expr: *firing, eval_time: 70m, exp_samples: *stopped }
+      - { expr: *firing, eval_time: 175m, exp_samples: *stopped }
+      - { expr: *firing, eval_time: 185m, exp_samples: [] }
 
   - name: a node that is down is still known by its name
     interval: 1m

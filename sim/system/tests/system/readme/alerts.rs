@@ -83,6 +83,8 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.connections("public").open.inc();
     metrics.audit_stream("soc").lag_records.set(1);
     metrics.forged_tokens.show([(["eu-central", "k1"].map(str::to_owned), 1)]);
+    metrics.users.recent.show([(["eu-central", "served"].map(str::to_owned), 1)]);
+    metrics.users.lockout.show([(["eu-central", "overloaded"].map(str::to_owned), 3)]);
     metrics.regions.set_silence("us-east", 0);
     metrics.regions.set_machine("eu-2", "178fa89a13ccd1a7");
     metrics.drills.show([("region_loss", Some("us-east".to_owned()), 60)]);

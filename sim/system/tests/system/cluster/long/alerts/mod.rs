@@ -9,7 +9,7 @@ use exequatur_keystore::Purpose;
 use exequatur_lab::{
     cluster::{
         FOUNDERS, Plan, TestLab,
-        http::{Addresses, Answer, wall_seconds},
+        http::{Addresses, Answer, exchange_of, wall_seconds},
         wait_until,
     },
     harness::{
@@ -40,6 +40,9 @@ const HOME: usize = 0;
 const FORGETFUL: usize = 1;
 /// The node whose certificates expire.
 const EXPIRING: usize = 2;
+
+/// The users of a lockout.
+const LOCKED_OUT: [&str; 4] = ["bob", "eve", "ida", "max"];
 
 const SETTINGS: &str = r#"
 [revocation]
@@ -95,6 +98,11 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         }
         drill.read().fires(&before, ".+", &[])
     });
+    drill.stop_asking("ExequaturSuccessesStopped");
+    drill.step(&["ExequaturUsersRefused"], Drill::refuse_users);
+    for user in LOCKED_OUT {
+        drill.world.exchange(HOME, user);
+    }
     drill.step(&["ExequaturDrillOverdue"], Drill::lose_leader_for_longer_than_its_drill);
     drill.start_node(FORGETFUL);
     drill.lab().settle();
@@ -224,6 +232,29 @@ impl Drill {
     fn catch_up(&mut self, node: usize) {
         let applied = self.lab().status_when(HOME, "a status", |_| true).applied;
         self.lab().status_when(node, "the last entry", |status| status.applied >= applied);
+    }
+
+    fn stop_asking(&self, alert: &str) {
+        let before = self.read();
+        for _ in 0..20 {
+            self.token(HOME);
+        }
+        let after = self.read();
+        after.fires(&before, alert, &[]).unwrap();
+        after.fires_after_a_halt(&before, alert).unwrap();
+    }
+
+    /// The provider gives its users a value that no region lists.
+    fn refuse_users(&mut self) {
+        let world = &self.world;
+        wait_until("a lockout", || {
+            for user in LOCKED_OUT {
+                let token = world.sign(&world.claims(user, "nowhere", 60));
+                let is_homeless = |answer: &Answer| answer.error_id() == "home_region_unknown";
+                world.ask_until(HOME, "/token", &exchange_of(&token), is_homeless);
+            }
+            self.read().highest("exequatur_lockout_users") > 0.0
+        });
     }
 
     fn lose_leader_for_longer_than_its_drill(&mut self) {

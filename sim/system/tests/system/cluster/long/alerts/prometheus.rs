@@ -11,6 +11,7 @@ use exequatur_lab::{
 };
 
 const RULES: &str = "node/docs/alerts.yml";
+const MINUTES: u8 = 30;
 /// The endings of the metrics that grow, and how often their change is repeated each minute.
 const GROWTH: [(&str, f64); 4] = [
     ("_total", 1.0),
@@ -88,8 +89,16 @@ impl MetricsSample {
         among: &str,
         expected: &[&str],
     ) -> Result<(), String> {
+        Self::evaluate(&self.continued(before, MINUTES), among, expected)
+    }
+
+    /// Checks that an alert fires if all growth ends after half of that time.
+    pub(crate) fn fires_after_a_halt(&self, before: &Self, alert: &str) -> Result<(), String> {
+        Self::evaluate(&self.continued(before, MINUTES / 2), alert, &[alert])
+    }
+
+    fn evaluate(series: &str, among: &str, expected: &[&str]) -> Result<(), String> {
         let rules = root().join(RULES);
-        let series = self.continued(before);
         let sample = |name: &&str| format!("{{ labels: '{{alertname=\"{name}\"}}', value: 1 }}");
         let samples = expected.iter().map(sample).collect::<Vec<_>>().join(", ");
         let test = format!(
@@ -101,7 +110,7 @@ tests:
 {series}
     promql_expr_test:
       - expr: group by (alertname) (ALERTS{{alertstate="firing", alertname=~"{among}"}})
-        eval_time: 30m
+        eval_time: {MINUTES}m
         exp_samples: [{samples}]
 "#,
             rules = rules.display()
@@ -114,8 +123,8 @@ tests:
         if ended.status.success() { Ok(()) } else { Err(output) }
     }
 
-    /// Returns the input series for `promtool`.
-    fn continued(&self, before: &Self) -> String {
+    /// Returns the input series for `promtool`, which grow for so many minutes.
+    fn continued(&self, before: &Self, minutes: u8) -> String {
         let mut text = String::new();
         for (series, value) in &self.0 {
             let (name, labels) = series;
@@ -125,12 +134,11 @@ tests:
             let step = growth.map_or(0.0, |(_, times)| change * times);
             // A drill that has passed its end stays there.
             let is_late = name == "exequatur_drill_seconds_left" && *value < 0.0;
-            let step = if is_late { "-60".to_owned() } else { format!("+{step}") };
-            writeln!(
-                text,
-                "      - {{ series: '{name}{{{labels}}}', values: '{value}{step}x30' }}"
-            )
-            .unwrap();
+            let step = if is_late { -60.0 } else { step };
+            let values = (0..=MINUTES).map(|at| step.mul_add(at.min(minutes).into(), *value));
+            let values = Vec::from_iter(values.map(|value| value.to_string())).join(" ");
+            writeln!(text, "      - {{ series: '{name}{{{labels}}}', values: '{values}' }}")
+                .unwrap();
         }
         text
     }
