@@ -12,7 +12,7 @@ use exequatur_admin_api::{
     AdminError, RecordedAction,
     model::{ApplyOutcome, CopyOverview, CopyState},
 };
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{region::RegionId, shell::word, time::UnixTime};
 use exequatur_ledger::{AnnounceConfig, ConfigScope, FailoverRules, Ledger, PolicyVersion};
 use exequatur_platform::{
     clock::{every, within},
@@ -107,8 +107,9 @@ impl Delivery {
             };
             let older = label.filter(|_| withdraws && is_announced).map(|_| {
                 format!(
-                    ". In an emergency, its operator can run `exequatur region evacuate {home} \
-                     --older-copy`, which serves what this revision has withdrawn"
+                    ". In an emergency, its operator can run `exequatur region evacuate {} \
+                     --older-copy`, which serves what this revision has withdrawn",
+                    word(home.as_str())
                 )
             });
             outcome.pending.push(format!(
@@ -131,7 +132,8 @@ impl Delivery {
             if is_pending { &mut outcome.pending } else { &mut outcome.warnings }.push(text);
         } else if let Some(earlier) = earlier {
             outcome.warnings.push(format!(
-                "{stand_in} stands in with revision {earlier}, until its operator runs `exequatur approve {home}`"
+                "{stand_in} stands in with revision {earlier}, until its operator runs `exequatur approve {}`",
+                word(home.as_str())
             ));
         } else {
             outcome.copied_to.push(stand_in.clone());

@@ -10,7 +10,7 @@ use exequatur_admin_api::{
     model::{ApplyOutcome, Decision, OpenAgreement, Subject},
 };
 use exequatur_audit::Action;
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, shell::word};
 use exequatur_platform::{clock::within, sync::lock};
 use exequatur_policy::{
     agreement::{Awaited, Link, OpenChange, Proposal, Renewal, Terms},
@@ -311,7 +311,10 @@ impl AgreementKeeper {
             let Some(terms) = proposal.and_then(|proposal| proposal.outgoing) else { continue };
             let offer = |approval| async move { self.offer(&approval, region, &terms).await };
             if let Err(error) = self.approve_for(action, offer).await {
-                outcome.pending.push(format!("nothing is proposed to {region}, because {error}. Run `exequatur approve {region}`"));
+                outcome.pending.push(format!(
+                    "nothing is proposed to {region}, because {error}. Run `exequatur approve {}`",
+                    word(region.as_str())
+                ));
             }
         }
         // After a failure, the stand-ins are reported as not confirmed.
