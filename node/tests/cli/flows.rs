@@ -193,6 +193,19 @@ fn the_page_escapes_every_text_and_needs_no_other_file() {
 }
 
 #[test]
+fn markup_of_a_file_stays_text_in_markdown() {
+    let note = "\"contract\", note = \"<b> <!-- [x](y) *z* | `\"";
+    let border = BORDER.replace("/plan", "/<script>").replace("\"adequacy-decision\"", note);
+    let text = register(&format!("{REGION}{border}"), &[]);
+    for part in ["<script", "<b>", "<!--", "[x](y)", "*z*"] {
+        assert!(!text.contains(part), "{part}: {text}");
+    }
+    for row in first_table(&text) {
+        assert_eq!(row.replace("\\|", "").matches('|').count(), 9, "{row}");
+    }
+}
+
+#[test]
 fn without_the_document_an_answer_says_how_far_it_reaches() {
     let text = Region::new().run(&["region", "flows", "--claim", "/email"]).done();
     for part in ["As far as the region file alone shows", "Unknown without the federation document"]

@@ -1,6 +1,7 @@
 //! The parts of a document, and their form in Markdown. `report.html` has their form in HTML. Texts are
 //! plain, except that backticks enclose a name.
 
+use exequatur_platform::text::markdown;
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde::Serialize;
 use serde_json::Value;
@@ -25,16 +26,17 @@ pub(super) enum Block {
 impl Block {
     pub(super) fn markdown(&self) -> String {
         let row = |cells: &[String]| {
-            let cells: Vec<String> = cells.iter().map(|cell| cell.replace('|', "\\|")).collect();
+            let cells: Vec<String> = cells.iter().map(|cell| markdown(cell)).collect();
             format!("| {} |\n", cells.join(" | "))
         };
+        let bullet = |text: &str| format!("- {}\n", markdown(text));
         let text = match self {
             Self::Heading(text) => format!("## {text}\n"),
-            Self::Paragraph(text) => format!("{text}\n"),
+            Self::Paragraph(text) => format!("{}\n", markdown(text)),
             Self::Code(text) => format!("```sh\n{text}\n```\n"),
-            Self::List(items) => items.iter().flat_map(|item| ["- ", item, "\n"]).collect(),
+            Self::List(items) => items.iter().map(|item| bullet(item)).collect(),
             Self::Facts(facts) => {
-                facts.iter().flat_map(|(name, fact)| ["- ", name, ": ", fact, "\n"]).collect()
+                facts.iter().map(|(name, fact)| bullet(&format!("{name}: {fact}"))).collect()
             }
             Self::Table(head, rows) => {
                 let rows: String = rows.iter().map(|cells| row(cells)).collect();

@@ -1,6 +1,7 @@
 //! The report as text: Markdown, HTML, and the XML of JUnit.
 
 use exequatur_core::time::UnixTime;
+use exequatur_platform::text::markdown;
 use serde_json::json;
 
 use super::{
@@ -248,7 +249,7 @@ impl Report {
     #[must_use]
     pub fn markdown(&self) -> String {
         let body: String = self.blocks().iter().map(Block::markdown).collect();
-        format!("# {}: {}\n{body}", self.title(), self.verdict.word())
+        format!("# {}: {}\n{body}", markdown(&self.title()), self.verdict.word())
     }
 
     pub(super) fn html(&self, charts: &Charts<'_>) -> Result<String, minijinja::Error> {

@@ -1,6 +1,10 @@
 //! Wording that messages of several crates share.
 
+mod markdown;
+
 use std::fmt::Display;
+
+pub use markdown::markdown;
 
 /// Returns a number with its noun: `1 client`, `2 clients`.
 #[must_use]

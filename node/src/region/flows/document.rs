@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use exequatur_platform::text::markdown;
 use minijinja::{Environment, UndefinedBehavior, value::Serde};
 use serde::Serialize;
 use serde_json::json;
@@ -64,20 +65,20 @@ impl Block {
 
 impl Document {
     pub(super) fn write_markdown(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "# {}", one_line(&self.title))?;
+        writeln!(out, "# {}", markdown(&self.title))?;
         for block in &self.blocks {
             match block {
-                Block::Heading(text) => writeln!(out, "\n## {}", one_line(text))?,
-                Block::Subheading(text) => writeln!(out, "\n### {}", one_line(text))?,
-                Block::Answer(text) | Block::Text(text) => writeln!(out, "\n{}", one_line(text))?,
+                Block::Heading(text) => writeln!(out, "\n## {}", markdown(text))?,
+                Block::Subheading(text) => writeln!(out, "\n### {}", markdown(text))?,
+                Block::Answer(text) | Block::Text(text) => writeln!(out, "\n{}", markdown(text))?,
                 Block::List(texts) => {
                     writeln!(out)?;
-                    texts.iter().try_for_each(|text| writeln!(out, "- {}", one_line(text)))?;
+                    texts.iter().try_for_each(|text| writeln!(out, "- {}", markdown(text)))?;
                 }
                 Block::Table { heads, rows } => {
                     writeln!(out, "\n| {} |\n|{}", heads.join(" | "), "---|".repeat(heads.len()))?;
                     for row in rows {
-                        let cells = row.cells.iter().map(|text| one_line(text).replace('|', "\\|"));
+                        let cells = row.cells.iter().map(|text| markdown(text));
                         writeln!(out, "| {} |", cells.collect::<Vec<_>>().join(" | "))?;
                     }
                 }
@@ -97,9 +98,4 @@ impl Document {
             templates.render_named_str("page.html", include_str!("page.html"), Serde(&values))?;
         Ok(escape_controls(&page))
     }
-}
-
-/// Keeps a text from a file or from another region from beginning a row or a heading of its own.
-fn one_line(text: &str) -> String {
-    text.replace(['\r', '\n'], " ")
 }

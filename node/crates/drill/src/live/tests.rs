@@ -88,6 +88,16 @@ fn each_promise_has_its_criterion() {
 }
 
 #[test]
+fn markup_in_a_name_stays_text() {
+    let mut figures = figures();
+    figures.clients[0].client = "a`<b>|\n# [x](y)".to_owned();
+    let text = figures.report("<!-- *acme*\n## b", None).markdown();
+    for part in ["<b>", "<!--", "*acme*", "[x](y)", "\n# ", "\n## b"] {
+        assert!(!text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
 fn a_client_that_was_only_rejected_fails_the_drill_and_is_named() {
     assert_eq!(failing(|figures| figures.clients[0].rejected = 3), (Verdict::Pass, vec![]));
 
